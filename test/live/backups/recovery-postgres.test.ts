@@ -258,6 +258,18 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
     renameSync(at("aside"), path);
   });
 
+  test.each(isListed ? [] : [100])("nor is a gap of %i segments, in an archive that cannot be listed", async (gap) => {
+    const last = await archive();
+    const later = Array.from({ length: 30 }, (_, index) => {
+      const number = Number.parseInt(last.slice(16), 16) + gap + 1 + index;
+      return at(`wal/${last.slice(0, 16)}${number.toString(16).toUpperCase().padStart(8, "0")}`);
+    });
+    await shell(later.map((path) => `ln ${at(`wal/${last}`)} ${path}`).join(";"));
+    const refused = await refusal("restore", "--to", "latest", "--into", at("refused"), ...spare);
+    await shell(`rm ${later.join(" ")}`);
+    expect(refused).toMatchObject({ code: "ended-early", detail: expect.stringContaining("and continues with") });
+  });
+
   // The tool makes no difference.
   test.each(isListed ? [] : (["SIGINT", "SIGKILL"] as const))(
     "after %s neither server nor files stay",

@@ -10,8 +10,9 @@ const PAGE_SIZE_AT = 36;
 const SHORT_HEADER_BYTES = 24;
 const RECORD_HEADER_BYTES = 24;
 const TRANSACTION_MANAGER = 1;
-/** Commit and abort, each also of a prepared transaction. */
-const ENDS = new Set([0x00, 0x20, 0x30, 0x40]);
+/** Each also of a prepared transaction. */
+const COMMITS = new Set([0x00, 0x30]);
+const ABORTS = new Set([0x20, 0x40]);
 const WAL_MANAGER = 0;
 const CHECKPOINTS = new Set([0x00, 0x10]);
 /** Where a checkpoint has the time of its beginning, in seconds from 1970. */
@@ -29,11 +30,16 @@ const FIRST_OF_DATA = 254;
 const EPOCH_WALL_MS = Date.UTC(2000, 0, 1);
 
 /**
- * Null if no transaction ends in it. Reads from the end, and as little as it can. Throws if the file is not the segment
- * with this number, as one that the server has recycled. With `isAnyRecord` checkpoints and restore points count, too: no
- * recovery stops at them, but they show that no commit before their time is still to come.
+ * Which records count. `ends`: commits and aborts. `any`: checkpoints and restore points, too. No recovery stops at those, but
+ * they show that no commit before their time is still to come.
  */
-export async function lastCommitIn(path: string, number: number, isAnyRecord = false): Promise<number | null> {
+export type Counted = "commits" | "ends" | "any";
+
+/**
+ * Null if it has no such record. Reads from the end, and as little as it can. Throws if the file is not the segment with this
+ * number, as one that the server has recycled.
+ */
+export async function lastCommitIn(path: string, number: number, counted: Counted = "ends"): Promise<number | null> {
   const file = await open(path, "r");
   try {
     const { buffer: first } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0);
@@ -49,7 +55,7 @@ export async function lastCommitIn(path: string, number: number, isAnyRecord = f
         // No page is written behind a log switch.
         if (buffer.readBigUInt64LE(at + 8) !== head.address + BigInt(offset + at)) continue;
         const bytes = buffer.subarray(at + (offset + at === 0 ? HEAD_BYTES : SHORT_HEADER_BYTES), at + pageBytes);
-        const wallMs = lastOnPage(bytes, buffer.readUInt32LE(at + 16), after, isAnyRecord);
+        const wallMs = lastOnPage(bytes, buffer.readUInt32LE(at + 16), after, counted);
         if (wallMs !== null) return wallMs;
         after = { bytes, length: after.length + bytes.length };
       }
@@ -65,7 +71,7 @@ function lastOnPage(
   page: Buffer,
   continuedBytes: number,
   after: { bytes: Buffer; length: number },
-  isAnyRecord: boolean,
+  counted: Counted,
 ): number | null {
   const bytes = Buffer.concat([page, after.bytes]);
   const aligned = (length: number) => Math.ceil(length / 8) * 8;
@@ -73,17 +79,18 @@ function lastOnPage(
   for (let at = aligned(continuedBytes); at < page.length;) {
     const length = bytes.readUInt32LE(at);
     if (length < RECORD_HEADER_BYTES || at + length > page.length + after.length) break;
-    wallMs = timeOf(bytes.subarray(at, at + length), isAnyRecord) ?? wallMs;
+    wallMs = timeOf(bytes.subarray(at, at + length), counted) ?? wallMs;
     at += aligned(length);
   }
   return wallMs;
 }
 
-function timeOf(record: Buffer, isAnyRecord: boolean): number | null {
+function timeOf(record: Buffer, counted: Counted): number | null {
   const [info = 0, manager] = record.subarray(16, 18);
-  const isOwn = isAnyRecord && manager === WAL_MANAGER;
+  const isOwn = counted === "any" && manager === WAL_MANAGER;
   const isCheckpoint = isOwn && CHECKPOINTS.has(info & 0xf0);
-  const isEnd = manager === TRANSACTION_MANAGER && ENDS.has(info & 0x70);
+  const isEnd =
+    manager === TRANSACTION_MANAGER && (COMMITS.has(info & 0x70) || (counted !== "commits" && ABORTS.has(info & 0x70)));
   if (!isEnd && !isCheckpoint && !(isOwn && (info & 0xf0) === RESTORE_POINT)) return null;
   const timeAt = isCheckpoint ? CHECKPOINT_TIME_AT : 0;
   for (let at = RECORD_HEADER_BYTES; ;) {

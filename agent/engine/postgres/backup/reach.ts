@@ -2,7 +2,6 @@
 import { stat } from "node:fs/promises";
 import { extname, join } from "node:path";
 import type { RecoveryWindow } from "#shared/domain/archive.ts";
-import { utcSecond } from "#shared/domain/utc.ts";
 import type { Job } from "../../backup-driver.ts";
 import {
   type Info,
@@ -13,8 +12,9 @@ import {
   type StoredBackup,
 } from "./repository.ts";
 import { parseHistory } from "../wal/history.ts";
-import { lastCommitIn } from "../archive/last-commit.ts";
-import { fileOn, isOn, joined, type Line, neededBy, type Run, runWith } from "../archive/line.ts";
+import { type Counted, lastCommitIn } from "../archive/last-commit.ts";
+import { fileOn, joined, type Line, neededBy, type Run, runWith } from "../archive/line.ts";
+import { type Branch, doubtAbout, lastWrittenTo, noteLastCommits } from "./branches.ts";
 import { type Listed, Listing } from "./listing.ts";
 import { inTemporaryDirectory } from "./temporary.ts";
 
@@ -45,21 +45,21 @@ export interface Reaches {
   windows: RecoveryWindow[];
 }
 
-/**
- * `backups`: of one cluster, oldest first. `timeline`: the one to follow, if not the one that was archived to last. A
- * segment counts if any repository that can be read has it, as for `archive-get`. `isAnyRecord`: as for
- * `lastCommitIn`. Rejects with a sentence for people.
- */
-export async function reachesOf(
-  job: Job,
-  repository: Repository,
-  {
-    info,
-    backups,
-    timeline,
-    isAnyRecord,
-  }: { info: Info; backups: readonly StoredBackup[]; timeline?: number | undefined; isAnyRecord?: boolean },
-): Promise<Reaches> {
+interface Question {
+  info: Info;
+  /** Of one cluster, oldest first. */
+  backups: readonly StoredBackup[];
+  /** The one to follow, if not the one that was written to last. */
+  timeline?: number | undefined;
+  /** That of this host's member. */
+  ownTimeline?: number | undefined;
+  /** The records at which a window ends. */
+  counted?: Counted;
+}
+
+/** A segment counts if any repository that can be read has it, as for `archive-get`. Rejects with a sentence for people. */
+export async function reachesOf(job: Job, repository: Repository, question: Question): Promise<Reaches> {
+  const { info, backups, timeline, ownTimeline, counted } = question;
   const ranges = info.archives.filter(({ cluster }) => isSameCluster(cluster, backups.at(-1)?.cluster ?? null));
   const listings = ranges.map((range) => new Listing(repository, range));
   for (const listing of listings) await listing.refresh(job);
@@ -78,15 +78,22 @@ export async function reachesOf(
     if (!Number.isInteger(Math.log2(segmentBytes)))
       throw new Error(`${any.listed.path} in repo${any.listing.repo} is no whole WAL segment`);
     const branches = await branchesOf(job, repository, listings, segmentBytes);
-    const line =
-      timeline === undefined ? lastArchivedTo(branches) : branches.find((each) => each.timeline === timeline);
+    /** Undefined if the archive lacks the segment. */
+    const timeIn = async (on: Line, number: number, which = counted): Promise<number | null | undefined> => {
+      for (const listing of listings) {
+        const listed = await listing.find(job, fileOn(on, number));
+        if (listed) return fetch(listing, listed).then(() => lastCommitIn(into, number, which));
+      }
+      return undefined;
+    };
+    const known = [ownTimeline ?? 1, ...backups.map(({ wal }) => Number.parseInt(wal?.stop.slice(0, 8) ?? "1", 16))];
+    if (timeline === undefined) await noteLastCommits(branches, known, (on, number) => timeIn(on, number, "commits"));
+    const line = timeline === undefined ? lastWrittenTo(branches) : branches.find((each) => each.timeline === timeline);
     if (!line) throw new Error(`the archive has no history of timeline ${timeline ?? "1"}`);
     const commitIn = async (number: number): Promise<number | null> => {
-      for (const listing of listings) {
-        const listed = await listing.find(job, fileOn(line, number));
-        if (listed) return fetch(listing, listed).then(() => lastCommitIn(into, number, isAnyRecord));
-      }
-      throw new Error(`${fileOn(line, number)} has just left the archive: try again`);
+      const wallMs = await timeIn(line, number);
+      if (wallMs === undefined) throw new Error(`${fileOn(line, number)} has just left the archive: try again`);
+      return wallMs;
     };
     const runs = joined(listings.flatMap((listing) => listing.held(line)));
     const reaches = await reachesOn(line, { runs, backups, commitIn, maxSearched: MAX_SEARCHED });
@@ -143,13 +150,6 @@ export function windowsOf(reaches: readonly Reach[]): RecoveryWindow[] {
   return windows;
 }
 
-export interface Branch extends Line {
-  /** When its history was archived. */
-  beganWallMs: number;
-  /** Its last segment. */
-  tip: { file: string; archivedWallMs: number } | undefined;
-}
-
 async function branchesOf(job: Job, repository: Repository, listings: Listing[], segmentBytes: number) {
   const lasts = listings.flatMap((listing) => listing.lasts).toSorted((a, b) => (a.file < b.file ? -1 : 1));
   const tipOf = (timeline: number) => lasts.findLast(({ file }) => Number.parseInt(file.slice(0, 8), 16) === timeline);
@@ -162,30 +162,4 @@ async function branchesOf(job: Job, repository: Repository, listings: Listing[],
     }
   }
   return branches;
-}
-
-/** WAL that a later timeline replays, too, is no sign of life: a former primary may have archived it long afterwards. */
-export function lastArchivedTo(branches: readonly Branch[]): Branch | undefined {
-  const isContinued = ({ timeline, tip }: Branch) =>
-    branches.some(
-      (other) => other.history.some((entry) => entry.timeline === timeline) && (!tip || isOn(other, tip.file)),
-    );
-  const lastWallMs = ({ tip, beganWallMs }: Branch) => tip?.archivedWallMs ?? beganWallMs;
-  return branches
-    .filter((branch) => !isContinued(branch))
-    .toSorted((a, b) => lastWallMs(a) - lastWallMs(b) || a.timeline - b.timeline)
-    .at(-1);
-}
-
-/** A former primary archives nothing of its own once its successor is open. A dataservice does, beside a test restore. */
-export function doubtAbout(line: Branch, branches: readonly Branch[]): string | null {
-  const path = [...line.history, line].map(({ timeline }) => branches.find((branch) => branch.timeline === timeline));
-  for (const [index, parent] of path.entries()) {
-    const child = path[index + 1];
-    if (!child || !parent?.tip || isOn(line, parent.tip.file)) continue;
-    if (parent.tip.archivedWallMs <= child.beganWallMs) continue;
-    const [began, continued] = [child.beganWallMs, parent.tip.archivedWallMs].map(utcSecond);
-    return `timeline ${child.timeline} left timeline ${parent.timeline} at ${began}, and timeline ${parent.timeline} was still archived to at ${continued}: timeline ${child.timeline} may be that of a test restore`;
-  }
-  return null;
 }

@@ -1,11 +1,18 @@
 /** Plans a recovery from pgBackRest's repositories, whose archive can be listed beforehand. */
+import { readdir } from "node:fs/promises";
 import { join } from "node:path";
 import type { RecoveryWindow } from "#shared/domain/archive.ts";
 import { momentText } from "#shared/domain/recovery.ts";
 import { runScript } from "../../../backup/job.ts";
 import { shellWord } from "../../../os/shell-words.ts";
 import type { Job } from "../../backup-driver.ts";
-import { type RecoveryDriver, RecoveryFailure, type RecoveryRequest } from "../../recovery-driver.ts";
+import {
+  type RecoveryDriver,
+  RecoveryFailure,
+  type RecoveryRequest,
+  type RecoverySource,
+} from "../../recovery-driver.ts";
+import type { Counted } from "../archive/last-commit.ts";
 import { type Reach, type Reaches, reachesOf } from "../backup/reach.ts";
 import {
   type Info,
@@ -35,7 +42,8 @@ export const planWithPgbackrest: RecoveryDriver = async (source, job, request) =
     throw new RecoveryFailure("not-installed", "pgbackrest is not installed", "install the package of that name");
   });
   if (target === "latest") await archiveNow(source, job, request);
-  const find = () => choose(job, repository, request);
+  const ownTimeline = await timelineOf(source);
+  const find = () => choose(job, repository, request, ownTimeline);
   const { reach, timeline } = await find().catch(async (error: unknown) => {
     if (error instanceof NotArchivedYet && (await archiveNow(source, job, request))) return find();
     throw error;
@@ -64,25 +72,36 @@ export const planWithPgbackrest: RecoveryDriver = async (source, job, request) =
   };
 };
 
+/** By its segments: a replica also keeps the histories that it has only seen in the archive. */
+async function timelineOf({ member }: RecoverySource): Promise<number | undefined> {
+  const names = member ? await readdir(join(member.data_directory, "pg_wal")).catch(() => []) : [];
+  const last = names
+    .filter((name) => /^[0-9A-F]{24}$/.test(name))
+    .toSorted()
+    .at(-1);
+  return last === undefined ? undefined : Number.parseInt(last.slice(0, 8), 16);
+}
+
 class NotArchivedYet extends RecoveryFailure {}
 
 async function choose(
   job: Job,
   repository: Repository,
   request: RecoveryRequest,
+  ownTimeline: number | undefined,
 ): Promise<{ reach: Reach; timeline: number }> {
   const { target, backup: label, timeline } = request;
   const info = await readInfo(job, repository).catch((error: Error) => {
     throw new RecoveryFailure("invalid-configuration", error.message, "check pgBackRest's configuration, and --stanza");
   });
   const backups = candidates(job, info, repository, request);
-  const survey = (isAnyRecord: boolean) =>
-    reachesOf(job, repository, { info, backups, timeline, isAnyRecord }).catch((error: Error) => {
+  const survey = (counted: Counted) =>
+    reachesOf(job, repository, { info, backups, timeline, ownTimeline, counted }).catch((error: Error) => {
       if (/: install \w+, which|\| install \w+, which/.test(error.message))
         throw new RecoveryFailure("not-installed", error.message, "");
       throw error;
     });
-  const found = await survey(false);
+  const found = await survey("ends");
   if (found.doubt !== null)
     throw new RecoveryFailure("not-recoverable", found.doubt, "name the dataservice's by --timeline");
   const isWanted = ({ backup }: Reach) => (label ?? backup.label) === backup.label;
@@ -90,7 +109,7 @@ async function choose(
   const leads = (reach: Reach) =>
     isWanted(reach) && isSpan(reach.window) && reach.window.fromWallMs <= target && target <= reach.window.toWallMs;
   // On a quiet server a checkpoint or a restore point shows that the archive is complete.
-  const reach = found.reaches.findLast(leads) ?? (await survey(true)).reaches.findLast(leads);
+  const reach = found.reaches.findLast(leads) ?? (await survey("any")).reaches.findLast(leads);
   if (reach) return { reach, timeline: found.timeline };
   const before = found.reaches.findLast((each) => isWanted(each) && each.backup.stopWallMs < target);
   const unreached = `${momentText(target)} cannot be recovered`;

@@ -16,8 +16,10 @@ import type { PrivateServer } from "./server.ts";
 import { type Geometry, NewTablespaces } from "./tablespaces.ts";
 
 export const ARCHIVE_NOW = 'on the primary type psql -c "SELECT pg_current_xact_id()" -c "SELECT pg_switch_wal()"';
-/** How far behind its end an archive that cannot be listed is searched for more. */
-const PROBED_SEGMENTS = 32;
+/** At these distances behind its end an archive that cannot be listed is searched for more: 1 to 32, then a quarter more each time. */
+const PROBED = Array.from({ length: 80 }, (_, index) =>
+  index < 32 ? index + 1 : Math.floor(32 * 1.25 ** (index - 31)),
+);
 /** In how many of the last segments a transaction or a time is looked for. */
 const SEARCHED_SEGMENTS = 16;
 const COMMIT = /tx: *(\d+),.*? desc: COMMIT(?:_PREPARED (\d+):)? (\S+) (\S+) UTC/;
@@ -137,11 +139,8 @@ export class Replay {
     let newestMs = 0;
     for (const file of files) {
       const path = join(dataDirectory, "pg_wal", file);
-      for (const isAnyRecord of [true, false])
-        newestMs = Math.max(
-          newestMs,
-          (await lastCommitIn(path, this.#numberOf(file), isAnyRecord).catch(() => 0)) ?? 0,
-        );
+      for (const counted of ["any", "ends"] as const)
+        newestMs = Math.max(newestMs, (await lastCommitIn(path, this.#numberOf(file), counted).catch(() => 0)) ?? 0);
       if (newestMs >= target) return this.#fetcher.endAt(this.#numberOf(files[0] ?? ""));
     }
     const next = asked.findLast(({ outcome }) => outcome === "missing")?.file;
@@ -172,7 +171,7 @@ export class Replay {
       return;
     }
     const isBeforeFork = line.history.some(({ endLsn }) => numberAt(endLsn, line) > next);
-    const later = Array.from({ length: PROBED_SEGMENTS }, (_, index) => fileOn(line, next + 1 + index));
+    const later = PROBED.map((distance) => fileOn(line, next + distance));
     const behind = isBeforeFork ? `timeline ${line.timeline}` : await this.#fetcher.firstOf(later);
     // The archive of a running server grows.
     if (behind !== null && (isBeforeFork || (await this.#fetcher.firstOf([fileOn(line, next)])) === null))

@@ -9,10 +9,10 @@ import { Listing } from "../../../../agent/engine/postgres/backup/listing.ts";
 import {
   type Branch,
   doubtAbout,
-  lastArchivedTo,
-  reachesOn,
-  windowsOf,
-} from "../../../../agent/engine/postgres/backup/reach.ts";
+  lastWrittenTo,
+  noteLastCommits,
+} from "../../../../agent/engine/postgres/backup/branches.ts";
+import { reachesOn, windowsOf } from "../../../../agent/engine/postgres/backup/reach.ts";
 import { ArchiveSamples } from "../../../../agent/engine/postgres/archive/samples.ts";
 import type { StoredBackup } from "../../../../agent/engine/postgres/backup/repository.ts";
 import { segmentFile } from "../../../../agent/engine/postgres/wal/pages.ts";
@@ -114,25 +114,37 @@ test("windows end at the last commit before a hole, and leave out backups that l
 });
 
 describe("without a server", () => {
-  /** Timeline 3 has begun at 100. */
-  function choice(old: [number: number, wallMs: number], newWallMs: number) {
-    const tip = { file: file(1, old[0]), archivedWallMs: old[1] };
+  /** Timeline 3 has left 1 in segment 10, at 100. Times are in seconds. */
+  async function choice(old: { last: number; archived: number; committed: number }, archived: number, known = [1]) {
+    const tip = { file: file(1, old.last), archivedWallMs: old.archived * 1_000 };
     const branches: Branch[] = [
       { timeline: 1, history: [], segmentBytes, beganWallMs: 0, tip },
-      { ...LINE, beganWallMs: 100, tip: { file: file(3, 11), archivedWallMs: newWallMs } },
+      { ...LINE, beganWallMs: 100_000, tip: { file: file(3, 11), archivedWallMs: archived * 1_000 } },
     ];
-    const chosen = lastArchivedTo(branches);
+    await noteLastCommits(branches, known, async (_, number) => (number === 10 ? old.committed * 1_000 : null));
+    const chosen = lastWrittenTo(branches);
     return [chosen?.timeline, chosen && doubtAbout(chosen, branches)];
   }
 
-  test("the successor's timeline is followed, also if the former primary has archived last, or lost WAL", () => {
-    expect(choice([9, 300], 200)).toEqual([3, null]);
-    expect(choice([12, 90], 200)).toEqual([3, null]);
+  test.each([
+    ["has archived last", { last: 9, archived: 300, committed: 0 }],
+    ["has lost WAL", { last: 12, archived: 90, committed: 80 }],
+    ["has archived that when it was stopped", { last: 10, archived: 102, committed: 100.4 }],
+    ["has archived that much later", { last: 12, archived: 300, committed: 99 }],
+  ])("the successor's timeline is followed, also if the former primary %s", async (_, old) => {
+    expect(await choice(old, 200)).toEqual([3, null]);
   });
 
-  test("a test restore's is not, and is doubted if it was archived to last", () => {
-    expect(choice([12, 300], 200)).toEqual([1, null]);
-    expect(choice([12, 300], 400)).toEqual([3, expect.stringContaining("may be that of a test restore")]);
+  test("a test restore's is not, and is doubted if it was archived to last", async () => {
+    const old = { last: 12, archived: 300, committed: 290 };
+    expect(await choice(old, 200)).toEqual([1, null]);
+    expect(await choice(old, 400)).toEqual([3, expect.stringContaining("may be that of a test restore")]);
+  });
+
+  test("a commit soon after the fork is a doubt, unless a member or a backup is on the later timeline", async () => {
+    const old = { last: 10, archived: 110, committed: 105 };
+    expect(await choice(old, 101)).toEqual([1, expect.stringContaining("may be that of a former primary")]);
+    expect(await choice(old, 101, [1, 3])).toEqual([3, null]);
   });
 });
 
