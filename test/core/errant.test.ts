@@ -4,7 +4,7 @@ import { divergenceOf } from "#shared/core/cluster/errant.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { Errant } from "#shared/domain/errant.ts";
 import { type MemberServerReport, NOTHING_SAID } from "#shared/domain/messages.ts";
-import { type Cluster, MEMBERS, runningCluster } from "./builders.ts";
+import { type Cluster, MEMBERS, runningCluster, setDurable } from "./builders.ts";
 import { live, say, serverOf } from "./living.ts";
 
 const FLUSHED: Errant = {
@@ -15,7 +15,7 @@ const FLUSHED: Errant = {
   isHarmless: true,
 };
 
-function withErrant(errant: Errant, more: Partial<MemberServerReport> = {}): Cluster {
+function withErrant(errant: Errant | undefined, more: Partial<MemberServerReport> = {}): Cluster {
   const cluster = runningCluster();
   for (const host of MEMBERS) say(cluster, host, { protocol: 3, server: { engine: "mariadb" } });
   const { position } = serverOf(cluster, "db2");
@@ -47,6 +47,23 @@ test("nor is one that needs a binary log which the primary has purged", () => {
   say(cluster, "db1", { server: { health: { ...NOTHING_SAID, logStart: "0/B" } } });
   live(cluster, 2_000);
   expect(divergence(cluster, "db2")?.mayRepair).toBe(false);
+});
+
+// Spec: REBUILD-4
+test.each([
+  ["changed no data", FLUSHED, undefined],
+  ["changed data", { ...FLUSHED, isHarmless: false }, [{ amount: { bytes: 1 } }]],
+  ["are never named", undefined, [{}]],
+])("an automatic rebuild waits to hear of transactions that %s", (_, errant, lostWrites) => {
+  const cluster = withErrant(undefined);
+  say(cluster, "db2", { rebuild: { method: "clone", hasData: true } });
+  setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRebuild: true } });
+  live(cluster, 2_000);
+  expect(cluster.state.durable.plan).toMatchObject({ member: "db2", step: { kind: "verifying" } });
+  say(cluster, "db2", { server: { health: { ...NOTHING_SAID, errant } } });
+  live(cluster, 4_000);
+  expect(cluster.state.durable.plan?.step).not.toEqual({ kind: "verifying", isRebuilt: false });
+  expect([cluster.state.durable.members["db2"]?.lostWrites]).toMatchObject([lostWrites]);
 });
 
 test("no problem of a member that can be repaired asks for a copy", () => {

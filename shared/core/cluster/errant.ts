@@ -26,6 +26,13 @@ export function divergenceOf(
   return { diverged: { primary: { member, ...endpoint }, mayRepair } };
 }
 
+/** Whether a replica has written something that may need no copy, and its agent has yet to say what. */
+export function isErrantUnread(state: ClusterState, name: MemberName): boolean {
+  const poll = state.live.hosts[name]?.poll;
+  if (!poll || poll.server?.health.errant || state.durable.members[name]?.role === "primary") return false;
+  return divergenceOf(state, poll)?.diverged.mayRepair === true;
+}
+
 /** Null if there are none, or its agent has not named them. */
 export function errantOf(
   state: ClusterState,

@@ -24,7 +24,7 @@ import { obstacleText } from "../../../domain/problems/members.ts";
 import { hasDiverged, isHeard, isReplicating, isStoppedByHost, livingPrimary } from "../datasources.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
-import { errantOf } from "../errant.ts";
+import { errantOf, isErrantUnread } from "../errant.ts";
 import type { RecoverFailure } from "../events.ts";
 import { hasApplied, idleMs, lacksRemovedLog } from "../replication.ts";
 import type { ClusterState, RecoverPlan, RecoverStep } from "../state.ts";
@@ -40,6 +40,9 @@ const TIMEOUT_MS = 30_000;
 
 /** A started server must be running within this time. */
 const STARTED_MS = 2_000;
+
+/** How long an automatic rebuild waits for an agent to name its server's errant transactions. */
+const READ_ERRANT_MS = 5_000;
 
 /** How often the transcript shows the progress of a start. */
 const TELL_EVERY_MS = 10_000;
@@ -165,6 +168,8 @@ function verify(
   // A damaged member is rebuilt as it is: it has no server that could report a position.
   if (server.isDamaged) return isRebuilt ? fail(ctx, plan, NOT_REBUILT) : beginRebuild(ctx, plan, primary);
   if (!isStandby(server.report) || !server.position) return;
+  // Otherwise writes that have changed no data would be reported as lost.
+  if (isAutoRebuilding(ctx) && isErrantUnread(ctx, name) && waited < READ_ERRANT_MS) return;
   emit(ctx, { kind: "recovery-verified", op, member: name }, op);
   const isDiverged = hasDiverged(ctx, name);
   if (!isDiverged && !mustBeRebuilt(ctx, name)) return beginFollowing(ctx, plan, { primary, isRebuilt });
