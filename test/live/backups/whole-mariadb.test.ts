@@ -10,11 +10,12 @@ import {
   openSync,
   readdirSync,
   readFileSync,
+  realpathSync,
   renameSync,
   writeFileSync,
   writeSync,
 } from "node:fs";
-import { join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { NotInstalled } from "../../../harness/binaries.ts";
 import { MARIADB, optionFileOf } from "../../../harness/mariadb.ts";
@@ -85,6 +86,23 @@ test("every kind of table is backed up and restored, compressed too, and the key
   await asReleased(copies, (data) => renameSync(join(plain, "data"), data));
   expect(await copies.restore()).toMatchObject({ ok: true });
   expect(await copies.counts(TABLES)).toEqual(WHOLE);
+});
+
+test("a restored member can create the tables again that it had outside its data directory", async () => {
+  const outside = copies.place("later");
+  const creations = ["InnoDB", "MyISAM"].map(
+    (engine) => `CREATE TABLE app.later_${engine} ENGINE = ${engine} DATA DIRECTORY = '${outside}' SELECT 1 AS n`,
+  );
+  await sql(copies.target, "SET sql_log_bin = 0", ...creations);
+  const restored = await copies.restore();
+  expect(await copies.counts(TABLES)).toEqual(WHOLE);
+  await sql(copies.target, "SET sql_log_bin = 0", ...creations);
+  const old = /before it is (\S+)/.exec(restored.detail!)![1]!;
+  const files = [
+    readFileSync(join(old, "app/later_InnoDB.isl"), "utf8"),
+    realpathSync(join(old, "app/later_MyISAM.MYD")),
+  ];
+  for (const file of files) expect([basename(dirname(file)), existsSync(file)]).toEqual([basename(old), true]);
 });
 
 test("a copy is prepared with this host's keys, and with other keys it is refused", async () => {

@@ -9,6 +9,7 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import { commitTimesText } from "#shared/domain/commit-times.ts";
 import { errantText } from "#shared/domain/errant.ts";
+import { jobOf } from "../../../backup/job.ts";
 import { lockData } from "../../../state/lock.ts";
 import { sizeOf, syncDirectory } from "../../../os/files.ts";
 import { serverProcesses } from "../../../os/processes.ts";
@@ -24,7 +25,7 @@ import type { RebuildOptions } from "../options.ts";
 import { readDefaults } from "../server/defaults.ts";
 import { isWithoutTables, readMetadata } from "../server/metadata.ts";
 import { type Program, startServer } from "../server/start.ts";
-import { filesOutside, LogOutside } from "./outside.ts";
+import { filesOutside, LogOutside, putTablesAside } from "./outside.ts";
 import { emptiedTables, emptiedText, TABLES_TIMEOUT_MS, whyUnreadable } from "./tables.ts";
 import { repeat } from "../../../os/wait.ts";
 
@@ -131,6 +132,8 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
     await rm(places.old, { recursive: true, force: true });
     return how;
   }
+  const job = jobOf(options.runAs, AbortSignal.timeout(TABLES_TIMEOUT_MS), { warn: control.warn });
+  await putTablesAside(job, places.old, data);
   const done = `${how}; the data directory before it is ${places.old}`;
   return control.found ? `${done}. ${whereErrant(control.found, places, join(allowed.keepDirectory, moment))}` : done;
 }
