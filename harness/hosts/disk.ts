@@ -24,13 +24,13 @@ export function makeDirectoryForDisks(): string {
 
 export class Disk {
   readonly file: string;
-  readonly #directory: string;
+  readonly directory: string;
   #holder: ChildProcess | null = null;
 
   /** Makes the file with the contents of the directory, over which it is to be mounted. */
   constructor(file: string, directory: string) {
     this.file = file;
-    this.#directory = directory;
+    this.directory = directory;
     execFileSync("mkfs.ext4", ["-q", "-m", "0", "-d", directory, file, SIZE], LIMIT);
   }
 
@@ -66,6 +66,6 @@ export class Disk {
 
   /** A directory that only this file system has: were it not mounted, the mount point would name the machine's own. */
   get #inside(): string {
-    return `/proc/${this.#holder?.pid ?? "none"}/root${this.#directory}/lost+found`;
+    return `/proc/${this.#holder?.pid ?? "none"}/root${this.directory}/lost+found`;
   }
 }

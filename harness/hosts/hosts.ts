@@ -7,6 +7,7 @@ import { makeDirectoryForDisks } from "./disk.ts";
 import { hostImage } from "./image.ts";
 import { ip, Machine, type Site } from "./machine.ts";
 import { Network } from "./network.ts";
+import { Storage } from "./storage.ts";
 
 const NAMES = ["mon1", "db1", "db2", "db3", "app1", "mon2", "db4"] as const;
 export type HostName = (typeof NAMES)[number];
@@ -32,7 +33,7 @@ export interface HostOptions {
   hasStandby?: boolean;
   /** With db4. */
   hasFourth?: boolean;
-  /** Each host has a file system of its own, which can fail. */
+  /** Each host has a file system of its own, and the database hosts share another. All can fail. */
   hasDisks?: boolean;
 }
 
@@ -43,6 +44,7 @@ export class Hosts {
   /** Those that are powered on together. */
   readonly all: Machine[];
   readonly network: Network;
+  readonly storage: Storage | null;
   readonly #site: Site;
 
   constructor({ hasStandby = false, hasFourth = false, hasDisks = false }: HostOptions = {}) {
@@ -50,7 +52,9 @@ export class Hosts {
     // An overlay needs a disk.
     const directory = mkdtempSync("/var/tmp/interrex-hosts-");
     const disks = hasDisks ? makeDirectoryForDisks() : null;
-    this.#site = { name: `rex${directory.slice(-6)}`, directory, image, cgroups: cgroups(), disks };
+    const storage = disks === null ? null : new Storage(join(disks, "storage"), join(directory, "storage"));
+    this.storage = storage;
+    this.#site = { name: `rex${directory.slice(-6)}`, directory, image, cgroups: cgroups(), disks, storage };
     this.network = new Network(this.#site);
     this.share = join(directory, "share");
     mkdirSync(this.share);
@@ -65,12 +69,16 @@ export class Hosts {
   }
 
   async powerOn(): Promise<void> {
+    await this.storage?.mount();
     await Promise.all(this.all.map((machine) => machine.powerOn()));
   }
 
   /** Leaves nothing behind but the image. */
   async remove(): Promise<void> {
+    // No process ends while it writes to storage that is stalled.
+    this.storage?.losePower();
     await Promise.all(Object.values(this.at).map((machine) => machine.remove()));
+    await this.storage?.unmount();
     await this.network.stop();
     ip("netns", "del", this.#site.name);
     for (const path of [this.#site.directory, this.#site.disks])

@@ -7,7 +7,7 @@ import { fetchOnce, runShown } from "../fetch/cache.mjs";
 const INSTALLED = "systemd systemd-sysv dbus ifupdown iproute2 procps logrotate locales ca-certificates nftables";
 /** These lie in apt's cache, so that hosts without a way out can install them. */
 const CACHED =
-  "postgresql postgresql-client mariadb-server mariadb-backup nodejs ansible-core openssh-server keepalived";
+  "postgresql postgresql-client mariadb-server mariadb-backup nodejs ansible-core openssh-server keepalived pgbackrest zstd";
 
 const LISTS = "var/lib/apt/lists";
 
@@ -21,7 +21,7 @@ export const ENVIRONMENT = {
 /** Returns its directory. The first call takes minutes, and 1 GB. */
 export function hostImage(): string {
   return join(
-    fetchOnce("hosts-trixie-2", (directory: string) => makeImage(join(directory, "root"))),
+    fetchOnce("hosts-trixie-3", (directory: string) => makeImage(join(directory, "root"))),
     "root",
   );
 }

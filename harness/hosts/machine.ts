@@ -16,6 +16,7 @@ import { dirname, join } from "node:path";
 import { until } from "../until.ts";
 import { Disk } from "./disk.ts";
 import { ENVIRONMENT } from "./image.ts";
+import { STORAGE, type Storage } from "./storage.ts";
 
 /** The exit status by which systemd-nspawn asks for the next boot. */
 const REBOOT = 133;
@@ -32,6 +33,8 @@ export interface Site {
   cgroups: string;
   /** Where the hosts' own file systems are; null if they use this machine's. */
   disks: string | null;
+  /** What the database hosts mount as `STORAGE`. */
+  storage: Storage | null;
 }
 
 export interface Ran {
@@ -45,6 +48,7 @@ const BOOT = `set -e
 echo $$ > "$GROUP/cgroup.procs"
 [ "$CGROUPS" = /sys/fs/cgroup ] || mount --bind "$CGROUPS" /sys/fs/cgroup
 [ -z "$LOOP" ] || mount -o loop,noatime,discard "$LOOP" "$DISK"
+[ -z "$SHARED" ] || mount -o loop,noatime,discard "$SHARED" "$SHARED_AT"
 # Without xino, a directory on such a disk would get another inode number with each boot.
 mount -t overlay overlay -o "xino=on,lowerdir=$IMAGE,upperdir=$DISK/upper,workdir=$DISK/work" "$DISK/root"
 mkdir -p /run/systemd/nspawn
@@ -173,7 +177,9 @@ export class Machine {
     const env = { ...ENVIRONMENT, GROUP: this.#group, CGROUPS: cgroups, IMAGE: image, DISK: this.#directory };
     const nspawn = { SYSTEMD_NSPAWN_UNIFIED_HIERARCHY: "1", SYSTEMD_NSPAWN_LOCK: "0" };
     const mac = `02:77:00:00:00:${this.address.split(".").at(-1)}`;
+    const storage = this.name.startsWith("db") ? this.#site.storage : null;
     const words = [
+      ...(storage ? ["--bind", `${storage.directory}:${STORAGE}`] : []),
       "--machine",
       this.name,
       "--network-namespace-path",
@@ -204,7 +210,7 @@ export class Machine {
       ip("-n", bridge, "link", "set", this.name, "master", this.bridge, "up");
       const log = openSync(join(this.#directory, "console.log"), "a");
       const child = spawn("unshare", ["--mount", "sh", "-c", BOOT, "sh", ...words], {
-        env: { ...env, ...nspawn, LOOP: this.disk?.file },
+        env: { ...env, ...nspawn, LOOP: this.disk?.file, SHARED: storage?.file, SHARED_AT: storage?.directory },
         stdio: ["ignore", log, log],
       });
       closeSync(log);

@@ -1,6 +1,6 @@
 /** MySQL on test hosts. Debian has none, so conda-forge's build is laid out like Ubuntu's package. */
 import { execFile } from "node:child_process";
-import { existsSync } from "node:fs";
+import { existsSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { createConnection } from "mysql2/promise";
@@ -9,7 +9,8 @@ import type { Hosts } from "./hosts.ts";
 import type { Machine } from "./machine.ts";
 
 const INSTALL = `useradd --system mysql
-install -d -o mysql -g mysql -m 750 /var/lib/mysql /var/log/mysql
+install -d -o mysql -g mysql -m 750 /var/lib/mysql /var/lib/mysql-keyring /var/log/mysql
+install -o mysql -g mysql -m 600 /dev/null /var/lib/mysql-keyring/keys
 mkdir -p /etc/mysql/mysql.conf.d
 echo '!includedir /etc/mysql/mysql.conf.d/' > /etc/mysql/my.cnf
 cat > /etc/mysql/mysql.conf.d/mysqld.cnf <<END
@@ -39,12 +40,19 @@ END
 /share/mysql/bin/mysqld --initialize-insecure
 systemctl enable --now mysql`;
 
+/** Each host has a keyring of its own. */
+const KEYRING = {
+  "bin/mysqld.my": { components: "file://component_keyring_file" },
+  "lib/plugin/component_keyring_file.cnf": { path: "/var/lib/mysql-keyring/keys", read_only: false },
+};
+
 /** Starts an empty server on each database host. */
 export async function installMysql({ share, all }: Hosts): Promise<void> {
   const prefix = dirname(mysqlDirectory());
   if (!existsSync(join(prefix, "conda-meta")))
     throw new Error(`the MySQL in ${prefix} is not conda-forge's, which brings its libraries: set ${MYSQL_VARIABLE}`);
   await promisify(execFile)("cp", ["-a", prefix, join(share, "mysql")], { timeout: 300_000 });
+  for (const [file, json] of Object.entries(KEYRING)) writeFileSync(join(share, "mysql", file), JSON.stringify(json));
   await Promise.all(all.filter(({ name }) => name.startsWith("db")).map((host) => host.type(INSTALL)));
 }
 

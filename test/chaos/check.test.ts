@@ -1,6 +1,6 @@
 /** The checker of `npm run chaos`, on histories that are written by hand. */
 import { describe, expect, test } from "vitest";
-import type { Alarm, Entry, Sample, Write } from "./history.ts";
+import type { Alarm, Entry, Sample, Span, Write } from "./history.ts";
 import { reportOf } from "./report.ts";
 
 const MEMBERS = ["db1", "db2"];
@@ -22,6 +22,7 @@ function write(server: string, at: number, more: Partial<Write> = {}): Write {
     id: at,
     sentMs: at * 1_000 - 5,
     atMs: at * 1_000,
+    wallMs: at * 1_000,
     server,
     life: "a",
     ...more,
@@ -32,16 +33,22 @@ function fault(at: number, grace = 0): Entry {
   return { kind: "fault", atMs: at * 1_000, fault: "power-off", host: "db1", graceMs: grace * 1_000 };
 }
 
-type Ending = { rows?: Record<string, number[]>; online?: string[]; endMs?: number };
+interface Ending {
+  rows?: Record<string, number[]>;
+  checksums?: Record<string, Record<string, string>>;
+  online?: string[];
+  endMs?: number;
+}
 
 /** Unless `rows` says otherwise, every member has exactly what was acknowledged. */
-function whole(entries: Entry[], { rows = {}, online = MEMBERS, endMs = 0 }: Ending = {}): Entry[] {
+function whole(entries: Entry[], { rows = {}, checksums = {}, online = MEMBERS, endMs = 0 }: Ending = {}): Entry[] {
   const writes = entries.filter((entry) => entry.kind === "write");
   const end: Entry = { kind: "end", atMs: Math.max(endMs, ...writes.map(({ atMs }) => atMs)), online };
   const copies = MEMBERS.map((server): Entry => ({
     kind: "rows",
     server,
     ids: rows[server] ?? writes.map(({ id }) => id),
+    checksums: { t: "alike", ...checksums[server] },
   }));
   return [START, ...entries, end, ...copies];
 }
@@ -68,6 +75,42 @@ test.each([
   ["an unacknowledged row on one", { db1: [1, 2, 7] }, ["not-healed"]],
 ])("%s", (_, rows, checks) => {
   expect(failed(whole(FAILOVER, { rows }))).toEqual(checks);
+});
+
+test.each([
+  ["other rows in a table", { db1: { t: "other" } }],
+  ["a table that another member lacks", { db2: { made: "empty" } }],
+])("a member with %s is unequal", (_, checksums) => {
+  expect(failed(whole(FAILOVER, { checksums }))).toEqual(["unequal-members"]);
+});
+
+test.each([
+  ["what was acknowledged by then", 5_000, { ids: [1] }, []],
+  ["a row that was never acknowledged, and has survived", 5_000, { ids: [1, 2] }, []],
+  ["a row that was under way", 6_998, { ids: [1, 7] }, []],
+  ["no row that was under way", 6_998, { ids: [1] }, []],
+  ["a row too few", 8_000, { ids: [1] }, ["wrong-recovery"]],
+  ["a later row", 5_000, { ids: [1, 7] }, ["wrong-recovery"]],
+  ["a row that a failover has given up", 5_000, { ids: [1, 3] }, ["wrong-recovery"]],
+  ["no server", 5_000, { why: "not-recoverable" }, ["unrecoverable"]],
+])("a recovery with %s", (_, toWallMs, result, checks) => {
+  const recovery: Entry = { kind: "recovery", atMs: 9_000, host: "db1", toWallMs, ...result };
+  expect(failed(whole([...FAILOVER, recovery], { rows: { db1: [1, 2, 7], db2: [1, 2, 7] } }))).toEqual(checks);
+});
+
+test("one window must have all of the run", () => {
+  const span = (fromWallMs: number, toWallMs: number) => ({ fromWallMs, toWallMs });
+  const judged = (...shown: Span[]) =>
+    failed(whole([...FAILOVER, { kind: "windows", atMs: 9_000, shown, wanted: span(1, 7) }]));
+  expect(judged(span(0, 8))).toEqual([]);
+  for (const shown of [[], [span(2, 8)], [span(0, 6)], [span(0, 3), span(4, 8)]])
+    expect(judged(...shown)).toEqual(["unrecoverable"]);
+});
+
+test("a command may fail only where a fault disturbs it", () => {
+  const judged = (mustWork: boolean) =>
+    failed(whole([...FAILOVER, { kind: "refused", atMs: 8_000, why: "", mustWork }]));
+  expect([judged(false), judged(true)]).toEqual([[], ["failed-command"]]);
 });
 
 test.each([

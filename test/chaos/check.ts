@@ -1,5 +1,6 @@
 /** Judges a history. It imports nothing of the product, and reads none of its logs. */
 import { alarmsOf, standingAt, WRITES_LOST } from "./alarms.ts";
+import { failedCommands, unequalMembers, unrecoverable, wrongRecoveries } from "./check-data.ts";
 import { clockOf, entriesOf, type Entry, type Write } from "./history.ts";
 
 export type Check =
@@ -7,6 +8,10 @@ export type Check =
   | "two-writers"
   | "outage"
   | "not-healed"
+  | "unequal-members"
+  | "wrong-recovery"
+  | "unrecoverable"
+  | "failed-command"
   | "growth"
   | "silent-outage"
   | "silent-loss"
@@ -37,6 +42,10 @@ export function violationsOf(history: readonly Entry[]): Violation[] {
     ...as("two-writers", twoWriters(history)),
     ...as("outage", longOutages(history)),
     ...as("not-healed", notHealed(history)),
+    ...as("unequal-members", unequalMembers(history)),
+    ...as("wrong-recovery", wrongRecoveries(history)),
+    ...as("unrecoverable", unrecoverable(history)),
+    ...as("failed-command", failedCommands(history)),
     ...(entriesOf(history, "listening").length === 0
       ? []
       : [

@@ -11,6 +11,8 @@ import type { Machine } from "../../harness/hosts/machine.ts";
 import { administer, installMysql } from "../../harness/hosts/mysql.ts";
 import { outlastsRepair } from "../../harness/problems.ts";
 import { until } from "../../harness/until.ts";
+import { prepareHosts, setUpBackups } from "./backups.ts";
+import { DATABASES } from "./database.ts";
 import type { Sample } from "./history.ts";
 
 /** That the dataservice heals without a person is a subject of the run. */
@@ -69,6 +71,7 @@ export class Dataservice extends Installation {
   async install(): Promise<void> {
     const { mon1, mon2, db1, app1 } = this.at;
     for (const host of this.coordinators) await host.type(ALLOW_RECEIVER);
+    await prepareHosts(this);
     await this.follow("install/postgresql.md", "1.");
     const page = `install/${this.engine === "postgres" ? "postgresql" : "mariadb"}.md`;
     const setUp = (host: Machine) =>
@@ -93,7 +96,14 @@ export class Dataservice extends Installation {
       await this.rex("set sync_site remote");
       await this.hosts.network.delay([...this.sites.west, app1], LINK_ROUND_TRIP_MS / 2, 0);
     }
-    if (this.engine === "postgres") await this.#allowCopies();
+    await setUpBackups(this);
+    // Before the tables, so that the first recoveries replay their creation.
+    await until("the first backup", { deadlineMs: 120_000, everyMs: 2_000 }, async () => {
+      const { status, output } = await mon1.run("rex backup");
+      return status === 0 ? { found: true } : { missing: output };
+    });
+    await this.#untilWell();
+    await this.#createTables();
     await this.rex(
       `set ${Object.entries(SETTINGS)
         .map(([key, value]) => `${typedName(key)} ${value}`)
@@ -109,6 +119,13 @@ export class Dataservice extends Installation {
     await this.#untilWell();
     // The image's dpkg syncs nothing.
     await Promise.all(this.hosts.all.map((host) => host.type("sync -f /")));
+  }
+
+  async primary(): Promise<Machine> {
+    const { primary } = await this.status();
+    const host = this.members.find(({ name }) => name === primary);
+    if (!host) throw new Error("there is no primary");
+    return host;
   }
 
   /** The members in a member's site, and the name of the other. */
@@ -176,13 +193,10 @@ export class Dataservice extends Installation {
     ]);
   }
 
-  /** Setup allows only `pg_rewind`. */
-  async #allowCopies(): Promise<void> {
-    const allow = `sed -i 's/^rebuild = .*/rebuild = "clone"/' /etc/interrex/agent.toml; systemctl restart interrex-agent`;
-    await this.rex("set policy maintenance");
-    await Promise.all(this.members.map((host) => host.type(allow)));
-    await this.rex("set policy automatic");
-    await this.#untilWell();
+  async #createTables(): Promise<void> {
+    const [primary, sql] = [await this.primary(), DATABASES[this.engine].schema];
+    if (this.engine !== "postgres") await administer(primary, sql);
+    else await primary.type("runuser -u postgres -- psql -Xq -v ON_ERROR_STOP=1 app", sql);
   }
 
   async #untilWell(): Promise<void> {

@@ -1,5 +1,6 @@
 /** What can happen to a host. Each fault returns its repair, if it needs one. */
 import type { Machine } from "../../harness/hosts/machine.ts";
+import { STORAGE } from "../../harness/hosts/storage.ts";
 import type { Random } from "../../sim/random.ts";
 import type { Dataservice } from "./dataservice.ts";
 
@@ -31,6 +32,16 @@ function cut({ hosts: { network } }: Dataservice, side: Machine | Machine[], oth
 async function powerOff(hosts: Machine[]): Promise<Repair> {
   await Promise.all(hosts.map((each) => each.powerOff()));
   return () => Promise.all(hosts.map((each) => each.powerOn()));
+}
+
+/** The archive's newest whole file. A member still has what was in it. */
+const NEWEST = `find ${STORAGE}/alpha/archive -type f -regextype egrep -regex '.*(binlog.zst|-[0-9a-f]{40}.zst)' -printf '%f %p\\n' |
+  sort | tail -n 1 | cut -d ' ' -f 2`;
+
+/** The file may get another name meanwhile. The repair only makes the fault last: the agents must do it. */
+async function spoil(host: Machine, how: string): Promise<Repair> {
+  await host.type(`for try in 1 2 3 4; do file=$(${NEWEST}); ${how} && exit; done; exit 1`);
+  return () => {};
 }
 
 async function command(host: Machine, line: string): Promise<void> {
@@ -78,6 +89,31 @@ export const FAULTS = {
     return () => disk!.setStalled(false);
   },
   switch: (_, { at }) => command(at.mon1, "rex switch"),
+  backup: (_, { at }) => command(at.mon1, "rex backup"),
+  verify: (_, { at }) => command(at.mon1, "rex backup verify"),
+  /** Only the member that has made a MySQL backup has its keys. */
+  restore: ({ name }, { at, engine }) =>
+    command(
+      at.mon1,
+      `rex ${engine === "mysql" ? `datasource ${name}` : ""} backup; rex --yes datasource ${name} restore`,
+    ),
+  provision: ({ name }, { at }) => command(at.mon1, `rex --yes datasource ${name} provision`),
+  "full-archive": async (_, { hosts: { storage } }) => {
+    await storage!.setFull(true);
+    return () => storage!.setFull(false);
+  },
+  "stalled-archive": (_, { hosts: { storage } }) => {
+    storage!.setStalled(true);
+    return () => storage!.setStalled(false);
+  },
+  "unmount-archive": async (host) => {
+    await host.type(`mount -t tmpfs -o ro empty ${STORAGE}`);
+    return () => host.type(`umount --lazy ${STORAGE}`);
+  },
+  "delete-archived": (host) => spoil(host, 'rm "$file"'),
+  /** pgBackRest's listing shows only that a file is empty. */
+  "cut-archived": (host, { engine }) =>
+    spoil(host, `dd if=/dev/null of="$file" conv=nocreat bs=1 seek=${engine === "postgres" ? 0 : 100}`),
   "cut-sites": (_, service) => cut(service, service.sites.east, service.sites.west),
   "isolate-site": (host, service) => {
     const { inside, other } = service.siteOf(host);

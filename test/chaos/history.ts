@@ -9,9 +9,25 @@ export interface Write {
   id: number;
   sentMs: number;
   atMs: number;
+  /** The same moment as `atMs`, by the clock that the servers have. */
+  wallMs: number;
   server: string;
   life: string;
 }
+
+/** What a server's database holds. */
+export interface Contents {
+  /** The writes whose rows are there, with the right values. */
+  ids: number[];
+  /** Of each table and view, and of the definitions of routines. */
+  checksums: Record<string, string>;
+}
+
+/** `rex backup restore`. It has left a server with the rows `ids`, or has failed for the reason `why`. */
+export type Recovery = { kind: "recovery"; atMs: number; host: string; toWallMs: number } & (
+  | { ids: number[] }
+  | { why: string }
+);
 
 export interface Sample {
   kind: "sample";
@@ -42,6 +58,11 @@ export interface Alarm {
   detail: string;
 }
 
+export interface Span {
+  fromWallMs: number;
+  toWallMs: number;
+}
+
 /** So many failovers within the window are not delayed. */
 interface Budget {
   failovers: number;
@@ -56,8 +77,11 @@ export type Entry =
   /** `graceMs`: how much longer than L1's bound an outage may last from now on. */
   | { kind: "fault"; atMs: number; fault: string; host: string; graceMs: number }
   | { kind: "repair"; atMs: number; fault: string; host: string }
-  /** An operator's command, given as a fault, has failed. */
-  | { kind: "refused"; atMs: number; why: string }
+  /** An operator's command, given as a fault, has failed. `mustWork`: no other fault has disturbed it. */
+  | { kind: "refused"; atMs: number; why: string; mustWork?: boolean }
+  /** What `backups` calls recoverable, and what should be. */
+  | { kind: "windows"; atMs: number; shown: Span[]; wanted: Span }
+  | Recovery
   | { kind: "person"; atMs: number; why: string }
   | Sample
   /** The receiver of webhooks has started. */
@@ -68,7 +92,7 @@ export type Entry =
   /** The clients stop writing. */
   | { kind: "end"; atMs: number; online: string[] }
   /** All rows of a server, after the end. */
-  | { kind: "rows"; server: string; ids: number[] };
+  | ({ kind: "rows"; server: string } & Contents);
 
 export function entriesOf<Kind extends Entry["kind"]>(history: readonly Entry[], kind: Kind) {
   return history.filter((entry): entry is Extract<Entry, { kind: Kind }> => entry.kind === kind);

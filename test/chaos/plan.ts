@@ -2,8 +2,8 @@
 import { seededRandom, type Random } from "../../sim/random.ts";
 import type { FaultName } from "./faults.ts";
 
-/** Which host that is, is decided when the fault strikes. `coordinator`: the one that decides. */
-export type Role = "primary" | "replica" | "coordinator" | "standby";
+/** Which host that is, is decided when the fault strikes. `coordinator`: the one that decides. `storage`: that of backups and archive. */
+export type Role = "primary" | "replica" | "coordinator" | "standby" | "storage";
 
 export interface Step {
   fault: FaultName;
@@ -13,6 +13,8 @@ export interface Step {
   lastsMs: number;
   /** L1 does not apply: too few are left, so writes may stop until the repair. */
   isBeyondL1?: boolean;
+  /** A command that nothing disturbs, and that has no reason to fail. */
+  mustWork?: boolean;
 }
 
 export interface Episode {
@@ -47,11 +49,49 @@ const OF_MEMBERS = [
 /** A fault up to this length ends on time, often in the middle of a failover. A longer one lasts until clients write. */
 export const MAX_BRIEF_MS = 8_000;
 
-function episodesOf(random: Random, hasSites: boolean): Episode[] {
-  const step = (fault: FaultName, role: Role, more: Partial<Step> = {}): Step => {
+function stepsBy(random: Random) {
+  return (fault: FaultName, role: Role, more: Partial<Step> = {}): Step => {
     const lastsMs = random.chance(0.25) ? random.whole(1_000, MAX_BRIEF_MS) : random.whole(15_000, 30_000);
     return { fault, role, afterMs: 0, lastsMs, ...more };
   };
+}
+
+/** Those of backups, copies and the archive. */
+function dataEpisodesOf(random: Random): Episode[] {
+  const step = stepsBy(random);
+  const alone = { mustWork: true };
+  const soon = () => ({ afterMs: random.whole(1_000, 6_000) });
+  const [outage, meanwhile] = [{ lastsMs: 30_000 }, { afterMs: random.whole(10_000, 20_000), lastsMs: 15_000 }];
+  const episodes = {
+    backup: [step("backup", "coordinator", alone)],
+    verify: [step("verify", "coordinator", alone)],
+    "replica:restore": [step("restore", "replica", alone)],
+    "replica:provision": [step("provision", "replica", alone)],
+    "crash-in-backup": [step("backup", "coordinator"), step("power-off", "primary", soon())],
+    "switch-in-backup": [step("backup", "coordinator"), step("switch", "standby", soon())],
+    "crash-in-verify": [step("verify", "coordinator"), step("kill-server", "primary", soon())],
+    "crash-in-restore": [
+      step("restore", "replica"),
+      step("power-off", "primary", { afterMs: random.whole(5_000, 15_000), isBeyondL1: true }),
+    ],
+    "primary:unmount-archive": [step("unmount-archive", "primary")],
+    "primary:delete-archived": [step("delete-archived", "primary", outage)],
+    "primary:cut-archived": [step("cut-archived", "primary", outage)],
+    "crash-with-full-archive": [step("full-archive", "storage", outage), step("power-off", "primary", meanwhile)],
+    "crash-with-stalled-archive": [
+      step("stalled-archive", "storage", outage),
+      step("kill-server", "primary", meanwhile),
+    ],
+    "switch-with-stalled-archive": [
+      step("stalled-archive", "storage", outage),
+      step("switch", "coordinator", meanwhile),
+    ],
+  };
+  return Object.entries(episodes).map(([name, steps]) => ({ name, steps }));
+}
+
+function episodesOf(random: Random, hasSites: boolean): Episode[] {
+  const step = stepsBy(random);
   const singles = (role: Role, faults: readonly FaultName[]) =>
     faults.map((fault) => ({ name: `${role}:${fault}`, steps: [step(fault, role)] }));
   const beyond = { isBeyondL1: true };
@@ -118,18 +158,25 @@ function episodesOf(random: Random, hasSites: boolean): Episode[] {
 }
 
 const namesOf = (hasSites: boolean): string[] => episodesOf(seededRandom(0), hasSites).map(({ name }) => name);
-export const EPISODES = namesOf(false);
+export const DATA_EPISODES = dataEpisodesOf(seededRandom(0)).map(({ name }) => name);
+export const EPISODES = [...namesOf(false), ...DATA_EPISODES];
 export const SITE_EPISODES = namesOf(true);
 
-/** Without end: those that are `named`, in their order, or else all, shuffled for each round. */
+/** Without end: those that are `named`, in their order, or else all, shuffled for each round. Every second one is about data. */
 export function* planOf(seed: number, named?: readonly string[], hasSites = false): Generator<Episode, never> {
   const random = seededRandom(seed);
-  for (let round = 0; ; round += 1) {
+  const ofData = random.fork("data");
+  for (let round = 0, data: Episode[] = []; ; round += 1) {
     const all = episodesOf(random, hasSites);
-    const pick = (name: string) => all.filter((episode) => episode.name === name);
+    const pick = (name: string) => [...all, ...dataEpisodesOf(ofData)].filter((episode) => episode.name === name);
     const shuffled = random.shuffled(all.filter(({ name }) => name !== "upgrade"));
     // Once and early: it restarts everything, and would hide a leak.
     if (round === 0) shuffled.splice(random.whole(2, 6), 0, ...pick("upgrade"));
-    yield* named?.flatMap(pick) ?? shuffled;
+    for (const episode of named?.flatMap(pick) ?? shuffled) {
+      yield episode;
+      if (named || hasSites) continue;
+      if (data.length === 0) data = ofData.shuffled(dataEpisodesOf(ofData));
+      yield* data.splice(0, 1);
+    }
   }
 }

@@ -1,13 +1,16 @@
-/** Faults in the product that show that each check can fail. All are for PostgreSQL. */
+/** Faults in the product that show that each check can fail. */
 import { execFileSync } from "node:child_process";
 import { cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import type { EngineName } from "#shared/domain/position.ts";
 import { ROOT } from "../../harness/hosts/page.ts";
 import { plant, type Patch } from "../mutants/fault.ts";
 import type { Check } from "./check.ts";
 
 export interface Planted {
   patches: Omit<Patch, "id">[];
+  /** PostgreSQL, unless it says otherwise. */
+  engine?: EngineName;
   /** The episode and the time that bring it out. */
   only: string[];
   minutes: number;
@@ -59,6 +62,30 @@ const NOTHING_IS_RESOLVED = {
   replace: 'events.slice().push({ kind: "problem-resolved"',
 };
 
+const COPY_EMPTIES_A_TABLE = {
+  file: "agent/engine/mariadb/backup.ts",
+  search: "await removeTableLinks(fresh);",
+  replace: `await removeTableLinks(fresh); await job.run(["find", fresh, "-name", "lookup.CSV", "-exec", "truncate", "-s0", "{}", "+"]);`,
+};
+
+const REPLAY_ENDS_EARLY = {
+  file: "agent/engine/postgres/recovery/replay.ts",
+  search: "recovery_target_time: momentText(target)",
+  replace: "recovery_target_time: momentText(target - 500)",
+};
+
+const NO_GAP_IS_CLOSED = {
+  file: "agent/engine/postgres/backup/gaps.ts",
+  search: "if (!archive) return found;",
+  replace: "if (!archive || found.length > 0) return [];",
+};
+
+const SOUND_TABLES_ARE_DAMAGED = {
+  file: "agent/engine/postgres/recovery/check.ts",
+  search: "fault := NULL;",
+  replace: "fault := CASE WHEN r.amname = 'brin' THEN 'unknown index' END;",
+};
+
 const SPLIT_BRAIN = {
   patches: [...COMMITS_WAIT_FOR_NOBODY, LEASE_LASTS_TOO_LONG],
   only: ["primary:isolate"],
@@ -73,6 +100,10 @@ export const PLANTED: Record<Check, Planted> = {
   "silent-outage": { patches: [NOTHING_IS_RAISED], only: ["all-hosts"], minutes: 0 },
   "silent-loss": { ...SPLIT_BRAIN, patches: [...SPLIT_BRAIN.patches, NOTHING_IS_RAISED] },
   "unresolved-alarm": { patches: [NOTHING_IS_RESOLVED], only: ["all-hosts"], minutes: 0 },
+  "unequal-members": { patches: [COPY_EMPTIES_A_TABLE], engine: "mariadb", only: ["replica:provision"], minutes: 0 },
+  "wrong-recovery": { patches: [REPLAY_ENDS_EARLY], only: ["primary:kill-interrex"], minutes: 0 },
+  unrecoverable: { patches: [NO_GAP_IS_CLOSED], only: ["primary:delete-archived"], minutes: 2 },
+  "failed-command": { patches: [SOUND_TABLES_ARE_DAMAGED], only: ["verify"], minutes: 0 },
   growth: { patches: [POLLS_LEAK], only: ["standby:isolate"], minutes: 16 },
 };
 

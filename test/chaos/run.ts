@@ -12,11 +12,12 @@ import type { Machine } from "../../harness/hosts/machine.ts";
 import { until } from "../../harness/until.ts";
 import { seededRandom, type Random } from "../../sim/random.ts";
 import { standingAt } from "./alarms.ts";
+import { Auditor } from "./auditor.ts";
 import { heldBackMs, violationsOf } from "./check.ts";
 import type { ClientOptions } from "./clients.ts";
 import { outageBoundMs, type Dataservice } from "./dataservice.ts";
 import { FAULTS, Refused } from "./faults.ts";
-import { clockOf, monotonicMs, type Entry, type Write } from "./history.ts";
+import { clockOf, entriesOf, monotonicMs, type Entry, type Write } from "./history.ts";
 import { MAX_BRIEF_MS, planOf, type Episode, type Role, type Step } from "./plan.ts";
 import type { ReceiverOptions } from "./receiver.ts";
 
@@ -26,6 +27,8 @@ const REMEDY_TIMEOUT_MS = 30_000;
 const LOOK_EVERY_MS = 4_000;
 /** After `ls` has shown that all is well. */
 const RESOLVE_TIMEOUT_MS = 60_000;
+const RECOVER_EVERY_MS = 240_000;
+const FINAL_RECOVERIES = 3;
 const RECEIVER = { host: "10.77.0.1", port: 8080 };
 
 type Child = ChildProcessByStdio<Writable, Readable, null>;
@@ -43,6 +46,7 @@ export class Run {
   readonly #options: RunOptions;
   readonly #originMs = monotonicMs();
   readonly #receiver: Child;
+  readonly #auditor: Auditor;
   #clients: Child;
   #clientStarts = 0;
   readonly #stopped = new AbortController();
@@ -63,6 +67,12 @@ export class Run {
       boundMs: outageBoundMs(),
       budget: { failovers: DEFAULT_SETTINGS.budget, windowMs: DEFAULT_SETTINGS.budgetWindowMs },
     });
+    this.#auditor = new Auditor(service, {
+      random: seededRandom(options.seed).fork("recoveries"),
+      now: () => this.#now,
+      note: (entry) => this.#note(entry),
+      say: (text) => this.#say(text),
+    });
     const told: ReceiverOptions = { ...RECEIVER, originMs: this.#originMs };
     this.#receiver = this.#start("receiver.ts", hosts.network.addAddress(RECEIVER.host), told);
     this.#clients = this.#startClients();
@@ -71,7 +81,7 @@ export class Run {
   #startClients(): Child {
     const { engine, members, at } = this.#service;
     const told: ClientOptions = {
-      isPostgres: engine === "postgres",
+      engine,
       originMs: this.#originMs,
       restarts: this.#clientStarts,
       servers: Object.fromEntries(members.map(({ name, address }) => [name, address])),
@@ -105,6 +115,7 @@ export class Run {
     this.#say("reading every server's rows");
     this.#clients.stdin.end();
     await once(this.#clients, "close");
+    await this.#auditor.recoverInTheEnd(entriesOf(this.history, "write"), FINAL_RECOVERIES);
   }
 
   stop(): void {
@@ -115,10 +126,17 @@ export class Run {
   async #playAll(): Promise<void> {
     const { seed, only, minutes } = this.#options;
     const [plan, random] = [planOf(seed, only, this.#service.hasSites), seededRandom(seed)];
+    let recoverAtMs = RECOVER_EVERY_MS;
     for (let count = 0, known = violationsOf(this.history).length; ; count += 1) {
-      const wrong = await this.#awaitHealing();
+      const wrong = (await this.#awaitHealing()) ?? (await this.#writeAtRest());
       if (wrong !== null) this.#note({ kind: "person", atMs: this.#now, why: wrong });
-      else await this.#awaitResolution();
+      else {
+        await this.#awaitResolution();
+        if (this.#now > recoverAtMs) {
+          await this.#auditor.recoverMeanwhile(entriesOf(this.history, "write"));
+          recoverAtMs = this.#now + RECOVER_EVERY_MS;
+        }
+      }
       // At once, because a later power-off may cost a host the end of its journal.
       const found = violationsOf(this.history).length;
       if (found > known) await this.#saveEvidence();
@@ -138,25 +156,26 @@ export class Run {
       const [{ fault, role, afterMs, lastsMs }, own] = [step, random.fork(String(index))];
       await this.#pause(afterMs);
       const host = this.#hostOf(role, own);
+      const where = role === "storage" ? role : host.name;
       this.#struck.add(host);
       this.#note({
         kind: "fault",
         atMs: this.#now,
         fault,
-        host: host.name,
+        host: where,
         graceMs: step.isBeyondL1 ? endMs - afterMs + HEAL_TIMEOUT_MS : 0,
       });
-      this.#say(`  ${fault} ${host.name}`);
+      this.#say(`  ${fault} ${where}`);
       const repair = await Promise.resolve(FAULTS[fault](host, this.#service, own)).catch((error: unknown) => {
         if (!(error instanceof Refused)) throw error;
-        this.#note({ kind: "refused", atMs: this.#now, why: error.message });
+        this.#note({ kind: "refused", atMs: this.#now, why: error.message, mustWork: step.mustWork === true });
         this.#say(`  ${error.message}`);
       });
       if (repair) {
         await this.#pause(lastsMs);
         if (lastsMs > MAX_BRIEF_MS && !isBeyondL1) await this.#awaitWrite();
-        this.#note({ kind: "repair", atMs: this.#now, fault, host: host.name });
-        this.#say(`  end of ${fault} ${host.name}`);
+        this.#note({ kind: "repair", atMs: this.#now, fault, host: where });
+        this.#say(`  end of ${fault} ${where}`);
         await repair();
         if (fault === "power-off-others") {
           // The network of their host is a new one.
@@ -171,7 +190,9 @@ export class Run {
 
   /** No host has two faults at once: another of its kind takes the second. */
   #hostOf(role: Role, random: Random): Machine {
-    const { members, coordinators } = this.#service;
+    const { members, coordinators, at } = this.#service;
+    // It is no host, and its faults need none.
+    if (role === "storage") return at.app1;
     const isMember = role === "primary" || role === "replica";
     const leads = (host: Machine) =>
       isMember ? host.name === this.#lastWrite?.server : !this.#standbyUrl.includes(host.address);
@@ -196,6 +217,16 @@ export class Run {
       if (!this.#hasWritten(lookedMs - 1_000)) wrong.push("no writes");
       if (wrong.length === 0) return null;
       if (this.#now > sinceMs + timeoutMs * (status?.operation ? 2 : 1)) return wrong.join(", ");
+    }
+  }
+
+  /** A replica that has restarted is out for a moment when it first opens a MEMORY table. */
+  async #writeAtRest(): Promise<string | null> {
+    try {
+      return (await this.#auditor.writeAtRest()) ? await this.#awaitHealing() : null;
+    } catch (error) {
+      this.#stopped.signal.throwIfAborted();
+      return `a write between episodes has failed (${String(error)})`;
     }
   }
 
