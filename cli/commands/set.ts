@@ -143,8 +143,8 @@ function keyOf(name: string): keyof Settings | null {
 }
 
 function settingOf(name: string, text: string): [keyof Settings, Value] {
-  // `ttl 5s` is clear. `ttl 5` is not.
-  const key = keyOf(name) ?? (/\d ?[a-z]+$/i.test(text) ? (keyOf(`${name}_ms`) ?? keyOf(`${name}_bytes`)) : null);
+  // `ttl 5s` and `ttl 0` are clear. `ttl 5` is not.
+  const key = keyOf(name) ?? (/\d ?[a-z]+$|^0$/i.test(text) ? (keyOf(`${name}_ms`) ?? keyOf(`${name}_bytes`)) : null);
   const choices = key && SETTINGS[key].choices;
   if (choices) {
     if (choices.includes(text.toLowerCase())) return [key, text.toLowerCase()];

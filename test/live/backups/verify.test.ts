@@ -107,7 +107,7 @@ test("the schedule finds a damaged backup, which then is not good and restores n
     return by === "schedule" && state !== "running";
   });
   expect(await newest()).toMatchObject({ state: "failed", code: "damaged", label: backup.label });
-  await story.rex("set verify_backup_every 0s");
+  await story.rex("set verify_backup_every 0");
   const { backups, problems = [] } = await story.cluster.status();
   expect(backups?.ageMs).toBeNull();
   expect(problems.map(({ code }) => code)).toContain("verification-failed");
