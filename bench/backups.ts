@@ -28,7 +28,7 @@ import { runRex } from "../harness/rex.ts";
 import { startReadOnly } from "../harness/server.ts";
 import { Stage } from "../harness/stage.ts";
 import { until } from "../harness/until.ts";
-import { BARE } from "./backups/bare.ts";
+import { BARE, SYNC_COPY } from "./backups/bare.ts";
 import { buildAgent } from "./build-agent.ts";
 
 const STEP_MS = 4 * 3_600_000;
@@ -71,6 +71,8 @@ try {
   await withClient(database, { port: member.port, deadlineMs: STEP_MS }, (client) =>
     fill((text) => client.query(text)),
   );
+  await shell("sync", member);
+  console.error("filled");
   const bare = BARE[database.engine];
   const local = ["--agent-config", host.configPath];
   for (let run = 0; run < runs; run += 1) {
@@ -83,7 +85,7 @@ try {
         return made?.state === "done" ? { found: true } : { missing: "it runs" };
       });
     });
-    await inScratch(() => timed("bare restore", () => shell(bare.restore, member)));
+    await inScratch(() => timed("bare restore", () => shell(`${bare.restore}\n${SYNC_COPY}`, member)));
     await inScratch(() => timed("restore", () => rex(["restore", "--to", "latest", "--into", at("into"), ...local])));
     await timed("bare verify", () => inScratch(() => shell(`${bare.restore}\n${bare.check}`, member)));
     await timed("verify", () => rex(["verify", "--here", ...local]));
@@ -137,17 +139,16 @@ function withPgbackrest(): StartOptions {
   };
 }
 
-/** Hexadecimal digits, so that the rows compress to about a half, as ordinary data does. */
+/** Hexadecimal digits that repeat after 10 MB, which is further than lz4 looks back. No recovery needs the log of this. */
 async function fill(query: (text: string) => Promise<unknown>): Promise<void> {
-  await query("CREATE TABLE digits (n int PRIMARY KEY)");
-  await query(`INSERT INTO digits VALUES ${Array.from({ length: ROWS_AT_ONCE }, (_, n) => `(${n})`).join()}`);
+  const body = Array.from({ length: 30 }, (_, part) => `md5(concat(n, '-${part}'))`).join();
+  await query("CREATE TABLE digits (n int PRIMARY KEY, body varchar(1000))");
+  await query(`INSERT INTO digits (n) VALUES ${Array.from({ length: ROWS_AT_ONCE }, (_, n) => `(${n})`).join()}`);
+  await query(`UPDATE digits SET body = concat(${body})`);
   await query("CREATE TABLE filling (id int PRIMARY KEY, body varchar(1000))");
-  for (let first = 0; first < megabytes * 1_000; first += ROWS_AT_ONCE) {
-    const body = Array.from({ length: 30 }, (_, part) => `md5(concat(n, '-${first}-${part}'))`).join();
-    await query(
-      `INSERT INTO filling SELECT ${first} + n, concat(${body}) FROM digits WHERE ${first} + n < ${megabytes * 1_000}`,
-    );
-  }
+  if (!isPostgres) await query("SET sql_log_bin = 0");
+  for (let first = 0; first < megabytes * 1_000; first += ROWS_AT_ONCE)
+    await query(`INSERT INTO filling SELECT ${first} + n, body FROM digits WHERE ${first} + n < ${megabytes * 1_000}`);
 }
 
 async function shell(script: string, member: RealMember): Promise<void> {

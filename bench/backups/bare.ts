@@ -19,6 +19,9 @@ const mysqlRestore = (server: string, client: string) => `
 
 const SYNC = 'find "$BACKUP" -exec sync {} +';
 
+/** A restore is done when a crash of the host would not damage it. */
+export const SYNC_COPY = 'find "$INTO/data" ! -type l -exec sync {} + 2>/dev/null || sync -f "$INTO"';
+
 export const BARE: Record<EngineName, BareTools> = {
   postgres: {
     backup: "pgbackrest --stanza=alpha --type=full --start-fast backup",
