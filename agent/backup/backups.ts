@@ -205,8 +205,8 @@ export class Backups {
     if (this.#directory) {
       const backup = await this.#directory.latest(job);
       this.#directory.hold(job, backup);
-      const own = command === undefined ? undefined : { script: command, variables };
-      await this.#directory.unpack(job, backup, place.directory, own, () => onCheck(backup.bytes));
+      const how = { script: command, variables, onCheck: () => onCheck(backup.bytes) };
+      await this.#directory.unpack(job, backup, place.directory, how);
       return backup.path;
     }
     if (command !== undefined) {

@@ -31,6 +31,16 @@ export interface StoredBackup {
   manifest: Manifest | null;
 }
 
+interface Unpacking {
+  /** `backup_restore_command`, which does the copying, and its variables. */
+  script?: string | undefined;
+  variables?: Record<string, string>;
+  /** The copy is deleted soon, and need not reach the disk. */
+  isScratch?: boolean;
+  /** Called before the files are read again, when the directory does not grow. */
+  onCheck?: () => void;
+}
+
 const PACKED = "data.tar.zst";
 const DELETED = ".deleted-";
 const NAMES = String.raw`ls | grep -E '^[0-9]{8}T[0-9]{9}Z-'`;
@@ -47,8 +57,8 @@ const LIST = String.raw`cd "$1" || exit; ${NAMES} | while IFS= read -r name; do 
     "$(cut -sf3 *_binlog_info data/*_binlog_info | head -n 1)" "$(tr -d '\n\t' <backup.json)"; echo
 ) 2>/dev/null; done`;
 
-/** Prints the names of the files in `$2` that are not as the backup `$1` has recorded them. They are flushed meanwhile. */
-const DIFFERENCES = String.raw`cd "$2" || exit; test -e "$1/checksums" || exit 0; test "$2" = "$1/data" || ${SYNC} &
+/** Prints the names of the files in `$2` that are not as the backup `$1` has recorded them. With `$3` they are flushed meanwhile. */
+const DIFFERENCES = String.raw`cd "$2" || exit; test -e "$1/checksums" || exit 0; test -z "$3" || ${SYNC} &
   { ${CHECKSUMS}; cat "$1/checksums"; } | sort | uniq -u | cut -d ' ' -f 3- | cut -c 3- | sort -u | head -n ${MAX_NAMED_FILES}; wait`;
 
 export class BackupDirectory {
@@ -141,18 +151,9 @@ export class BackupDirectory {
     runScript(job, 'exec 9<"$1/files" && flock -s 9 && exec sleep infinity', [backup.path]).catch(() => {});
   }
 
-  /**
-   * Fills the empty `directory`, and rejects unless every file is as it was written. `command`: `backup_restore_command`, which
-   * does the copying, with its variables. `onCheck` is called before the files are read again, when `directory` does not grow.
-   * Spec: BACKUP-3
-   */
-  async unpack(
-    job: Job,
-    backup: StoredBackup,
-    directory: string,
-    command?: { script: string; variables: Record<string, string> },
-    onCheck?: () => void,
-  ): Promise<void> {
+  /** Fills the empty `directory`, and rejects unless every file is as it was written. Spec: BACKUP-3 */
+  async unpack(job: Job, backup: StoredBackup, directory: string, how: Unpacking = {}): Promise<void> {
+    const { script, variables, isScratch, onCheck } = how;
     const { path } = backup;
     const data = join(path, "data");
     if (backup.isCompressed) {
@@ -169,15 +170,13 @@ export class BackupDirectory {
       throw damaged(path);
     });
     // A link would let the server write into the backup.
-    if (!command) await job.run(["cp", "-RLT", "--reflink=auto", data, directory]);
+    if (script === undefined) await job.run(["cp", "-RLT", "--reflink=auto", data, directory]);
     onCheck?.();
-    const changed = (await runScript(job, DIFFERENCES, [path, command ? data : directory])).trim();
+    const checked = script === undefined ? [directory, isScratch ? "" : "flush"] : [data];
+    const changed = (await runScript(job, DIFFERENCES, [path, ...checked])).trim();
     if (changed !== "") throw damaged(path, changed.replaceAll("\n", ", "));
-    if (command)
-      await runRestoreCommand(job, command.script, [data], {
-        ...command.variables,
-        INTERREX_TARGET_DIRECTORY: directory,
-      });
+    if (script !== undefined)
+      await runRestoreCommand(job, script, [data], { ...variables, INTERREX_TARGET_DIRECTORY: directory });
   }
 
   /** Retention keeps the newest backup that has this mark. */

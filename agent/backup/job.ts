@@ -62,3 +62,8 @@ export function runScript(
     onEnd,
   );
 }
+
+/** Only the server's account can read the file, and its text is in no argument. */
+export async function writePrivately(job: Job, path: string, text: string): Promise<void> {
+  await runScript(job, 'umask 077; rm -f "$1" && printf %s "$TEXT" >"$1"', [path], { TEXT: text });
+}

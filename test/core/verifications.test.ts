@@ -81,6 +81,16 @@ test("a replica proves a restore, and a restarted coordinator knows when, of wha
   expect(listed(cluster)).toEqual(["db2 done"]);
 });
 
+test("the replica that has made the backup verifies it, because it has the keys", () => {
+  const cluster = equipped();
+  for (const member of ["db2", "db3", "db1"]) {
+    begin(cluster, "backup", member);
+    end(cluster, "backup", member);
+    carryOut(cluster, "verify", member);
+  }
+  expect(listed(cluster)).toEqual(["db3 done", "db3 done", "db2 done"]);
+});
+
 test("no agent before protocol 4 is asked", () => {
   const cluster = equipped(3);
   expect(begin(cluster, "verify")).toContain("too old");

@@ -1,12 +1,11 @@
 /** Backs this host's server up with `mariadb-backup`. */
-import type { ProgramEnd } from "../../os/programs.ts";
 import type { BackupDriver, Job } from "../backup-driver.ts";
 import { assertCopiesAll, binlogBackups } from "../binlog/backup.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
 import { warning, well } from "../check-result.ts";
 import { Refusal } from "../refusal.ts";
 import { assertComplete, forgetSecrets, prepareCall } from "./backup-files.ts";
-import { damageIn, failureOf, warningsOf } from "./backup-output.ts";
+import { runTool } from "./backup-output.ts";
 import { backupCall, backupProgram, loginsOf } from "./copy-source.ts";
 
 const NAME = "mariadb-backup";
@@ -34,18 +33,6 @@ export function mariadbBackups(options: BinlogOptions): BackupDriver {
       },
     },
   };
-}
-
-async function runTool(job: Job, words: [string, ...string[]], variables?: Record<string, string>): Promise<void> {
-  const ends: ProgramEnd[] = [];
-  await job.run(words, variables, (end) => ends.push(end)).catch(() => job.signal.throwIfAborted());
-  for (const end of ends) {
-    for (const line of warningsOf(end)) job.warn(line);
-    const damage = damageIn(end);
-    if (damage !== null) throw new Refusal("damaged-pages", damage);
-    if (end.ok) return;
-  }
-  throw new Error(`${NAME}: ${ends.map(failureOf).join()}`);
 }
 
 async function copy(job: Job, options: BinlogOptions, directory: string): Promise<void> {

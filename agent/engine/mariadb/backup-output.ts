@@ -2,7 +2,9 @@
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
 import { warningsIn } from "#shared/domain/warnings.ts";
 import { lastOutput, type ProgramEnd } from "../../os/programs.ts";
+import type { Job } from "../backup-driver.ts";
 import { named, tableOfFile } from "../binlog/rebuild/tables.ts";
+import { Refusal } from "../refusal.ts";
 
 /** Rows of a table, or the password of the keys. */
 const PRIVATE = /^ ?len \d+; hex |Encryption plugin parameter/;
@@ -39,4 +41,21 @@ export function warningsOf({ output }: Pick<ProgramEnd, "output">): string[] {
   return warningsIn(output)
     .filter((line) => !NOISE.test(line) && !PRIVATE.test(line))
     .map((line) => withoutPasswords(`mariadb-backup: ${line.replace(/^(?:\[\d+\] )?[\d-]+ +[\d:]+ (?:\d+ )?/, "")}`));
+}
+
+/** Runs `mariadb-backup`, and passes its warnings on. Throws a Refusal if it has found damaged pages. */
+export async function runTool(
+  job: Job,
+  words: [string, ...string[]],
+  variables?: Record<string, string>,
+): Promise<void> {
+  const ends: ProgramEnd[] = [];
+  await job.run(words, variables, (end) => ends.push(end)).catch(() => job.signal.throwIfAborted());
+  for (const end of ends) {
+    for (const line of warningsOf(end)) job.warn(line);
+    const damage = damageIn(end);
+    if (damage !== null) throw new Refusal("damaged-pages", damage);
+    if (end.ok) return;
+  }
+  throw new Error(`mariadb-backup: ${ends.map(failureOf).join()}`);
 }

@@ -7,6 +7,7 @@ import { loose, neededOf, type Option } from "../binlog/recovery/options.ts";
 import { optionsIn } from "../binlog/server/defaults.ts";
 import { RecoveryFailure } from "../recovery-driver.ts";
 import { forgetSecrets, useOwnKeys } from "./backup-files.ts";
+import { runTool } from "./backup-output.ts";
 import { gtidText, parseGtids } from "./gtid.ts";
 
 /** Installed plugins start by themselves. These would change tables on other hosts, or judge passwords that were accepted once. */
@@ -39,7 +40,7 @@ const prepare: RecoveryDialect["prepare"] = async ({ job, place }, software) => 
       `--target-dir=${place.dataDirectory}`,
     ];
     const PATH = `${software.binDirectory}:${software.binDirectory}/../bin:${process.env["PATH"]}`;
-    await job.run(["mariadb-backup", ...words], { PATH });
+    await runTool(job, ["mariadb-backup", ...words], { PATH });
     await forgetSecrets(job, place.dataDirectory);
   }
   const position = await inData("cat ./*_binlog_info 2>/dev/null || true");

@@ -1,7 +1,7 @@
 /** Gives a recovered server a copy of the host's keyring file. It adds keys of its own, and would overwrite those of a member. */
 import { join, resolve } from "node:path";
-import { runScript } from "../../backup/job.ts";
-import { type Option, type Software, writePrivately } from "../binlog/recovery/options.ts";
+import { runScript, writePrivately } from "../../backup/job.ts";
+import type { Option, Software } from "../binlog/recovery/options.ts";
 import { RecoveryFailure, type RecoveryWork } from "../recovery-driver.ts";
 
 const KEYRING_FILE = /^keyring-(?:encrypted-)?file-data$/;

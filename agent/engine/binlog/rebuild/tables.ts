@@ -57,10 +57,11 @@ export async function whyNotWhole(ask: Ask, engine: Dialect["engine"]): Promise<
 }
 
 /** Reads a row of each table, and names those that lack a file, a key or their engine's plugin. Null if there is none. */
-export async function whyUnreadable(ask: Ask): Promise<string | null> {
+export async function whyUnreadable(ask: Ask, ignored: readonly string[] = []): Promise<string | null> {
   const unreadable: string[] = [];
   for (const row of await ask(tablesWhere(`engine IS NULL OR ${isOf(IN_FILES)}`))) {
     const parts = [textOf(row["db"]), textOf(row["name"])];
+    if (ignored.includes(parts.join("."))) continue;
     try {
       await ask(`SELECT 1 FROM ${parts.map(identifier).join(".")} LIMIT 1`);
     } catch (error) {

@@ -7,8 +7,10 @@ import { type RecoveryServer, ServerCrash } from "./server.ts";
 
 /** A damaged system tablespace would crash the server on every table. */
 const MAX_CRASHES = 10;
-/** Rows that cannot be longer than this have all their values in the index, whatever the page size is. */
-const MAX_INLINE_BYTES = 400;
+/** InnoDB moves values to pages of their own only if a row fills nearly half a page, or with compression much less. */
+const MAX_INLINE_BYTES = { plain: "@@innodb_page_size / 3", compressed: "400" };
+/** What a number or a time takes at most, and any column's length. */
+const COLUMN_BYTES = 34;
 /** The server runs without the engines whose rows are elsewhere. */
 const ELSEWHERE = /Unknown storage engine '(?:FEDERATED|SPIDER|CONNECT|SPHINX|S3)'/i;
 
@@ -54,17 +56,23 @@ export async function checkTables(server: RecoveryServer): Promise<Checked> {
 
 async function tablesIn(server: RecoveryServer, database: string): Promise<{ table: string; isWide: boolean }[]> {
   const tables = await server.ask(`SHOW FULL TABLES FROM ${identifier(database)}`);
-  const narrow = await server.ask(
-    `SELECT MIN(table_name) AS name FROM information_schema.columns WHERE table_schema = ${quoted(database)}
-      GROUP BY CAST(table_name AS BINARY)
-      HAVING SUM(COALESCE(character_octet_length, IF(numeric_precision IS NULL AND data_type NOT REGEXP 'date|time|year', 1e9, 0)))
-        <= ${MAX_INLINE_BYTES}`,
+  const where = `table_schema = ${quoted(database)}`;
+  const widths = await server.ask(
+    `SELECT MIN(table_name) AS name, SUM(${COLUMN_BYTES} +
+        COALESCE(character_octet_length, IF(numeric_precision IS NULL AND data_type NOT REGEXP 'date|time|year', 1e9, 0))) AS bytes
+      FROM information_schema.columns WHERE ${where} GROUP BY CAST(table_name AS BINARY)`,
   );
-  const names = new Set(narrow.map(({ name }) => textOf(name)));
+  const limits = await server.ask(
+    `SELECT table_name AS name,
+        IF(row_format IN ('Dynamic', 'Compact', 'Redundant'), ${MAX_INLINE_BYTES.plain}, ${MAX_INLINE_BYTES.compressed}) AS bytes
+      FROM information_schema.tables WHERE ${where}`,
+  );
+  const byName = (rows: Row[]) => new Map(rows.map(({ name, bytes }) => [textOf(name), Number(bytes)]));
+  const [widthOf, limitOf] = [byName(widths), byName(limits)];
   return tables
     .map((row) => Object.values(row).map(textOf))
     .filter(([, type]) => type !== "VIEW")
-    .map(([table = ""]) => ({ table, isWide: !names.has(table) }));
+    .map(([table = ""]) => ({ table, isWide: (widthOf.get(table) ?? Infinity) > (limitOf.get(table) ?? 0) }));
 }
 
 /** Empty if there is none. */

@@ -1,5 +1,6 @@
 /** Takes a backup of MariaDB or MySQL to a time. */
 import { freemem } from "node:os";
+import { basename } from "node:path";
 import { momentText, type RecoveryTarget } from "#shared/domain/recovery.ts";
 import { BackupDirectory, type StoredBackup } from "../../../backup/directory.ts";
 import { runScript } from "../../../backup/job.ts";
@@ -12,7 +13,7 @@ import {
 } from "../../recovery-driver.ts";
 import { Archive } from "../archive/read.ts";
 import { textOf } from "../connection/connection.ts";
-import { emptiedTables, named } from "../rebuild/tables.ts";
+import { emptiedTables, named, whyUnreadable } from "../rebuild/tables.ts";
 import { adviceOf } from "./advice.ts";
 import { checkTables } from "./check.ts";
 import type { RecoveryDialect } from "./dialect.ts";
@@ -87,20 +88,21 @@ function assertVersion({ manifest }: StoredBackup, { version, binDirectory }: So
 
 async function recover(recovery: Recovery, work: RecoveryWork): Promise<Recovered> {
   const { dialect, source, software, directory, backup, sizes } = recovery;
-  const { job, place } = work;
+  const { job, place, isScratch } = work;
   const variables = { PATH: `${software.binDirectory}:${process.env["PATH"] ?? "/usr/bin:/bin"}` };
-  const command = source.unpackCommand === undefined ? undefined : { script: source.unpackCommand, variables };
-  await directory.unpack(job, backup, place.dataDirectory, command);
+  await directory.unpack(job, backup, place.dataDirectory, { script: source.unpackCommand, variables, isScratch });
   work.onProgress({ step: "replaying", detail: "starting the server" });
   await runScript(job, `cd "$1" && rm -f ${MEMBERS_FILES}`, [place.dataDirectory]);
   const isClone = (await runScript(job, 'test ! -d "$1/#clone" || echo yes', [place.dataDirectory])) !== "";
   const { options, gtids } = await dialect.prepare(work, software);
   const server = new RecoveryServer(dialect, work, software);
   await server.configure(options, sizes, software.overrides);
-  await server.start();
+  await server.start().catch((error: Error) => {
+    throw lackOfKeyring(backup, error.message) ?? error;
+  });
   // A replica's clone has its source, with the password.
   for (const sql of ["RESET REPLICA ALL", ...dialect.becomeReplica(gtids)]) await server.ask(sql);
-  await assertWhole(server, software, isClone);
+  await assertWhole(server, recovery, isClone);
   const end = await replayTo(recovery, server);
   const prepared = await server.ask("XA RECOVER");
   return {
@@ -123,14 +125,29 @@ async function recover(recovery: Recovery, work: RecoveryWork): Promise<Recovere
 }
 
 /** Version 0.3 has called a backup good that lacks the rows of some tables. */
-async function assertWhole(server: RecoveryServer, { overrides }: Software, isClone: boolean): Promise<void> {
-  const ignored = overrides.filter(([name]) => name === "replicate-ignore-table").map(([, table]) => table);
+async function assertWhole(server: RecoveryServer, { software, backup }: Recovery, isClone: boolean): Promise<void> {
+  const ignored = software.overrides.filter(([name]) => name === "replicate-ignore-table").map(([, table]) => table);
   if (ignored.length > 0)
     server.work.job.warn(`${named(ignored)} got no changes after the backup, as ${OWN_GROUP} says`);
   const emptied = await emptiedTables((sql) => server.ask(sql), server.dialect.engine, isClone);
   const lacking = emptied.filter((table) => !ignored.some((name) => table.startsWith(`${name} (`)));
   if (lacking.length > 0)
     throw new RecoveryFailure("damaged", `the backup lacks the rows of ${named(lacking)}`, DO_WITHOUT);
+  if (server.dialect.engine !== "mysql" || backup.manifest?.keyPlugins.length === 0) return;
+  // The server starts without a key that its redo log does not need.
+  const failure = lackOfKeyring(backup, (await whyUnreadable((sql) => server.ask(sql), ignored)) ?? "");
+  if (failure) throw failure;
+}
+
+/** Each MySQL server has master keys of its own. That another host lacks them is no fault of the backup. */
+function lackOfKeyring({ path }: StoredBackup, said: string): RecoveryFailure | null {
+  if (!/keyring|master key/i.test(said)) return null;
+  const maker = basename(path).replace(/^.*?Z-/, "");
+  return new RecoveryFailure(
+    "invalid-configuration",
+    `the backup has encrypted tables, and this host's keyring lacks the master key of '${maker}'`,
+    `use that host, as \`datasource ${maker} verify\` does; or give a spare host a copy of its keyring`,
+  );
 }
 
 /** The archive is asked once more, because the server knows best where the backup stands, and whose it is. */

@@ -4,7 +4,6 @@
  */
 import { existsSync } from "node:fs";
 import { basename, join, resolve } from "node:path";
-import { runScript } from "../../../backup/job.ts";
 import type { Job } from "../../backup-driver.ts";
 import { RecoveryFailure, type RecoverySource } from "../../recovery-driver.ts";
 import { optionsIn, PROGRAM_DIRECTORIES, USUAL_DATA_DIRECTORY } from "../server/defaults.ts";
@@ -128,9 +127,4 @@ export function loose(options: readonly Option[]): Option[] {
 export function groupOf(name: string, options: readonly Option[]): string {
   const escaped = (value: string) => value.replaceAll(/["\\]/g, String.raw`\$&`).replaceAll("\n", String.raw`\n`);
   return `[${name}]\n${options.map(([option, value]) => `${option} = "${escaped(value)}"\n`).join("")}`;
-}
-
-/** Only the server's account can read the file, and its text is in no argument. */
-export async function writePrivately(job: Job, path: string, text: string): Promise<void> {
-  await runScript(job, 'umask 077; printf %s "$TEXT" >"$1"', [path], { TEXT: text });
 }

@@ -1,14 +1,14 @@
 /** The server of a recovery. It has no port and no binary log, and all its files are in the recovery's directory. */
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
-import { runScript } from "../../../backup/job.ts";
+import { runScript, writePrivately } from "../../../backup/job.ts";
 import { Deadline, within } from "../../../os/deadline.ts";
 import { processSeen } from "../../../os/processes.ts";
 import { until } from "../../../os/wait.ts";
 import { RecoveryFailure, type RecoveryWork } from "../../recovery-driver.ts";
 import { isServerRefusal, type Row, ServerConnection, textOf } from "../connection/connection.ts";
 import type { RecoveryDialect } from "./dialect.ts";
-import { groupOf, loose, type Option, OWN_GROUP, type Software, writePrivately } from "./options.ts";
+import { groupOf, loose, type Option, OWN_GROUP, type Software } from "./options.ts";
 
 const ACCOUNT_NAME = "interrex_recovery";
 /** The server makes it when it starts, so no password of the backup is needed. */

@@ -102,10 +102,6 @@ function checkArchive(options: PostgresOptions, program: string, stanza: string)
     checks.push(lacks("archive_mode", "it is off, so backups fail", "on"));
   if (!value("archive_command"))
     checks.push(lacks("archive_command", "there is none, so backups fail", `${program} archive-push %p`));
-  if (Number.parseFloat(value("archive_timeout") ?? "0") === 0) {
-    const harm = "it is off, so the last hours of a quiet server are in no archive";
-    checks.push(warning("archive_timeout", harm, "in postgresql.conf: archive_timeout = '1min'"));
-  }
   // A freeze leaves it empty.
   if ((value(KEPT_RESTORE_COMMAND) ?? value("restore_command")) === null) {
     const harm = "there is none, so a restored server gets only the WAL that the primary still has";

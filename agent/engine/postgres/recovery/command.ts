@@ -4,8 +4,7 @@
  */
 import { basename, join } from "node:path";
 import { momentText } from "#shared/domain/recovery.ts";
-import { BackupDirectory, type StoredBackup } from "../../../backup/directory.ts";
-import { runScript } from "../../../backup/job.ts";
+import { BackupDirectory, runRestoreCommand, type StoredBackup } from "../../../backup/directory.ts";
 import type { Job } from "../../backup-driver.ts";
 import {
   type RecoveryDriver,
@@ -56,14 +55,9 @@ export const planWithCommand: RecoveryDriver = async (source, job, request) => {
     recover: async (work) => {
       const { dataDirectory } = work.place;
       const variables = { PATH: [binDirectory, process.env["PATH"] ?? "/usr/bin:/bin"].filter(Boolean).join(":") };
-      if (backup)
-        await directory.unpack(
-          work.job,
-          backup,
-          dataDirectory,
-          script === undefined ? undefined : { script, variables },
-        );
-      else await runScript(work.job, script ?? "", [], { ...variables, INTERREX_TARGET_DIRECTORY: dataDirectory });
+      if (backup) await directory.unpack(work.job, backup, dataDirectory, { script, variables, isScratch });
+      else
+        await runRestoreCommand(work.job, script ?? "", [], { ...variables, INTERREX_TARGET_DIRECTORY: dataDirectory });
       const version = await work.job.run(["cat", join(dataDirectory, "PG_VERSION")]).catch(() => {
         const remedy = "set server.backup_restore_command, or give --unpack-command";
         throw new RecoveryFailure("invalid-configuration", "the restored backup is no data directory", remedy);

@@ -3,9 +3,9 @@
  * withholds WAL that creates a tablespace elsewhere (see `tablespaces.ts`).
  */
 import { join } from "node:path";
-import { runScript } from "../../../backup/job.ts";
+import { runScript, writePrivately } from "../../../backup/job.ts";
 import { shellWord } from "../../../os/shell-words.ts";
-import { type PrivateServer, writeFile } from "./server.ts";
+import type { PrivateServer } from "./server.ts";
 
 /** In the directory of the recovery. It is removed when the replay has ended. */
 export const WORKSHOP = "replay";
@@ -63,13 +63,13 @@ export class Fetcher {
       if grep -aqE '^failed|desc: CREATE [0-9]+ "/' $here/found; then echo $file $old >$here/withheld; exit ${WITHHELD}; fi
       mv ${FETCHED} "$2" || exit ${WITHHELD}; told $from`;
     await runScript(job, 'mkdir -p "$1/scan" && : >"$1/last" && : >"$1/asked"', [this.directory]);
-    await writeFile(job, join(this.directory, "fetch"), fetch);
-    await writeFile(job, join(this.directory, "restore"), restore);
+    await writePrivately(job, join(this.directory, "fetch"), fetch);
+    await writePrivately(job, join(this.directory, "restore"), restore);
   }
 
   /** No later segment is delivered. */
   endAt(number: number): Promise<void> {
-    return writeFile(this.#server.work.job, join(this.directory, "last"), `${number}\n`);
+    return writePrivately(this.#server.work.job, join(this.directory, "last"), `${number}\n`);
   }
 
   /** The newest requests, oldest first. */

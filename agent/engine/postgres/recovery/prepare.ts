@@ -4,13 +4,13 @@
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { runScript } from "../../../backup/job.ts";
+import { runScript, writePrivately } from "../../../backup/job.ts";
 import type { ServerConfig } from "../../../config.ts";
 import { RecoveryFailure, type RecoverySource } from "../../recovery-driver.ts";
 import { renderSettings, SETTINGS_FILE } from "../files/configuration.ts";
 import { packagedCluster } from "../files/packaging.ts";
 import { settingsFiles } from "../files/setting-files.ts";
-import { PORT, type PrivateServer, writeFile } from "./server.ts";
+import { PORT, type PrivateServer } from "./server.ts";
 
 /** In the data directory. Without them the server is an ordinary one. */
 export const PRIVATE_FILES = ["private.conf", "private_hba.conf"] as const;
@@ -110,19 +110,19 @@ export async function configure(server: PrivateServer, original: ReadonlyMap<str
     lc_messages: "C",
     log_timezone: "UTC",
   };
-  await writeFile(
+  await writePrivately(
     job,
     join(place.dataDirectory, rulesFile),
     "# Only the directory's owner and root reach the socket.\nlocal all all trust\n",
   );
-  await writeFile(
+  await writePrivately(
     job,
     join(place.dataDirectory, settingsFile),
     textOf("These keep a recovered server to itself.", own),
   );
   const title = "Written by `rex backup restore`. The backup's own files are in ../original.";
   const ordinary = textOf(title, { ...limits, ...carried, include_if_exists: settingsFile });
-  await writeFile(job, join(place.dataDirectory, "postgresql.conf"), ordinary);
+  await writePrivately(job, join(place.dataDirectory, "postgresql.conf"), ordinary);
 }
 
 function textOf(title: string, settings: Record<string, string>): string {

@@ -45,11 +45,6 @@ export async function findPrograms(job: Job, major: number, named: string | unde
   throw new RecoveryFailure("not-installed", found, "install it, or give --bin-directory");
 }
 
-/** The text is in no argument, because it may hold a password. */
-export async function writeFile(job: Job, path: string, text: string): Promise<void> {
-  await runScript(job, 'umask 077; rm -f "$1" && printf %s "$TEXT" >"$1"', [path], { TEXT: text });
-}
-
 export class PrivateServer {
   readonly work: RecoveryWork;
   readonly major: number;

@@ -39,6 +39,8 @@ export interface Listed {
   deed: string;
   /** Why this member cannot do it, although it is heard, has a tool and is not busy. */
   obstacle: (state: ClusterState, name: MemberName, primary: MemberName) => string | null;
+  /** The replica that comes before all others. */
+  preferred?: (state: ClusterState) => MemberName | undefined;
   /** Whether the job would have failed in this way on any host. */
   isNotOfHost?: (failed: JobRecord) => boolean;
   /** Called when its agent has reported its end. */
@@ -165,7 +167,7 @@ export function wasCalledOff({ code }: JobRecord): boolean {
   return code === "gave-way" || code === "cancelled";
 }
 
-/** A member whose last job of this kind has not failed comes first, then a replica, then the one that did the last good one. */
+/** A member whose last job of this kind has not failed comes first, then a replica, then the preferred one, then the one that did the last good one. */
 export function bestMember(state: ClusterState, row: Listed, primary: MemberName): MemberName | undefined {
   const { members, settings } = state.durable;
   const isFresh = (name: MemberName) =>
@@ -173,7 +175,8 @@ export function bestMember(state: ClusterState, row: Listed, primary: MemberName
   const rank = (name: MemberName): number => {
     const last = recordsOf(state, row.kind).find((record) => record.member === name && !wasCalledOff(record));
     if (last?.state === "failed" && !row.isNotOfHost?.(last)) return last.id + 1;
-    return name === primary ? 1 : -(last?.id ?? 0);
+    if (name === primary) return 1;
+    return name === row.preferred?.(state) ? -Number.MAX_SAFE_INTEGER : -(last?.id ?? 0);
   };
   return Object.keys(members)
     .filter((name) => isOnline(state, name) && isFresh(name) && obstacleTo(state, row, name, primary) === null)

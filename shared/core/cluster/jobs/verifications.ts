@@ -23,6 +23,8 @@ export const VERIFICATIONS: Listed = {
   kind: "verify",
   deed: "verify a backup",
   obstacle: ownObstacle,
+  // Only the host that has made a backup is sure to have its keys, and to see its storage.
+  preferred: (state) => recordsOf(state, "backup").find((backup) => backup.state === "done")?.member,
   isNotOfHost: isVerdict,
   onEnd: markBackup,
   schedule,

@@ -12,6 +12,7 @@ import { factsOfEngine, withNames } from "../engines.ts";
 import { errantOf } from "../errant.ts";
 import { waitsForNobody } from "../failover/bootstrap.ts";
 import { hasSeveralDomains } from "../gtid-domains.ts";
+import { lastGood } from "../jobs/records.ts";
 import type { ClusterState } from "../state.ts";
 import { membersLackingUnlogged, unloggedOf } from "../unlogged.ts";
 import { isRebuildDue } from "./member.ts";
@@ -87,10 +88,8 @@ function matters(state: ClusterState, member: MemberName, trouble: ProblemReport
   return code !== "not-streaming" || primary !== null;
 }
 
-function hasBackupSince({ durable }: ClusterState, wallMs: number): boolean {
-  return (durable.backups?.records ?? []).some(
-    ({ state, startedWallMs }) => state === "done" && startedWallMs > wallMs,
-  );
+function hasBackupSince(state: ClusterState, wallMs: number): boolean {
+  return (lastGood(state, "backup")?.startedWallMs ?? -Infinity) > wallMs;
 }
 
 /** A code without a row is that of a condition, which the agent words. */
