@@ -90,6 +90,8 @@ export type Phase =
       /** The operator continues without some members that may have acknowledged. What only they hold is lost. */
       mayLose: boolean;
       toSite?: SiteOrder;
+      /** While it is asking, only the answer `read-only` lets it continue. */
+      unanswered?: Unanswered;
     }
   /** The reign of `epoch` is over by `proof`, but no member can or may take over. */
   | {
@@ -102,7 +104,15 @@ export type Phase =
       code: AbortCode;
       /** The member that the operator has welcomed as the next primary. */
       welcomed: MemberName | null;
+      unanswered?: Unanswered;
     };
+
+/** The old primary's server counts as writable only because it was slow to answer, or refused the question. Spec: UPSTREAM-1 */
+export interface Unanswered {
+  /** Where it was asked, and how often. */
+  at: Endpoint;
+  times: number;
+}
 
 /**
  * An operation of several steps. Each step is a goal that any coordinator instance can continue with. Until an epoch is

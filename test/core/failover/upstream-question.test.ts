@@ -25,12 +25,12 @@ import { givenTo, listen, reasonsOf, refusalOf, type Told } from "../listening.t
 import { killServer, live, say, type Fault } from "../living.ts";
 
 /** What a host answers to the question; the others hear that the upstream is read-only. */
-function answers(value: (host: string) => string): Fault {
+function answers(value: (host: string) => string, { detail = "" } = {}): Fault {
   return {
     silent: ["db1"],
     obey: (host, { kind, id, op }) =>
       kind === "ask-upstream"
-        ? { results: [{ id, op, outcome: "done", code: "", value: value(host), detail: "" }] }
+        ? { results: [{ id, op, outcome: "done", code: "", value: value(host), detail }] }
         : undefined,
   };
 }
@@ -197,5 +197,51 @@ describe("an upstream that says it is writable", () => {
     });
     live(cluster, 5_000);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true, proof: "released" });
+  });
+});
+
+// Spec: UPSTREAM-1
+describe("an old primary whose host has booted, and whose server has counted as writable", () => {
+  const SLOW = "it lives, and was not asked: no answer in time";
+
+  /** The release of an agent from another boot is not believed, so this one reports none. */
+  function booted(detail: string, server = {}): { cluster: Cluster; told: Told } {
+    const cluster = silencedCluster();
+    const told = listen(cluster);
+    const first = answers(() => "writable", { detail });
+    live(cluster, 5_000, first);
+    expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "upstream-writable" });
+    say(cluster, "db1", { server: { phase: "closed", report: IN_RECOVERY, ...server } });
+    return { cluster, told };
+  }
+
+  const hear = (cluster: Cluster, value: string, detail = "") => {
+    const { obey } = answers(() => value, { detail });
+    live(cluster, 60_000, { obey: (host, command) => (command.kind === "fence" ? {} : obey?.(host, command)) });
+  };
+  const questions = (told: Told) => givenTo(told, "db2").filter((kind) => kind === "ask-upstream").length;
+
+  test("is replaced once it says that it is read-only, if it was only slow", () => {
+    const { cluster } = booted(SLOW);
+    hear(cluster, "read-only");
+    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true, proof: "expired" });
+  });
+
+  test.each([
+    ["it had said so itself", "", "read-only", "", 1],
+    ["it says so now", SLOW, "writable", "", 2],
+    ["it stays slow", SLOW, "writable", SLOW, 6],
+    ["it falls silent", SLOW, "no-answer", "", 6],
+  ])("is not, if %s", (_, first, value, detail, times) => {
+    const { cluster, told } = booted(first);
+    hear(cluster, value, detail);
+    expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "upstream-writable" });
+    expect([questions(told), cluster.state.durable.epoch]).toEqual([times, 1]);
+  });
+
+  test("nor if its agent reports another address", () => {
+    const { cluster, told } = booted(SLOW, { endpoint: { host: "elsewhere", port: 5432 } });
+    hear(cluster, "read-only");
+    expect([questions(told), phaseOf(cluster).kind]).toEqual([1, "vacant"]);
   });
 });

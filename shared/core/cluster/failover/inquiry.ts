@@ -12,12 +12,21 @@ import { isElectable } from "../lease/electorate.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import { isOver, resultOf } from "../operations/switchover.ts";
-import { ASK_UPSTREAM_MS, type ClusterState, type EndProof, type LiveHost, type PhaseOf } from "../state.ts";
+import {
+  ASK_UPSTREAM_MS,
+  type ClusterState,
+  type EndProof,
+  type LiveHost,
+  type PhaseOf,
+  type Unanswered,
+} from "../state.ts";
 import { abort } from "./abort.ts";
 import { eligibleMembers } from "./candidates.ts";
 
 /** A stream that has brought nothing for so long has dried up. What was on its way has arrived. */
 const DRY_MS = 1_000;
+/** How soon, and how often in all, a server is asked that gives no proper answer. */
+const AGAIN = { afterMs: 5_000, times: 6 };
 
 /**
  * Whether a reign that has ended by `proof` calls for the question. If the old primary has a duplicate agent, both may
@@ -83,7 +92,12 @@ export function inquire(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   const alarmed = isFlowing ? receiving : writable.map(({ name }) => name);
   if (alarmed.length > 0) {
     for (const name of alarmed) emit(ctx, { kind: "upstream-asked", op, member: name, answer: "writable" }, op);
-    return abort(ctx, phase, "upstream-writable", alarmed);
+    // An agent adds a detail where the server has not said so itself.
+    const isSeen = isFlowing || writable.some(({ result }) => result?.detail === "");
+    const { unanswered: before, ...rest } = phase;
+    const at = before?.at ?? ctx.durable.members[deposed]?.endpoint;
+    const unanswered = isSeen || !at ? undefined : { at, times: before?.times ?? 1 };
+    return abort(ctx, { ...rest, ...(unanswered && { unanswered }) }, "upstream-writable", alarmed);
   }
   // A replica that refuses the question has not asked.
   const isAnswered = answers.every(({ result }) => isOver(result) && result.outcome !== "refused");
@@ -92,7 +106,27 @@ export function inquire(ctx: StepContext, phase: PhaseOf<"collecting">): void {
     const answer = isOver(result) ? result.value || result.code : "no-answer";
     emit(ctx, { kind: "upstream-asked", op, member: name, answer }, op);
   }
+  if (phase.unanswered && !(unsure.length < asked.length && isStillAt(ctx, deposed, phase.unanswered)))
+    return abort(ctx, phase, "upstream-writable", unsure);
   setPhase(ctx, { ...phase, inquiry: { kind: "clear" } });
+}
+
+/**
+ * Whether a server that gave no proper answer is asked again, because its agent calls it read-only. After a boot that agent's
+ * release is not believed (ID-13), and a host that has just booted is slow.
+ */
+export function mayAskAgain(ctx: StepContext, { unanswered, deposed, proof }: PhaseOf<"vacant">): boolean {
+  const { live } = ctx;
+  if (!unanswered || unanswered.times >= AGAIN.times || live.at - live.phaseAt < AGAIN.afterMs) return false;
+  const report = live.hosts[deposed]?.poll.server?.report;
+  const isReadOnly = report?.state === "running" && report.inRecovery;
+  return isReadOnly && needsInquiry(ctx, deposed, proof) && isStillAt(ctx, deposed, unanswered);
+}
+
+/** A copy of the member at another address says nothing about the server that was asked. */
+function isStillAt({ durable }: ClusterState, name: MemberName, { at }: Unanswered): boolean {
+  const endpoint = durable.members[name]?.endpoint;
+  return endpoint?.host === at.host && endpoint.port === at.port;
 }
 
 /** How long the question may take: each replica polls for it, asks, and polls again with the answer. */

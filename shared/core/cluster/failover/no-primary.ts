@@ -7,7 +7,7 @@ import { markFailedUnlessMaintenance } from "./old-primary.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
 import type { FailoverCause } from "../events.ts";
 import type { EndProof, OperationRecord, PhaseOf } from "../state.ts";
-import { needsInquiry } from "./inquiry.ts";
+import { mayAskAgain, needsInquiry } from "./inquiry.ts";
 import { membersAwaited } from "./outage.ts";
 import { isOfTime, provenBy } from "../lease/promises.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
@@ -49,7 +49,8 @@ function nextAttempt(
   }
   if (policy !== "automatic") return holdersReturn(ctx, phase);
   const nowReleased = hasReleased(ctx, { epoch: phase.epoch, primary: deposed }) && phase.proof !== "released";
-  if (needsPerson(ctx, phase) && !(phase.code === "upstream-writable" && nowReleased)) return null;
+  const isOutdated = phase.code === "upstream-writable" && (nowReleased || mayAskAgain(ctx, phase));
+  if (needsPerson(ctx, phase) && !isOutdated) return null;
   return eligibleMembers(ctx, phase).length > 0 ? { target: null, cause: "retry" } : null;
 }
 
@@ -120,7 +121,7 @@ export function isLossBeyondLimit(ctx: StepContext, phase: Pick<PhaseOf<"vacant"
 /** Searches again for the successor of a reign whose end is already proved. Spec: STATE-5 */
 export function retrySuccession(ctx: StepContext, phase: PhaseOf<"vacant">, attempt: Attempt): number {
   const op = nextOp(ctx);
-  const { epoch, deposed } = phase;
+  const { epoch, deposed, unanswered } = phase;
   const { kind, cause, target, byOperator, isForced, mayLose = false } = attempt;
   const proof = bestProof(ctx, phase);
   if (!ctx.durable.operation) beginOperation(ctx, op, kind, byOperator);
@@ -139,6 +140,7 @@ export function retrySuccession(ctx: StepContext, phase: PhaseOf<"vacant">, atte
     byOperator,
     isForced,
     mayLose,
+    ...(unanswered && { unanswered: { ...unanswered, times: unanswered.times + 1 } }),
   });
   emitCandidates(ctx);
   return op;

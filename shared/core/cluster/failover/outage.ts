@@ -52,6 +52,8 @@ export function awaitMembers(ctx: StepContext, phase: PhaseOf<"collecting">): bo
   const { epoch, deposed, op, proof, cause } = phase;
   const isAsked = phase.byOperator || phase.target !== null || CONSEQUENCES[cause].isPlanned;
   if (isAsked || phase.salvage.kind !== "none" || ctx.durable.plan !== null) return false;
+  // The wait would forget that the old primary's server counts as writable.
+  if (phase.unanswered && phase.inquiry.kind === "asking") return false;
   const ended = { epoch, deposed, proof };
   const members = membersAwaited(ctx, ended);
   if (members.length === 0 || !isBooting(ctx)) return false;
