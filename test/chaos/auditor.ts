@@ -34,7 +34,7 @@ export class Auditor {
     [this.#service, this.#means] = [service, means];
   }
 
-  /** Writes to the tables without transactions, and has every member put them on its disk. False if there are none. */
+  /** Does the writes that a crash could damage, and has every member put them on its disk. False if there are none. */
   async writeAtRest(): Promise<boolean> {
     const { engine, members } = this.#service;
     const { now, note } = this.#means;
@@ -44,10 +44,10 @@ export class Auditor {
       withSession(engine, { path: host.pathOf("/run/mysqld/mysqld.sock") }, work);
     await on(await this.#service.primary(), async (query) => {
       const identity = await identify(engine, query);
-      for (const table of [...atRest, "keyless"]) {
+      for (const write of [...atRest, (id: number) => [insert("keyless", id)]]) {
         const [id, sentMs] = [(this.#lastId += 1), now()];
-        await query(insert(table, id));
-        if (!table.startsWith("brief_"))
+        for (const sql of write(id)) await query(sql);
+        if (!write(id).join().includes("brief_"))
           note({ kind: "write", via: identity.server, id, sentMs, atMs: now(), wallMs: Date.now(), ...identity });
       }
     });

@@ -12,8 +12,8 @@ interface Database {
   writes: Write[];
   /** DDL, of which one follows `WRITES_BETWEEN_DDL` other writes. */
   changes: Write[];
-  /** Tables without transactions. A crash may damage them, so they are written between episodes. */
-  atRest: string[];
+  /** The server does not make these durable, so they are done between episodes. */
+  atRest: Write[];
 }
 
 /** On every database host, for tablespaces. */
@@ -148,10 +148,14 @@ CREATE TABLE lookup ENGINE = CSV SELECT 'unchanged' AS word;`,
   changes: [
     made("ENCRYPTED = YES"),
     after("ALTER TABLE secret FORCE", "secret"),
+    made("PAGE_COMPRESSED = 1"),
+    after("OPTIMIZE TABLE indexed", "secret"),
+  ],
+  atRest: [
+    ...["of_myisam", "of_aria", "of_csv", "of_archive", "brief_memory", "brief_blackhole"].map(into),
     made(`DATA DIRECTORY = '${OUTSIDE}'`),
     after("OPTIMIZE TABLE elsewhere", "elsewhere"),
   ],
-  atRest: ["of_myisam", "of_aria", "of_csv", "of_archive", "brief_memory", "brief_blackhole"],
 };
 
 /** The clone plugin copies only InnoDB, and nothing from outside the data directory. */
@@ -172,7 +176,7 @@ GRANT ENCRYPTION_KEY_ADMIN ON *.* TO app;`,
     made("ROW_FORMAT = COMPACT"),
     after("ALTER INSTANCE ROTATE INNODB MASTER KEY", "secret"),
   ],
-  atRest: ["brief_myisam", "brief_csv", "brief_memory", "brief_blackhole"],
+  atRest: ["brief_myisam", "brief_csv", "brief_memory", "brief_blackhole"].map(into),
 };
 
 export const DATABASES: Record<EngineName, Database> = { postgres: POSTGRES, mariadb: MARIADB, mysql: MYSQL };

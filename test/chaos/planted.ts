@@ -64,8 +64,8 @@ const NOTHING_IS_RESOLVED = {
 
 const COPY_EMPTIES_A_TABLE = {
   file: "agent/engine/mariadb/backup.ts",
-  search: "await removeTableLinks(fresh);",
-  replace: `await removeTableLinks(fresh); await job.run(["find", fresh, "-name", "lookup.CSV", "-exec", "truncate", "-s0", "{}", "+"]);`,
+  search: "await forgetSecrets(job, fresh);",
+  replace: `await forgetSecrets(job, fresh); await job.run(["find", fresh, "-name", "lookup.CSV", "-exec", "truncate", "-s0", "{}", "+"]);`,
 };
 
 const REPLAY_ENDS_EARLY = {

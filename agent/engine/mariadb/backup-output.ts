@@ -22,6 +22,11 @@ export function damageIn({ output }: Pick<ProgramEnd, "output">): string | null 
   ];
   const innodb = tablesOf(/File (.+) seems to be corrupted/g);
   if (innodb.length > 0) return `the server that is copied has damaged pages in ${named(innodb)}: ${REPAIR}`;
+  const [unlinked] = tablesOf(/Can't open datafile (\S+)/g);
+  if (unlinked !== undefined) {
+    const remedy = `if a crash has left ${unlinked}.isl empty there, write the path of the table's file into it; or ${REPAIR}`;
+    return `the server that is copied has a table whose file cannot be opened, ${unlinked}: ${remedy}`;
+  }
   const aria = tablesOf(/aria_read \w+ from (.+) failed with error/g);
   if (aria.length === 0) return null;
   const remedy = "on the primary run ALTER TABLE ... ENGINE=InnoDB, or CHECK TABLE if it is neither of the latter";

@@ -15,7 +15,7 @@ import { assertComplete, forgetSecrets, prepareCall, useOwnKeys } from "./backup
 import { damageIn, failureOf, warningsOf } from "./backup-output.ts";
 import { backupProgram, NO_PASSWORD } from "./copy-source.ts";
 import { MARIADBD } from "./start.ts";
-import { removeTableLinks } from "../binlog/rebuild/outside.ts";
+import { relinkTables, tablesOf } from "../binlog/rebuild/linked-tables.ts";
 import { sizeOf } from "../../os/files.ts";
 import { watchGrowth, FAILED, type Copier, type Copy, type Rebuilding } from "../binlog/rebuild/rebuild.ts";
 
@@ -57,7 +57,7 @@ async function finish(control: Rebuilding, fresh: string, beganMs: number): Prom
   }
   await forgetSecrets(job, fresh);
   await assertComplete(job, fresh, options.dataDirectory);
-  await removeTableLinks(fresh);
+  await relinkTables(job, fresh, tablesOf(fresh));
   const start = await whereItBegins(control, fresh);
   return { directory: fresh, complete: (running) => tellStart(running, start) };
 }

@@ -1,6 +1,8 @@
 /** Takes a backup by `mariadb-backup` to a time. */
+import { join } from "node:path";
 import { runScript } from "../../backup/job.ts";
 import { quoted } from "../binlog/connection/connection.ts";
+import { relinkTables } from "../binlog/rebuild/linked-tables.ts";
 import type { RecoveryDialect } from "../binlog/recovery/dialect.ts";
 import { binlogRecovery } from "../binlog/recovery/driver.ts";
 import { loose, neededOf, type Option } from "../binlog/recovery/options.ts";
@@ -22,15 +24,11 @@ const PLUGINS_OFF = [
   "password-reuse-check",
 ];
 
-/** The link of a table with a `DATA DIRECTORY` leads to the member's file. Without it the server uses the copy. */
-const REMOVE_LINKS = `find "$1" -name '*.isl' -delete`;
-
 /** The names of the tool's files begin with `xtrabackup_`, and from MariaDB 11.1 on with `mariadb_backup_`. */
 const prepare: RecoveryDialect["prepare"] = async ({ job, place }, software) => {
   const inData = (script: string) => runScript(job, `cd "$1" && { ${script}; }`, [place.dataDirectory]);
   const made = await inData(String.raw`sed -n 's/^\(innodb_[a-z_]*=.*\)/--\1/p' backup-my.cnf || true`);
   const options = neededOf(optionsIn(made), software.needed, software.homeDirectory);
-  await runScript(job, REMOVE_LINKS, [place.dataDirectory]);
   // An operator's command may leave that to the restore.
   if ((await inData("grep -hs 'backup_type *= *full-backuped' ./*_checkpoints || true")) !== "") {
     await useOwnKeys(job, place.dataDirectory, new Map(options));
@@ -43,6 +41,7 @@ const prepare: RecoveryDialect["prepare"] = async ({ job, place }, software) => 
     await runTool(job, ["mariadb-backup", ...words], { PATH });
     await forgetSecrets(job, place.dataDirectory);
   }
+  await relinkTables(job, place.dataDirectory, join(place.directory, "tables"));
   const position = await inData("cat ./*_binlog_info 2>/dev/null || true");
   if (position === "")
     throw new RecoveryFailure(

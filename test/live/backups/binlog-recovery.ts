@@ -169,7 +169,14 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
     await story.cluster.host("db2").endAgent();
     await database.stop(story.member("db2"), "immediate");
     if (!isMariadb) await checkpoint();
+    // MySQL allows only directories that it was started with.
+    const outside = isMariadb
+      ? join(story.storage, "outside")
+      : join(story.member("db1").dataDirectory, "..", "outside");
+    mkdirSync(outside);
+    chmodSync(outside, 0o777);
     await onPrimary(
+      `CREATE TABLE far (n int PRIMARY KEY) ${isMariadb ? `DATA DIRECTORY = '${outside}'` : ""}`,
       "CREATE TABLE notes (n int PRIMARY KEY, body longblob)",
       "INSERT INTO notes VALUES (1, REPEAT('a long value', 20000))",
       "XA START 'early'",
@@ -180,13 +187,11 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
     await story.rex("datasource db1 backup");
     await onPrimary("XA COMMIT 'early'");
     await archived();
-    // MySQL allows only directories that it was started with.
-    const outside = isMariadb
-      ? join(story.storage, "outside")
-      : join(story.member("db1").dataDirectory, "..", "outside");
-    mkdirSync(outside);
-    chmodSync(outside, 0o777);
     await onPrimary(
+      "INSERT INTO far VALUES (1)",
+      "OPTIMIZE TABLE far",
+      "ALTER TABLE far FORCE",
+      "ALTER TABLE far ADD COLUMN more int, ALGORITHM = COPY",
       `CREATE TABLE apart (n int PRIMARY KEY) ENGINE = ${isMariadb ? "InnoDB" : "MyISAM"} DATA DIRECTORY = '${outside}'`,
       "INSERT INTO apart VALUES (1)",
       "CREATE TABLE `my``isam é` (n int PRIMARY KEY) ENGINE = MyISAM",
@@ -200,7 +205,7 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
       "SET timestamp = 1000000000",
       "INSERT INTO notes VALUES (4, 'past', 0)",
     );
-    const tables = "notes, apart, `my``isam é`";
+    const tables = "notes, far, apart, `my``isam é`";
     const sums = await askPrimary(`CHECKSUM TABLE ${tables}`);
     await onPrimary("XA START 'late'", "INSERT INTO orders VALUES (-1)", "XA END 'late'", "XA PREPARE 'late'");
     const time = await moment();

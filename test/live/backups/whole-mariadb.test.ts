@@ -5,13 +5,16 @@
 import { execFileSync } from "node:child_process";
 import {
   appendFileSync,
+  chmodSync,
   closeSync,
   existsSync,
+  mkdtempSync,
   openSync,
   readdirSync,
   readFileSync,
   realpathSync,
   renameSync,
+  rmSync,
   writeFileSync,
   writeSync,
 } from "node:fs";
@@ -66,6 +69,14 @@ function tellTool(option: string): void {
   onTestFinished(() => writeFileSync(path, before));
 }
 
+/** Until the test ends. */
+function onAnotherDisk(): string {
+  const directory = mkdtempSync("/dev/shm/interrex-outside-");
+  chmodSync(directory, 0o777);
+  onTestFinished(() => rmSync(directory, { recursive: true }));
+  return directory;
+}
+
 test("every kind of table is backed up and restored, compressed too, and the keys' password is in no backup", async () => {
   for (const [name, how] of Object.entries(KINDS(copies.place("outside")))) await copies.fill(name, how);
   await sql(
@@ -88,22 +99,32 @@ test("every kind of table is backed up and restored, compressed too, and the key
   expect(await copies.counts(TABLES)).toEqual(WHOLE);
 });
 
-test("a restored member can create the tables again that it had outside its data directory", async () => {
-  const outside = copies.place("later");
-  const creations = ["InnoDB", "MyISAM"].map(
-    (engine) => `CREATE TABLE app.later_${engine} ENGINE = ${engine} DATA DIRECTORY = '${outside}' SELECT 1 AS n`,
-  );
-  await sql(copies.target, "SET sql_log_bin = 0", ...creations);
-  const restored = await copies.restore();
-  expect(await copies.counts(TABLES)).toEqual(WHOLE);
-  await sql(copies.target, "SET sql_log_bin = 0", ...creations);
-  const old = /before it is (\S+)/.exec(restored.detail!)![1]!;
-  const files = [
-    readFileSync(join(old, "app/later_InnoDB.isl"), "utf8"),
-    realpathSync(join(old, "app/later_MyISAM.MYD")),
-  ];
-  for (const file of files) expect([basename(dirname(file)), existsSync(file)]).toEqual([basename(old), true]);
-});
+test.each([
+  ["its own", () => copies.place("later")],
+  ["another", onAnotherDisk],
+])(
+  "a restored member rebuilds tables with a DATA DIRECTORY, and creates those again that it had on %s disk",
+  async (_, place) => {
+    const outside = place();
+    const creations = ["InnoDB", "MyISAM"].map(
+      (engine) => `CREATE TABLE app.later_${engine} ENGINE = ${engine} DATA DIRECTORY = '${outside}' SELECT 1 AS n`,
+    );
+    const onTarget = (...statements: string[]) => sql(copies.target, "SET sql_log_bin = 0", ...statements);
+    await onTarget(...creations);
+    const restored = await copies.restore();
+    expect(await copies.counts(TABLES)).toEqual(WHOLE);
+    await onTarget(...creations, "OPTIMIZE TABLE app.elsewhere", "ALTER TABLE app.elsewhere FORCE");
+    await onTarget("DROP TABLE app.later_InnoDB, app.later_MyISAM");
+    expect(await copies.counts(TABLES)).toEqual(WHOLE);
+
+    const old = /before it is (\S+)/.exec(restored.detail!)![1]!;
+    const link = join(old, "app/later_InnoDB.isl");
+    const innodb = existsSync(link) ? readFileSync(link, "utf8") : join(old, "app/later_InnoDB.ibd");
+    for (const file of [innodb, join(old, "app/later_MyISAM.MYD"), join(old, "app/elsewhere.ibd")])
+      expect(realpathSync(file)).toContain(basename(old));
+    expect(readdirSync(dirname(old)).filter((name) => name.includes(".tables-"))).toHaveLength(1);
+  },
+);
 
 test("a copy is prepared with this host's keys, and with other keys it is refused", async () => {
   expect(await copies.provision()).toMatchObject({ ok: true });

@@ -1,9 +1,7 @@
 /** Files and logs that a server keeps outside its data directory, which a rebuild must consider. */
 import { existsSync, readFileSync, realpathSync, statSync, constants } from "node:fs";
-import { readdir, rm, chown, copyFile, link, readFile, stat, statfs, writeFile } from "node:fs/promises";
+import { rm, chown, copyFile, link, readFile, stat, statfs, writeFile } from "node:fs/promises";
 import { dirname, join, resolve, basename, relative } from "node:path";
-import { runScript } from "../../../backup/job.ts";
-import type { Job } from "../../backup-driver.ts";
 import type { EngineCheck } from "../../engine.ts";
 import { warning, well } from "../../check-result.ts";
 import type { BinlogOptions } from "../options.ts";
@@ -90,39 +88,6 @@ function isShortFor(name: string, option: string): boolean {
 
 function realPathOf(path: string): string {
   return existsSync(path) ? realpathSync(path) : path;
-}
-
-/**
- * `mariadb-backup` puts a table with a `DATA DIRECTORY` among the others, beside a link (`.isl`) to where the source has it. On this host
- * that path leads to the old server's table. Without the link the server uses the copied file. Throws if that is missing.
- */
-export async function removeTableLinks(copy: string): Promise<void> {
-  const links = (await readdir(copy, { recursive: true })).filter((name) => name.endsWith(".isl"));
-  for (const path of links) {
-    const table = path.replace(/isl$/, "ibd");
-    if (!existsSync(join(copy, table))) throw new Error(`the backup lacks ${table}, a table with a DATA DIRECTORY`);
-    await rm(join(copy, path));
-  }
-}
-
-/** InnoDB has a table's path in a file, and other engines a symbolic link. At each step the link leads to the table. */
-const PUT_ASIDE = `set -e; cd "$1"; for link in */*.isl */*.M[YA][DI]; do
-    case $link in *.isl) file=$(cat "$link" 2>/dev/null) ;; *) file=$(readlink "$link") ;; esac || continue
-    test -f "$file" && ! test "$file" -ef "$2/$link" || continue
-    kept=$(dirname "$file")/$(basename "$1")/$(basename "$file")
-    mkdir -p "$(dirname "$kept")"; ln "$file" "$kept"
-    if test -L "$link"; then ln -s "$kept" "$link.new"; else printf %s "$kept" >"$link.new"; fi
-    mv "$link.new" "$link"; rm "$file"
-  done`;
-
-/**
- * Moves the tables with a `DATA DIRECTORY` of the data directory `old` into a subdirectory of that name, on their own disk. The
- * server in `data` could not create them again, as it must after the restore of an earlier backup.
- */
-export async function putTablesAside(job: Job, old: string, data: string): Promise<void> {
-  await runScript(job, PUT_ASIDE, [old, data]).catch((error: Error) =>
-    job.warn(`the old files of tables with a DATA DIRECTORY were not moved aside (${error.message}): move them`),
-  );
 }
 
 // The binary log of a server that keeps it outside its data directory, as Debian's option file proposes. The server that

@@ -25,7 +25,8 @@ import type { RebuildOptions } from "../options.ts";
 import { readDefaults } from "../server/defaults.ts";
 import { isWithoutTables, readMetadata } from "../server/metadata.ts";
 import { type Program, startServer } from "../server/start.ts";
-import { filesOutside, LogOutside, putTablesAside } from "./outside.ts";
+import { putTablesAside, tablesOf } from "./linked-tables.ts";
+import { filesOutside, LogOutside } from "./outside.ts";
 import { emptiedTables, emptiedText, TABLES_TIMEOUT_MS, whyUnreadable } from "./tables.ts";
 import { repeat } from "../../../os/wait.ts";
 
@@ -104,10 +105,11 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
     if (serverProcesses(data).length > 0 && !(await isReadOnly(control)))
       throw new Refusal(FAILED, "the server accepts writes: fence it first");
     if (!control.restore) await askSource(control);
-    await removeForsaken(data);
+    // Those of agents that were killed.
+    for (const forsaken of beside(data, "clone")) await removeCopy(forsaken);
     await control.saving?.makeRoom(data);
     for (const path of [places.old, join(allowed.keepDirectory, moment)]) await control.saving?.enter(path);
-    makeLike(fresh, data);
+    for (const path of [fresh, tablesOf(fresh)]) makeLike(path, data);
     if (control.restore) how = `the backup ${await control.restore({ directory: fresh }, control)}`;
     const { directory, complete } = await (control.restore
       ? takeRestored(control, copier, fresh)
@@ -120,20 +122,21 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
     await exchange(places);
     await tryOut(control, places, { copier, complete, outside });
   } catch (error) {
-    if (!(error instanceof Refusal && error.code === STUCK))
-      await rm(fresh, { recursive: true, force: true, maxRetries: 5 });
+    if (!(error instanceof Refusal && error.code === STUCK)) await removeCopy(fresh);
     if (error instanceof Refusal && OWN_CODES.has(error.code)) throw error;
     // A fence also ends the session in which MySQL copies.
     assertNotCancelled(control);
     throw new Refusal(FAILED, error instanceof Error ? error.message : String(error));
   }
   if (places.copy !== fresh) await rm(fresh, { recursive: true, force: true });
+  const signal = AbortSignal.timeout(TABLES_TIMEOUT_MS);
+  await putTablesAside(jobOf(options.runAs, signal, { warn: control.warn }), places.old, data);
+  for (const path of beside(data, "tables"))
+    await jobOf(null, signal).run(["find", path, "-type", "d", "-empty", "-delete"]).catch(String);
   if (isNew) {
     await rm(places.old, { recursive: true, force: true });
     return how;
   }
-  const job = jobOf(options.runAs, AbortSignal.timeout(TABLES_TIMEOUT_MS), { warn: control.warn });
-  await putTablesAside(job, places.old, data);
   const done = `${how}; the data directory before it is ${places.old}`;
   return control.found ? `${done}. ${whereErrant(control.found, places, join(allowed.keepDirectory, moment))}` : done;
 }
@@ -218,11 +221,14 @@ function isWithoutData(data: string): boolean {
   return readdirSync(data).every((name) => name.startsWith("interrex."));
 }
 
-/** Removes unfinished copies of agents that were killed. */
-async function removeForsaken(data: string): Promise<void> {
-  const prefix = `${basename(data)}.clone-`;
-  const forsaken = readdirSync(dirname(data)).filter((name) => name.startsWith(prefix));
-  for (const name of forsaken) await rm(join(dirname(data), name), { recursive: true, force: true });
+/** The directories of one kind that rebuilds have made. */
+function beside(data: string, kind: "clone" | "tables"): string[] {
+  const names = readdirSync(dirname(data)).filter((name) => name.startsWith(`${basename(data)}.${kind}-`));
+  return names.map((name) => join(dirname(data), name));
+}
+
+async function removeCopy(fresh: string): Promise<void> {
+  for (const path of [tablesOf(fresh), fresh]) await rm(path, { recursive: true, force: true, maxRetries: 5 });
 }
 
 /** Makes an empty directory with the owner and mode of another. */
