@@ -14,6 +14,7 @@ import { makeCopySource } from "../../../agent/engine/registry.ts";
 import { PeerChannel } from "../../../agent/peer/channel.ts";
 import { agentConfig } from "../../../harness/agent-config.ts";
 import type { Database } from "../../../harness/database.ts";
+import { giveKeyring, withKeyring } from "../../../harness/keyring.ts";
 import { optionFileOf, REPLICATOR } from "../../../harness/mariadb.ts";
 import { fixedPorts } from "../../../harness/ports.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../../harness/postgres.ts";
@@ -117,13 +118,14 @@ export function withCopies(
   database: Database,
   tool: string,
   optionsOf: (copies: Copies, name: string) => string[],
+  { hasKeyrings = false } = {},
 ): Copies {
   const copies = new Copies();
   let channel: PeerChannel;
 
   beforeAll(async () => {
-    const [account, { binDirectory }] = [await demoAccount(), database.prepare()];
-    const directory = await demoDirectory("interrex-copies-");
+    const [account, directory] = [await demoAccount(), await demoDirectory("interrex-copies-")];
+    const binDirectory = hasKeyrings ? withKeyring(directory) : database.prepare().binDirectory;
     copies.directory = directory;
     const named = (await fixedPorts(2)).map((port, index) => ({ name: `db${index + 1}`, port }));
     const members = await database.create({ binDirectory, directory, account, members: named });
@@ -131,6 +133,7 @@ export function withCopies(
     writeFileSync(passwords, `[${REPLICATOR}]\npassword = ${PASSWORD}\n`, { mode: 0o600 });
     writeFileSync(join(directory, "token"), "rex_agent_alpha_000000000000_secret", { mode: 0o600 });
     const configs = members.map((member) => {
+      if (hasKeyrings) giveKeyring(member, directory);
       appendFileSync(optionFileOf(member), `${optionsOf(copies, member.name).join("\n")}\n`);
       const more = { password_file: passwords, backup_tool: tool, backup_directory: copies.place("backups") };
       const about = {

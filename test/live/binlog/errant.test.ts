@@ -2,42 +2,19 @@
  * What a replica or a former primary of MariaDB and MySQL has and its primary lacks, the scheduled events of a new primary, and MySQL's
  * encrypted binary log. The cases share two servers, and each says which of them is the primary afterwards.
  */
-import { appendFileSync, copyFileSync, existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { existsSync, readdirSync } from "node:fs";
+import { dirname } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Errant } from "#shared/domain/errant.ts";
 import { coversPosition } from "#shared/domain/position.ts";
 import { UNFOUNDED } from "../../../agent/engine/conditions.ts";
 import { type EngineOutcome, UNWATCHED } from "../../../agent/engine/engine.ts";
-import { optionFileOf } from "../../../harness/mariadb.ts";
-import { mysqlDirectory } from "../../../harness/mysql.ts";
+import { giveKeyring, withKeyring } from "../../../harness/keyring.ts";
 import { eventually } from "../support/eventually.ts";
 import { follow, KILL, makePair, OK, open, type Pair, type Server, STEP_MS, untilLevel, untilSeen } from "./pair.ts";
 
 const SLOW_STOP = { fastMs: 120_000, killMs: 120_000, deadlineMs: 150_000 };
 const FORK = { timeline: 1, lsn: "0/0" };
-
-/** A server looks for its keyring component beside its program, so the tests have an installation of their own. */
-function withKeyring(directory: string): string {
-  const [installed, bin, lib] = [dirname(mysqlDirectory()), join(directory, "bin"), join(directory, "lib")];
-  for (const made of [bin, join(lib, "plugin")]) mkdirSync(made, { recursive: true });
-  for (const name of readdirSync(join(installed, "lib")).filter((each) => each !== "plugin"))
-    symlinkSync(join(installed, "lib", name), join(lib, name));
-  for (const file of ["bin/mysqld", "lib/plugin/component_keyring_file.so"])
-    copyFileSync(join(installed, file), join(directory, file));
-  for (const name of readdirSync(join(installed, "lib/plugin")).filter((each) => !each.includes("keyring")))
-    symlinkSync(join(installed, "lib/plugin", name), join(lib, "plugin", name));
-  writeFileSync(join(bin, "mysqld.my"), '{ "read_local_manifest": true }');
-  writeFileSync(join(lib, "plugin/component_keyring_file.cnf"), '{ "read_local_config": true }');
-  return bin;
-}
-
-function giveKeyring({ member, home }: Server): void {
-  const keyring = { path: join(home, "keyring"), read_only: false };
-  writeFileSync(join(member.dataDirectory, "mysqld.my"), '{ "components": "file://component_keyring_file" }');
-  writeFileSync(join(member.dataDirectory, "component_keyring_file.cnf"), JSON.stringify(keyring));
-  appendFileSync(optionFileOf(member), `plugin-dir = ${join(dirname(home), "lib/plugin")}\n`);
-}
 
 /** What the agent of a diverged member reports, once it has found so many. */
 function untilErrant(server: Server, primary: Server, count: number): Promise<Errant> {
@@ -72,7 +49,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   beforeAll(async () => {
     pair = await makePair(kind, kind === "mysql" ? withKeyring : undefined);
     ({ db1, db2 } = pair);
-    if (kind === "mysql") for (const server of [db1, db2]) giveKeyring(server);
+    if (kind === "mysql") for (const server of [db1, db2]) giveKeyring(server.member, dirname(server.home));
     await open(pair);
     await db1.sql("CREATE TABLE app.kept (id INT PRIMARY KEY, said TEXT)", "CREATE TABLE app.runs (name VARCHAR(9))");
     await untilLevel(db2, db1);
