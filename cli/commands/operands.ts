@@ -60,7 +60,7 @@ export function optionTime(call: Call, name: string, context: TimeContext): numb
     return text === undefined ? undefined : parseTime(text, context);
   } catch (error) {
     if (!(error instanceof TimeError)) throw error;
-    throw failure("usage", `--${name} is '${text}'${error.message && `: ${error.message}`}`, error.remedy);
+    throw failure("usage", `--${name} is '${text}': ${error.message}`, error.remedy);
   }
 }
 

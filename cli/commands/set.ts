@@ -156,7 +156,7 @@ function settingOf(name: string, text: string): [keyof Settings, Value] {
     throw failure(
       "usage",
       `${name} is '${text}', without a unit`,
-      `add ms, s or min; or did you mean '${typedName(duration)}'?`,
+      `give a time such as 5s, 2min or 7d; or did you mean '${typedName(duration)}'?`,
     );
   const meant =
     nearest(name.toLowerCase(), [...TYPED_NAMES, ...OTHERS]) ?? nearest(`${name.toLowerCase()}_ms`, TYPED_NAMES);

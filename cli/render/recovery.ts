@@ -31,7 +31,7 @@ export function renderRestored(restored: Restored, to: RecoveryTarget): string {
     ...block("To start it again:", advice.start),
     ...block("To make it an ordinary server:", advice.newDataservice),
     ...block("and that a new dataservice:", [
-      "rex create NAME --members HOST --join",
+      "rex create NAME --members HOST --primary HOST --join",
       `rex agent setup --join --data-directory '${dataDirectory.replaceAll("'", `'\\''`)}' --apply`,
     ]),
   ]);

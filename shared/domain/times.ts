@@ -106,7 +106,7 @@ function parseCalendarTime(text: string, context: TimeContext): number {
   // `date` prints the year last.
   const year = date?.month !== undefined && date.year === undefined ? take(/(?:^| )(\d{4})$/)?.[1] : undefined;
   const zone = date || (clock && weekday === undefined) ? parseZone(rest) : null;
-  if (zone === null) throw new TimeError("", FORMS);
+  if (zone === null) throw new TimeError("that cannot be read as a time", FORMS);
   const timeMs = clock ? timeOfDay(clock) : 0;
   if (!date) return zone.instantOf(lastReading(timeMs, zone, context));
   const dayMs = dayOf({ ...date, ...(year !== undefined && { year }) }, zone.readingAt(context.nowMs));

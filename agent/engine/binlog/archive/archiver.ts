@@ -216,9 +216,8 @@ export class Archiver {
   #sentenceOf(error: unknown): string {
     if (error instanceof EncryptedLog)
       return "the binary log is encrypted, and is not archived: turn its encryption off, or set server.backup_archive = false";
-    const { code, message } = error as NodeJS.ErrnoException;
-    if (code === undefined) return message;
-    return `${message}: check that ${this.#store.path} is mounted, has room, and is writable for the server's account`;
+    const { code, message, path } = error as NodeJS.ErrnoException;
+    return code === undefined || path !== undefined ? message : `${message} (${this.#store.path})`;
   }
 }
 

@@ -1,4 +1,5 @@
 /** The process that works in the archive (`serve.ts`), as its parent sees it. They exchange lines of JSON. */
+import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { PassThrough } from "node:stream";
 import { fileURLToPath } from "node:url";
@@ -8,9 +9,11 @@ import { lastOutput, run } from "../../../os/programs.ts";
 import type { Round, RoundResult } from "./archiver.ts";
 import type { ArchivedFile, Fetched, Fetching, Pruned, Replay, Start } from "./read.ts";
 
-const PROGRAM = fileURLToPath(
-  new URL(import.meta.url.endsWith(".ts") ? "../../archive-main.ts" : "archive.cjs", import.meta.url),
-);
+const IS_SOURCE = import.meta.url.endsWith(".ts");
+const PROGRAM = fileURLToPath(new URL(IS_SOURCE ? "../../archive-main.ts" : "archive.cjs", import.meta.url));
+/** In a checkout, an older Node reads the sources as `cli/rex.mjs` does. */
+const LOADER =
+  IS_SOURCE && !process.features.typescript ? ["--import", createRequire(import.meta.url).resolve("tsx")] : [];
 
 export interface ArchivePlace {
   engine: "mariadb" | "mysql";
@@ -56,7 +59,7 @@ export class ArchiveProcess {
     const end = () => this.#ending.abort();
     signal.addEventListener("abort", end, { once: true });
     // It takes the server's account itself, which may not be able to read the program.
-    const args = ["--max-semi-space-size=2", PROGRAM];
+    const args = ["--max-semi-space-size=2", ...LOADER, PROGRAM];
     this.#ended = run({
       command: () => commandAs(null, { path: process.execPath, args, usual: {}, given: {}, own: {} }),
       workingDirectory: "/",

@@ -45,8 +45,11 @@ export const planWithPgbackrest: RecoveryDriver = async (source, job, request) =
   const ownTimeline = await timelineOf(source);
   const find = () => choose(job, repository, request, ownTimeline);
   const { reach, timeline } = await find().catch(async (error: unknown) => {
-    if (error instanceof NotArchivedYet && (await archiveNow(source, job, request))) return find();
-    throw error;
+    if (!(error instanceof NotArchivedYet)) throw error;
+    const outcome = await archiveNow(source, job, request);
+    if (outcome === "archived") return find();
+    const remedy = "this host's server has the rest, and cannot archive it: `rex ls` and its error log say why";
+    throw outcome === "stuck" ? new RecoveryFailure("not-recoverable", error.found, remedy) : error;
   });
   const { backup, lastSegment } = reach;
   const programs = await findPrograms(job, Number.parseInt(backup.cluster.version, 10), source.binDirectory);

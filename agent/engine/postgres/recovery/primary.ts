@@ -7,13 +7,13 @@ import type { RecoveryRequest, RecoverySource } from "../../recovery-driver.ts";
 
 const ARCHIVE_TIMEOUT_MS = 60_000;
 
-/** Whether this host's server is a primary that has archived all its WAL. It writes no more than `pgbackrest check` does. */
+/** Has this host's server archive all its WAL. `stuck` if it does not; null if it is no primary. It writes no more than `pgbackrest check` does. */
 export async function archiveNow(
   { member }: RecoverySource,
   job: Job,
   { target, isScratch }: RecoveryRequest,
-): Promise<boolean> {
-  if (!member || isScratch) return false;
+): Promise<"archived" | "stuck" | null> {
+  if (!member || isScratch) return null;
   const ask = async (...statements: string[]): Promise<string> => {
     const commands = statements.flatMap((text) => ["-c", text]);
     const output = await job.run([join(member.bin_directory, "psql"), "-XAtqw", "-v", "ON_ERROR_STOP=1", ...commands], {
@@ -28,17 +28,17 @@ export async function archiveNow(
     return output.trim().split("\n").at(-1) ?? "";
   };
   const isPrimary = "SELECT NOT pg_is_in_recovery() AND current_setting('archive_mode') <> 'off'";
-  if ((await ask(isPrimary).catch(() => "")) !== "t") return false;
+  if ((await ask(isPrimary).catch(() => "")) !== "t") return null;
   // A replay to a time stops at the first commit after it.
   const commit = target === "latest" ? [] : ["SELECT pg_current_xact_id()"];
   const file = await ask(...commit, "SELECT pg_walfile_name(pg_switch_wal() - 1)").catch(() => "");
-  if (!/^\w{24}$/.test(file)) return false;
+  if (!/^\w{24}$/.test(file)) return null;
   const isWaiting = `SELECT EXISTS (SELECT FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready' AND name <= '${file}.ready')`;
   const patience = { everyMs: 200, deadline: new Deadline(ARCHIVE_TIMEOUT_MS), signal: job.signal };
-  if (await until(patience, async () => (await ask(isWaiting).catch(() => "")) === "f")) return true;
+  if (await until(patience, async () => (await ask(isWaiting).catch(() => "")) === "f")) return "archived";
   job.signal.throwIfAborted();
   job.warn(
     `this host's server has not archived ${file} within a minute, so its newest commits are missing: see its log`,
   );
-  return false;
+  return "stuck";
 }

@@ -44,7 +44,7 @@ export function provision(
     return refused("wrong-state", `'${name}@${dataservice}' cannot do it: ${CANNOT_RESTORE}`);
   const newest = recordsOf(ctx, "backup").find(({ state }) => state === "done");
   if (restoring && !force && newest?.verified === "failed") {
-    const remedy = `type \`datasource ${name} provision\`, or make a new \`backup\` first`;
+    const remedy = `type \`datasource ${name} provision\`, or make a new \`backup\` first; if you have mended the cause, \`backup verify\``;
     return refused("wrong-state", `the newest backup of '${dataservice}' has failed its verification: ${remedy}`);
   }
   const copy = copyInto(ctx, name);
