@@ -1,7 +1,7 @@
 /**
  * Measures `backup`, `backup verify --here` and `backup restore` of one server beside the bare tools, in turns.
  * `node scripts/run.mjs bench/backups.ts [--engine postgres|mariadb|mysql] [--megabytes N] [--runs N]`. The temporary directory
- * needs room for six times the data.
+ * needs room for five times the data.
  */
 import {
   appendFileSync,
@@ -20,7 +20,7 @@ import { socketPathOf } from "../agent/engine/binlog/options.ts";
 import { serverProcesses } from "../agent/os/processes.ts";
 import { allPostgres } from "../harness/binaries.ts";
 import { DATASERVICE, type StartOptions } from "../harness/cluster.ts";
-import { POSTGRES, withClient } from "../harness/database.ts";
+import { POSTGRES } from "../harness/database.ts";
 import { AGENT, MARIADB, optionFileOf } from "../harness/mariadb.ts";
 import { MYSQL } from "../harness/mysql.ts";
 import { demoAccount, type RealMember } from "../harness/postgres.ts";
@@ -68,12 +68,9 @@ try {
   await cluster.untilOnline();
   const host = cluster.host("db1");
   const { member } = host.plan.server!;
-  await withClient(database, { port: member.port, deadlineMs: STEP_MS }, (client) =>
-    fill((text) => client.query(text)),
-  );
-  await shell("sync", member);
-  console.error("filled");
   const bare = BARE[database.engine];
+  writeFileSync(at("filling.sql"), filling());
+  await shell(`${bare.client} <${at("filling.sql")}; sync`, member);
   const local = ["--agent-config", host.configPath];
   for (let run = 0; run < runs; run += 1) {
     await timed("bare backup", () => shell(bare.backup, member));
@@ -140,15 +137,20 @@ function withPgbackrest(): StartOptions {
 }
 
 /** Hexadecimal digits that repeat after 10 MB, which is further than lz4 looks back. No recovery needs the log of this. */
-async function fill(query: (text: string) => Promise<unknown>): Promise<void> {
+function filling(): string {
   const body = Array.from({ length: 30 }, (_, part) => `md5(concat(n, '-${part}'))`).join();
-  await query("CREATE TABLE digits (n int PRIMARY KEY, body varchar(1000))");
-  await query(`INSERT INTO digits (n) VALUES ${Array.from({ length: ROWS_AT_ONCE }, (_, n) => `(${n})`).join()}`);
-  await query(`UPDATE digits SET body = concat(${body})`);
-  await query("CREATE TABLE filling (id int PRIMARY KEY, body varchar(1000))");
-  if (!isPostgres) await query("SET sql_log_bin = 0");
-  for (let first = 0; first < megabytes * 1_000; first += ROWS_AT_ONCE)
-    await query(`INSERT INTO filling SELECT ${first} + n, body FROM digits WHERE ${first} + n < ${megabytes * 1_000}`);
+  const firsts = Array.from({ length: Math.ceil((megabytes * 1_000) / ROWS_AT_ONCE) }, (_, n) => n * ROWS_AT_ONCE);
+  const statements = [
+    "CREATE TABLE digits (n int PRIMARY KEY, body varchar(1000))",
+    `INSERT INTO digits (n) VALUES ${Array.from({ length: ROWS_AT_ONCE }, (_, n) => `(${n})`).join()}`,
+    `UPDATE digits SET body = concat(${body})`,
+    "CREATE TABLE filling (id int PRIMARY KEY, body varchar(1000))",
+    ...(isPostgres ? [] : ["SET sql_log_bin = 0"]),
+    ...firsts.map(
+      (first) => `INSERT INTO filling SELECT ${first} + n, body FROM digits WHERE ${first} + n < ${megabytes * 1_000}`,
+    ),
+  ];
+  return `${statements.join(";\n")};\n`;
 }
 
 async function shell(script: string, member: RealMember): Promise<void> {
@@ -156,6 +158,8 @@ async function shell(script: string, member: RealMember): Promise<void> {
     PGBACKREST_CONFIG: at("pgbackrest.conf"),
     OPTION_FILE: optionFileOf(member),
     SOCKET: socketPathOf(member),
+    PGHOST: member.socketDirectory,
+    PGPORT: String(member.port),
     AGENT,
     BACKUP: at("bare"),
     INTO: at("into"),

@@ -2,6 +2,8 @@
 import type { EngineName } from "#shared/domain/position.ts";
 
 export interface BareTools {
+  /** Runs its input on the member, as an administrator. */
+  client: string;
   /** Into `$BACKUP`, or pgBackRest's repository. */
   backup: string;
   /** Leaves a server in `$INTO/data` that answers. */
@@ -24,6 +26,7 @@ export const SYNC_COPY = 'find "$INTO/data" ! -type l -exec sync {} + 2>/dev/nul
 
 export const BARE: Record<EngineName, BareTools> = {
   postgres: {
+    client: "psql -Xq -v ON_ERROR_STOP=1 -U postgres",
     backup: "pgbackrest --stanza=alpha --type=full --start-fast backup",
     restore: `
       pgbackrest --stanza=alpha --pg1-path="$INTO/data" --archive-mode=off restore
@@ -33,6 +36,7 @@ export const BARE: Record<EngineName, BareTools> = {
     check: 'pg_amcheck -h "$INTO" -p 5432 -U postgres --all --install-missing',
   },
   mariadb: {
+    client: 'mariadb --no-defaults -u "$AGENT" -S "$SOCKET" app',
     backup: `
       mariadb-backup --defaults-file="$OPTION_FILE" --backup --user="$AGENT" --socket="$SOCKET" --target-dir="$BACKUP"
       mariadb-backup --no-defaults --prepare --target-dir="$BACKUP"; ${SYNC}`,
@@ -40,6 +44,7 @@ export const BARE: Record<EngineName, BareTools> = {
     check: 'mariadb-check --no-defaults -u "$AGENT" -S "$INTO/socket" --all-databases',
   },
   mysql: {
+    client: 'mysql --no-defaults -u "$AGENT" -S "$SOCKET" app',
     backup: `mysql --no-defaults -u "$AGENT" -S "$SOCKET" -e "CLONE LOCAL DATA DIRECTORY '$BACKUP'"; ${SYNC}`,
     restore: mysqlRestore("mysqld", "mysql"),
     check: 'mysqlcheck --no-defaults -u "$AGENT" -S "$INTO/socket" --all-databases',

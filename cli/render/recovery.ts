@@ -19,7 +19,7 @@ export function renderChosen({ label, consistentWallMs, bytes }: ChosenBackup): 
 }
 
 export function renderRestored(restored: Restored, to: RecoveryTarget): string {
-  const { advice, dataDirectory, socket, logFile } = restored;
+  const { advice, engine, dataDirectory, socket, logFile } = restored;
   const block = (title: string, lines: string[]) => ["", title, ...lines.map((line) => `  ${line}`)];
   return linesOf([
     `RECOVERY TO ${to === "latest" ? "THE END OF THE ARCHIVE" : momentText(to)} WAS SUCCESSFUL`,
@@ -30,7 +30,10 @@ export function renderRestored(restored: Restored, to: RecoveryTarget): string {
     ...block("To stop it, before you delete the directory:", advice.stop),
     ...block("To start it again:", advice.start),
     ...block("To make it an ordinary server:", advice.newDataservice),
-    ...block("and that a new dataservice:", [
+    ...block("and that a new dataservice, after you have stopped any other server of this host:", [
+      ...(engine === "postgres"
+        ? advice.start
+        : [`# Set datadir = ${dataDirectory} in the host's option file, and start its service.`]),
       "rex create NAME --members HOST --primary HOST --join",
       `rex agent setup --join --data-directory '${dataDirectory.replaceAll("'", `'\\''`)}' --apply`,
     ]),
