@@ -97,7 +97,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (engine) => {
       failure: expect.stringContaining("encrypted"),
     });
     rmSync(world.backupDirectory, { recursive: true });
-    expect((await a.round("primary")).failure).toContain("is mounted");
+    expect((await a.round("primary")).failure).toContain("no such file or directory");
     expect(readdirSync(world.directory)).not.toContain("backups");
   });
 
