@@ -1,0 +1,98 @@
+/**
+ * Which of a server's settings may differ between members. A setting that is in no list here must be the same on all of them, because a
+ * list of what matters would never be complete.
+ */
+import type { EngineName } from "./position.ts";
+
+/**
+ * - `host`: a path, an address, an id, or what an operator chooses for one member. It is neither compared nor copied.
+ * - `agent`: the agent sets it, by the member's role. It is neither compared nor copied.
+ * - `state`: no setting, but a fact about the running server or its build. It is neither compared nor copied.
+ * - `size`: memory, workers, costs, background work and logging. Another value changes speed or logs, and is a warning.
+ * - `shared`: everything else. Another value may change results or logins.
+ */
+export type SettingKind = "host" | "agent" | "state" | "size" | "shared";
+
+type Lists = Record<Exclude<SettingKind, "shared"> | "secret", RegExp>;
+
+/** Names, separated by white space. `*` stands for any text. */
+function named(names: string): RegExp {
+  return new RegExp(`^(?:${names.trim().replaceAll(".", "\\.").replaceAll("*", ".*").replaceAll(/\s+/g, "|")})$`);
+}
+
+const POSTGRES: Lists = {
+  host: named(`*_file *_dir *_directory *_directories log_filename krb_server_keyfile dynamic_library_path extension_control_path
+    extension_destdir port listen_addresses unix_socket_group cluster_name bonjour_name syslog_ident event_source
+    archive_command restore_command archive_cleanup_command recovery_end_command ssl_passphrase_command recovery_min_apply_delay`),
+  agent:
+    named(`interrex.* primary_conninfo primary_slot_name synchronous_standby_names synchronized_standby_slots recovery_target*
+    restart_after_crash hot_standby hot_standby_feedback wal_retrieve_retry_interval wal_receiver_timeout`),
+  state:
+    named(`server_version* in_hot_standby shared_memory_size* huge_pages_status num_os_semaphores data_directory_mode ssl_library
+    debug_assertions application_name transaction_isolation transaction_read_only transaction_deferrable`),
+  size: named(`*_buffers *_mem *_size *_cost *_workers* *_concurrency *_flush_after *_combine_limit *_collapse_limit *_memory*
+    max_connections *reserved_connections max_worker_processes max_wal_senders max_replication_slots max_active_replication_origins
+    max_*locks_per_* max_files_per_process max_stack_depth max_notify_queue_pages max_standby_* hash_mem_multiplier huge_pages io_method
+    autovacuum_* vacuum_* bgwriter_* checkpoint_* commit_delay commit_siblings archive_timeout file_*_method gin_pending_list_limit
+    wal_compression wal_init_zero wal_recycle wal_skip_threshold wal_sync_method wal_writer_* wal_receiver_* wal_sender_timeout
+    recovery_prefetch recovery_init_sync_method sync_replication_slots tcp_* enable_* geqo* jit* default_statistics_target
+    log_* logging_collector syslog_* debug_pr* trace_* track_activities track_*_timing track_functions update_process_title
+    auto_explain.* pg_stat_statements.*`),
+  // What an extension keeps in its settings is unknown.
+  secret: named("*_command *conninfo* *.*"),
+};
+
+/** MariaDB and MySQL. Where MySQL has two names for a variable, both are listed. */
+const BINLOG: Lists = {
+  host: named(`*dir *dirs *_directory *_directories *_path *_file *_filename *_basename log_bin_index log_error relay_log relay_log_index
+    secure_file_priv *socket *port *_address hostname report_* server_id server_uid server_uuid wsrep_node_* *ssl_ca *ssl_capath
+    *ssl_cert *ssl_key *ssl_crl *ssl_crlpath keyring_file_data keyring_encrypted_file_* file_key_management_filekey`),
+  agent:
+    named(`read_only super_read_only offline_mode event_scheduler rpl_semi_sync_* sync_relay_log skip_slave_start skip_replica_start
+    innodb_fast_shutdown clone_valid_donor_list`),
+  state:
+    named(`version* innodb_version build_id license have_* gtid_executed gtid_owned gtid_purged gtid_*_pos gtid_binlog_state
+    *_skip_counter *_now innodb_buffer_pool_load_abort innodb_monitor_* innodb_ft_aux_table innodb_max_purge_lag_wait`),
+  size: named(`*_size *_size_* *_cache *_cache_* *_threads *_workers *_instances *_capacity* *_concurrency* *open_files* back_log
+    max_connections extra_max_connections large_pages locked_in_memory thread_* temptable_* tcp_* sync_*_info *expire_logs_* clone_*
+    innodb_adaptive_* innodb_buffer_pool_* innodb_change_buffer* innodb_dedicated_server innodb_doublewrite_* innodb_flush_method
+    innodb_flush_neighbors innodb_log_* innodb_lru_* innodb_max_dirty_* innodb_numa_* innodb_page_cleaners innodb_purge_* innodb_*spin_*
+    innodb_stats_* innodb_*_aio innodb_use_* innodb_print_* innodb_status_* optimizer_* performance_schema* userstat
+    general_log log_output log_warnings log_error_* log_timestamps *slow_* log_*queries_not_using_indexes long_query_time`),
+  secret: named("init_connect init_slave init_replica *_password *_pwd *secret* *_token *_auth wsrep_provider_options"),
+};
+
+/** These look like a path or a size, and are none. */
+const SHARED =
+  named(`max_join_size large_files_support innodb_page_size innodb_ft_m*_token_size ngram_token_size core_file
+  block_size segment_size wal_block_size wal_segment_size`);
+
+const LISTS: Record<EngineName, Lists> = { postgres: POSTGRES, mariadb: BINLOG, mysql: BINLOG };
+
+/** `name` may be spelled as in a configuration file. */
+export function settingKind(engine: EngineName, name: string): SettingKind {
+  const plain = plainName(name);
+  if (SHARED.test(plain)) return "shared";
+  return (["agent", "state", "host", "size"] as const).find((kind) => LISTS[engine][kind].test(plain)) ?? "shared";
+}
+
+/** Whether the setting is one that members have in common: it is compared, and a host that joins gets it. */
+export function isCommonSetting(engine: EngineName, name: string): boolean {
+  const kind = settingKind(engine, name);
+  return kind === "shared" || kind === "size";
+}
+
+/** Whether its value can hold a password or a key. Such a value is never printed. */
+export function canHoldSecret(engine: EngineName, name: string): boolean {
+  const plain = plainName(name);
+  return (
+    LISTS[engine].secret.test(plain) && !/^(?:auto_explain|pg_stat_statements|plpgsql)\.|^secure_auth$/.test(plain)
+  );
+}
+
+function plainName(name: string): string {
+  return name
+    .toLowerCase()
+    .replaceAll("-", "_")
+    .replace(/^loose_/, "");
+}
