@@ -45,7 +45,7 @@ const POSTGRES: Lists = {
 /** MariaDB and MySQL. Where MySQL has two names for a variable, both are listed. */
 const BINLOG: Lists = {
   host: named(`*dir *dirs *_directory *_directories *_path *_file *_filename *_basename log_bin_index log_error relay_log relay_log_index
-    secure_file_priv *socket *port *_address hostname report_* server_id server_uid server_uuid wsrep_node_* *ssl_ca *ssl_capath
+    secure_file_priv *socket port *_port *_address hostname report_* server_id server_uid server_uuid wsrep_node_* *ssl_ca *ssl_capath
     *ssl_cert *ssl_key *ssl_crl *ssl_crlpath keyring_file_data keyring_encrypted_file_* file_key_management_filekey`),
   agent:
     named(`read_only super_read_only offline_mode event_scheduler rpl_semi_sync_* sync_relay_log skip_slave_start skip_replica_start
@@ -64,8 +64,8 @@ const BINLOG: Lists = {
 
 /** These look like a path or a size, and are none. */
 const SHARED =
-  named(`max_join_size large_files_support innodb_page_size innodb_ft_m*_token_size ngram_token_size core_file
-  block_size segment_size wal_block_size wal_segment_size`);
+  named(`max_join_size large_files_support innodb_page_size innodb_ft_m*_token_size ngram_token_size *core_file
+  aria_sync_log_dir block_size segment_size wal_block_size wal_segment_size`);
 
 const LISTS: Record<EngineName, Lists> = { postgres: POSTGRES, mariadb: BINLOG, mysql: BINLOG };
 
@@ -86,7 +86,8 @@ export function isCommonSetting(engine: EngineName, name: string): boolean {
 export function canHoldSecret(engine: EngineName, name: string): boolean {
   const plain = plainName(name);
   return (
-    LISTS[engine].secret.test(plain) && !/^(?:auto_explain|pg_stat_statements|plpgsql)\.|^secure_auth$/.test(plain)
+    LISTS[engine].secret.test(plain) &&
+    !/^(?:auto_explain|pg_stat_statements|plpgsql)\.|^secure_auth$|_expired_password$/.test(plain)
   );
 }
 
