@@ -46,6 +46,7 @@ export class Hosts {
   readonly network: Network;
   readonly storage: Storage | null;
   readonly #site: Site;
+  readonly #replaced: Machine[] = [];
 
   constructor({ hasStandby = false, hasFourth = false, hasDisks = false }: HostOptions = {}) {
     const image = hostImage();
@@ -73,11 +74,21 @@ export class Hosts {
     await Promise.all(this.all.map((machine) => machine.powerOn()));
   }
 
+  /** Boots a bare host under the name of another, which stays as it is. That one must be off if they share an address. */
+  async replace(name: HostName, address = this.at[name].address): Promise<Machine> {
+    const old = this.at[name];
+    const fresh = new Machine(this.#site, name, address, `${name}-${this.#replaced.push(old)}`);
+    this.at[name] = fresh;
+    this.all[this.all.indexOf(old)] = fresh;
+    await fresh.powerOn();
+    return fresh;
+  }
+
   /** Leaves nothing behind but the image. */
   async remove(): Promise<void> {
     // No process ends while it writes to storage that is stalled.
     this.storage?.losePower();
-    await Promise.all(Object.values(this.at).map((machine) => machine.remove()));
+    await Promise.all([...Object.values(this.at), ...this.#replaced].map((machine) => machine.remove()));
     await this.storage?.unmount();
     await this.network.stop();
     ip("netns", "del", this.#site.name);

@@ -3,6 +3,7 @@ import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import type { Status } from "#shared/protocol/api.ts";
 import type { HostName, Hosts } from "./hosts.ts";
+import type { Machine } from "./machine.ts";
 import { blocksOf, ROOT } from "./page.ts";
 
 export class Installation {
@@ -26,11 +27,14 @@ export class Installation {
     // Runs of one checkout share its bundles.
     await promisify(execFile)("flock", ["packaging", "npm", ...words], { cwd: sources, timeout: 600_000 });
     await this.hosts.powerOn();
-    for (const host of this.hosts.all) {
-      // An operator answers apt's question.
-      await host.type(`echo 'APT::Get::Assume-Yes "true";' > /etc/apt/apt.conf.d/yes`);
-      await host.type(`ln -s /share/interrex${host.name.startsWith("mon") ? "*" : "_*"}.deb .`);
-    }
+    for (const host of this.hosts.all) await this.prepare(host);
+  }
+
+  /** Puts the packages on a bare host. */
+  async prepare(host: Machine): Promise<void> {
+    // An operator answers apt's question.
+    await host.type(`echo 'APT::Get::Assume-Yes "true";' > /etc/apt/apt.conf.d/yes`);
+    await host.type(`ln -s /share/interrex${host.name.startsWith("mon") ? "*" : "_*"}.deb .`);
   }
 
   /** Types a section of a page: each block on all its hosts at once. Setup gets the host's join line, as if pasted. */

@@ -60,9 +60,15 @@ export function ip(...words: string[]): string {
   return execFileSync("ip", words, { encoding: "utf8", timeout: 30_000, stdio: "pipe" });
 }
 
+function interfaceAt(address: string): string {
+  return `auto eth0\niface eth0 inet static\n  address ${address}/24\n`;
+}
+
 export class Machine {
   readonly name: string;
-  readonly address: string;
+  /** Its name, but for a host that has replaced another. */
+  readonly id: string;
+  address: string;
   /** The bridge that it is plugged into, also after a power-off. */
   bridge = "br0";
   /** Its network namespace, which each boot makes anew. */
@@ -76,24 +82,24 @@ export class Machine {
   #isRemoved = false;
   #boots = 0;
 
-  constructor(site: Site, name: string, address: string) {
-    [this.#site, this.name, this.address] = [site, name, address];
-    this.namespace = `${site.name}-${name}`;
-    this.#directory = join(site.directory, name);
+  constructor(site: Site, name: string, address: string, id = name) {
+    [this.#site, this.name, this.address, this.id] = [site, name, address, id];
+    this.namespace = `${site.name}-${id}`;
+    this.#directory = join(site.directory, id);
     this.#group = join(site.cgroups, this.namespace);
     for (const part of ["work", "root"]) mkdirSync(join(this.#directory, part), { recursive: true });
     const files = {
       hostname: `${name}\n`,
       hosts: `127.0.0.1 localhost\n127.0.1.1 ${name}\n::1 localhost\n`,
       "machine-id": `${randomUUID().replaceAll("-", "")}\n`,
-      "network/interfaces.d/eth0": `auto eth0\niface eth0 inet static\n  address ${address}/24\n`,
+      "network/interfaces.d/eth0": interfaceAt(address),
     };
     for (const [file, text] of Object.entries(files)) {
       const path = join(this.#directory, "upper/etc", file);
       mkdirSync(dirname(path), { recursive: true, mode: 0o755 });
       writeFileSync(path, text);
     }
-    this.disk = site.disks === null ? null : new Disk(join(site.disks, name), this.#directory);
+    this.disk = site.disks === null ? null : new Disk(join(site.disks, id), this.#directory);
   }
 
   async powerOn(): Promise<void> {
@@ -119,6 +125,12 @@ export class Machine {
   async remove(): Promise<void> {
     this.#isRemoved = true;
     await this.powerOff();
+  }
+
+  /** Gives the running host another address, and takes the old one away. */
+  async moveTo(address: string): Promise<void> {
+    await this.type("ifdown eth0; cat > /etc/network/interfaces.d/eth0; sync -f /etc; ifup eth0", interfaceAt(address));
+    this.address = address;
   }
 
   /** Stops all its processes, or lets them continue. Its kernel keeps answering. */
@@ -196,7 +208,7 @@ export class Machine {
         bridge,
         "link",
         "add",
-        this.name,
+        this.id,
         "type",
         "veth",
         "peer",
@@ -207,7 +219,7 @@ export class Machine {
         "netns",
         this.namespace,
       );
-      ip("-n", bridge, "link", "set", this.name, "master", this.bridge, "up");
+      ip("-n", bridge, "link", "set", this.id, "master", this.bridge, "up");
       const log = openSync(join(this.#directory, "console.log"), "a");
       const child = spawn("unshare", ["--mount", "sh", "-c", BOOT, "sh", ...words], {
         env: { ...env, ...nspawn, LOOP: this.disk?.file, SHARED: storage?.file, SHARED_AT: storage?.directory },
@@ -227,7 +239,7 @@ export class Machine {
 
   #unplug(): void {
     try {
-      ip("-n", this.#site.name, "link", "del", this.name);
+      ip("-n", this.#site.name, "link", "del", this.id);
     } catch {
       // It was pulled before.
     }

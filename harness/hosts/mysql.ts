@@ -53,7 +53,12 @@ export async function installMysql({ share, all }: Hosts): Promise<void> {
     throw new Error(`the MySQL in ${prefix} is not conda-forge's, which brings its libraries: set ${MYSQL_VARIABLE}`);
   await promisify(execFile)("cp", ["-a", prefix, join(share, "mysql")], { timeout: 300_000 });
   for (const [file, json] of Object.entries(KEYRING)) writeFileSync(join(share, "mysql", file), JSON.stringify(json));
-  await Promise.all(all.filter(({ name }) => name.startsWith("db")).map((host) => host.type(INSTALL)));
+  await Promise.all(all.filter(({ name }) => name.startsWith("db")).map(startMysql));
+}
+
+/** On a host that came after `installMysql`. */
+export async function startMysql(host: Machine): Promise<void> {
+  await host.type(INSTALL);
 }
 
 /** Runs statements as root. That build has no client. */

@@ -49,7 +49,7 @@ export class Network {
     const plug = (bridge: string): void => {
       for (const host of hosts) {
         host.bridge = bridge;
-        at(`link set ${host.name} master ${bridge}`);
+        at(`link set ${host.id} master ${bridge}`);
       }
     };
     plug("slow");

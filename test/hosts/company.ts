@@ -9,9 +9,9 @@ import { outlastsRepair } from "../../harness/problems.ts";
 import { until } from "../../harness/until.ts";
 import { ROOT } from "../../harness/hosts/page.ts";
 
-export type Engine = "postgres" | "mariadb";
+export type Engine = "postgres" | "mariadb" | "mysql";
 const LOOK = { deadlineMs: 120_000, everyMs: 300 };
-const PORTS = { postgres: "6432", mariadb: "3306" };
+const PORTS = { postgres: "6432", mariadb: "3306", mysql: "3306" };
 
 export class Company extends Installation {
   readonly engine: Engine;

@@ -53,7 +53,7 @@ export function onHosts(
   });
 }
 
-export function story(engine: Engine, more: (company: () => Company) => void): void {
+export function story(engine: keyof typeof ENGINES, more: (company: () => Company) => void): void {
   const { page, service, program, package: packages } = ENGINES[engine];
   const exe = `readlink /proc/$(pgrep -ox ${program})/exe`;
   onHosts(`${engine} on Debian 13`, engine, (get) => {

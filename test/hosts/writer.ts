@@ -9,7 +9,8 @@ const login = { host, port: Number(port), user: "app", password: "secret", datab
 const KEEPALIVE = { keepAlive: true, keepAliveInitialDelayMillis: 1_000 };
 
 async function connect(): Promise<{ query: (sql: string) => Promise<unknown>; end: () => Promise<void> }> {
-  if (engine === "mariadb") return (await createConnection({ ...login, connectTimeout: 20_000 })).on("error", () => {});
+  if (engine !== "postgres")
+    return (await createConnection({ ...login, connectTimeout: 20_000 })).on("error", () => {});
   const client = new Client({ ...login, connectionTimeoutMillis: 20_000, ...KEEPALIVE }).on("error", () => {});
   await client.connect();
   return client;
