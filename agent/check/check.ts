@@ -12,7 +12,8 @@ import type { AgentConfig } from "../config.ts";
 import { endsTls } from "../connector/certificate/identity.ts";
 import { checkFirewall } from "../firewall/find.ts";
 import type { EngineCheck, Surroundings } from "../engine/engine.ts";
-import { failing, levelOf, foundBy, warning } from "../engine/check-result.ts";
+import { failing, warning } from "../engine/check-result.ts";
+import { foundBy } from "../engine/requirements.ts";
 import { makeEngine } from "../engine/registry.ts";
 import { within } from "../os/deadline.ts";
 
@@ -27,8 +28,13 @@ type Part = [string, Promise<EngineCheck[]>];
 export async function checkAgent(config: AgentConfig, { json }: { json: boolean }): Promise<number> {
   const checks = await agentChecks(config, (awaited) => process.stderr.write(`waiting for ${awaited.join(" and ")}\n`));
   const ok = checks.every((check) => check.ok);
-  process.stdout.write(json ? `${JSON.stringify({ ok, checks })}\n` : showChecks(checks));
+  process.stdout.write(json ? `${JSON.stringify({ ok, checks: checks.flatMap(documented) })}\n` : showChecks(checks));
   return ok ? 0 : 1;
+}
+
+function documented(line: EngineCheck): EngineCheck[] {
+  const { alias, setup: _setup, sameAs: _sameAs, ...check } = line;
+  return alias === undefined ? [check] : [check, { ...check, name: alias }];
 }
 
 /**
@@ -105,7 +111,7 @@ export function showChecks(checks: readonly EngineCheck[]): string {
   const lines: string[] = [];
   const counts: string[] = [];
   for (const { level, label, count } of LEVELS) {
-    const its = checks.filter((check) => levelOf(check) === level);
+    const its = checks.filter((check) => check.level === level);
     lines.push(...its.flatMap((check) => linesOf(label, check)));
     if (its.length > 0) counts.push(`${its.length} ${count}`);
   }

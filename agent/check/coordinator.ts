@@ -4,7 +4,6 @@ import { handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
 import { fetchBy, mayFollow, urlOf, wayTo, type Way } from "#shared/net/way.ts";
 import { zHostView, type HostView } from "#shared/protocol/hosts.ts";
-import { STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import { zAddress } from "#shared/protocol/wire.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { checkEnd, failing, warning, well } from "../engine/check-result.ts";
@@ -57,7 +56,7 @@ export async function askCoordinator(config: AgentConfig): Promise<CoordinatorAn
 
 /** A standby that one member does not reach never takes over. That stops neither this agent nor a failover, so it is a warning. */
 async function checkStandby(config: AgentConfig): Promise<EngineCheck> {
-  const [name, url] = [STANDBY_CHECK, config.coordinator];
+  const [name, url] = ["standby coordinator", config.coordinator];
   const remedy = "start it, and let this host reach its port";
   try {
     const { status } = await ask(wayTo(url, config), "healthz");

@@ -3,7 +3,8 @@ import { MAX_CHECK, type CheckResult } from "#shared/domain/host-check.ts";
 import { agentChecks } from "./check.ts";
 import { ConfigError, readConfig, type AgentConfig } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
-import { failing, levelOf, warning, foundBy } from "../engine/check-result.ts";
+import { failing, warning } from "../engine/check-result.ts";
+import { foundBy } from "../engine/requirements.ts";
 import { PRIORITY } from "./host.ts";
 import type { CheckOrder } from "./on-request.ts";
 
@@ -51,11 +52,11 @@ function refused(error: unknown): EngineCheck[] {
 }
 
 function resultOf(check: EngineCheck): CheckResult[] {
-  const { name, remedy = "" } = check;
-  const level = levelOf(check);
+  const { code, sameAs, level, remedy = "" } = check;
   if (level === "ok") return [];
-  const found = foundBy(check);
+  const [name, subject] = [check.name.slice(0, MAX_CHECK.name), check.subject?.slice(0, MAX_CHECK.name)];
+  const found = foundBy(check).slice(0, MAX_CHECK.text);
   // Half a command must not be typed.
   const whole = remedy.length <= MAX_CHECK.text ? remedy : "rex agent --check";
-  return [{ name: name.slice(0, MAX_CHECK.name), level, found: found.slice(0, MAX_CHECK.text), remedy: whole }];
+  return [{ code, name, subject, sameAs: sameAs && [...sameAs], level, found, remedy: whole }];
 }

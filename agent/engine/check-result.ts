@@ -1,31 +1,27 @@
-/** Makes the lines of `rex agent --check`, by how bad they are. */
+/** Makes lines of `rex agent --check` that are not rows of a table yet (`requirements.ts`). */
+import { withCode } from "#shared/protocol/released-checks.ts";
 import type { EngineCheck } from "./engine.ts";
+import { lineOf, type Verdict } from "./requirements.ts";
+
+function named(line: string, verdict: Verdict): EngineCheck {
+  const coded = withCode({ ...verdict, name: line });
+  return lineOf({ ...coded, line }, coded);
+}
 
 export function well(name: string, found: string): EngineCheck {
-  return { name, ok: true, detail: found, level: "ok" };
+  return named(name, { level: "ok", found });
 }
 
-/** For what harms a failover, or what comes after it, and does not prevent it. */
 export function warning(name: string, found: string, remedy?: string): EngineCheck {
-  return { name, ok: true, ...explained(found, remedy), level: "warning" };
+  return named(name, { level: "warning", found, remedy });
 }
 
-/** For what prevents a failover, or stops the agent itself. */
 export function failing(name: string, found: string, remedy?: string): EngineCheck {
-  return { name, ok: false, ...explained(found, remedy), level: "fail" };
+  return named(name, { level: "fail", found, remedy });
 }
 
-function explained(found: string, remedy: string | undefined): Pick<EngineCheck, "detail" | "remedy"> {
-  return remedy === undefined ? { detail: found } : { detail: `${found}: ${remedy}`, remedy };
-}
-
-/** What a check has found, without the remedy that `explained` has added. */
-export function foundBy({ detail, remedy }: EngineCheck): string {
-  return remedy === undefined ? detail : detail.slice(0, -`: ${remedy}`.length);
-}
-
-export function levelOf({ ok, level }: EngineCheck): "ok" | "warning" | "fail" {
-  return level ?? (ok ? "ok" : "fail");
+export function levelOf({ level }: EngineCheck): Verdict["level"] {
+  return level;
 }
 
 type Values = Readonly<Record<string, string>>;

@@ -14,7 +14,7 @@ import {
 import type { MemberState } from "#shared/core/member/state.ts";
 import { isSynced } from "#shared/core/member/sync.ts";
 import type { EngineCheck, Observation } from "./engine.ts";
-import { failing, warning, well } from "./check-result.ts";
+import { type Declared, lineOf, well } from "./requirements.ts";
 
 /** How a condition does not hold. */
 export interface Deviation {
@@ -24,18 +24,16 @@ export interface Deviation {
   remedy: string;
   /** Where fewer guarantees are broken than rest on the condition. */
   breaks?: Guarantee[];
+  /** It prevents no failover, so `rex agent --check` only warns. */
+  isWarning?: boolean;
+  /** It does no harm in the member's present role, so it is a warning of the check, and no problem. */
+  isLatent?: boolean;
 }
 
-/** A row of an engine's table. `Facts` are read from the server, and `Means` is what a restoration needs. */
-export interface Condition<Facts, Means> {
-  /** The stable code of its trouble and its repair. */
-  code: string;
-  /** The name of its line in `rex agent --check`, if that is not the code. */
-  line?: string;
+/** A requirement that the agent watches. Its code is also that of its problem and its repair. */
+export interface Condition<Facts, Actions> extends Declared {
   /** The guarantees that rest on it. What breaks G2 alone is no problem of an asynchronous dataservice. */
   guarantees: Guarantee[];
-  /** What must hold, as a sentence of the manual. */
-  must: string;
   /** Null if it holds, or does not concern a server with these orders. */
   judge(facts: Facts, orders: Orders): Deviation | null;
   /**
@@ -43,27 +41,27 @@ export interface Condition<Facts, Means> {
    * again; after a rejection it is tried again. No task is running when it is called, but one may come at its first
    * `await`: so it joins the engine's queue of tasks before that.
    */
-  restore?(means: Means, facts: Facts, orders: Orders): Promise<void>;
+  restore?(means: Actions, facts: Facts, orders: Orders): Promise<void>;
   /** Whether it is restored in MAINTENANCE, too. Otherwise it is only reported then. */
   isRestoredInMaintenance?: boolean;
 }
 
-export interface ConditionTable<Look, Survey, Means> {
+export interface ConditionTable<ProbeFacts, SlowFacts, Actions> {
   /** Judged at every probe, from what that reads anyway. */
-  often: readonly Condition<Look, Means>[];
+  everyProbe: readonly Condition<ProbeFacts, Actions>[];
   /** Judged from a survey: a dearer look, every few seconds. */
-  seldom: readonly Condition<Survey, Means>[];
+  periodic: readonly Condition<SlowFacts, Actions>[];
 }
 
-export interface Comparing<Look, Survey, Means> {
-  table: ConditionTable<Look, Survey, Means>;
-  means: Means;
+export interface Comparing<ProbeFacts, SlowFacts, Actions> {
+  table: ConditionTable<ProbeFacts, SlowFacts, Actions>;
+  means: Actions;
   /** The facts of the probe that has just ended; null if the server did not answer it. */
-  look: () => Look | null;
+  look: () => ProbeFacts | null;
   /** Runs beside the probes, and has a deadline. If it rejects, what was found before stands. */
-  survey: () => Promise<Survey>;
+  survey: () => Promise<SlowFacts>;
   /** A survey is made early when this changes: for example the time at which the server has read its files. */
-  stampOf?: (look: Look) => string;
+  stampOf?: (look: ProbeFacts) => string;
   /** Whether the engine is free of work that it has begun by itself. */
   isAtRest: () => boolean;
 }
@@ -75,7 +73,7 @@ const CALM_MS = 1_000;
 const PAUSE_MS = { first: 500, longest: 30_000 };
 
 /** A condition that was found broken, and was not seen to hold since. */
-interface Breach extends Required<Deviation> {
+interface Breach extends Required<Pick<Deviation, "found" | "remedy" | "breaks">> {
   /** When the condition was last seen to hold. */
   heldMs: number;
   attempts: number;
@@ -93,8 +91,8 @@ interface Reading<Facts> {
   orders: Orders;
 }
 
-export class Conditions<Look, Survey, Means> {
-  readonly #comparing: Comparing<Look, Survey, Means>;
+export class Conditions<ProbeFacts, SlowFacts, Actions> {
+  readonly #comparing: Comparing<ProbeFacts, SlowFacts, Actions>;
   readonly #breaches = new Map<string, Breach>();
   readonly #heldMs = new Map<string, number>();
   readonly #startMs = performance.now();
@@ -106,7 +104,7 @@ export class Conditions<Look, Survey, Means> {
   #stamp = "";
   #isSurveying = false;
 
-  constructor(comparing: Comparing<Look, Survey, Means>) {
+  constructor(comparing: Comparing<ProbeFacts, SlowFacts, Actions>) {
     this.#comparing = comparing;
   }
 
@@ -122,7 +120,7 @@ export class Conditions<Look, Survey, Means> {
     if (observation.report.state === "stopped") this.#breaches.clear();
     const facts = orders && observation.report.state === "running" ? this.#comparing.look() : null;
     if (ordersNow && orders && facts !== null && isSame(orders, this.#settled(ordersNow))) {
-      this.#compare(this.#comparing.table.often, { facts, beganMs, orders });
+      this.#compare(this.#comparing.table.everyProbe, { facts, beganMs, orders });
       if (this.#isSurveyDue(facts)) void this.#survey(orders, ordersNow);
     } else if (ordersNow) {
       this.#disturbances += 1;
@@ -135,7 +133,7 @@ export class Conditions<Look, Survey, Means> {
     return this.#comparing.isAtRest() ? ordersNow() : null;
   }
 
-  #isSurveyDue(look: Look): boolean {
+  #isSurveyDue(look: ProbeFacts): boolean {
     const nowMs = performance.now();
     if (this.#isSurveying || nowMs < this.#calmMs) return false;
     const stamp = this.#comparing.stampOf?.(look) ?? "";
@@ -151,7 +149,7 @@ export class Conditions<Look, Survey, Means> {
     try {
       const facts = await this.#comparing.survey();
       if (disturbances === this.#disturbances && isSame(orders, this.#settled(ordersNow)))
-        this.#compare(this.#comparing.table.seldom, { facts, beganMs, orders });
+        this.#compare(this.#comparing.table.periodic, { facts, beganMs, orders });
     } catch {
       // The probe reports a server that does not answer.
     } finally {
@@ -159,13 +157,13 @@ export class Conditions<Look, Survey, Means> {
     }
   }
 
-  #compare<Facts>(rows: readonly Condition<Facts, Means>[], reading: Reading<Facts>): void {
+  #compare<Facts>(rows: readonly Condition<Facts, Actions>[], reading: Reading<Facts>): void {
     for (const row of rows) {
       const known = this.#breaches.get(row.code);
       if (known && known.attemptEndMs > reading.beganMs) continue;
       const deviation = deviationOf(row, reading.facts, reading.orders);
       const isHalfDone = known?.failure?.orders === JSON.stringify(reading.orders);
-      if (deviation === null && !isHalfDone) this.#noteHeld(row.code, reading.beganMs);
+      if ((deviation === null || deviation.isLatent) && !isHalfDone) this.#noteHeld(row.code, reading.beganMs);
       else this.#restore(row, known ?? this.#noteBroken(row), { ...reading, deviation });
     }
   }
@@ -192,7 +190,7 @@ export class Conditions<Look, Survey, Means> {
 
   /** Notes what was found, and begins the restoration where one is allowed and due. */
   #restore<Facts>(
-    row: Condition<Facts, Means>,
+    row: Condition<Facts, Actions>,
     breach: Breach,
     { facts, orders, deviation }: Reading<Facts> & { deviation: Deviation | null },
   ): void {
@@ -225,25 +223,28 @@ export class Conditions<Look, Survey, Means> {
 }
 
 /** The rows as lines of `rex agent --check`. What breaks G2 alone is a warning, unless commits are known to wait. */
-export function checksOf<Facts, Means>(
-  rows: readonly Condition<Facts, Means>[],
+export function checksOf<Facts, Actions>(
+  rows: readonly Condition<Facts, Actions>[],
   facts: Facts,
   orders: Orders,
 ): EngineCheck[] {
   return rows.map((row) => {
     const deviation = deviationOf(row, facts, orders);
-    const name = row.line ?? row.code;
-    if (deviation === null) return well(name, isJudged(row, orders) ? row.must : "the agent compares and restores it");
+    if (deviation === null)
+      return lineOf(row, well(isJudged(row, orders) ? row.must : "the agent compares and restores it"));
     const isHarmless = (deviation.breaks ?? row.guarantees).every((each) => each === "G2" && !orders.sync?.k);
-    return (isHarmless ? warning : failing)(name, deviation.found, deviation.remedy);
+    return lineOf(row, {
+      ...deviation,
+      level: isHarmless || deviation.isWarning || deviation.isLatent ? "warning" : "fail",
+    });
   });
 }
 
-function isJudged<Facts, Means>(row: Condition<Facts, Means>, { role }: Orders): boolean {
+function isJudged<Facts, Actions>(row: Condition<Facts, Actions>, { role }: Orders): boolean {
   return role !== "unfounded" || row.restore === undefined;
 }
 
-function deviationOf<Facts, Means>(row: Condition<Facts, Means>, facts: Facts, orders: Orders): Deviation | null {
+function deviationOf<Facts, Actions>(row: Condition<Facts, Actions>, facts: Facts, orders: Orders): Deviation | null {
   return isJudged(row, orders) ? row.judge(facts, orders) : null;
 }
 

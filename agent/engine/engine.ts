@@ -19,6 +19,7 @@ import type { TransactionOrder, Transactions } from "#shared/domain/transactions
 import type { Restore } from "./backup-driver.ts";
 import type { OrdersNow } from "./conditions.ts";
 import type { ServerProblemCode } from "#shared/domain/problems/servers.ts";
+import type { Declared, Verdict } from "./requirements.ts";
 
 /** What the engine sees of its server at one moment. The member's state machine takes it in as it is. */
 export type Observation = ServerView;
@@ -50,15 +51,16 @@ export interface Fault {
   remedy: string;
 }
 
-/** One line of `rex agent --check`. */
-export interface EngineCheck {
+/** One line of `rex agent --check`: a verdict on a requirement (`requirements.ts`). */
+export interface EngineCheck extends Pick<Declared, "code" | "alias" | "setup" | "sameAs"> {
+  /** For people. */
   name: string;
+  subject?: string;
   /** False for what prevents a failover, or stops the agent itself. */
   ok: boolean;
   /** What was found, and the remedy. */
   detail: string;
-  /** `warning`: it harms a failover and does not prevent it. Without a level, `ok` decides. */
-  level?: "ok" | "warning" | "fail";
+  level: Verdict["level"];
   /** The line or command that solves the problem. `detail` ends with it. */
   remedy?: string;
 }

@@ -14,7 +14,7 @@ import { OtherPorts, unixListeners, tcpListeners } from "./listeners.ts";
 import { FirewallRecord } from "./record.ts";
 import { firewallTable } from "./ruleset.ts";
 import { socketsOf } from "../os/sockets.ts";
-import { failing, warning } from "../engine/check-result.ts";
+import { failing, warning, well } from "../engine/check-result.ts";
 
 interface FoundFirewall {
   port: FirewallPort;
@@ -58,10 +58,10 @@ const LEFT_BEHIND =
 export async function checkFirewall(config: AgentConfig, server: ServerConfig): Promise<EngineCheck> {
   const name = "lease firewall";
   const table = `table inet ${tableOf(config, server)}`;
-  if (server.kernel_door === "off") return { name, ok: true, detail: `switched off by server.kernel_door` };
+  if (server.kernel_door === "off") return well(name, "switched off by server.kernel_door");
   const { why, ports } = await judge(config, server);
   const closed = ports.length === 1 ? "port" : `ports ${ports.join(", ")}`;
-  if (why === null) return { name, ok: true, detail: `${table} closes the server's ${closed} when the lease ends` };
+  if (why === null) return well(name, `${table} closes the server's ${closed} when the lease ends`);
   const without = "continuing without, a failover from a silent host waits for the fence, fence_ms";
   return (server.kernel_door === "auto" ? warning : failing)(name, `none, ${without}: ${why.found}`, why.remedy);
 }

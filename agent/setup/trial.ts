@@ -7,7 +7,7 @@ import { askCoordinator } from "../check/coordinator.ts";
 import type { SetupOptions } from "./server.ts";
 import { ConfigError, readConfig } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
-import { levelOf, foundBy } from "../engine/check-result.ts";
+import { foundBy } from "../engine/requirements.ts";
 import { SetupError, taskLines, type Task } from "./changes.ts";
 import { renderConfig, type ConfigValues } from "./config-text.ts";
 import { agentFile, type Host } from "./host.ts";
@@ -65,7 +65,9 @@ export async function withTrialFile<T>(
 }
 
 export function tasksOf(checks: readonly EngineCheck[]): Task[] {
-  return checks.filter((each) => levelOf(each) !== "ok" && !OWN_BUSINESS.has(each.name)).map(taskOf);
+  return checks
+    .filter((each) => each.level !== "ok" && each.setup !== "meets" && !OWN_BUSINESS.has(each.name))
+    .map(taskOf);
 }
 
 function taskOf(check: EngineCheck): Task {
@@ -73,6 +75,6 @@ function taskOf(check: EngineCheck): Task {
   return {
     why: `${name}: ${foundBy(check)}`,
     lines: remedy === undefined ? [] : [remedy],
-    isAdvice: levelOf(check) === "warning",
+    isAdvice: check.level === "warning",
   };
 }

@@ -2,6 +2,7 @@
 import { forecastSentences } from "#shared/domain/cut-forecast.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { type Readiness, STANDBY_CHECK } from "#shared/protocol/readiness.ts";
+import { withCode } from "#shared/protocol/released-checks.ts";
 import { describeOperation } from "#shared/protocol/running-operation.ts";
 import { plain } from "./text.ts";
 import { timeText } from "#shared/domain/copy-progress.ts";
@@ -58,7 +59,9 @@ export function renderReadiness(
   width: number,
 ): string {
   const ready = `${plain(dataservice)} is ready for a failover. ${plain(detail)}`;
-  const isUnreached = warnings.some(({ check }) => check === STANDBY_CHECK);
+  const isUnreached = warnings.some(
+    ({ facts, check = "" }) => (facts?.["requirement"] ?? withCode({ name: check }).code) === STANDBY_CHECK,
+  );
   const second =
     standby === undefined || isUnreached
       ? []

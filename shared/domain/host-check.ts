@@ -1,14 +1,26 @@
 /** What `rex agent --check` has found on a host, as its agent tells the coordinator. */
 
 export interface CheckResult {
-  /** The name of the line in `rex agent --check`. */
+  /** The stable code of the requirement. */
+  code: string;
+  /** The name of the line in `rex agent --check`, for people. */
   name: string;
+  /** The other member, the slot or the setting that it is about. */
+  subject?: string | undefined;
+  /** The codes under which the same may be known already, of the subject or else of this host. */
+  sameAs?: string[] | undefined;
   /** `fail` stops a failover or the agent, `warning` hurts one. */
   level: "fail" | "warning";
   found: string;
   /** Empty if there is none. */
   remedy: string;
 }
+
+/** Problems for `sameAs`. A former primary stays down until it is recovered. */
+export const NO_DATA = ["needs-provision", "provisioning"];
+export const SERVER_DOWN = [...NO_DATA, "dataserver-stopped", "server-stopping"];
+export const AGENT_DOWN = ["agent-silent", "manager-stopped", "primary-silent"];
+export const UNANSWERED = [...SERVER_DOWN, "failed-over-to", "manually-failed", "login-refused", "no-connection-free"];
 
 /** The limits of a report: its results, the characters of their names and other texts, and those of all results as JSON. */
 export const MAX_CHECK = { results: 50, name: 200, text: 1_000, json: 32_000 } as const;

@@ -27,6 +27,7 @@
  *   A poll names the highest timeline in the WAL archive (`archivedTimeline`).
  *   A poll says which moments can be recovered from the backups and the archive (`ArchiveReport`).
  *   A reply orders checks, backups and verifications as jobs (`JobOrders`), and a poll reports them, with their tools' warnings (`JobRuns`).
+ *   Each result of a check has the code of its requirement (`CheckResult`).
  */
 export const PROTOCOL_VERSION = 4;
 export const OLDEST_PROTOCOL_VERSION = 1;

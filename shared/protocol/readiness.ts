@@ -1,6 +1,7 @@
 /** `GET /v1/dataservices/{s}/readiness`: whether a failover would succeed now, and what it would do. */
 import * as z from "zod";
-import { zCheckResults, zName } from "./wire.ts";
+import { MAX_CHECK } from "../domain/host-check.ts";
+import { zCheckResult, zName } from "./wire.ts";
 import { zProblemLine } from "./api.ts";
 import { zBackupSummary } from "./backups.ts";
 
@@ -51,9 +52,12 @@ export const zReadiness = z.strictObject({
 });
 
 /** `PUT /v1/dataservices/{s}/hosts/{host}/check`: what the check of an agent of protocol version 3 has found. */
-export const zCheckReport = z.strictObject({ id: z.string().min(1).max(100), results: zCheckResults });
+export const zCheckReport = z.strictObject({
+  id: z.string().min(1).max(100),
+  results: z.array(zCheckResult.pick({ name: true, level: true, found: true, remedy: true })).max(MAX_CHECK.results),
+});
 
 export type Readiness = z.infer<typeof zReadiness>;
 
-/** The line of a host's check that says whether it reaches the standby coordinator. */
-export const STANDBY_CHECK = "standby coordinator";
+/** The requirement that a host reaches the standby coordinator. */
+export const STANDBY_CHECK = "standby-coordinator";

@@ -234,16 +234,17 @@ const zArchiveReport = z.strictObject({
   epoch: zCount.optional(),
 });
 
-export const zCheckResults = z
-  .array(
-    z.strictObject({
-      name: z.string().max(MAX_CHECK.name),
-      level: z.enum(["fail", "warning"]),
-      found: z.string().max(MAX_CHECK.text),
-      remedy: z.string().max(MAX_CHECK.text),
-    }),
-  )
-  .max(MAX_CHECK.results);
+const zCheckName = z.string().max(MAX_CHECK.name);
+export const zCheckResult = z.strictObject({
+  code: zCheckName,
+  name: zCheckName,
+  subject: zCheckName.optional(),
+  sameAs: z.array(zCheckName).max(MAX_CHECK.results).optional(),
+  level: z.enum(["fail", "warning"]),
+  found: z.string().max(MAX_CHECK.text),
+  remedy: z.string().max(MAX_CHECK.text),
+});
+export const zCheckResults = z.array(zCheckResult).max(MAX_CHECK.results);
 
 const zJobId = z.string().min(1).max(MAX_JOB_TEXT.id);
 export const zJobRun = z.strictObject({

@@ -14,12 +14,24 @@ import type { ClusterState } from "#shared/core/cluster/state.ts";
 import { CHECK_TIMEOUT_MS, type CheckResult, type HostChecks } from "#shared/domain/host-check.ts";
 import { newRun } from "#shared/domain/jobs.ts";
 import type { Poll } from "#shared/domain/messages.ts";
+import { withCode } from "#shared/protocol/released-checks.ts";
 import { ask, clocksAt, MEMBERS, ROUTER, runningCluster } from "./builders.ts";
 import { killServer, live, liveUntil } from "./living.ts";
 
 const HOSTS = [...MEMBERS, ROUTER];
-const FSYNC: CheckResult = { name: "fsync", level: "fail", found: "off", remedy: "turn it on" };
-const UNLOGGED: CheckResult = { name: "unlogged tables", level: "warning", found: "2", remedy: "" };
+const FSYNC: CheckResult = { code: "fsync-off", name: "fsync", level: "fail", found: "off", remedy: "turn it on" };
+const UNLOGGED: CheckResult = {
+  code: "unlogged-tables",
+  name: "unlogged tables",
+  level: "warning",
+  found: "2",
+  remedy: "",
+};
+
+/** A failure as an agent of protocol version 3 reports it. */
+function released(name: string): CheckResult {
+  return withCode({ ...FSYNC, name });
+}
 
 /** A healthy dataservice, for whose checks hours can pass at once. */
 class Checked {
@@ -175,16 +187,31 @@ describe("readiness", () => {
       server: { ...poll.server!, health: { ...poll.server!.health, troubles } },
     }));
     const { findings } = it.validate({
-      db1: [{ ...FSYNC, name: "db3 may stream from here" }],
-      db2: [{ ...FSYNC, name: "server answers" }],
-      db3: [{ ...FSYNC, name: "streaming from db1" }],
-      db4: [{ ...FSYNC, name: "server answers" }],
+      db1: [released("db3 may stream from here")],
+      db2: [released("server answers")],
+      db3: [released("streaming from db1")],
+      db4: [released("server answers")],
     });
     expect(findings.map(({ member, check, code }) => [member, check ?? code])).toEqual([
       ["db2", "login-refused"],
       ["db3", "streaming from db1"],
       ["db4", "server answers"],
     ]);
+  });
+
+  test("knows a repetition by its code, whatever the line is called", () => {
+    const it = new Checked();
+    const troubles = [{ code: "fsync-off", detail: "fsync is off" }];
+    it.change("db2", (poll) => ({
+      ...poll,
+      server: { ...poll.server!, health: { ...poll.server!.health, troubles } },
+    }));
+    const { findings } = it.validate({
+      db1: [{ ...FSYNC, code: "streaming-from", subject: "db2", sameAs: ["fsync-off"] }],
+      db2: [{ ...FSYNC, name: "renamed" }],
+      db3: [FSYNC],
+    });
+    expect(findings.map(({ member, code }) => `${member} ${code}`)).toEqual(["db2 fsync-off", "db3 host-check"]);
   });
 
   test("warns of an agent of a released version, whose reply asks for nothing", () => {

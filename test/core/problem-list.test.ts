@@ -16,6 +16,7 @@ import { killServer, live, say } from "./living.ts";
 vi.setConfig({ testTimeout: 120_000 });
 
 const HBA: CheckResult = {
+  code: "hba-valid",
   name: "streaming from db3",
   level: "fail",
   found: "no pg_hba.conf entry",

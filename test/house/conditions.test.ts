@@ -9,7 +9,7 @@ import { POSTGRES_CONDITIONS } from "../../agent/engine/postgres/conditions.ts";
 type Rows = readonly Omit<Condition<never, never>, "judge">[];
 
 /** By the heading below which the table stands. */
-const TABLES: Record<string, { often: Rows; seldom: Rows }> = {
+const TABLES: Record<string, { everyProbe: Rows; periodic: Rows }> = {
   PostgreSQL: POSTGRES_CONDITIONS,
   MariaDB: MARIADB_CONDITIONS,
   MySQL: MYSQL_CONDITIONS,
@@ -32,10 +32,12 @@ function linesOf(rows: Rows, compared: string): string[] {
 
 test("the page has the rows of the code", async () => {
   let page = readFileSync(PAGE, "utf8");
-  for (const [title, { often, seldom }] of Object.entries(TABLES)) {
+  for (const [title, { everyProbe, periodic }] of Object.entries(TABLES)) {
     const table = new RegExp(String.raw`(?<=^## ${title}\n\n\| code .*\n\|-.*\n)(?:\|.*\n)*`, "m");
     expect(page).toMatch(table);
-    page = page.replace(table, () => [...linesOf(often, "each probe"), ...linesOf(seldom, "every 5 s")].join(""));
+    page = page.replace(table, () =>
+      [...linesOf(everyProbe, "each probe"), ...linesOf(periodic, "every 5 s")].join(""),
+    );
   }
   await expect(page).toMatchFileSnapshot(PAGE);
 });

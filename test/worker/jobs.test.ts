@@ -8,7 +8,8 @@ import { ask, send } from "./service.ts";
 
 const ALPHA = "/v1/dataservices/alpha";
 const TOOL = { tool: "command", needsPrimary: false, canRestore: true } as const;
-const results = [{ name: "fsync", level: "fail" as const, found: "off", remedy: "turn it on" }];
+const released = [{ name: "fsync", level: "fail" as const, found: "off", remedy: "turn it on" }];
+const results = released.map((result) => ({ ...result, code: "fsync-off" }));
 
 describe.for([3, 4])("an agent of protocol %i", (protocol) => {
   it("is given a check and a backup, and reports both", async ({ service }) => {
@@ -24,7 +25,11 @@ describe.for([3, 4])("an agent of protocol %i", (protocol) => {
 
     const made = { ...newRun(given!.backup!), state: "done", label: "first" } as const;
     const report = () =>
-      ask(`${ALPHA}/hosts/db2/check`, { method: "PUT", token: db2.token, body: { id: given!.check, results } });
+      ask(`${ALPHA}/hosts/db2/check`, {
+        method: "PUT",
+        token: db2.token,
+        body: { id: given!.check, results: released },
+      });
     const checked = { ...newRun(given!.check!), state: "done", results } as const;
     db2.poll = {
       ...db2.poll,
@@ -39,6 +44,7 @@ describe.for([3, 4])("an agent of protocol %i", (protocol) => {
       { state: "done", label: "first" },
     ]);
     const { findings } = zReadiness.parse(await (await ask(`${ALPHA}/readiness`)).json());
-    expect(findings).toContainEqual(expect.objectContaining({ member: "db2", check: "fsync" }));
+    const facts = expect.objectContaining({ requirement: "fsync-off" });
+    expect(findings).toContainEqual(expect.objectContaining({ member: "db2", check: "fsync", facts }));
   });
 });

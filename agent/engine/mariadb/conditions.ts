@@ -40,9 +40,9 @@ const ONE_DOMAIN: Seldom = {
 const FILTERS = ["do_db", "ignore_db", "do_table", "ignore_table", "wild_do_table", "wild_ignore_table"];
 
 export const MARIADB_CONDITIONS: Table = {
-  often: SYNC.often,
-  seldom: [
-    ...SYNC.seldom,
+  everyProbe: SYNC.everyProbe,
+  periodic: [
+    ...SYNC.periodic,
     ...DURABLE_LOG,
     setting("gtid_strict_mode", "1", ["G5"]),
     ONE_DOMAIN,

@@ -81,9 +81,9 @@ const NEXT_START: Seldom = {
 const SYNC = syncConditions(MYSQL_SEMI_SYNC, hasApplied);
 
 export const MYSQL_CONDITIONS: Table = {
-  often: [REFUSES_ADMINISTRATORS, ...SYNC.often],
-  seldom: [
-    ...SYNC.seldom,
+  everyProbe: [REFUSES_ADMINISTRATORS, ...SYNC.everyProbe],
+  periodic: [
+    ...SYNC.periodic,
     NEXT_START,
     setting("persisted_globals_load", "1", ["G6"], atRestart("persisted_globals_load")),
     ...DURABLE_LOG,

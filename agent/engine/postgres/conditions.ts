@@ -254,9 +254,9 @@ const NO_UPSTREAM: Row = {
   },
 };
 
-/** Those that are judged seldom read files. */
+/** Those that are judged periodically read files. */
 export const POSTGRES_CONDITIONS: ConditionTable<Facts, Facts, Means> = {
-  often: [
+  everyProbe: [
     STANDBY_NAMES_KEPT,
     STRANGERS_NOT_COUNTED,
     NO_STRANGER,
@@ -270,7 +270,7 @@ export const POSTGRES_CONDITIONS: ConditionTable<Facts, Facts, Means> = {
     OWN_NAME,
     NO_TARGET,
   ],
-  seldom: [SAME_DIRECTORY, FILE_KEPT, NO_UPSTREAM],
+  periodic: [SAME_DIRECTORY, FILE_KEPT, NO_UPSTREAM],
 };
 
 /** For how many of the set's members `names` waits; 0 if it names others. */

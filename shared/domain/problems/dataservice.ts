@@ -296,11 +296,16 @@ export const RISKS = {
     severity: "warning",
     note: "An offset that stays does no harm (LEASE-2, LEASE-4).",
   }),
-  "host-check": rowsWith({ check: "sync_binlog", found: "it is 0", advice: "SET GLOBAL sync_binlog = 1" })({
+  "host-check": rowsWith({
+    requirement: "hot-standby",
+    check: "hot_standby",
+    found: "it is off",
+    advice: "turn it on",
+  })({
     detail: ({ check, found }) => `${check}: ${found}`,
     remedy: ({ advice }) => advice,
     severity: "warning",
-    note: "A line of `rex agent --check`, after the names of the hosts. A FAIL makes `validate` exit with 1. A WARN is listed under `WARNINGS`, and does not.",
+    note: "A line of `rex agent --check`, after the names of the hosts; the fact `requirement` is its stable code. A FAIL makes `validate` exit with 1. A WARN is listed under `WARNINGS`, and does not.",
   }),
   "check-timed-out": rowsWith({ ...GAP, timeoutS: 20 })({
     detail: (facts) => `${checked(facts)}: the agent's check did not report within ${facts.timeoutS} s.`,

@@ -164,9 +164,9 @@ test.each([
 
 test("the bad lines come first, each with its remedy below", () => {
   const shown = showChecks([
-    { name: "a", ok: true, detail: "fine" },
-    { name: "b", ok: true, level: "warning", detail: "slow: buy another", remedy: "buy another" },
-    { name: "c", ok: false, detail: "broken: fix it" },
+    { code: "a", name: "a", level: "ok", ok: true, detail: "fine" },
+    { code: "b", name: "b", ok: true, level: "warning", detail: "slow: buy another", remedy: "buy another" },
+    { code: "c", name: "c", level: "fail", ok: false, detail: "broken: fix it" },
   ]);
   expect(shown).toBe(`FAIL  c: broken: fix it
 WARN  b: slow

@@ -31,7 +31,7 @@ function watched() {
   const agent = { orders: PRIMARY as Orders | null, duringProbe: () => {} };
   const restore = vi.fn<() => Promise<void>>(async () => void (values.own = "on"));
   const survey = vi.fn<() => Promise<Values>>(async () => ({ ...values }));
-  const table = { often: [OWN], seldom: [THEIRS] };
+  const table = { everyProbe: [OWN], periodic: [THEIRS] };
   const conditions = new Conditions({ table, means: restore, look: () => values, survey, isAtRest: () => true });
   const probe = async () => {
     agent.duringProbe();

@@ -1,6 +1,7 @@
 /** `/v1/dataservices/{s}/readiness`, and the checks of the hosts that it rests on. */
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
 import { newRun } from "#shared/domain/jobs.ts";
+import { withCode } from "#shared/protocol/released-checks.ts";
 import { zCheckReport, zReadiness } from "#shared/protocol/readiness.ts";
 import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
@@ -58,7 +59,7 @@ export function serveReadiness(app: OpenAPIHono<App>): void {
   app.openapi(reportCheck, async (c) => {
     const { s, host } = c.req.valid("param");
     const { id, results } = c.req.valid("json");
-    const run = { ...newRun(id), state: "done", results } as const;
+    const run = { ...newRun(id), state: "done", results: results.map(withCode) } as const;
     const isTaken = valueOf(await coordinator(c, s).reportCheck(c.var.caller, host, run));
     return c.json({ isTaken }, 200);
   });

@@ -16,10 +16,13 @@ import type { Ask, Look, Often, Seldom, Survey } from "./table.ts";
 /** Whether a replica has applied all that it has received. */
 type HasApplied = (control: Control, replica: Row) => Promise<boolean>;
 
-export function syncConditions(semiSync: SemiSync, hasApplied: HasApplied): { often: Often[]; seldom: Seldom[] } {
+export function syncConditions(
+  semiSync: SemiSync,
+  hasApplied: HasApplied,
+): { everyProbe: Often[]; periodic: Seldom[] } {
   return {
-    often: [commitsWait(semiSync), ENOUGH_ACKNOWLEDGE, ALL_ACKNOWLEDGED, replicaNeverWaits(semiSync)],
-    seldom: [onlyMembers(semiSync), acknowledgesAsTold(semiSync, hasApplied), relayLogSynced(semiSync)],
+    everyProbe: [commitsWait(semiSync), ENOUGH_ACKNOWLEDGE, ALL_ACKNOWLEDGED, replicaNeverWaits(semiSync)],
+    periodic: [onlyMembers(semiSync), acknowledgesAsTold(semiSync, hasApplied), relayLogSynced(semiSync)],
   };
 }
 

@@ -57,8 +57,8 @@ export async function checkConditions(ask: Ask, dialect: Dialect, options: Binlo
     replica: await replicaStatus(ask),
   };
   const orders = keptOrders(options.dataDirectory, isReadOnly);
-  const { often, seldom } = dialect.conditions;
-  return [...checksOf(often, look, orders), ...checksOf(seldom, survey, orders)].map(softened);
+  const { everyProbe, periodic } = dialect.conditions;
+  return [...checksOf(everyProbe, look, orders), ...checksOf(periodic, survey, orders)].map(softened);
 }
 
 /** Some filters are meant, and none prevents a failover. */

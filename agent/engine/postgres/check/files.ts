@@ -110,6 +110,6 @@ export async function conditionChecks(
   if (probe.facts === null) return [];
   const sync =
     among?.durability === "sync" ? { version: 0, k: 1, members: among.others.map(({ name }) => name) } : null;
-  const rows = [...POSTGRES_CONDITIONS.often, ...POSTGRES_CONDITIONS.seldom];
+  const rows = [...POSTGRES_CONDITIONS.everyProbe, ...POSTGRES_CONDITIONS.periodic];
   return checksOf(rows, { ...probe.facts, member }, { ...UNFOUNDED, sync });
 }

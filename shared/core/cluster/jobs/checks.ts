@@ -100,7 +100,9 @@ export function recordCheck(ctx: StepContext, host: HostName, { id, results }: J
   if (check?.running?.id !== id || !results) return;
   const { at, basis } = check.running;
   const before = check.last?.results.filter(isFailure) ?? [];
-  const confirmed = results.filter((result) => isFailure(result) && before.some(({ name }) => name === result.name));
+  const wasFound = ({ code, subject }: CheckResult) =>
+    before.some((old) => old.code === code && old.subject === subject);
+  const confirmed = results.filter((result) => isFailure(result) && wasFound(result));
   const last = { results, confirmed, at, basis };
   setCheck(ctx, host, { ...check, running: null, timedOutAt: null, timeouts: 0, last });
 }

@@ -25,7 +25,7 @@ type Result = CheckResult & { host: HostName };
 export function checkedOf(state: ClusterState, checks: HostChecks, problems: readonly Problem[]): CheckedView {
   const hosts = Object.keys(state.durable.identities);
   const all = hosts.flatMap((host) => (checks[host]?.last?.results ?? []).map((result) => onHost(host, result)));
-  const news = all.filter((result) => !isSaid(result, problems) && !isSeenFromTheOtherSide(result, all));
+  const news = all.filter((result) => !isKnown(result, problems, all));
   const gaps = hosts.flatMap((host) => gapOf(state, host, checks[host]));
   const ofLevel = (level: Result["level"]): CheckedProblem[] => [
     ...merged(news.filter((result) => result.level === level).map(lineOf)),
@@ -70,8 +70,9 @@ function onHost(host: HostName, result: CheckResult): Result {
   return { ...result, host };
 }
 
-function lineOf({ host, name, level, found, remedy }: Result): Line {
-  return { host, level, check: name, ...problemOf(RISKS, "host-check", { check: name, found, advice: remedy }) };
+function lineOf({ host, code, name, level, found, remedy }: Result): Line {
+  const facts = { requirement: code, check: name, found, advice: remedy };
+  return { host, level, check: name, ...problemOf(RISKS, "host-check", facts) };
 }
 
 /** One problem for all hosts of which the same is said. */
@@ -112,58 +113,13 @@ function ageText(ms: number): string {
   return ms < 7_200_000 ? `${Math.round(ms / 60_000)} min` : `${Math.round(ms / 3_600_000)} h`;
 }
 
-const SERVER_DOWN = new Set(["dataserver-stopped", "server-stopping", "needs-provision", "provisioning"]);
-const AGENT_DOWN = new Set(["agent-silent", "manager-stopped", "primary-silent"]);
-/** A former primary stays down until it is recovered. */
-const NOT_ASKED = [...SERVER_DOWN, "failed-over-to", "manually-failed", "login-refused", "no-connection-free"];
-
-/** The problems of a member that say the same as a line of its own check. */
-const SAME = new Map<string, readonly string[]>([
-  ["server answers", NOT_ASKED],
-  ["server", NOT_ASKED],
-  ["data directory", ["needs-provision", "provisioning"]],
-  ["superuser", ["question-refused"]],
-  ["fsync", ["fsync-off"]],
-  ["recovery target", ["recovery-target-set"]],
-  ["synchronous_standby_names", ["own-standby-names"]],
-  ["server certificate", ["certificate-ends"]],
-  ["room for WAL", ["disk-low", "disk-full"]],
-  ["max_replication_slots", ["slot-refused"]],
-  ["log_bin", ["log-incomplete"]],
-  ["log_slave_updates", ["log-incomplete"]],
-  ["clock against the coordinator", ["clock-differs"]],
-]);
-
-/** A failure under this name is news all the same: a pending restart does not say that the server would not start. */
-const SAME_WARNING = new Map<string, readonly string[]>([
-  ["configuration of the server", ["restart-pending"]],
-  ["archiving", ["archive-failing"]],
-]);
-
-function isSaid({ host, name, level, remedy }: Result, problems: readonly Problem[]): boolean {
-  return problems.some((problem) => {
-    const { member, code } = problem;
-    if (level === "warning" && member !== null && echoesOf(member, code).includes(name)) return true;
-    if (member !== host) return false;
-    const same = SAME.get(name) ?? (level === "warning" ? SAME_WARNING.get(name) : undefined) ?? [];
-    return name === code || same.includes(code) || (remedy !== "" && remedy === problem.remedy);
-  });
-}
-
-/** The warnings that a member's problem causes in the checks of the other hosts. */
-function echoesOf(member: string, code: string): string[] {
-  const ofServer = [`streaming from ${member}`, `rewinding from ${member}`];
-  if (SERVER_DOWN.has(code)) return ofServer;
-  if (AGENT_DOWN.has(code)) return [...ofServer, `agent of ${member}`];
-  return code === "clock-differs" ? [`clock against ${member}`] : [];
-}
-
-/** A server's rules foretell what the other member has found by trying. */
-function isSeenFromTheOtherSide({ host, name }: Result, all: readonly Result[]): boolean {
-  return all.some(
-    (other) =>
-      other.level === "fail" &&
-      other.name === `streaming from ${host}` &&
-      name === `${other.host} may stream from here`,
+/** Whether a problem is the same finding, or the member at the other end of a connection has failed at the same thing. */
+function isKnown(result: Result, problems: readonly Problem[], all: readonly Result[]): boolean {
+  const { host, subject = host, code, sameAs = [] } = result;
+  return (
+    problems.some((each) => each.member === subject && (each.code === code || sameAs.includes(each.code))) ||
+    all.some(
+      (each) => each.level === "fail" && each.host === subject && each.subject === host && sameAs.includes(each.code),
+    )
   );
 }

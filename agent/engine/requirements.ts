@@ -1,0 +1,134 @@
+/**
+ * What Interrex requires of a host and its server. Each requirement is a row of a table. Setup, `rex agent --check` and
+ * `validate` print the same rows, and the agent watches those that are conditions (`conditions.ts`).
+ */
+import type { EngineCheck } from "./engine.ts";
+
+export interface Verdict {
+  /** `fail` stops a failover or the agent, `warning` hurts one. */
+  level: "ok" | "warning" | "fail";
+  found: string;
+  /** What to type or do. */
+  remedy?: string | undefined;
+  /** The member, slot or setting that it is about, if the row has a verdict for each. */
+  subject?: string;
+}
+
+/** What is known of a requirement without a server: docs/reference/requirements.md lists it. */
+export interface Declared {
+  /** Stable. If a problem says the same, its code. */
+  code: string;
+  /** The name of its line in `rex agent --check`, if that is not the code. `*` stands for the verdict's subject. */
+  line?: string;
+  /** A second name that programs know, under which `--json` repeats the line. */
+  alias?: string;
+  /** What must hold, as a sentence of the manual. */
+  must: string;
+  /** `meets`: setup arranges it, and does not ask for it. `stops`: setup takes over no server that fails it. */
+  setup?: "meets" | "stops";
+  /** The problems of this member, or of the subject, that already say why it is not met. `validate` prints those instead. */
+  sameAs?: readonly string[];
+  /** The same, for its warnings only. */
+  warningSameAs?: readonly string[];
+}
+
+export interface Requirement<Facts> extends Declared {
+  /** No verdict, and so no line, if it does not concern this host. */
+  judge(facts: Facts): Verdicts | Promise<Verdicts>;
+}
+
+type Verdicts = Verdict | readonly Verdict[];
+
+export function well(found: string): Verdict {
+  return { level: "ok", found };
+}
+
+export function warning(found: string, remedy?: string): Verdict {
+  return { level: "warning", found, remedy };
+}
+
+export function failing(found: string, remedy?: string): Verdict {
+  return { level: "fail", found, remedy };
+}
+
+export function about(subject: string, verdict: Verdict): Verdict {
+  return { ...verdict, subject };
+}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
+
+/** Judges all rows at once. One that throws gets the verdict `unknown`, and the others count all the same. */
+export async function judge<Facts>(
+  rows: readonly Requirement<Facts>[],
+  facts: Facts,
+  unknown: (found: string) => Verdict = warning,
+): Promise<EngineCheck[]> {
+  const judged = rows.map(async (row) => {
+    try {
+      return [await row.judge(facts)].flat().map((verdict) => lineOf(row, verdict));
+    } catch (error) {
+      return [lineOf(row, unknown(`not known: ${messageOf(error)}`))];
+    }
+  });
+  return (await Promise.all(judged)).flat();
+}
+
+export function lineOf(row: Omit<Declared, "must">, { level, found, remedy, subject }: Verdict): EngineCheck {
+  const { code, line = code, alias, setup } = row;
+  const sameAs = [...(row.sameAs ?? []), ...((level === "warning" && row.warningSameAs) || [])];
+  return {
+    code,
+    name: line.replace("*", () => subject ?? "any"),
+    ok: level !== "fail",
+    ...(remedy === undefined ? { detail: found } : { detail: `${found}: ${remedy}`, remedy }),
+    level,
+    ...(subject !== undefined && { subject }),
+    ...(sameAs.length > 0 && { sameAs }),
+    ...(alias !== undefined && { alias }),
+    ...(setup && { setup }),
+  };
+}
+
+/** What a line has found, without the remedy that `lineOf` has added. */
+export function foundBy({ detail, remedy }: EngineCheck): string {
+  return remedy === undefined ? detail : detail.slice(0, -`: ${remedy}`.length);
+}
+
+type Settings = Readonly<Record<string, string>>;
+
+/** A setting with which a server runs, and a dataservice does not work. */
+export interface Limit {
+  name: string;
+  /** Not asked where the server has no such setting. */
+  isBroken: (value: string, all: Settings) => boolean;
+  /** What follows from such a value. */
+  harm: string;
+  /** A value that works. */
+  wanted: string;
+  /** Whether it has a line also while it is met. */
+  isShown?: boolean;
+}
+
+/** `remedy` says how the engine's settings are changed. Spec: FOUND-5 */
+export function limitRow(
+  { name, isBroken, harm, wanted, isShown }: Limit,
+  remedy: (name: string, wanted: string, all: Settings) => string,
+): Requirement<{ settings: Settings }> {
+  return {
+    code: name.replaceAll("_", "-"),
+    line: name,
+    must: `\`${name}\` has a value that works, such as \`${wanted}\`. Otherwise ${harm}`,
+    judge({ settings, settings: { [name]: value } }) {
+      if (value === undefined) return [];
+      if (isBroken(value, settings)) return failing(`it is ${value}, so ${harm}`, remedy(name, wanted, settings));
+      return isShown ? well(value) : [];
+    },
+  };
+}
+
+/** For a limit or a timeout that 0 switches off. */
+export function isBelow(least: number): Limit["isBroken"] {
+  return (value) => Number(value) !== 0 && Number(value) < least;
+}
