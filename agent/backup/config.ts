@@ -8,7 +8,11 @@ import type { zServer } from "../config-keys.ts";
 type Server = z.infer<typeof zServer>;
 type Key = keyof Server;
 
-const OWN_TOOL: Record<EngineName, BackupTool> = { postgres: "pgbackrest", mariadb: "mariadb-backup", mysql: "clone" };
+export const OWN_TOOL: Record<EngineName, BackupTool> = {
+  postgres: "pgbackrest",
+  mariadb: "mariadb-backup",
+  mysql: "clone",
+};
 
 const OF_DIRECTORY: Key[] = ["backup_archive", "backup_compression", "backup_retention_ms"];
 

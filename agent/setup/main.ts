@@ -2,6 +2,7 @@
 import { realpathSync } from "node:fs";
 import { StateFileError } from "../state/state-file.ts";
 import { indented, SetupError, taskLines, type Change, type Task } from "./changes.ts";
+import { planBackups } from "./backups.ts";
 import { planCoordinator, type CoordinatorWords } from "./coordinator.ts";
 import { thisHost, type Host } from "./host.ts";
 import { planJoin } from "./join.ts";
@@ -20,7 +21,8 @@ interface How {
 
 /** Exit statuses: 0 all that can be done is done, or was shown; 1 something prevents it. */
 export function setupMain(words: SetupOptions, how: How, host: Host = ownHost()): Promise<number> {
-  const { join } = words;
+  const { join, backups } = words;
+  if (backups !== undefined) return carryOut(host, how, () => planBackups(host, words, backups));
   if (join === undefined) return carryOut(host, how, () => planSetup(host, words));
   // The line was pasted once, and should not be needed twice.
   const mayAsk = !how.apply && !how.json && hasTerminal();

@@ -184,4 +184,8 @@ export interface SetupOptions {
   /** The software of the dataservice's servers, where the host does not show it. */
   engine?: EngineName | undefined;
   monitoringPort?: number | undefined;
+  /** The storage for backups that all members mount. */
+  backups?: string | undefined;
+  /** Further keys of `[server]`, which override those of the file. */
+  serverKeys?: Table | undefined;
 }

@@ -39,7 +39,7 @@ export function chooseValues(host: Host, { words, configured, found, addresses, 
   if (found === null) delete tables["server"];
   else {
     const server = serverTable(host, found, address ?? onlyAddress(addresses), words.rebuild);
-    tables["server"] = { ...server, ...keptOf(before["server"], server), ...typed(words) };
+    tables["server"] = { ...server, ...keptOf(before["server"], server), ...typed(words), ...words.serverKeys };
     tables["peer"] = before["peer"] ?? { port: firstFree(PEER_PORT, taken) };
   }
   const connector = connectorTable(words, before["connector"]);

@@ -38,6 +38,7 @@ export const SETUP_OPTIONS: OptionSpec[] = [
   { flags: "--data-directory <dir>", summary: "setup: the same by its data directory" },
   { flags: "--address <address>", summary: "setup: by which the other hosts reach this one" },
   { flags: "--rebuild <word>", summary: "setup: what `recover` may do to a diverged server: clone, rewind or refuse" },
+  { flags: "--backups <dir>", summary: "setup: daily backups and the archive, on this storage that all members mount" },
   { flags: "--connector-port <port>", summary: "setup: where applications of this host find the primary" },
   { flags: "--read-only-port <port>", summary: "setup: where they find replicas" },
   {
@@ -108,6 +109,8 @@ export function parseSetup(call: Call): Record<string, string | number | boolean
   if (call.options["firewall"] === true) words["hasFirewall"] = true;
   const { join, caFile, allow } = call.options;
   if (join !== undefined) words["join"] = join === true ? "-" : join;
+  const backups = optionText(call, "backups");
+  if (backups !== undefined) words["backups"] = parseStorage(backups, join !== undefined);
   if (typeof caFile === "string") words["caFile"] = resolve(caFile);
   if (typeof allow === "string")
     words["allow"] = allow
@@ -115,6 +118,13 @@ export function parseSetup(call: Call): Record<string, string | number | boolean
       .filter(Boolean)
       .map(parseNetwork);
   return { ...words, ...parseKeeping(call) };
+}
+
+function parseStorage(text: string, isJoining: boolean): string {
+  if (isJoining)
+    throw failure("usage", "--backups is for a host that has joined", "type it afterwards, without --join");
+  if (text.startsWith("/") && !/\p{Cc}/u.test(text)) return resolve(text);
+  throw failure("usage", `--backups is '${text}'`, "give the absolute path of a directory, such as /mnt/backups");
 }
 
 function parseKeeping(call: Call): Record<string, string | boolean> {

@@ -143,7 +143,7 @@ export async function closeSocket(host: Host, found: FoundServer, isWanted: bool
   return withReload(found, putBlock(files.rules, { title, lines, place: "first" }));
 }
 
-function withReload({ server }: FoundServer, changes: Change[]): Change[] {
+export function withReload({ server }: FoundServer, changes: Change[]): Change[] {
   return changes.map((change) => ({
     ...change,
     apply: async () => {
