@@ -54,6 +54,8 @@ import {
 } from "#shared/protocol/hosts.ts";
 import { zAuthorityCertificate, type AuthorityCertificate } from "#shared/protocol/certificates.ts";
 import type { ConnectorOrder } from "#shared/domain/messages.ts";
+import type { ProductionItem } from "#shared/domain/production.ts";
+import { zProduction } from "#shared/protocol/production.ts";
 import { zReadiness, type Readiness } from "#shared/protocol/readiness.ts";
 import { ERRORS, type ErrorCode } from "#shared/protocol/errors.ts";
 import { isUnknownIssuer } from "#shared/net/certificates.ts";
@@ -85,6 +87,7 @@ export interface Client {
   dataservices(): Promise<string[]>;
   status(service: string): Promise<Status>;
   readiness(service: string): Promise<Readiness>;
+  production(service: string): Promise<ProductionItem[]>;
   /** Has every host checked again; `readiness` shows when they have reported. */
   requestChecks(service: string): Promise<void>;
   /** The next events after the one numbered `after`, at most one page. `last` is the newest number there is. */
@@ -149,6 +152,7 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
       checked(zDataservices, await get("/v1/dataservices")).dataservices.map(({ name }) => name),
     status: async (name) => checked(zStatus, await get(service(name))),
     readiness: async (name) => checked(zReadiness, await get(`${service(name)}/readiness`)),
+    production: async (name) => checked(zProduction, await get(`${service(name)}/production`)).items,
     requestChecks: async (name) => void (await post(`${service(name)}/checks`, {})),
     events: async (name, after) =>
       checked(zEvents, await get(`${service(name)}/events?after=${after}&limit=${EVENTS_PAGE}`)),

@@ -1,12 +1,14 @@
 /** `why` and `validate`: what a failover would do now, and what would stop or hurt it. */
 import type { Readiness } from "#shared/protocol/readiness.ts";
+import { PRODUCTION_TOPICS } from "#shared/domain/production.ts";
+import { renderProduction } from "../render/production.ts";
 import { certificateFinding, freshReadiness, plainHttpWarning } from "../readiness.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
 import { renderOutlook, renderReadiness } from "../render/problems.ts";
 import { clientOf, serviceOf, writeJson } from "../session.ts";
-import { ORDINARY, usageOf, type CommandSpec } from "./command.ts";
-import { expectNoOperands, parseName } from "./operands.ts";
+import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
+import { expectNoOperands, optionText, parseName } from "./operands.ts";
 
 /** Explains for each member what a failover would do with it. */
 export const WHY: CommandSpec = {
@@ -51,11 +53,18 @@ export const VALIDATE: CommandSpec = {
   details: [
     "The exit status is 0 if nothing would, otherwise 1. A script stops there.",
     "Every agent first runs `rex agent --check` on its host. Its warnings are shown, and do not change the exit status.",
+    "With --production it is 0 only if the dataservice also lacks none of these, and each that it lacks has its command:",
+    `${PRODUCTION_TOPICS.join(", ")}.`,
   ],
-  options: [{ flags: "--cached", summary: "use the hosts' last checks, and ask for no new ones" }],
+  options: [
+    { flags: "--cached", summary: "use the hosts' last checks, and ask for no new ones" },
+    { flags: "--production", summary: "also list what the dataservice still lacks for production" },
+    { flags: "--except <topics>", summary: "with --production: what you do otherwise or do without, between commas" },
+  ],
   example: "validate",
   run: async (call, session) => {
     expectNoOperands(call, VALIDATE);
+    const excepted = exceptedBy(call);
     const [told, certificate] = await Promise.all([
       call.options["cached"] === true
         ? withProgress(session, "asking the coordinator", clientOf(session).readiness(serviceOf(session)))
@@ -67,8 +76,28 @@ export const VALIDATE: CommandSpec = {
     const plain = plainHttpWarning(session.settings());
     if (plain) warnings.push(plain);
     const readiness = { ...told, ready: findings.length === 0, findings, warnings };
-    if (session.json) writeJson(session, readiness);
-    else session.screen.write(renderReadiness(readiness, session.screen.width()));
-    return readiness.ready ? 0 : 1;
+    const items = call.options["production"] === true ? await clientOf(session).production(serviceOf(session)) : null;
+    const production = items?.map((item) => Object.assign(item, { isExcepted: excepted.includes(item.topic) }));
+    const width = session.screen.width();
+    if (session.json) writeJson(session, { ...readiness, production });
+    else {
+      session.screen.write(renderReadiness(readiness, width));
+      if (production) session.screen.write(renderProduction(readiness.dataservice, production, width));
+    }
+    return readiness.ready && !production?.some(({ lacks, isExcepted }) => lacks !== null && !isExcepted) ? 0 : 1;
   },
 };
+
+function exceptedBy(call: Call): string[] {
+  const text = optionText(call, "except");
+  if (text === undefined) return [];
+  if (call.options["production"] !== true) throw failure("usage", "--except belongs to --production", "add that");
+  const topics =
+    text
+      .toLowerCase()
+      .replaceAll("_", "-")
+      .match(/[^\s,]+/g) ?? [];
+  const unknown = topics.find((topic) => !PRODUCTION_TOPICS.some((known) => known === topic));
+  if (unknown === undefined) return topics;
+  throw failure("usage", `--except has '${unknown}'`, `give some of ${PRODUCTION_TOPICS.join(", ")}`);
+}

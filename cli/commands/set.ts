@@ -70,7 +70,7 @@ export const SET: CommandSpec = {
     ...PARTS.policy.details,
     ...PARTS.durability.details,
     ...PARTS.timing.details,
-    "NAME VALUE   a setting: `settings` shows which there are, and what each is for. Several are changed together",
+    "NAME VALUE   a setting: `settings` shows which there are, and what each is for. Several are changed together, also after the durability",
     UNITS,
     ...PARTS.force.details,
   ],
@@ -92,6 +92,8 @@ export const SET: CommandSpec = {
     if (setting.what === "force") return setForce(session, setting.value);
     if (setting.what === "settings") return changeSettings(session, setting.value);
     if (setting.what === "durability") {
+      // First, so that a wrong value changes nothing.
+      if (setting.settings) await changeSettings(session, setting.settings, { isQuiet: session.json });
       return carryOut(session, { words: "set durability", command: setting.value });
     }
     const policy = setting.value;
@@ -104,7 +106,7 @@ type DurabilityRequest = Extract<CommandRequest, { command: "set-durability" }>;
 
 type Setting =
   | { what: "policy"; value: (typeof POLICIES)[number] }
-  | { what: "durability"; value: DurabilityRequest }
+  | { what: "durability"; value: DurabilityRequest; settings: SettingsChange | null }
   | { what: "settings"; value: SettingsChange }
   | { what: "force"; value: boolean };
 
@@ -116,11 +118,15 @@ function parseSetting({ operands }: Call): Setting {
   if (what === "timing" && isOneOf(TIMING_NAMES, word)) return { what: "settings", value: TIMINGS[word] };
   const isForced = what === "force" ? parseBoolean(word ?? "") : null;
   if (isForced !== null) return { what: "force", value: isForced };
-  const durability = what === "durability" ? parseDurability(words) : null;
-  if (durability !== null) return { what: "durability", value: durability };
-  const pairs = OTHERS.has(what) ? null : parsePairs(operands);
-  if (!pairs?.length) throw usageFailure(`'${["set", ...operands].join(" ")}' is not understood`, usageOf(SET));
-  return { what: "settings", value: Object.fromEntries(pairs.map(([name, text]) => settingOf(name, text))) };
+  const settingsIn = (given: readonly string[]): SettingsChange => {
+    const pairs = parsePairs(given);
+    if (!pairs?.length) throw usageFailure(`'${["set", ...operands].join(" ")}' is not understood`, usageOf(SET));
+    return Object.fromEntries(pairs.map(([name, text]) => settingOf(name, text)));
+  };
+  const end = [...words, ""].findIndex((each) => !/^\d+$/.test(each) && !isOneOf([...DURABILITIES, ...LOSSES], each));
+  const durability = what === "durability" ? parseDurability(words.slice(0, end)) : null;
+  if (durability === null) return { what: "settings", value: settingsIn(OTHERS.has(what) ? [] : operands) };
+  return { what: "durability", value: durability, settings: end < words.length ? settingsIn(words.slice(end)) : null };
 }
 
 function settingHelp(name: string): typeof PARTS.policy | null {
@@ -164,10 +170,11 @@ function settingOf(name: string, text: string): [keyof Settings, Value] {
   throw failure("usage", `there is no setting '${name}'`, `${suggestion}\`settings\` shows them all`);
 }
 
-async function changeSettings(session: Session, change: SettingsChange): Promise<void> {
+async function changeSettings(session: Session, change: SettingsChange, { isQuiet = false } = {}): Promise<void> {
   const keys = Object.keys(change) as (keyof SettingsChange)[];
   const asked = clientOf(session).changeSettings(serviceOf(session), change);
   const settings = await withProgress(session, `setting ${keys.map(typedName).join(", ")}`, typed(asked));
+  if (isQuiet) return;
   if (session.json) writeJson(session, settings);
   else session.screen.write(keys.map((key) => `${typedName(key)} is now ${String(settings[key])}\n`).join(""));
 }

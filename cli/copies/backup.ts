@@ -21,9 +21,13 @@ export async function backUp(session: Session, path: string): Promise<void> {
   if (path !== "-") await mustBeReplaceable(path);
   const backup = await withProgress(session, "copying", collect(session));
   const text = backupText(backup);
-  if (path === "-") return session.screen.write(text);
-  writeSecretly(path, text);
+  if (path === "-") session.screen.write(text);
+  else writeSecretly(path, text);
   const dataservices = backup.dataservices.map(({ dataservice }) => dataservice);
+  // The backup is good without this record, which an earlier coordinator does not take.
+  const client = new CopyClient(session.settings(), session.signal);
+  await Promise.allSettled(dataservices.map((name) => client.noteBackup(name)));
+  if (path === "-") return;
   if (session.json) return writeJson(session, { file: path, madeAt: backup.madeAt, dataservices });
   const what = dataservices.join(", ") || "no dataservice";
   session.screen.write(`${path} holds ${what}, and the coordinator's secrets: keep it like a password.\n`);

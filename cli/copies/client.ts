@@ -57,6 +57,10 @@ export class CopyClient {
     return checked(zCopy, await this.#ask({ method: "GET", path }, since === "" ? WHOLE_COPY_TIMEOUT_MS : 2 * waitMs));
   }
 
+  async noteBackup(name: string): Promise<void> {
+    await this.#ask({ method: "POST", path: `/v1/copies/${name}/backups`, body: {} });
+  }
+
   async take(body: Copy, to: "follow" | "restore" | "replace"): Promise<Side> {
     const path = `/v1/copies/${body.dataservice}?to=${to}`;
     return checked(

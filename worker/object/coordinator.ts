@@ -77,6 +77,10 @@ import {
 } from "./operations.ts";
 import { changeHosts, hostsOf, hostViewOf, revokeLastToken, signedNumber, signedReply } from "./hosts.ts";
 import { isSetUp, migrate, MIGRATIONS } from "./migrations.ts";
+import { standbyOf } from "#shared/core/cluster/identity/standby.ts";
+import { productionOf } from "#shared/core/cluster/production.ts";
+import type { ProductionItem } from "#shared/domain/production.ts";
+import { surroundingsOf } from "./production.ts";
 import type { Deletion } from "./registry.ts";
 import { Samples } from "./samples.ts";
 import { Store } from "./store.ts";
@@ -329,6 +333,14 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return { ok: true, value: readinessOf(state, failedRecoveries(this.#store, state), coordinatorSite) };
   }
 
+  production(caller: Caller): Answer<ProductionItem[]> {
+    const found = this.#find(caller, "read");
+    if (!found.ok) return found;
+    const done = found.value.step({ kind: "tick" });
+    if (!done.ok) return done;
+    return { ok: true, value: productionOf(done.value.state, surroundingsOf(this.#store, !!this.env.PLACE)) };
+  }
+
   /** Has every host checked again. `readiness` shows when they have reported. */
   requestChecks(caller: Caller): Answer<null> {
     const found = this.#find(caller, "read");
@@ -508,6 +520,16 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     await this.#copies.untilChanged(before.value, since, waitMs);
     const found = this.#find(caller, "administer");
     return found.ok ? { ok: true, value: this.#copies.give(found.value, since) } : found;
+  }
+
+  /** A standby's events are the other's, so it records none. */
+  noteBackup(caller: Caller): Answer<void> {
+    const found = this.#find(caller, "administer");
+    if (!found.ok) return found;
+    const { referral, state } = found.value;
+    const standby = standbyOf(state)?.url ?? null;
+    const event = { kind: "coordinator-backed-up", by: this.#rights.nameOf(caller), standby } as const;
+    return referral ?? found.value.write(() => this.#store.appendEvent(event, this.#clock.read().wallMs));
   }
 
   /** The Worker lets only the administrator ask for this. */

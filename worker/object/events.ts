@@ -25,6 +25,7 @@ export type LoggedEvent =
   | ProblemEvent
   | RefusedEvent
   | { kind: "dataservice-created"; by: string }
+  | { kind: "coordinator-backed-up"; by: string; standby: string | null }
   | TokenEvent
   | WebhookEvent;
 
@@ -74,6 +75,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
       `${e.host === null ? "The other coordinator takes over" : `${e.host} obeys a newer coordinator`}. This one stops deciding.`,
   ],
   "standby-changed": ["coordinator", (e) => `The standby coordinator at ${e.url} ${STANDBY_NEWS[e.to]}.`],
+  "coordinator-backed-up": ["coordinator", (e) => `${who(e)} made a backup of the coordinator.`],
   "coordinator-behind-members": ["coordinator", (e) => `The coordinator's storage is older than what ${e.host} knows.`],
   "coordinator-restated": [
     "coordinator",

@@ -132,6 +132,15 @@ export class Store {
     return { events, last: this.lastEvent() };
   }
 
+  newestEvent(kinds: readonly LoggedEvent["kind"][]): StoredEvent | null {
+    const [row] = this.#sql.exec<{ id: number }>(
+      `SELECT id FROM events WHERE json_extract(body, '$.kind') IN (SELECT value FROM json_each(?))
+        ORDER BY id DESC LIMIT 1`,
+      JSON.stringify(kinds),
+    );
+    return (row && this.events(row.id - 1, 1).events[0]) ?? null;
+  }
+
   lastEvent(): number {
     return this.#sql.exec<{ last: number }>("SELECT coalesce(max(id), 0) AS last FROM events").one().last;
   }

@@ -4,16 +4,21 @@ import { administer, installMysql, startMysql } from "../../../harness/hosts/mys
 import type { Company } from "../company.ts";
 
 const PAGES = { postgres: "install/postgresql.md", mariadb: "install/mariadb.md" };
-const PACKAGES = { postgres: "postgresql", mariadb: "mariadb-server mariadb-backup", mysql: "" };
+const PACKAGES = { postgres: "postgresql pgbackrest", mariadb: "mariadb-server mariadb-backup", mysql: "" };
 const JOIN = "rex agent setup --join --apply";
 
 export async function install(company: Company): Promise<void> {
+  await installOnly(company);
+  await company.startWriting();
+}
+
+export async function installOnly(company: Company): Promise<void> {
   const { engine, at } = company;
   await company.follow(PAGES.postgres, "1.");
   if (engine === "mysql") {
     await installMysql(company.hosts);
     const setUp = (host: Machine, more: string) =>
-      host.type(`apt-get install ./interrex_*.deb ${more} < /dev/null; ${JOIN}`, company.joinLineOf(host.name));
+      host.type(`apt-get install ./interrex*.deb ${more} < /dev/null; ${JOIN}`, company.joinLineOf(host.name));
     await Promise.all([setUp(at.app1, "mariadb-client"), ...[at.db1, at.db2, at.db3].map((host) => setUp(host, ""))]);
     await company.settled();
     await administer(at.db1, "CREATE DATABASE app; CREATE USER app IDENTIFIED BY 'secret'; GRANT ALL ON app.* TO app");
@@ -24,7 +29,6 @@ export async function install(company: Company): Promise<void> {
   }
   // The image's dpkg syncs nothing.
   await Promise.all(company.hosts.all.map((host) => host.type("sync -f /")));
-  await company.startWriting();
 }
 
 /** Installs the packages on a bare database host. */

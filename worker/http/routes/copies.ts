@@ -46,6 +46,17 @@ const takeCopy = createRoute({
   responses: { 200: json(zSide, "Stored"), ...refused },
 });
 
+const noteBackup = createRoute({
+  operationId: "noteBackup",
+  method: "post",
+  path: "/v1/copies/{s}/backups",
+  summary: "Record that a copy was saved as a backup",
+  description: `${ADMINISTRATOR} \`validate --production\` asks for one.`,
+  security: SECURITY,
+  request: { params: zPath },
+  responses: { 200: json(z.object({}), "It is in the event log"), ...refused },
+});
+
 const showSide = createRoute({
   operationId: "showSide",
   method: "get",
@@ -86,6 +97,11 @@ export function serveCopies(app: OpenAPIHono<App>): void {
     const side = valueOf(await coordinator(c, s).takeCopy(copy, c.req.valid("query").to));
     await registry(c).add(s);
     return c.json(side, 200);
+  });
+
+  app.openapi(noteBackup, async (c) => {
+    valueOf(await coordinator(c, c.req.valid("param").s).noteBackup(c.var.caller));
+    return c.json({}, 200);
   });
 
   app.openapi(showSide, async (c) =>

@@ -1,0 +1,170 @@
+/** What a dataservice still lacks for production, each with its commands. No decision rests on it. Spec: VALIDATE-3 */
+import { timeText } from "../../domain/copy-progress.ts";
+import type { Poll } from "../../domain/messages.ts";
+import { listed } from "../../domain/problems/declare.ts";
+import {
+  PRODUCTION_TOPICS,
+  type ProductionItem,
+  type ProductionTopic,
+  type ShellCommand,
+} from "../../domain/production.ts";
+import { standbyOf } from "./identity/standby.ts";
+import { backupSummary, backupWarnings } from "./problems/backups.ts";
+import type { ClusterState } from "./state.ts";
+
+/** What the coordinator knows outside its state machine. */
+export interface Surroundings {
+  isSelfHosted: boolean;
+  /** The enabled webhooks that get problems. `isAccepted`: the receiver has taken the last message that was sent. */
+  webhooks: { id: string; isAccepted: boolean }[];
+  /** The last `coordinator backup`. `standby`: the address of the standby at that time. */
+  backup: { wallMs: number; standby: string | null; isOutdated: boolean } | null;
+}
+
+type Verdict = Omit<ProductionItem, "topic">;
+
+const met = (detail: string): Verdict => ({ lacks: null, detail, commands: [] });
+const lacking = (lacks: string, detail: string, ...commands: ShellCommand[]): Verdict => ({ lacks, detail, commands });
+const rex = (words: string, host: string | null = null): ShellCommand => ({ host, line: `rex ${words}` });
+const setupOn = (hosts: string[], option: string): ShellCommand[] =>
+  hosts.map((host) => rex(`agent setup ${option} --apply`, host));
+
+/** The members whose last poll is not as wanted. The primary is last, so that a restart of each moves it only once. */
+function membersWithout({ durable, live }: ClusterState, isWanted: (poll: Poll) => boolean): string[] {
+  const isPrimary = (name: string): number =>
+    Number(durable.phase.kind === "reigning" && durable.phase.primary === name);
+  return Object.keys(durable.members)
+    .filter((name) => !live.hosts[name] || !isWanted(live.hosts[name].poll))
+    .toSorted((a, b) => isPrimary(a) - isPrimary(b));
+}
+
+function durability({ durable }: ClusterState): Verdict {
+  const { syncPolicy, members } = durable;
+  if (durable.durability === "sync" && syncPolicy) {
+    const limit = syncPolicy.onLoss === "degrade" ? ", while there are enough" : "";
+    return met(`Every commit waits for ${syncPolicy.k} of the replicas${limit}.`);
+  }
+  const count = Object.keys(members).length;
+  if (count < 2) return lacking("no-replica", "There is no replica.", rex("member add NAME --join"));
+  // With a single replica, `block` would turn its loss into an outage.
+  const command = rex(`set durability sync 1${count === 2 ? " degrade" : ""}`);
+  return lacking("asynchronous", "Commits wait for no replica, so a failover can lose the newest ones.", command);
+}
+
+function rebuilds(state: ClusterState): Verdict {
+  const others = membersWithout(state, ({ rebuild }) => rebuild?.method === "clone");
+  const commands = setupOn(others, "--rebuild clone");
+  if (!state.durable.settings.autoRebuild) {
+    const detail = "A primary that has crashed stays out until an operator rebuilds it.";
+    return lacking("no-auto-rebuild", detail, rex("set auto_rebuild true"), ...commands);
+  }
+  if (others.length === 0) return met("Members that have failed are rebuilt automatically.");
+  return lacking("no-clone", `A rebuild by a copy is not known to be allowed on ${listed(others)}.`, ...commands);
+}
+
+function sessions({ live }: ClusterState): Verdict {
+  const connectors = Object.values(live.hosts).flatMap(({ poll }) =>
+    poll.connector ? { host: poll.host, keeps: poll.connector.forecast?.keepsSessions === true } : [],
+  );
+  if (connectors.length === 0)
+    return lacking(
+      "no-connector",
+      "No connector reports, so a switch ends all sessions.",
+      rex("router add NAME --join"),
+    );
+  const others = connectors.filter(({ keeps }) => !keeps).map(({ host }) => host);
+  if (others.length === 0) return met("Connectors move their sessions in a switch.");
+  const detail = `A switch ends the sessions through ${listed(others)}.`;
+  return lacking("sessions-not-kept", detail, ...setupOn(others, "--keep-sessions"));
+}
+
+function backups(state: ClusterState): Verdict {
+  const { verifyBackupEveryMs: everyMs } = state.durable.settings;
+  const schedule = everyMs === 0 ? [rex("set verify_backup_every 7d")] : [];
+  const others = membersWithout(state, ({ backup }) => backup !== undefined);
+  if (others.length > 0) {
+    const detail = `No backup tool is named on ${listed(others)}. DIRECTORY is storage that all members mount.`;
+    return lacking("no-backup-tool", detail, ...schedule, ...setupOn(others, "--backups DIRECTORY"));
+  }
+  const { ageMs = null, runningOn = null, verification } = backupSummary(state)?.backups ?? {};
+  const busy = runningOn ?? verification?.runningOn;
+  const proved = verification?.proved;
+  if (busy && !proved)
+    return lacking(
+      "first-backup",
+      `${busy} is ${runningOn ? "making" : "restoring"} a backup: wait for it.`,
+      ...schedule,
+    );
+  const [warning] = backupWarnings(state);
+  if (warning) {
+    const commands = warning.commands.map((words) => rex(words));
+    return lacking(warning.code, `${warning.detail} ${warning.remedy}`, ...schedule, ...commands);
+  }
+  if (ageMs === null) return lacking("backup-old", "There is no good backup yet.", ...schedule, rex("backup"));
+  if (!proved)
+    return lacking(
+      "unproved",
+      "No backup has been proved by a restore.",
+      ...(everyMs === 0 ? schedule : [rex("backup verify")]),
+    );
+  const detail = `The last backup is ${timeText(ageMs)} old. A restore was proved ${timeText(proved.ageMs)} ago`;
+  return everyMs === 0
+    ? lacking("unscheduled", `${detail}, but no further one is scheduled.`, ...schedule)
+    : met(`${detail}.`);
+}
+
+function alerts(_: ClusterState, { webhooks }: Surroundings): Verdict {
+  const [first] = webhooks;
+  if (!first) {
+    const detail = "No webhook reports problems. With the alerts of Prometheus instead, add `--except alerts`.";
+    return lacking("no-webhook", detail, rex("webhook create URL"));
+  }
+  const working = webhooks.find(({ isAccepted }) => isAccepted);
+  if (working) return met(`Webhook ${working.id} reports problems, and its receiver has accepted the last message.`);
+  const detail = `The receiver of webhook ${first.id} has not accepted the last message.`;
+  return lacking("undelivered", detail, rex(`webhook deliveries ${first.id}`));
+}
+
+function standby(state: ClusterState, { isSelfHosted }: Surroundings): Verdict {
+  if (!isSelfHosted) return met("Cloudflare moves the coordinator itself.");
+  const other = standbyOf(state);
+  if (other?.state === "online") return met(`The standby coordinator at ${other.url} has a current copy.`);
+  if (other) {
+    const start = { host: "STANDBY", line: "systemctl start interrex-coordinator" };
+    return lacking("standby-missing", `The standby coordinator at ${other.url} has no current copy.`, start);
+  }
+  const line = "ssh COORDINATOR rex coordinator backup - | rex coordinator setup --standby - --apply";
+  const detail = "While the coordinator is away, nothing fails over. STANDBY is a further host, or a router's.";
+  return lacking("no-standby", detail, { host: "STANDBY", line });
+}
+
+function coordinatorBackup(state: ClusterState, { backup }: Surroundings): Verdict {
+  const command = rex("coordinator backup FILE");
+  // The backup from which a standby is made is not kept.
+  const { url = null } = standbyOf(state) ?? {};
+  if (!backup || (url !== null && backup.standby !== url)) {
+    const since = backup ? " since its standby was set up" : "";
+    return lacking(
+      "no-backup",
+      `No backup of the coordinator is on record${since}. Keep FILE on another host.`,
+      command,
+    );
+  }
+  const age = `The last backup of the coordinator is ${timeText(Math.max(0, state.live.wallMs - backup.wallMs))} old`;
+  if (!backup.isOutdated) return met(`${age}.`);
+  return lacking("outdated", `${age}, and hosts, settings, tokens or webhooks have changed since.`, command);
+}
+
+const JUDGES: Record<ProductionTopic, (state: ClusterState, around: Surroundings) => Verdict> = {
+  durability,
+  rebuilds,
+  sessions,
+  backups,
+  alerts,
+  standby,
+  "coordinator-backup": coordinatorBackup,
+};
+
+export function productionOf(state: ClusterState, around: Surroundings): ProductionItem[] {
+  return PRODUCTION_TOPICS.map((topic) => Object.assign({ topic }, JUDGES[topic](state, around)));
+}

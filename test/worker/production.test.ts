@@ -1,0 +1,53 @@
+/** What a dataservice lacks for production. Spec: VALIDATE-3 */
+import { expect } from "vitest";
+import { allCommands } from "#shared/domain/production.ts";
+import { zProduction } from "#shared/protocol/production.ts";
+import { it } from "./fixtures.ts";
+import { ask, foundedService } from "./service.ts";
+import { ALPHA, causeEvent, isEmpty, isTried, setAnswers, subscribe, until } from "./subscriber.ts";
+
+const items = async () => zProduction.parse(await (await ask(`${ALPHA}/production`)).json()).items;
+const lacks = async (topic: string) => (await items()).find((item) => item.topic === topic)?.lacks;
+
+it("a new dataservice lacks much, its settings are one command, and the primary is set up last", async () => {
+  await foundedService();
+  const lines = allCommands(await items()).map(({ host, line }) => `${host}: ${line}`);
+  expect(lines[0]).toBe("null: rex set durability sync 1 auto_rebuild true verify_backup_every 7d");
+  expect(lines.filter((line) => line.includes("--backups")).map((line) => line.slice(0, 3))).toEqual([
+    "db2",
+    "db3",
+    "db1",
+  ]);
+  expect(lines.at(-1)).toBe("null: rex coordinator backup FILE");
+});
+
+it("a webhook counts while it gets problems, and its receiver accepts them", async () => {
+  await foundedService();
+  await until(isEmpty, await subscribe({ events: ["failover-completed"] }));
+  expect(await lacks("alerts")).toBe("no-webhook");
+  const webhook = await subscribe();
+  await until(isEmpty, webhook);
+  expect(await lacks("alerts")).toBeNull();
+  await setAnswers(webhook.box, 500);
+  await causeEvent("ann");
+  await until(isTried(1), webhook);
+  expect(await lacks("alerts")).toBe("undelivered");
+});
+
+it("a backup of the coordinator counts until a token is made, and not if a standby was made of it", async () => {
+  await foundedService();
+  const backUp = () => ask("/v1/copies/alpha/backups", { body: {} });
+  await ask("/v1/copies/alpha");
+  expect(await lacks("coordinator-backup")).toBe("no-backup");
+  await backUp();
+  expect(await lacks("coordinator-backup")).toBeNull();
+  await causeEvent("ann");
+  expect(await lacks("coordinator-backup")).toBe("outdated");
+  await backUp();
+  const [own, other] = ["https://mon1", "https://mon2"].map((url) => ({ url, ca: null }));
+  await ask("/v1/copies/alpha/pair", {
+    method: "PUT",
+    body: { pair: { id: 1, own, other, isEnded: false }, other: null },
+  });
+  expect(await lacks("coordinator-backup")).toBe("no-backup");
+});

@@ -1,0 +1,25 @@
+/** `/v1/dataservices/{s}/production`. */
+import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
+import { zProduction } from "#shared/protocol/production.ts";
+import type { App } from "../env.ts";
+import { coordinator } from "../objects.ts";
+import { valueOf } from "../problems.ts";
+import { json, refused, SECURITY, zPath } from "./parts.ts";
+
+const showProduction = createRoute({
+  operationId: "showProduction",
+  method: "get",
+  path: "/v1/dataservices/{s}/production",
+  summary: "What the dataservice still lacks for production",
+  description:
+    "Durability, rebuilds, kept sessions, proved backups, alerts, a standby, and a backup of the coordinator.",
+  security: SECURITY,
+  request: { params: zPath },
+  responses: { 200: json(zProduction, "What `validate --production` adds"), ...refused },
+});
+
+export function serveProduction(app: OpenAPIHono<App>): void {
+  app.openapi(showProduction, async (c) =>
+    c.json({ items: valueOf(await coordinator(c, c.req.valid("param").s).production(c.var.caller)) }, 200),
+  );
+}
