@@ -1,5 +1,6 @@
 /** The commands that run as processes, loaded on demand: the console must start fast, and work without them. */
 import { existsSync } from "node:fs";
+import type { Diagnose } from "#shared/domain/diag.ts";
 import type { LocalRestore, LocalVerify } from "#shared/domain/recovery.ts";
 import type { Seed } from "#shared/net/seed.ts";
 import { awaitStandby } from "../copies/standby.ts";
@@ -22,6 +23,7 @@ import { expectNoOperands, optionText } from "./operands.ts";
 const AGENT_MODULE = "../../agent/main.ts";
 const SETUP_MODULE = "../../agent/setup/main.ts";
 const RECOVERY_MODULE = "../../agent/backup/recovery/main.ts";
+const DIAG_MODULE = "../../agent/diag/main.ts";
 const COORDINATOR_MODULE = "../coordinator/run.ts";
 /** Without it setup starts nothing. */
 const SYSTEMD = "/run/systemd/system";
@@ -151,6 +153,10 @@ export async function loadRecovery(): Promise<{
     restoreMain: await load<LocalRestore<AbortSignal>>(RECOVERY_MODULE, "restoreMain"),
     verifyMain: await load<LocalVerify<AbortSignal>>(RECOVERY_MODULE, "verifyMain"),
   };
+}
+
+export function loadDiag(): Promise<Diagnose> {
+  return load(DIAG_MODULE, "diagMain");
 }
 
 function required(call: Call, option: string, spec: CommandSpec): string {

@@ -5,6 +5,7 @@ import { CANCEL, FAILOVER, RECOVER, RESTART, SWITCH } from "./roles.ts";
 import { CLUSTER } from "./cluster.ts";
 import { CREATE } from "./create.ts";
 import { DATASOURCE } from "./datasource.ts";
+import { DIAG } from "./diag.ts";
 import { EVENTS } from "./events.ts";
 import { EXIT, EXPERT } from "./session.ts";
 import { helpCommand, type Place } from "./help.ts";
@@ -36,6 +37,7 @@ export const COMMANDS: readonly CommandSpec[] = [
   WATCH,
   EVENTS,
   OPERATIONS,
+  DIAG,
   MEMBERS,
   MEMBER,
   ROUTER,

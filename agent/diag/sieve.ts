@@ -1,0 +1,129 @@
+/**
+ * Keeps of a text what is known to be harmless, and puts `?` for the rest. Messages of servers and tools quote statements, keys
+ * and values in more ways than a list could name. So a word stays only if a program has it in the same phrase, and a number only
+ * where that phrase has one.
+ */
+import { withoutPasswords, withoutSecrets } from "#shared/domain/secret-text.ts";
+import { type Phrases, plainWord, SLOT, WORD } from "./phrases.ts";
+
+export const WITHHELD = "?";
+const MAX_CHARS = 2_000;
+
+/** Also a position, a GTID, a time or a size. Keys and tokens are longer. */
+const NUMBER = /^(?=.*\d)-?[\da-f]{1,20}(?:[-./:+t][\da-f]{1,20}){0,7}(?:[kmgt]i?b?|m?s|z|%)?$/;
+/** The servers' names for files of their logs and tables, and MySQL's for its errors. */
+const SERVER_FILE =
+  /^\/?(?:(?:pg_wal\/)?(?:[\da-f]{24}(?:\.partial)?|[\da-f]{8}\.history)|[\w-]*(?:bin|binlog|relay)\.\d{6}|(?:base|global)\/[\d/.]+|my-\d{6})$/;
+/** What follows is a statement or a row, which may well consist of a program's phrases. */
+const BEFORE_DATA =
+  /\b(?:select\s|(?:insert|replace)\s+(?:ignore|into)\b|update\s+\S+\s+set\b|delete\s+from\b|values\s*\(|call\s+\S+\(|query\b[^:]{0,24}:|statement:|was running:|parameters:|tuple:|physical record|event scheduler: \[|key \(|row contains)/i;
+const QUOTED = /(?<![\p{L}\p{N}])(['"])(.*?)(?:\1(?![\p{L}\p{N}])|$)/u;
+/** What is quoted after these words is no value. */
+const BEFORE_NAME = /\b(?:executing transaction|in log|relay log|db:|user:|host:) $/;
+const CLOSING_QUOTE = /['"](?![\p{L}\p{N}])/gu;
+const SECRET_KEY = /^(?:key|mac)$|(?:secret|password|token)$/i;
+
+export class Sieve {
+  readonly #phrases: Phrases;
+  readonly #names: ReadonlySet<string>;
+  readonly #directories: string[];
+
+  /** `names`: hosts, accounts and paths, from the configuration. */
+  constructor(phrases: Phrases, names: Iterable<string>) {
+    this.#phrases = phrases;
+    this.#names = new Set(Array.from(names, plainWord));
+    this.#directories = [...this.#names].filter((name) => /^\/.+\/./.test(name));
+  }
+
+  /** A document of Interrex. Its keys and numbers are its own; any of its strings may quote a server. */
+  document(value: unknown): unknown {
+    if (typeof value === "string") return this.#isCode(plainWord(value)) ? value : this.text(value);
+    if (Array.isArray(value)) return value.map((each) => this.document(each));
+    if (typeof value !== "object" || value === null) return value;
+    return Object.fromEntries(
+      Object.entries(value).map(([key, each]) => [key, SECRET_KEY.test(key) ? WITHHELD : this.document(each)]),
+    );
+  }
+
+  /** `isOfClient`: it is about a client's statement, so that any number in it may be a value. */
+  text(text: string, isOfClient = false): string {
+    const line = withoutPasswords(withoutSecrets(text.slice(0, MAX_CHARS).replaceAll(/\p{Cc}+/gu, " ")));
+    const data = BEFORE_DATA.exec(line);
+    const kept = this.#withoutQuoted(data ? `${line.slice(0, data.index + data[0].length)} ${WITHHELD}` : line);
+    const words = (kept.match(WORD) ?? []).map(plainWord);
+    const keys = words.map((word) => (word === "" || NUMBER.test(word) || this.#isName(word) ? SLOT : word));
+    let at = -1;
+    const sieved = kept.replaceAll(WORD, (typed) => {
+      const word = words[(at += 1)] ?? "";
+      if (/^[-+*/:&>]*$/.test(word) || this.#isName(word)) return typed;
+      const isKnown = NUMBER.test(word) ? !isOfClient && this.#hasNumber(keys, at, word) : this.#hasWord(keys, at);
+      return isKnown ? typed : WITHHELD;
+    });
+    return sieved.replaceAll(/\?(?:[^\p{L}\p{N}()]*\?)+/gu, WITHHELD);
+  }
+
+  /** Whether a program has this name, as that of a setting. */
+  knows(name: string): boolean {
+    return this.#phrases.hasWord(name);
+  }
+
+  #hasWord(keys: readonly string[], at: number): boolean {
+    const [phrases, word = ""] = [this.#phrases, keys[at]];
+    const isIdentifier = /[a-z][-_][a-z]/.test(word) && phrases.hasWord(word);
+    const isOpening = at === 0 && phrases.hasPair(word, SLOT);
+    return isIdentifier || isOpening || phrases.hasPair(keys[at - 1], word) || phrases.hasPair(word, keys[at + 1]);
+  }
+
+  #hasNumber(keys: readonly string[], at: number, number: string): boolean {
+    const [farther, before, after] = [keys[at - 2], keys[at - 1], keys[at + 1]];
+    // Agents put the server's error number before its message.
+    if (/^\d{4,5}$/.test(number) && (at === 0 || /^(?:errno|error_code)$/.test(before ?? ""))) return true;
+    if (before === SLOT) return false;
+    return [SLOT, number].some(
+      (slot) =>
+        (farther !== SLOT && this.#phrases.hasNumbered(farther, before, slot)) ||
+        (after !== SLOT && this.#phrases.hasNumbered(before, slot, after)),
+    );
+  }
+
+  /** A value may contain quotes itself, and may be cut off. So it lasts to the last quote, or to the end. */
+  #withoutQuoted(line: string): string {
+    const found = QUOTED.exec(line);
+    if (found === null) return line;
+    const [whole, quote = "", inner = ""] = found;
+    const before = line.slice(0, found.index);
+    const word = plainWord(inner);
+    const isSetting = /\b(?:parameter|variable|option) $/i.test(before) && this.knows(word);
+    const isPosition = before.endsWith("GTID position ") && NUMBER.test(word);
+    if (inner === "" || isSetting || isPosition || this.#isName(word))
+      return before + whole + this.#withoutQuoted(line.slice(found.index + whole.length));
+    const closing = [...line.matchAll(CLOSING_QUOTE)].filter((each) => each[0] === quote && each.index > found.index);
+    const last = closing.at(BEFORE_NAME.test(before) ? 0 : -1)?.index ?? 0;
+    const rest = last > found.index ? this.#withoutQuoted(line.slice(last + 1)) : "";
+    return `${before}${quote}${WITHHELD}${quote}${rest}`;
+  }
+
+  #isName(word: string): boolean {
+    const isBelow = (directory: string): boolean => word.startsWith(`${directory}/`) && !word.includes(" ");
+    if (this.#names.has(word) || SERVER_FILE.test(word) || this.#directories.some(isBelow)) return true;
+    // `db1@alpha`, `10.0.0.1:5432`, `https://mon1:8787`
+    const parts = word.replace(/^https?:\/\/(.*?)\/?$/, "$1").replace(/:\d{1,5}$/, "");
+    return parts.split(/'?@'?/).every((part) => this.#names.has(part));
+  }
+
+  /** A whole string that is an id, a position or a code. */
+  #isCode(word: string): boolean {
+    if (NUMBER.test(word) || this.#isName(word) || this.knows(word)) return true;
+    return word.split(/[-_.:]/).every((part) => /^\d{1,10}$/.test(part) || this.knows(part) || this.#names.has(part));
+  }
+}
+
+const NAMING_KEY = /^(?:members?|hosts?|routers|dataservice|primary|holder)$/;
+
+/** The names and addresses of the hosts in a document of Interrex. */
+export function namesIn(value: unknown, key = ""): string[] {
+  if (typeof value === "number") return key === "port" ? [String(value)] : [];
+  if (typeof value === "string") return NAMING_KEY.test(key) && /^[\w.:-]+$/.test(value) ? [value] : [];
+  if (Array.isArray(value)) return value.flatMap((each) => namesIn(each, key));
+  return Object.entries(value ?? {}).flatMap(([inner, each]) => namesIn(each, inner));
+}

@@ -1,0 +1,104 @@
+/** `diag`: one file with what somebody else needs to help. */
+import { existsSync, rmSync, writeFileSync } from "node:fs";
+import { hostname } from "node:os";
+import { resolve } from "node:path";
+import type { DiagOrder } from "#shared/domain/diag.ts";
+import packageJson from "../../package.json" with { type: "json" };
+import type { Client } from "../client.ts";
+import { Failure, failure, usageFailure } from "../failure.ts";
+import { withProgress } from "../progress.ts";
+import { plain } from "../render/text.ts";
+import { clientOf, onlyService, type Session, writeJson } from "../session.ts";
+import { ORDINARY, usageOf, type CommandSpec } from "./command.ts";
+import { optionText } from "./operands.ts";
+import { loadDiag } from "./process.ts";
+
+const LAST_EVENTS = 1_000;
+const LAST_OPERATIONS = 20;
+
+/** What the coordinator is asked, after the status. A viewer may read all of it. */
+const QUESTIONS: Record<string, (client: Client, service: string) => Promise<unknown>> = {
+  validate: (client, service) => client.readiness(service),
+  settings: (client, service) => client.settings(service),
+  hosts: (client, service) => client.hosts(service),
+  backups: (client, service) => client.backupList(service),
+  operations: async (client, service) => (await client.operations(service)).slice(0, LAST_OPERATIONS),
+  events: async (client, service) => {
+    const { events, last } = await client.events(service, 0);
+    return events.at(-1)?.id === last ? events : (await client.events(service, Math.max(0, last - LAST_EVENTS))).events;
+  },
+};
+
+export const DIAG: CommandSpec = {
+  ...ORDINARY,
+  name: "diag",
+  operands: "[FILE]",
+  summary: "write one file with what somebody else needs to help",
+  details: [
+    "It holds the status, events, settings and checks from the coordinator, and this host's versions, configuration and the ends",
+    "of its logs. Run it as root on the coordinator's host and on each member concerned. It changes nothing, works without",
+    "the coordinator too, and says what it could not collect. FILE must not exist yet; - is standard output.",
+    "",
+    "No secret and no row of a table is in it: of each message it keeps only the program's own words, and puts ? for the rest.",
+  ],
+  example: "rex diag",
+  options: [
+    { flags: "--agent-config <file>", summary: "the agent's configuration, if it is not /etc/interrex/agent.toml" },
+    { flags: "--agent-log <file>", summary: "the agent's log, if it is not in the journal" },
+    { flags: "--coordinator-log <file>", summary: "the coordinator's log, if it is not in the journal" },
+  ],
+  place: "command-line",
+  run: async (call, session) => {
+    const time = new Date().toISOString();
+    const [typed = `interrex-diag-${hostname()}-${time.replaceAll(/[-:]|\.\d+/g, "")}.json`, extra] = call.operands;
+    if (extra !== undefined) throw usageFailure(`'${extra}' is not understood after 'diag ${typed}'`, usageOf(DIAG));
+    if (typed !== "-" && existsSync(typed)) throw failure("usage", `${typed} exists`, "name another file");
+    const [agentConfig, agentLog, coordinatorLog] = ["agentConfig", "agentLog", "coordinatorLog"].map((option) => {
+      const path = optionText(call, option);
+      return path && resolve(path);
+    });
+    const asked = await withProgress(session, "asking the coordinator", askCoordinator(session));
+    const diagnose = await loadDiag();
+    const order = { ...asked, agentConfig, agentLog, coordinatorLog };
+    const { parts, missing } = await withProgress(session, "reading this host", diagnose(order));
+    if (session.signal.aborted) throw failure("interrupted", "no file was written", "");
+    const text = `${JSON.stringify({ time, version: packageJson.version, missing, ...parts }, null, 1)}\n`;
+    const file = resolve(typed);
+    if (typed === "-") session.screen.write(text);
+    else writeNew(file, text);
+    if (session.json) return typed === "-" ? 0 : writeJson(session, { file, missing });
+    for (const { part, why } of missing) session.screen.note(`not collected: ${plain(`${part}: ${why}`)}\n`);
+    if (typed !== "-") session.screen.write(`WROTE ${plain(file)}\nIt names your hosts, addresses and accounts.\n`);
+  },
+};
+
+async function askCoordinator(session: Session): Promise<Pick<DiagOrder, "answers" | "missing" | "names">> {
+  const asked: Pick<DiagOrder, "answers" | "missing" | "names"> = { answers: {}, missing: [], names: [] };
+  const noting = (part: string) => (error: unknown) => {
+    if (!(error instanceof Failure) || session.signal.aborted) throw error;
+    const { code, detail, remedy } = error.parts;
+    asked.missing.push({ part, why: [code, detail, remedy].filter(Boolean).join(": ") });
+  };
+  try {
+    const { url, otherUrls = [], service: named } = session.settings();
+    asked.names = [url ?? [], otherUrls].flat().map((each) => each.hostname);
+    const [client, service] = [clientOf(session), named ?? (url === null ? "" : await onlyService(session))];
+    asked.answers["status"] = await client.status(service);
+    const questions = Object.entries(QUESTIONS);
+    const answers = await Promise.all(questions.map(([part, ask]) => ask(client, service).catch(noting(part))));
+    for (const [index, [part]] of questions.entries()) asked.answers[part] = answers[index];
+  } catch (error) {
+    noting(["status", ...Object.keys(QUESTIONS)].join(", "))(error);
+  }
+  return asked;
+}
+
+function writeNew(file: string, text: string): void {
+  try {
+    writeFileSync(file, text, { flag: "wx", mode: 0o600 });
+  } catch (error) {
+    const { code, syscall } = error as NodeJS.ErrnoException;
+    if (syscall !== "open") rmSync(file, { force: true });
+    throw failure("usage", `${file} cannot be written (${code})`, "name another file, or - for standard output");
+  }
+}
