@@ -73,6 +73,7 @@ import {
   zBackups,
   zVerifications,
 } from "#shared/protocol/backups.ts";
+import { type Differences, zDifferences } from "#shared/protocol/differences.ts";
 
 /** The settings that a request needs. */
 export type Access = Pick<Settings, "url" | "otherUrls" | "isPinned" | "token" | "ca" | "requestTimeoutMs">;
@@ -88,6 +89,7 @@ export interface Client {
   status(service: string): Promise<Status>;
   readiness(service: string): Promise<Readiness>;
   production(service: string): Promise<ProductionItem[]>;
+  differences(service: string): Promise<Differences>;
   /** Has every host checked again; `readiness` shows when they have reported. */
   requestChecks(service: string): Promise<void>;
   /** The next events after the one numbered `after`, at most one page. `last` is the newest number there is. */
@@ -153,6 +155,7 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
     status: async (name) => checked(zStatus, await get(service(name))),
     readiness: async (name) => checked(zReadiness, await get(`${service(name)}/readiness`)),
     production: async (name) => checked(zProduction, await get(`${service(name)}/production`)).items,
+    differences: async (name) => checked(zDifferences, await get(`${service(name)}/differences`)),
     requestChecks: async (name) => void (await post(`${service(name)}/checks`, {})),
     events: async (name, after) =>
       checked(zEvents, await get(`${service(name)}/events?after=${after}&limit=${EVENTS_PAGE}`)),

@@ -30,6 +30,7 @@ import { serveHosts } from "./http/routes/hosts.ts";
 import { serveTokens } from "./http/routes/tokens.ts";
 import { serveWebhooks } from "./http/routes/webhooks.ts";
 import { serveBackups } from "./http/routes/backups.ts";
+import { serveDifferences } from "./http/routes/differences.ts";
 
 export { Coordinator } from "./object/coordinator.ts";
 export { Registry } from "./object/registry.ts";
@@ -77,6 +78,7 @@ serveDataservices(app);
 servePoll(app);
 serveCommands(app);
 serveReadiness(app);
+serveDifferences(app);
 serveProduction(app);
 serveSettings(app);
 serveHistory(app);

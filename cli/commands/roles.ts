@@ -17,16 +17,20 @@ export const SWITCH: CommandSpec = {
   details: [
     "Without a target the most caught-up replica takes over. Clients that connect meanwhile wait and see no error.",
     "Long transactions are named, and waited for while others write on (transaction_wait_ms). Then they are terminated.",
+    "It prints how the target's configuration differs, and is refused without force if logins would be turned away.",
     "What fails before the new primary is chosen for good is undone: the prior primary continues.",
     "The transcript appears as it happens; the operation continues when this console ends.",
   ],
   example: "switch to db2",
-  options: [{ flags: "--no-kill", summary: "give the switch up instead of terminating an open transaction" }],
+  options: [{ flags: "--no-kill", summary: "give the switch up instead of terminating an open transaction" }, FORCE],
   next: nextTarget,
   run: async (call, session) => {
     const to = parseTarget(call, SWITCH);
     const noKill = call.options["noKill"] === true;
-    await carryOut(session, { words: "switch", command: { command: "switch", ...to, ...(noKill && { noKill }) } });
+    await carryOut(session, {
+      words: "switch",
+      command: { command: "switch", ...to, ...forceOf(call, session), ...(noKill && { noKill }) },
+    });
   },
 };
 

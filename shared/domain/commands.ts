@@ -67,9 +67,9 @@ export interface CommandRow {
 
 export const OPERATOR_COMMANDS = {
   switch: {
-    takes: ["to", "site", "noKill"],
+    takes: ["to", "site", "noKill", "force"],
     ensures: ["primary-open", "primary-moved", "transactions-spared"],
-    summary: "moves the primary to a replica, losing nothing",
+    summary: "moves the primary to a replica, losing nothing. With force also to one that would turn away logins",
   },
   failover: {
     takes: ["to", "site", "force", "acceptLoss"],

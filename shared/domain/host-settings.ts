@@ -26,7 +26,7 @@ const POSTGRES: Lists = {
     archive_command restore_command archive_cleanup_command recovery_end_command ssl_passphrase_command recovery_min_apply_delay`),
   agent:
     named(`interrex.* primary_conninfo primary_slot_name synchronous_standby_names synchronized_standby_slots recovery_target*
-    restart_after_crash hot_standby hot_standby_feedback wal_retrieve_retry_interval wal_receiver_timeout`),
+    restart_after_crash hot_standby wal_retrieve_retry_interval wal_receiver_timeout`),
   state:
     named(`server_version* in_hot_standby shared_memory_size* huge_pages_status num_os_semaphores data_directory_mode ssl_library
     debug_assertions application_name transaction_isolation transaction_read_only transaction_deferrable`),
@@ -35,7 +35,7 @@ const POSTGRES: Lists = {
     max_*locks_per_* max_files_per_process max_stack_depth max_notify_queue_pages max_standby_* hash_mem_multiplier huge_pages io_method
     autovacuum_* vacuum_* bgwriter_* checkpoint_* commit_delay commit_siblings archive_timeout file_*_method gin_pending_list_limit
     wal_compression wal_init_zero wal_recycle wal_skip_threshold wal_sync_method wal_writer_* wal_receiver_* wal_sender_timeout
-    recovery_prefetch recovery_init_sync_method sync_replication_slots tcp_* enable_* geqo* jit* default_statistics_target
+    hot_standby_feedback data_checksums recovery_prefetch recovery_init_sync_method sync_replication_slots tcp_* enable_* geqo* jit* default_statistics_target
     log_* logging_collector syslog_* debug_pr* trace_* track_activities track_*_timing track_functions update_process_title
     auto_explain.* pg_stat_statements.*`),
   // What an extension keeps in its settings is unknown.
@@ -49,7 +49,8 @@ const BINLOG: Lists = {
     *ssl_cert *ssl_key *ssl_crl *ssl_crlpath keyring_file_data keyring_encrypted_file_* file_key_management_filekey`),
   agent:
     named(`read_only super_read_only offline_mode event_scheduler rpl_semi_sync_* sync_relay_log skip_slave_start skip_replica_start
-    innodb_fast_shutdown clone_valid_donor_list`),
+    innodb_fast_shutdown clone_valid_donor_list gtid_strict_mode gtid_mode enforce_gtid_consistency log_slave_updates log_replica_updates
+    binlog_format binlog_error_action sync_binlog innodb_flush_log_at_trx_commit relay_log_recovery *_preserve_commit_order mysqlx*`),
   state:
     named(`version* innodb_version build_id license have_* gtid_executed gtid_owned gtid_purged gtid_*_pos gtid_binlog_state
     *_skip_counter *_now innodb_buffer_pool_load_abort innodb_monitor_* innodb_ft_aux_table innodb_max_purge_lag_wait`),

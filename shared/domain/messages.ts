@@ -19,6 +19,7 @@ import type { TransactionOrder, Transactions } from "./transactions.ts";
 import type { Reach } from "./reach.ts";
 import type { BackupReport } from "./backup.ts";
 import type { JobOrders, JobRuns } from "./jobs.ts";
+import type { ProfileOrder, ProfileReport } from "./server-profile.ts";
 
 /** Where clients and replicas reach a server. */
 export interface Endpoint {
@@ -334,6 +335,8 @@ export interface Poll {
   jobs?: JobRuns | undefined;
   /** The results of `Reply.reach`; absent from a host that cannot try. Protocol version 4. */
   reach?: Reach[] | undefined;
+  /** Absent on a host without a server. Protocol version 4. */
+  profile?: ProfileReport | undefined;
 }
 
 /** `id` is never used for another command. `deadlineMs` counts from sending the poll that brought the command. */
@@ -527,6 +530,8 @@ export interface Reply {
   mayStop?: true | undefined;
   /** The servers to which the agent is to connect; protocol version 4. */
   reach?: ReachOrder[] | undefined;
+  /** Only for a poll with `profile`, and while the server may be asked. Protocol version 4. */
+  profile?: ProfileOrder | undefined;
   /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
   barred?: HostName[] | undefined;
   /** The hosts to nudge if this poll has brought news: those that hold up the operation, or must react at once. */

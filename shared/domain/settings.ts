@@ -207,6 +207,12 @@ const ROWS = {
     anyTime: true,
     meaning: "how often a member restores the newest backup and reads its tables, as `backup verify` does; 0: never",
   },
+  allowedDifferences: {
+    type: "list",
+    default: [],
+    anyTime: true,
+    meaning: "what may differ between the members' servers, as NAME or NAME@MEMBER: see `config allow-difference`",
+  },
 } satisfies Record<string, SettingRow>;
 
 export type Settings = { [Key in keyof typeof ROWS]: ValueOf<(typeof ROWS)[Key]["type"]> };

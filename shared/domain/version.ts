@@ -28,6 +28,7 @@
  *   A poll says which moments can be recovered from the backups and the archive (`ArchiveReport`).
  *   A reply orders checks, backups and verifications as jobs (`JobOrders`), and a poll reports them, with their tools' warnings (`JobRuns`).
  *   Each result of a check has the code of its requirement (`CheckResult`).
+ *   A reply asks for the server's configuration (`ProfileOrder`), and a poll has its digest, or all of it (`ProfileReport`).
  */
 export const PROTOCOL_VERSION = 4;
 export const OLDEST_PROTOCOL_VERSION = 1;

@@ -9,6 +9,7 @@ import type { HostName, MemberName } from "../domain/names.ts";
 import { type LogAmount, lsnBytes, type Lsn } from "../domain/position.ts";
 import { type TransactionFate, transactionLines, type Transactions } from "../domain/transactions.ts";
 import { warningLines } from "../domain/warnings.ts";
+import { differenceText, type TargetDiffers } from "../domain/differences.ts";
 
 /** The reasons that a transcript shows. Everything else that an operation noted stays in the event log. */
 export type TranscriptEvent =
@@ -44,6 +45,7 @@ export type TranscriptEvent =
   | { kind: "sync-set-taken"; member: MemberName }
   | { kind: "catching-up"; member: MemberName; upstream: MemberName }
   | ({ kind: "open-transactions"; member: MemberName } & TransactionFate & Transactions)
+  | TargetDiffers
   | { kind: "connectors-holding"; waitedFor: HostName[] }
   | { kind: "sessions-purging" | "transactions-flushing"; member: MemberName }
   | { kind: "sessions-purged"; member: MemberName; count: number }
@@ -198,6 +200,17 @@ const WORDS: Words = {
     transactionsHead(event, `${event.count} OPEN TRANSACTION${event.count === 1 ? "" : "S"} ON '${event.member}@${s}'`),
     ...transactionLines(event).map((line) => `  ${line}`),
     ...("rollbackMs" in event ? [`WAITING UP TO ${event.rollbackMs / 1_000} S FOR THE ROLLBACK`] : []),
+  ],
+  "target-differs": ({ member, primary, differences, count, isUnsure }, { dataservice: s }) => [
+    ...(isUnsure
+      ? [`WARNING: THE PRESENT CONFIGURATION OF '${member}@${s}' COULD NOT BE COMPARED WITH THE MASTER'S`]
+      : []),
+    ...(count > 0 ? [`WARNING: '${member}@${s}' IS NOT CONFIGURED LIKE '${primary}@${s}'`] : []),
+    ...differences.map(
+      (each) =>
+        `  ${differenceText(each, { primary, member })}${each.effect === "logins" ? " (TURNS AWAY LOGINS)" : ""}`,
+    ),
+    ...(count > differences.length ? [`  AND ${count - differences.length} MORE: config diff LISTS ALL`] : []),
   ],
   "connectors-holding": ({ waitedFor }) => [`NEW CONNECTIONS DO NOT WAIT YET ON: ${waitedFor.join(", ")}`],
   "sessions-purging": ({ member }, { dataservice: s }) => [

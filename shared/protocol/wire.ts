@@ -27,6 +27,7 @@ import { MAX_WARNINGS } from "../domain/warnings.ts";
 import { BACKUP_TOOLS } from "../domain/backup.ts";
 import { MAX_CHECK } from "../domain/host-check.ts";
 import { JOB_KINDS, MAX_JOB_TEXT } from "../domain/jobs.ts";
+import { zProfileOrder, zProfileReport } from "./server-profile.ts";
 
 export const zName = z.string().regex(NAME_PATTERN, { error: `must be ${NAME_RULE}` });
 const zCount = z.int().min(0);
@@ -371,6 +372,8 @@ export const zPoll = z.strictObject({
   backup: zBackupReport.optional(),
   /** The newest job of each kind; protocol version 4. */
   jobs: z.partialRecord(z.enum(JOB_KINDS), zJobRun).optional(),
+  /** The server's configuration, by which members are compared; protocol version 4. */
+  profile: zProfileReport.optional(),
 });
 
 export const zUpstream = z.strictObject({ member: zName, host: zHostAddress, port: zPort });
@@ -533,6 +536,8 @@ export const zReply = z.strictObject({
     .array(z.strictObject({ server: zUpstream, id: z.string().max(64), everyMs: z.int().min(100) }))
     .max(100)
     .optional(),
+  /** Asks for the server's configuration; protocol version 4. */
+  profile: zProfileOrder.optional(),
   /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
   barred: z.array(zName).max(200).optional(),
   /** The hosts to nudge if the poll brought news; the other agents that can be reached; and the key that all share. */

@@ -117,6 +117,7 @@ describe("an operation that failed", () => {
     "catch-up-timed-out": true,
     "target-lost": true,
     "target-unreachable": true,
+    "target-refuses-logins": true,
     "target-not-serving": true,
     "primary-lost": true,
     "prepare-failed": true,

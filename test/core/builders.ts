@@ -208,6 +208,7 @@ export function send(
     | { kind: "tick" }
     | Omit<Extract<ClusterEvent, { kind: "command" }>, "at" | "wallMs">
     | Omit<Extract<ClusterEvent, { kind: "settings" }>, "at" | "wallMs">
+    | Omit<Extract<ClusterEvent, { kind: "job" }>, "at" | "wallMs">
     | Omit<Extract<ClusterEvent, { kind: "hosts" }>, "at" | "wallMs">
     | Omit<Extract<ClusterEvent, { kind: "placed" }>, "at" | "wallMs">
     | Omit<Extract<ClusterEvent, { kind: "paired" }>, "at" | "wallMs">

@@ -22,6 +22,7 @@ import { reasonText } from "../../cli/render/reason.ts";
 import { EVENTS } from "../../worker/object/events.ts";
 import { ROOT } from "../runner/suites.ts";
 import { BACKUP_WARNINGS, SITE_PROBLEMS } from "#shared/domain/problems/disasters.ts";
+import { DIFFERENCES } from "#shared/domain/problems/differences.ts";
 
 const code = (text: string): string => `\`${text}\``;
 
@@ -97,7 +98,7 @@ const PARTS: Record<string, () => string> = {
   servers: () => problems({ ...SERVER_PROBLEMS, ...ERRANT_PROBLEMS, ...UNLOGGED_PROBLEMS }),
   bootstrap: () => problems(BOOTSTRAP_PROBLEMS),
   forecasts: () => problems(FORECASTS),
-  risks: () => problems(RISKS),
+  risks: () => problems({ ...RISKS, ...DIFFERENCES }),
   sites: () => problems(SITE_PROBLEMS),
   backups: () => problems(BACKUP_WARNINGS),
   events: () => {

@@ -150,6 +150,7 @@ describe("a switch that is rolled back", () => {
     "catch-up-timed-out": true,
     "target-lost": true,
     "target-unreachable": true,
+    "target-refuses-logins": true,
     "target-not-serving": true,
     "primary-lost": true,
     "prepare-failed": true,

@@ -91,6 +91,8 @@ import { listOf } from "#shared/core/cluster/jobs/records.ts";
 import { inItsProtocol, withJobs } from "#shared/protocol/released-jobs.ts";
 import type { Backup, BackupList } from "#shared/protocol/backups.ts";
 import { isRunning } from "#shared/core/cluster/confirmations.ts";
+import { differencesView } from "#shared/core/cluster/problems/differences.ts";
+import type { Differences } from "#shared/protocol/differences.ts";
 
 export interface CoordinatorEnv {
   /** Every key of the coordinator is derived from it. It is never stored in an object. */
@@ -339,6 +341,13 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const done = found.value.step({ kind: "tick" });
     if (!done.ok) return done;
     return { ok: true, value: productionOf(done.value.state, surroundingsOf(this.#store, !!this.env.PLACE)) };
+  }
+
+  /** How each member is configured otherwise than the primary. */
+  differences(caller: Caller): Answer<Differences> {
+    const found = this.#find(caller, "read");
+    const done = found.ok ? found.value.step({ kind: "tick" }) : found;
+    return done.ok ? { ok: true, value: differencesView(done.value.state) } : done;
   }
 
   /** Has every host checked again. `readiness` shows when they have reported. */

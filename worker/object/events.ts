@@ -16,6 +16,7 @@ import type { TokenEvent } from "../auth/token.ts";
 import { HIDDEN } from "../webhooks/url.ts";
 import { SEVERITY_WORDS, type WebhookEvent, WHY } from "../webhooks/news.ts";
 import { siteFieldsOf } from "#shared/core/cluster/requests/site-failover.ts";
+import { differenceText } from "#shared/domain/differences.ts";
 
 type Commanded = Omit<Extract<LogEvent, { kind: "operator-command" }>, "kind">;
 type RefusedEvent = Commanded & { kind: "operator-refused"; code: string };
@@ -172,6 +173,13 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "transactions-flushing": ["primary", (e) => `The last transactions are being flushed (${e.member}).`, INTERNAL],
   "prior-primary-returning": ["primary", (e) => `${e.member} is being restarted as a replica.`, INTERNAL],
   "prior-primary-not-back": ["primary", (e) => `${e.member} did not come back as a replica.`],
+  "target-differs": [
+    "primary",
+    (e) =>
+      e.count === 0
+        ? `The target ${e.member} could not be compared with the primary.`
+        : `The target ${e.member} is not configured like the primary: ${e.differences.map((each) => differenceText(each, e)).join("; ")}.`,
+  ],
   "switch-completed": ["primary", (e) => `The switch to ${e.member} is complete.`],
   "switch-target-failed": ["primary", (e) => `${e.member} has failed before the switch to it was complete.`],
   "switch-rolled-back": ["primary", (e) => `The switch failed (${words(e.code)}), and is being rolled back.`],

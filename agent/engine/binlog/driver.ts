@@ -54,6 +54,8 @@ import { SessionBlock } from "./server/session-block.ts";
 import { withTransactions } from "./server/transactions.ts";
 import { startServer } from "./server/start.ts";
 import { until } from "../../os/wait.ts";
+import { readProfile } from "./probe/profile.ts";
+import type { Reading } from "../reading.ts";
 
 /** The time for each step after a promotion. */
 const AFTERWARDS_MS = 10_000;
@@ -493,6 +495,10 @@ class BinlogDriver implements Driver {
 
   takeTail(task: Task, tail: Tail): Promise<number> {
     return takeTail(this.#controlOf(task), { ...tail, receiving: this.#dialect.receiving });
+  }
+
+  readProfile(ms: number): Promise<Reading> {
+    return this.#apart((connection) => readProfile(connection, this.#dialect.engine, ms));
   }
 
   async check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]> {

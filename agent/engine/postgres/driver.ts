@@ -75,6 +75,8 @@ import { tlsOf } from "./connection/tls.ts";
 import { majorOfCluster, mustBeKnown } from "./server/version.ts";
 import type { ServerAccount } from "./connection/authentication.ts";
 import { until } from "../../os/wait.ts";
+import { readProfile } from "./probe/profile.ts";
+import type { Reading } from "../reading.ts";
 
 const POSITION_POLL_MS = 10;
 const POSITION_TIMEOUT_MS = 1_000;
@@ -473,6 +475,11 @@ class PostgresDriver implements Driver {
 
   takeTail(task: Task, tail: Tail): Promise<number> {
     return takeTail(this.#controlOf(task), tail);
+  }
+
+  readProfile(ms: number): Promise<Reading> {
+    const major = majorOfCluster(this.#options.dataDirectory);
+    return readProfile(this.#local("interrex-check"), { options: this.#options, major, ms });
   }
 
   check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]> {

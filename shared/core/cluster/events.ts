@@ -13,6 +13,7 @@ import type { Awaited } from "../../domain/commands.ts";
 import type { HostChanged } from "../../domain/host-change.ts";
 import type { SettingChanged } from "../../domain/settings-change.ts";
 import type { JobChanged } from "../../domain/jobs.ts";
+import type { TargetDiffers } from "../../domain/differences.ts";
 
 /** Why a reign is being ended, or has ended by itself. */
 export type FailoverCause =
@@ -77,6 +78,8 @@ export type SwitchFailure =
   | "target-lost"
   /** No other member can connect to its server. */
   | "target-unreachable"
+  /** It would turn away logins that the primary admits. */
+  | "target-refuses-logins"
   /** It is the primary, and too few replicas stream from it to show that clients can commit. */
   | "target-not-serving"
   | "primary-lost"
@@ -310,6 +313,7 @@ export type LogEvent =
     }
   | { kind: "server-restarting"; op: number; member: MemberName }
   /** A restart of all servers leaves out this member, which is not ONLINE. */
+  | (TargetDiffers & { op: number })
   | { kind: "restart-left-out"; op: number; member: MemberName; state: State }
   | { kind: "operation-cancelled"; op: number; by: string }
   /** An operator vouches that this cluster is the dataservice's, after `pg_upgrade`. */

@@ -194,6 +194,8 @@ function reasonFor(winner: Candidate, other: Candidate): string {
       return `${other.member} has more to apply before it can open`;
     case "site":
       return "it is in the active site";
+    case "alike":
+      return `${other.member} is not configured like the primary`;
     case "priority":
       return `its priority is ${winner.priority}, that of ${other.member} ${other.priority}`;
     case "name":

@@ -13,6 +13,7 @@ import { isRaised, NONE_RAISED, type Raised, type Unlisted } from "./problems/ra
 import { risksOf } from "./problems/risks.ts";
 import { type CoordinatorSite, placementOf } from "./problems/sites.ts";
 import type { ClusterState } from "./state.ts";
+import { differenceProblems } from "./problems/differences.ts";
 
 /** What the coordinator knows beside the state of its machine. */
 export interface Beside {
@@ -42,11 +43,12 @@ export function problemListOf(
   const risks = [...forecastsOf(state), ...risksOf(state), ...placementOf(state, coordinatorSite).findings];
   const news = present.some(isOutage) ? [] : risks.filter((risk) => !isExplained(state, risk, present));
   const failed = checkedOf(state, confirmedIn(checks), [...present, ...risks]).failures.map(withoutCheck);
+  const differing = differenceProblems(state).failures;
   // What is measured comes and goes with every switch, restart and burst of writes.
   const lasting = news.filter((risk) => isOfConfiguration(state, risk) || isRaised(raised, risk));
   return {
-    listed: [...present, ...lasting, ...failed],
-    found: [...present, ...news, ...failed],
+    listed: [...present, ...lasting, ...differing, ...failed],
+    found: [...present, ...news, ...differing, ...failed],
     unlisted: {
       problems: [...risks, ...checkedOf(state, checks, []).failures],
       unchecked: Object.keys(state.durable.identities).filter((host) => awaitsCheck(state, host)),

@@ -12,6 +12,7 @@ import { BACKUP_WARNINGS } from "../../domain/problems/disasters.ts";
 import type { BackupSummary } from "../../domain/backup.ts";
 import { backupSummary } from "./problems/backups.ts";
 import { type CoordinatorSite, placementOf } from "./problems/sites.ts";
+import { differenceProblems, isProfilePending } from "./problems/differences.ts";
 
 export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedView, "failures"> {
   dataservice: string;
@@ -51,7 +52,8 @@ export function readinessOf(
   const harmless = listed.filter((problem) => !hurtsFailover(problem));
   const { failures: failed, ...checked } = checkedOf(state, state.live.checks, [...known, ...harmless]);
   const placement = placementOf(state, coordinatorSite);
-  const findings = [...known, ...placement.findings, ...failed];
+  const differing = differenceProblems(state);
+  const findings = [...known, ...placement.findings, ...differing.failures, ...failed];
   const standby = standbyOf(state);
   return {
     dataservice: state.durable.dataservice,
@@ -59,7 +61,11 @@ export function readinessOf(
     ...outlook,
     findings,
     ...checked,
-    warnings: [...placement.warnings, ...harmless, ...checked.warnings],
+    // A host's check is not complete without its server's profile.
+    checks: checked.checks.map((check) =>
+      isProfilePending(state, check.host) ? { host: check.host, ageMs: null, isPending: true } : check,
+    ),
+    warnings: [...placement.warnings, ...harmless, ...differing.warnings, ...checked.warnings],
     ...backupSummary(state),
     ...(standby && { standby: standby.url }),
   };

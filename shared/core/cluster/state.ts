@@ -25,6 +25,7 @@ import type { Awaited, DatasourceCommand, ShownLoss } from "../../domain/command
 import type { Backups } from "../../domain/backup.ts";
 import type { HostChecks } from "../../domain/host-check.ts";
 import type { JobEvent } from "../../domain/jobs.ts";
+import { noProfiles, type Profiles } from "../../domain/server-profile.ts";
 
 /** The proofs that can end a reign. */
 export type EndProof = Exclude<ProofKind, "founded">;
@@ -128,6 +129,10 @@ export interface SwitchPlan {
   step: SwitchStep;
   /** The switch is undone where it would terminate a transaction. */
   noKill?: true;
+  /** It continues although the target would turn away logins. */
+  isForced?: true;
+  /** Nobody has named the target, so one that is more like the primary may take its place while the switch prepares. */
+  isAnyTarget?: true;
 }
 
 /** Long transactions are waited for, or terminated, or the target applies what they have written. */
@@ -584,6 +589,7 @@ export interface LiveState {
   standby: StandbyWatch;
   archive: ArchiveWatch;
   checks: HostChecks;
+  profiles: Profiles;
   /** Obstacles that were already reported, so that each is reported once. */
   reported: string[];
 }
@@ -860,6 +866,7 @@ export function freshLive(generation: number, wallMs: number, random = 0): LiveS
     switchesBeforeStop: {},
     agentRestart: null,
     checks: {},
+    profiles: noProfiles(wallMs),
     handedOver: null,
     standby: { currentAt: null, isMissed: false, returnedAt: null, since: 0, polls: {} },
     archive: { seen: null, failures: {} },

@@ -53,6 +53,7 @@ import { advance } from "./failover/phases.ts";
 import { emit, newContext, identity, setIdentity, type StepContext } from "./context.ts";
 import { advanceJobs, noteJobs, requestJob } from "./jobs/jobs.ts";
 import { advanceConfirmations, awaitChange } from "./confirmations.ts";
+import { noteProfile } from "./profiles.ts";
 
 type PollEvent = Extract<ClusterEvent, { kind: "poll" }>;
 
@@ -295,6 +296,7 @@ function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void
   noteVoucher(ctx, poll, voucher);
   emitRefusedLogin(ctx, poll, known?.poll);
   noteRepairs(ctx, poll);
+  noteProfile(ctx, poll);
   if (isDeciding(ctx)) noteJobs(ctx, poll);
 }
 

@@ -19,7 +19,7 @@ import type { MemberState } from "./state.ts";
 import { isDataInDoubt, isUseless } from "./context.ts";
 import { isSynced } from "./sync.ts";
 
-interface Sending extends Pick<Poll, "unansweredMs" | "coordinatorsId" | "backup" | "jobs"> {
+interface Sending extends Pick<Poll, "unansweredMs" | "coordinatorsId" | "backup" | "jobs" | "profile"> {
   seq: number;
   clocks: Clocks;
   connector: ConnectorReport | null;
@@ -68,6 +68,7 @@ export function pollOf(state: MemberState, sending: Sending): Poll {
     results: live.results,
     ...(sending.rebuild && { rebuild: { ...sending.rebuild, hasData: live.view.isEmpty !== true } }),
     ...(sending.backup && { backup: sending.backup }),
+    ...(sending.profile && { profile: sending.profile }),
     ...(sending.hostOrder && { hostOrder: sending.hostOrder }),
   };
 }

@@ -54,7 +54,7 @@ export interface ShellPorts {
   setFirewall: (rule: FirewallRule, then: (outcome: Outcome) => void) => void;
 
   /** What a poll reports besides the member's state. */
-  aboutHost: () => Pick<Poll, "connector" | "peer" | "hostOrder" | "coordinatorsId" | "backup" | "jobs"> & {
+  aboutHost: () => Pick<Poll, "connector" | "peer" | "hostOrder" | "coordinatorsId" | "backup" | "jobs" | "profile"> & {
     rebuild?: Omit<RebuildReport, "hasData"> | undefined;
   };
   /**

@@ -46,6 +46,12 @@ export function sessionOptions(major: number | null): string {
   return optionsOf(SETTINGS, major);
 }
 
+/** The others as statements, for a session that asks for the server's own values: options would hide these. */
+export function sessionStatements(): string {
+  const others = SETTINGS.filter(({ name }) => !name.endsWith("_timeout"));
+  return others.map(({ name, value }) => `SET ${name} = '${value}'`).join("; ");
+}
+
 /** The timeouts alone, for a command of the operator's. */
 export function withoutTimeouts(major: number | null): string {
   const timeouts = SETTINGS.filter(({ name }) => name.endsWith("_timeout"));

@@ -28,6 +28,7 @@ import { heardAt } from "../silence.ts";
 import type { ClusterState, EndProof, PhaseOf } from "../state.ts";
 import { isSettled } from "../durability/sync-sets.ts";
 import { isInActiveSite, mayWin, type Wish } from "../sites.ts";
+import { unlikenessOf } from "../profiles.ts";
 
 type Electing = PhaseOf<"collecting">;
 
@@ -45,6 +46,8 @@ export interface Candidate {
   isRemote?: boolean;
   /** No other member can connect to its server, or too few of those that its commits would wait for. */
   isUnreached?: boolean;
+  /** How much its configuration differs from the last primary's (`unlikenessOf`). */
+  unlikeness?: number;
 }
 
 /**
@@ -241,7 +244,8 @@ export function candidatesOf(
     const isLate = isReplayLate(server);
     const reach = (isUnreached(state, name) || isCutOffToo(state, name)) && { isUnreached: true };
     const isRemote = !isInActiveSite(state, name);
-    return [{ member: name, position, priority, preferred: name === preferred, hasFailed, isLate, isRemote, ...reach }];
+    const traits = { hasFailed, isLate, isRemote, unlikeness: unlikenessOf(state, name), ...reach };
+    return [{ member: name, position, priority, preferred: name === preferred, ...traits }];
   });
 }
 
@@ -274,7 +278,7 @@ export function reachedAmong(candidates: readonly Candidate[]): Candidate[] {
 }
 
 /** What decides between candidates of which none has more log than the others, in this order. */
-export type Preference = "unreached" | "has-failed" | "preferred" | "late" | "site" | "priority" | "name";
+export type Preference = "unreached" | "has-failed" | "preferred" | "late" | "site" | "alike" | "priority" | "name";
 
 const PREFERENCES: readonly { by: Preference; compare: (a: Candidate, b: Candidate) => number }[] = [
   { by: "unreached", compare: (a, b) => Number(a.isUnreached ?? false) - Number(b.isUnreached ?? false) },
@@ -282,13 +286,15 @@ const PREFERENCES: readonly { by: Preference; compare: (a: Candidate, b: Candida
   { by: "preferred", compare: (a, b) => Number(b.preferred) - Number(a.preferred) },
   { by: "late", compare: (a, b) => Number(a.isLate) - Number(b.isLate) },
   { by: "site", compare: (a, b) => Number(a.isRemote ?? false) - Number(b.isRemote ?? false) },
+  { by: "alike", compare: (a, b) => (a.unlikeness ?? 0) - (b.unlikeness ?? 0) },
   { by: "priority", compare: (a, b) => b.priority - a.priority },
   { by: "name", compare: (a, b) => (a.member < b.member ? -1 : 1) },
 ];
 
 /**
  * The candidate that covers all others. Ties are decided by: being reached, no failed opening, preference, a replay that is not late,
- * the active site, priority, name. So the same reports always give the same winner.
+ * the active site, a configuration like the primary's, priority, name.
+ * So the same reports always give the same winner.
  * Spec: CHOOSE-4
  */
 export function choose(candidates: readonly Candidate[]): Choice {

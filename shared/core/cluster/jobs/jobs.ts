@@ -10,6 +10,7 @@ import { CHECKS, recordCheck, requestChecks } from "./checks.ts";
 import type { Kind } from "./kind.ts";
 import { listedKind, requestListed } from "./records.ts";
 import { VERIFICATIONS } from "./verifications.ts";
+import { askForProfiles } from "../profiles.ts";
 
 const LISTED = { backup: BACKUPS, verify: VERIFICATIONS };
 const KINDS: Record<JobKind, Kind> = { check: CHECKS, backup: listedKind(BACKUPS), verify: listedKind(VERIFICATIONS) };
@@ -34,6 +35,7 @@ export function jobOrders(ctx: StepContext, poll: Poll): { jobs: JobOrders } | u
 }
 
 export function requestJob(ctx: StepContext, { request, by }: JobEvent): Answer {
+  if (request.kind === "check") askForProfiles(ctx, "requested");
   if (request.kind === "check") requestChecks(ctx, request.gapMs);
   else if (request.kind === "checked") recordCheck(ctx, request.host, request.run);
   else return isDeciding(ctx) ? requestListed(ctx, LISTED[request.job], { request, by }) : notDeciding(ctx);

@@ -32,8 +32,10 @@ import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
 import { extraWaitMs, nameTransactions, stageOf, takePrepared } from "./long-transactions.ts";
 import { areSessionsLeaving, areSessionsParked, emitSessionsMoved, noteSavedSessions } from "./moving-sessions.ts";
 import { mayBeAtWork, mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
-import { nearestTargets } from "../sites.ts";
+import { nearestTargets, siteOf } from "../sites.ts";
 import { unloggedOf } from "../unlogged.ts";
+import { askForProfiles } from "../profiles.ts";
+import { judgeTarget, mostAlike } from "./alike-target.ts";
 
 /** How long connections that were let in just before the hold have for their first bytes. */
 const SETTLE_MS = 30;
@@ -74,13 +76,16 @@ export function advanceSwitch(ctx: StepContext, plan: SwitchPlan): void {
 
 /** Begins a switch as part of operation `op`, which is under way. */
 export function beginSwitchTo(ctx: StepContext, switching: Omit<SwitchPlan, "kind" | "step">): void {
-  const { op, target: member } = switching;
-  const position = ctx.live.hosts[member]?.poll.server?.position;
-  if (position) {
-    const { lsn, timeline } = position;
-    emit(ctx, { kind: "candidate-chosen", op, member, lsn, timeline }, op);
-  }
+  emitChosen(ctx, switching.op, switching.target);
+  askForProfiles(ctx, "forSwitch");
   setPlan(ctx, { kind: "switch", ...switching, step: { kind: "preparing" } });
+}
+
+function emitChosen(ctx: StepContext, op: number, member: MemberName): void {
+  const position = ctx.live.hosts[member]?.poll.server?.position;
+  if (!position) return;
+  const { lsn, timeline } = position;
+  emit(ctx, { kind: "candidate-chosen", op, member, lsn, timeline }, op);
 }
 
 /** Whether a replica can be the target of a switch. */
@@ -89,12 +94,16 @@ export function canSwitchTo(state: ClusterState, name: MemberName, primary: Memb
   return isPossibleSuccessor(state, name) && streamsFrom(state, name, primary) && !isStoppedByHost(state, name);
 }
 
-/** The one of these replicas that can take over soonest: it has applied most. Null if none can take over. */
+/** The one of these replicas that can take over soonest: of those most like the primary, it has applied most. Null if none can take over. */
 export function bestTarget(state: ClusterState, names: readonly MemberName[], primary: MemberName): MemberName | null {
+  const fit = names.filter((name) => canSwitchTo(state, name, primary) && unloggedOf(state, name) === 0);
+  return mostApplied(state, mostAlike(state, nearestTargets(state, fit), primary));
+}
+
+function mostApplied(state: ClusterState, names: readonly MemberName[]): MemberName | null {
   const { members } = state.durable;
   const appliedBy = (name: MemberName): number => state.live.hosts[name]?.poll.server?.applied ?? -1;
-  const fit = names.filter((name) => canSwitchTo(state, name, primary) && unloggedOf(state, name) === 0);
-  const [best = null] = nearestTargets(state, fit).toSorted(
+  const [best = null] = names.toSorted(
     (a, b) => appliedBy(b) - appliedBy(a) || (members[b]?.priority ?? 0) - (members[a]?.priority ?? 0),
   );
   return best;
@@ -189,6 +198,7 @@ function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   // Spec: REACH-3
   const reach = reachVerdict(ctx, plan.target);
   if (reach === "unreached") return rollBack(ctx, plan, "target-unreachable");
+  if (!isTargetAlike(ctx, plan)) return;
   const result = resultOf(ctx, plan.primary, { kind: "prepare", op: plan.op });
   const verdict = isOver(result) ? takePrepared(ctx, plan, result) : null;
   if (verdict === "staged") return;
@@ -201,6 +211,23 @@ function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
     return setStep(ctx, { ...plan, step: { kind: "holding" } });
   }
   if (waited >= ctx.durable.settings.catchUpMs + extraWaitMs(plan.step)) rollBack(ctx, plan, "catch-up-timed-out");
+}
+
+/** False while that is not known, and if the switch is undone or gets another target. Spec: ALIKE-3 */
+function isTargetAlike(ctx: StepContext, plan: SwitchPlan): boolean {
+  const { op, primary, target } = plan;
+  // The operator may have named the site.
+  const others = Object.keys(ctx.durable.members)
+    .filter((name) => name !== primary && siteOf(ctx, name) === siteOf(ctx, target))
+    .filter((name) => canSwitchTo(ctx, name, primary) && unloggedOf(ctx, name) === 0);
+  const best = (names: MemberName[]) => mostApplied(ctx, mostAlike(ctx, names, primary));
+  const verdict = judgeTarget(ctx, plan, { others, best });
+  if (verdict.kind === "refuse") rollBack(ctx, plan, "target-refuses-logins");
+  if (verdict.kind === "retarget") {
+    emitChosen(ctx, op, verdict.target);
+    setStep(ctx, { ...plan, target: verdict.target });
+  }
+  return verdict.kind === "continue";
 }
 
 /** Only a target that catches up within moments lets clients wait for it. */

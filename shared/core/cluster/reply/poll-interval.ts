@@ -14,6 +14,7 @@ import { expiryAt } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
 import { owesConfirmation } from "../confirmations.ts";
+import { awaitsProfile } from "../operations/alike-target.ts";
 
 /** A command that no poll has listed for this long is not under way: it was lost, or its agent has restarted. */
 const ANSWER_MS = 1_000;
@@ -84,6 +85,7 @@ export function isAwaited(state: ClusterState, poll: Poll): boolean {
       if (!phase.opened) return phase.primary === poll.host;
       if (expiry !== null && state.live.at >= expiry) return true;
       if (phase.isSuspected) return phase.primary !== poll.host;
+      if (awaitsProfile(state, poll.host)) return true;
       if (plan?.kind === "switch") return isAwaitedBySwitch(plan, poll);
       return plan?.kind === "recover" && plan.member === poll.host && !isCopying(state, poll);
   }

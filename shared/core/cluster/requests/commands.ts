@@ -47,6 +47,7 @@ import {
 import { setAndConfirm } from "../confirmations.ts";
 import { hasSeveralDomains } from "../gtid-domains.ts";
 import { unloggedOf } from "../unlogged.ts";
+import { mostAlike } from "../operations/alike-target.ts";
 
 /** Who gives a command, for the event log, and whether guards are overridden (`set force true`). */
 export interface Asking {
@@ -100,7 +101,7 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
         : failoverToSite(ctx, { ...request, site, force }, begin);
     }
     case "switch":
-      return beginSwitch(ctx, request, tell);
+      return beginSwitch(ctx, request, { force, tell });
     case "recover":
       return recoverAll(ctx, tell);
     case "coordinator-restored":
@@ -289,7 +290,7 @@ function tellPreview(
 function beginSwitch(
   ctx: StepContext,
   { to, site, noKill }: Extract<OperatorRequest, { kind: "switch" }>,
-  tell: () => void,
+  { force, tell }: CommandOptions,
 ): Answer {
   const { dataservice, members, policy } = ctx.durable;
   const primary = livingPrimary(ctx);
@@ -317,7 +318,7 @@ function beginSwitch(
     const detail = `no replica in site ${siteOf(ctx, primary)} can take over: to leave it, type \`switch to site ${sitesOf(ctx, able)[0]}\``;
     return refused("target-not-eligible", detail);
   }
-  const choice = choose(candidatesOf(ctx, fit.length > 0 ? mostCaughtUp(ctx, fit) : [], null));
+  const choice = choose(candidatesOf(ctx, fit.length > 0 ? mostCaughtUp(ctx, mostAlike(ctx, fit, primary)) : [], null));
   if (choice.kind !== "chosen") {
     const detail = isNamed
       ? names.map((name) => whyNoTarget(ctx, name, primary)).join("; ")
@@ -329,7 +330,8 @@ function beginSwitch(
   beginOperation(ctx, op, "switch", true);
   emit(ctx, { kind: "operation-locked", op, policy }, op);
   emitPositions(ctx, op, fit);
-  beginSwitchTo(ctx, { op, primary, target: choice.winner.member, ...(noKill && { noKill }) });
+  const choices = { ...(force && { isForced: force }), ...(to === null && { isAnyTarget: true as const }) };
+  beginSwitchTo(ctx, { op, primary, target: choice.winner.member, ...choices, ...(noKill && { noKill }) });
   return { kind: "accepted", op };
 }
 

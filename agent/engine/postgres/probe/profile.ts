@@ -1,0 +1,180 @@
+/** What a PostgreSQL server says of its configuration, for the comparison of members. Spec: ALIKE-1 */
+import { statSync } from "node:fs";
+import { NO_LOCALE } from "#shared/domain/differences.ts";
+import { isCommonSetting } from "#shared/domain/host-settings.ts";
+import type { LoginRule } from "#shared/domain/login-rules.ts";
+import { parseDuration } from "#shared/domain/values.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import type { Reading } from "../../reading.ts";
+import { type ConnectionTarget, isServerRefusal, type Row, ServerConnection } from "../connection/connection.ts";
+import { sessionStatements, withoutTimeouts } from "../connection/session-settings.ts";
+import type { PostgresOptions } from "../options.ts";
+
+type Ask = (sql: string) => Promise<Row[]>;
+
+/**
+ * `reset_val` is the server's value whatever the session has SET. Where the connection's options or its role hide that, the files have it.
+ * They also have the settings that no loaded library knows.
+ */
+const SETTINGS_SQL = `
+  WITH filed AS (
+    SELECT DISTINCT ON (lower(name)) lower(name) AS name, setting FROM pg_file_settings
+    WHERE name IS NOT NULL AND error IS NULL ORDER BY lower(name), seqno DESC)
+  SELECT coalesce(lower(s.name), f.name) AS name, s.unit, s.boot_val,
+    CASE WHEN s.name IS NULL OR s.source IN ('client', 'user', 'database', 'database user', 'global')
+      THEN coalesce(f.setting, s.boot_val) ELSE s.reset_val END AS value
+  FROM pg_settings s FULL JOIN filed f ON f.name = lower(s.name) WHERE s.name IS NOT NULL OR f.name LIKE '%.%'`;
+
+const RULES_SQL = `
+  SELECT type, database::text[] AS databases, user_name::text[] AS users, address, netmask, auth_method, options, error
+  FROM pg_hba_file_rules`;
+
+/** Throws if the server does not answer in time. */
+export async function readProfile(
+  target: ConnectionTarget,
+  { options, major, ms }: { options: PostgresOptions; major: number | null; ms: number },
+): Promise<Reading> {
+  const connection = new ServerConnection({ ...target, options: () => withoutTimeouts(major) });
+  const deadline = new Deadline(ms);
+  const ask: Ask = (sql) => connection.askWithin(sql, deadline.remainingMs);
+  try {
+    await ask(sessionStatements());
+    const settings = await ask(SETTINGS_SQL);
+    const all = new Map(settings.map((row) => [String(row["name"]), valueOf(row)]));
+    const rules = await ask(RULES_SQL);
+    const doubt = await whyNotInForce(ask, rules, [all.get("hba_file"), all.get("ident_file")]);
+    const extensions = await ask("SELECT name::text, default_version FROM pg_available_extensions");
+    const isOld = Number(all.get("server_version_num")) < 150_000;
+    return {
+      engine: "postgres",
+      version: all.get("server_version_num") ?? "",
+      values: new Map([
+        ...[...all].filter(([name]) => isCompared(name, all)),
+        // Without one, no client logs in by a certificate.
+        ...(all.get("ssl") === "on" ? [["ssl_ca_file", all.get("ssl_ca_file") && "(a file)"] as [string, string]] : []),
+        ...extensions.map((row): [string, string] => [
+          `extension:${String(row["name"])}`,
+          String(row["default_version"]),
+        ]),
+        ...(await identLines(ask, isOld)).map((line): [string, string] => [`ident:${line}`, ""]),
+        ...(await collations(ask, isOld)),
+        ...(doubt === null ? [] : [["pg_hba.conf", doubt] as [string, string]]),
+      ]),
+      chosen: settings.flatMap((row) => (row["value"] === row["boot_val"] ? [] : [String(row["name"])])),
+      needed: [],
+      rules: rules.filter((row) => row["error"] === null).flatMap((row) => withoutOwn(ruleOf(row), options)),
+    };
+  } finally {
+    connection.discard();
+  }
+}
+
+/** The server shows the rules in its files, and follows those that it has loaded last. Null if these are the same. */
+async function whyNotInForce(ask: Ask, rules: Row[], files: (string | undefined)[]): Promise<string | null> {
+  if (rules.some((row) => row["error"] !== null)) return "the file has an error, and cannot be loaded";
+  const changedMs = Math.max(...files.map((file = "") => statSync(file, { throwIfNoEntry: false })?.mtimeMs ?? 0));
+  const [row] = await ask("SELECT extract(epoch FROM pg_conf_load_time())::float8 * 1000 AS ms");
+  // No reload would help a file from the future.
+  const isUnread = changedMs > Number(row?.["ms"]) && changedMs <= Date.now();
+  return isUnread ? "changed, and not loaded yet: SELECT pg_reload_conf()" : null;
+}
+
+function isCompared(name: string, all: ReadonlyMap<string, string>): boolean {
+  // Setup turns it on where no restart disturbs anybody. The host's check says what follows if it is off.
+  if (name === "wal_log_hints") return false;
+  // The agent turns it on for a replica that copies slots.
+  if (name === "hot_standby_feedback") return all.get("sync_replication_slots") !== "on";
+  return isCommonSetting("postgres", name);
+}
+
+const UNITS = [
+  { B: 1, kB: 2 ** 10, "8kB": 2 ** 13, MB: 2 ** 20, GB: 2 ** 30 },
+  { ms: 1, s: 1_000, min: 60_000, h: 3_600_000 },
+].map((units) => new Map(Object.entries(units)));
+
+/** As SHOW has it, and in one spelling where several mean the same. */
+function valueOf(row: Row): string {
+  const [name, unit, value] = [String(row["name"]), String(row["unit"]), (row["value"] ?? "") as string];
+  if (name.endsWith("timezone")) return value.replace(/^(?:Etc\/)?(?:UTC|UCT|GMT|Universal|Zulu)$/i, "UTC");
+  if (name.startsWith("lc_")) return plainLocale(value);
+  if (name === "client_encoding") return value.toUpperCase().replace("UTF-8", "UTF8");
+  if (name === "unix_socket_permissions" || name === "log_file_mode") return `0${Number(value).toString(8)}`;
+  const units = UNITS.find((each) => each.has(unit));
+  const factor = units?.get(unit) ?? 1;
+  const amount = /^[\d.]+$/.test(value) ? Number(value) * factor : parseDuration(value, factor);
+  if (!units || !amount) return value;
+  const [word, size] = [...units].findLast(([each, one]) => each !== "8kB" && amount % one === 0) ?? [unit, factor];
+  return `${amount / size}${word}`;
+}
+
+function plainLocale(locale: string): string {
+  return locale.replace(/\.utf-?8/i, ".UTF-8");
+}
+
+function ruleOf(row: Row): LoginRule {
+  const { address, netmask } = row as Record<string, string | null>;
+  return {
+    type: String(row["type"]),
+    databases: (row["databases"] ?? []) as string[],
+    users: (row["users"] ?? []) as string[],
+    address: [address, netmask && prefixOf(netmask)].filter(Boolean).join("/"),
+    method: String(row["auth_method"]),
+    options: (row["options"] ?? []) as string[],
+  };
+}
+
+/** A mask with a gap has none, and stays as it is. */
+function prefixOf(netmask: string): string {
+  const isShort = netmask.includes(".");
+  const bits = netmask
+    .split(/[.:]/)
+    .map((group) =>
+      Number.parseInt(group || "0", isShort ? 10 : 16)
+        .toString(2)
+        .padStart(isShort ? 8 : 16, "0"),
+    )
+    .join("");
+  return bits.includes("01") ? netmask : String(bits.replaceAll("0", "").length);
+}
+
+/** Setup writes the rules for the agents' own logins as each host needs them, and the host's check tries these logins. */
+function withoutOwn(rule: LoginRule, { user, replicationUser }: PostgresOptions): LoginRule[] {
+  const isLocal = rule.type === "local";
+  if (isLocal && rule.method === "reject") return [];
+  const isStream = rule.databases.join() === "replication";
+  const isOwn = (name: string) =>
+    (isLocal && name === user) || (name === replicationUser && (isStream || replicationUser !== user));
+  const users = rule.users.filter((name) => !isOwn(name));
+  return users.length === 0 ? [] : [{ ...rule, users }];
+}
+
+/** The map `interrex` is the agent's own. */
+async function identLines(ask: Ask, isOld: boolean): Promise<string[]> {
+  const sql = isOld
+    ? `SELECT regexp_split_to_table(coalesce(pg_read_file(current_setting('ident_file'), 0, 1000000, true), ''), E'\\n') AS line`
+    : "SELECT concat_ws(' ', map_name, sys_name, pg_username) AS line FROM pg_ident_file_mappings WHERE error IS NULL";
+  const lines = (await ask(sql)).map(({ line }) => String(line).replace(/#.*/, "").trim().split(/\s+/).join(" "));
+  return lines.filter((line) => line !== "" && !line.startsWith("interrex "));
+}
+
+/** The version of each locale that a database sorts by, as this host's library has it. An index is sorted by the primary's. */
+async function collations(ask: Ask, isOld: boolean): Promise<[string, string][]> {
+  const versionBy = (sql: string): Promise<string> =>
+    ask(sql).then(
+      ([row]) => (row?.["version"] ?? "") as string,
+      (error: unknown) => (isServerRefusal(error) ? NO_LOCALE : Promise.reject(error)),
+    );
+  const ofLibrary = (provider: string) => `
+    SELECT pg_collation_actual_version(min(oid)) AS version FROM pg_collation
+    WHERE collprovider = '${provider}' AND collname !~ '^(C|POSIX|ucs_basic)'`;
+  const locales = await ask(`
+    SELECT min(oid)::text AS oid, coalesce(d ->> 'datlocale', d ->> 'daticulocale', d ->> 'datcollate') AS locale
+    FROM pg_database, to_jsonb(pg_database) d WHERE datallowconn GROUP BY 2 ORDER BY 1`);
+  const found: [string, string][] = [["library:icu", await versionBy(ofLibrary("i"))]];
+  for (const { oid, locale } of locales) {
+    if (/^(?:C|POSIX)\b/.test(String(locale))) continue;
+    const sql = isOld ? ofLibrary("c") : `SELECT pg_database_collation_actual_version(${Number(oid)}::oid) AS version`;
+    found.push([`collation:${plainLocale(String(locale))}`, await versionBy(sql)]);
+  }
+  return found;
+}

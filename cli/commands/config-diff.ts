@@ -1,0 +1,138 @@
+/** The verbs of `config` that compare the members' servers. */
+import { setTimeout as delay } from "node:timers/promises";
+import { allowanceOf, type Effect } from "#shared/domain/differences.ts";
+import type { Differences } from "#shared/protocol/differences.ts";
+import { failure, usageFailure } from "../failure.ts";
+import { withProgress } from "../progress.ts";
+import { plain } from "../render/text.ts";
+import { clientOf, serviceOf, type Session, writeJson } from "../session.ts";
+import type { Call } from "./command.ts";
+import { nearest, parseName } from "./operands.ts";
+
+const ASK_EVERY_MS = 200;
+/** The coordinator gives up earlier, unless others keep asking. */
+const MAX_WAIT_MS = 30_000;
+
+type Member = Differences["members"][number];
+type Difference = NonNullable<Member["differences"]>[number];
+
+export const DIFFERENCE_VERBS = {
+  diff: {
+    usage: "diff",
+    summary: "list how each member is configured otherwise than the primary; exits with 1 if clients would notice",
+    run: diff,
+  },
+  "allow-difference": {
+    usage: "allow-difference NAME [MEMBER]",
+    summary: "declare a difference as meant, between all members or for one",
+    run: (call: Call, session: Session) => declare(call, session, "allow-difference"),
+  },
+  "forbid-difference": {
+    usage: "forbid-difference NAME [MEMBER]",
+    summary: "take that back",
+    run: (call: Call, session: Session) => declare(call, session, "forbid-difference"),
+  },
+};
+
+async function diff({ operands }: Call, session: Session): Promise<number> {
+  if (operands.length > 0)
+    throw usageFailure(`'${operands.join(" ")}' is not understood after 'config diff'`, "config diff");
+  const found = await withProgress(session, "reading the members' configuration", freshDifferences(session));
+  const replicas = found.members.filter(({ member }) => member !== found.primary);
+  const isUnknown =
+    found.members.some(({ unread }) => unread !== "") || replicas.some(({ differences }) => !differences);
+  const isAlike =
+    !isUnknown && !replicas.some((each) => each.differences?.some((difference) => fails(each, difference)));
+  if (session.json) writeJson(session, { ...found, isAlike });
+  else session.screen.write(render(found));
+  return isAlike ? 0 : 1;
+}
+
+async function freshDifferences(session: Session): Promise<Differences> {
+  const [client, service] = [clientOf(session), serviceOf(session)];
+  const endMs = performance.now() + MAX_WAIT_MS;
+  await client.requestChecks(service);
+  for (;;) {
+    const found = await client.differences(service);
+    if (!found.members.some(({ isPending }) => isPending) || performance.now() > endMs) return found;
+    // The next request reports an interruption.
+    await delay(ASK_EVERY_MS, undefined, { signal: session.signal }).catch(() => {});
+  }
+}
+
+function fails({ neverPrimary }: Member, { effect, isAllowed, isPassing }: Difference): boolean {
+  return effect !== "minor" && !isAllowed && !isPassing && !neverPrimary;
+}
+
+const EFFECT_TEXTS: Record<Effect, string> = {
+  logins: " (logins would be turned away)",
+  results: "",
+  minor: "",
+};
+
+function render({ primary, members, allowed }: Differences): string {
+  const width = Math.max(...members.map(({ member }) => member.length));
+  const side = (member: string, value: string | null) =>
+    `           ${member.padEnd(width)}  ${value === null ? "(none)" : value || "(empty)"}`;
+  const lines = members.flatMap((each) => {
+    const { member, unread, differences } = each;
+    const gap = unread === "" ? [] : [`The present configuration of ${member} is unknown: ${unread}.`];
+    if (member === primary) return gap;
+    if (!differences) return [...gap, `${member} was not compared with the primary ${primary}.`];
+    const isOld = members.some((other) => [member, primary].includes(other.member) && other.unread !== "");
+    const when = isOld ? ", by the last reports" : "";
+    if (differences.length === 0) return [...gap, `${member} is configured like the primary ${primary}${when}.`];
+    return [
+      ...gap,
+      `${member} differs from the primary ${primary}${when}:`,
+      ...differences.flatMap((difference) => [
+        `  ${labelOf(each, difference).padEnd(7)}  ${difference.name}${EFFECT_TEXTS[difference.effect]}`,
+        side(primary, difference.onPrimary),
+        side(member, difference.onMember),
+      ]),
+    ];
+  });
+  if (allowed.length > 0) lines.push(`Allowed to differ: ${allowed.join(", ")}`);
+  return lines.map((line) => `${plain(line)}\n`).join("");
+}
+
+function labelOf(member: Member, difference: Difference): string {
+  if (difference.isAllowed) return "allowed";
+  if (difference.isPassing) return "pending";
+  return fails(member, difference) ? "FAIL" : "WARN";
+}
+
+async function declare({ operands }: Call, session: Session, verb: `${"allow" | "forbid"}-difference`): Promise<void> {
+  const [typed = "", host, extra] = operands;
+  if (!/^[^\s,]{1,200}$/.test(typed) || extra !== undefined)
+    throw usageFailure(
+      `'config ${verb}' takes a name as \`config diff\` shows it`,
+      `config ${DIFFERENCE_VERBS[verb].usage}`,
+    );
+  const [client, service] = [clientOf(session), serviceOf(session)];
+  const member = host === undefined ? null : parseName(host, "the member");
+  const name = typed.includes(":") ? typed : typed.toLowerCase().replaceAll("-", "_");
+  const entry = allowanceOf(name, member);
+  const { allowed, members } = await withProgress(session, "asking the coordinator", client.differences(service));
+  const others = allowed.filter((each) => each.toLowerCase() !== entry.toLowerCase());
+  const isAllowing = verb === "allow-difference";
+  if (!isAllowing && others.length === allowed.length)
+    throw failure("usage", `'${entry}' is not allowed to differ`, `allowed are: ${allowed.join(", ") || "none"}`);
+  if (isAllowing && member !== null && !members.some((each) => each.member === member))
+    throw failure(
+      "usage",
+      `'${member}' is no member of '${service}'`,
+      `its members are ${members.map((each) => each.member).join(", ")}`,
+    );
+  const change = { allowedDifferences: isAllowing ? [...others, entry] : others };
+  const settings = await withProgress(session, "asking the coordinator", client.changeSettings(service, change));
+  if (session.json) return writeJson(session, { allowed: settings.allowedDifferences });
+  const where = member === null ? "between members" : `on ${member}`;
+  session.screen.write(`${plain(name)} ${isAllowing ? "may" : "may no longer"} differ ${where}\n`);
+  const differing = members.flatMap(({ differences }) => differences ?? []).map((each) => each.name.toLowerCase());
+  if (!isAllowing || differing.includes(name.toLowerCase())) return;
+  const meant = nearest(name.toLowerCase(), differing);
+  session.screen.note(
+    `No such difference is known at present${meant === null ? "" : `: did you mean '${plain(meant)}'?`}\n`,
+  );
+}

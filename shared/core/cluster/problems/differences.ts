@@ -1,0 +1,113 @@
+/** How the members differ from the primary, for people to read. Spec: ALIKE-2 */
+import { type Difference, differenceText } from "../../../domain/differences.ts";
+import type { MemberName } from "../../../domain/names.ts";
+import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
+import { DIFFERENCES } from "../../../domain/problems/differences.ts";
+import { isHeard, livingPrimary } from "../datasources.ts";
+import {
+  differencesFor,
+  isPassing,
+  isReadable,
+  isSettled,
+  knownProfile,
+  type MemberDifference,
+  owesProfile,
+  profileWaitMs,
+  unmeantFor,
+} from "../profiles.ts";
+import { lastPrimary } from "../sites.ts";
+import type { ClusterState } from "../state.ts";
+
+/** A problem has the values of so many differences, and the names of all. */
+const MAX_SHOWN = 4;
+
+/** `failures` fail `validate`, and are problems in `ls`. */
+export function differenceProblems(state: ClusterState): { failures: Problem[]; warnings: Problem[] } {
+  const found = { failures: [] as Problem[], warnings: [] as Problem[] };
+  const primary = livingPrimary(state);
+  if (primary === null) return found;
+  for (const { name: member, neverPrimary } of Object.values(state.durable.members)) {
+    if (!isReadable(state, member)) continue;
+    const why = knownProfile(state, member).failure;
+    if (why !== null) found.warnings.push(problemOf(DIFFERENCES, "not-compared", { member, why }));
+    // Without a change, the last profiles stay good. With one they do for as long as the next may take.
+    if (member === primary || isAboutToBeRead(state, member)) continue;
+    const all = unmeantFor(state, member).filter((difference) => !isPassing(state, member, difference));
+    const grave = all.filter(({ effect }) => effect !== "minor" && !neverPrimary);
+    const slight = all.filter((difference) => !grave.includes(difference));
+    if (grave.length > 0) found.failures.push(problemFor("members-differ", grave, { primary, member }));
+    if (slight.length > 0) found.warnings.push(problemFor("members-differ-slightly", slight, { primary, member }));
+  }
+  return found;
+}
+
+function isAboutToBeRead(state: ClusterState, member: MemberName): boolean {
+  return !isSettled(state, member) && state.live.at - state.live.profiles.askedAt < profileWaitMs(state);
+}
+
+function problemFor(
+  code: "members-differ" | "members-differ-slightly",
+  differences: readonly Difference[],
+  pair: { primary: MemberName; member: MemberName },
+): Problem {
+  const first = differences.slice(0, MAX_SHOWN);
+  const namesOf = (some: readonly Difference[]) => [...new Set(some.map(({ name }) => name))];
+  return problemOf(DIFFERENCES, code, {
+    ...pair,
+    shown: first.map((difference) => differenceText(difference, pair)),
+    names: namesOf(differences),
+    further: namesOf(differences.slice(MAX_SHOWN)),
+    refusesLogins: differences.some(({ effect }) => effect === "logins"),
+  });
+}
+
+/** Whether an operator has asked for this member's profile, or a change has, and it is still to come. */
+export function isProfilePending(state: ClusterState, name: MemberName): boolean {
+  const { profiles, at } = state.live;
+  const wanted = Math.max(profiles.requested, ...Object.values(profiles.members).map(({ changed }) => changed));
+  return owesProfile(state, name, wanted) && at - profiles.askedAt < profileWaitMs(state);
+}
+
+export interface DifferencesView {
+  dataservice: string;
+  primary: MemberName;
+  allowed: string[];
+  members: {
+    member: MemberName;
+    isPending: boolean;
+    /** Why its profile is missing or out of date; empty if it is neither. */
+    unread: string;
+    /** Null for the primary, and for a member that cannot be compared. */
+    differences: (MemberDifference & { isPassing: boolean })[] | null;
+    neverPrimary: boolean;
+  }[];
+}
+
+export function differencesView(state: ClusterState): DifferencesView {
+  const { dataservice, members, settings } = state.durable;
+  const primary = lastPrimary(state);
+  const withPassing = (member: MemberName) =>
+    differencesFor(state, member)?.map((each) => Object.assign(each, { isPassing: isPassing(state, member, each) }));
+  return {
+    dataservice,
+    primary,
+    allowed: settings.allowedDifferences,
+    members: Object.values(members).map(({ name: member, neverPrimary }) => ({
+      member,
+      neverPrimary,
+      isPending: isProfilePending(state, member),
+      unread: whyUnread(state, member),
+      differences: member === primary ? null : (withPassing(member) ?? null),
+    })),
+  };
+}
+
+function whyUnread(state: ClusterState, name: MemberName): string {
+  if (!isHeard(state, name)) return "its agent is not reporting";
+  if (state.live.hosts[name]?.poll.profile === undefined) return "its agent is of a version that does not report it";
+  if (!isReadable(state, name)) return "its server does not answer";
+  const { failure, answered, profile } = knownProfile(state, name);
+  return (
+    failure ?? (profile === null || answered < state.live.profiles.requested ? "its agent has not read it yet" : "")
+  );
+}

@@ -1,0 +1,226 @@
+/** Members whose servers are not configured alike: what operators are told, which switch is refused, and who is elected. */
+import { describe, expect, test } from "vitest";
+import { NOTHING_BESIDE, problemListOf } from "#shared/core/cluster/problem-list.ts";
+import { profileOrder } from "#shared/core/cluster/profiles.ts";
+import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import type { LoginRule } from "#shared/domain/login-rules.ts";
+import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import type { ServerProfile } from "#shared/domain/server-profile.ts";
+import {
+  ask,
+  type Cluster,
+  endedPatch,
+  MEMBERS,
+  nextPoll,
+  phaseOf,
+  poll,
+  position,
+  releasedPatch,
+  REPLICAS,
+  runningCluster,
+  send,
+} from "./builders.ts";
+import { endOf, listen, reasonsOf } from "./listening.ts";
+import { live, liveUntil, restartCoordinator, say } from "./living.ts";
+
+const APP: LoginRule = {
+  type: "host",
+  databases: ["shop"],
+  users: ["app"],
+  address: "all",
+  method: "md5",
+  options: [],
+};
+const USUAL: ServerProfile = {
+  version: "180000",
+  key: "k",
+  values: { timezone: "UTC", work_mem: "4MB", max_connections: "100" },
+  chosen: [],
+  needed: [],
+  rules: [APP],
+};
+const having = (values: ServerProfile["values"]): ServerProfile => ({
+  ...USUAL,
+  values: { ...USUAL.values, ...values },
+});
+const ABROAD = having({ timezone: "Asia/Tokyo" });
+const CLOSED = { ...USUAL, rules: [] };
+
+/** Null: its agent does not answer the order. */
+type Servers = Record<string, ServerProfile | null>;
+
+/** For some turns the agents answer their orders. Those that are not named have the usual server. */
+function answer(cluster: Cluster, servers: Servers = {}, turns = 6): void {
+  for (let turn = 0; turn < turns; turn += 1) {
+    for (const host of MEMBERS) {
+      const profile = host in servers ? servers[host] : USUAL;
+      if (!profile) continue;
+      const { id = 0, digest: known = "" } = profileOrder(cluster.state, nextPoll(cluster, host)).profile ?? {};
+      const digest = JSON.stringify(profile);
+      say(cluster, host, { profile: { id, digest, ...(digest !== known && { profile }) } });
+    }
+    live(cluster, 50);
+  }
+}
+
+function compared(servers: Servers = {}): Cluster {
+  const cluster = runningCluster();
+  live(cluster, 2_000);
+  answer(cluster, servers);
+  return cluster;
+}
+
+const OF_DIFFERENCES = /^(?:members-differ|not-compared)/;
+function said({ state }: Cluster) {
+  const { findings, warnings } = readinessOf(state);
+  const codes = (problems: typeof findings) =>
+    problems.filter(({ code }) => OF_DIFFERENCES.test(code)).map(({ member, code }) => `${member} ${code}`);
+  return { ls: codes(problemListOf(state, [], NOTHING_BESIDE).listed), fails: codes(findings), warns: codes(warnings) };
+}
+const NOTHING = { ls: [], fails: [], warns: [] };
+
+function allow(cluster: Cluster, ...allowedDifferences: string[]): void {
+  send(cluster, { kind: "settings", change: { allowedDifferences }, by: "anna" });
+}
+
+// Spec: ALIKE-1, ALIKE-2
+describe("a difference", () => {
+  test("that changes results is a problem, and a size is a warning", () => {
+    const cluster = compared({ db2: ABROAD, db3: having({ work_mem: "8MB" }) });
+    const problem = ["db2 members-differ"];
+    expect(said(cluster)).toEqual({ ls: problem, fails: problem, warns: ["db3 members-differ-slightly"] });
+    expect(readinessOf(cluster.state).findings.at(-1)?.detail).toContain("timezone: 'Asia/Tokyo' on db2, 'UTC' on db1");
+    answer(cluster);
+    expect(said(cluster)).toEqual(NOTHING);
+  });
+
+  test("can be allowed for one member, or for all", () => {
+    const cluster = compared({ db2: ABROAD, db3: ABROAD });
+    allow(cluster, "timezone@db2");
+    expect(said(cluster).fails).toEqual(["db3 members-differ"]);
+    allow(cluster, "timezone");
+    expect(said(cluster)).toEqual(NOTHING);
+  });
+
+  test("is none while only one agent has read a change that all servers got", () => {
+    const cluster = compared();
+    answer(cluster, { db1: ABROAD, db2: null, db3: null, db4: null });
+    expect(said(cluster)).toEqual(NOTHING);
+    answer(cluster, { db1: ABROAD, db2: ABROAD, db3: ABROAD });
+    expect(said(cluster).fails).toEqual(["db4 members-differ"]);
+  });
+
+  test("is none while the setting awaits a restart, or the agents hash with different keys", () => {
+    const cluster = compared({ db2: ABROAD, db3: { ...ABROAD, key: "another" } });
+    const troubles = [{ code: "restart-pending", detail: "TimeZone", names: ["TimeZone"] }];
+    say(cluster, "db1", { server: { health: { ...NOTHING_SAID, troubles } } });
+    answer(cluster, { db2: ABROAD, db3: { ...ABROAD, key: "another" } });
+    expect(said(cluster)).toEqual(NOTHING);
+  });
+
+  test("is not sought on an agent that reports no profile, which gets no order", () => {
+    const cluster = compared({ db2: null });
+    expect(said(cluster)).toEqual(NOTHING);
+    expect(poll(cluster, "db2").answer).not.toHaveProperty("reply.profile");
+  });
+
+  test("is sought anew for `validate`, which waits for that", () => {
+    const cluster = compared();
+    const pending = () =>
+      readinessOf(cluster.state).checks.filter(({ host, ageMs }) => host === "db2" && ageMs === null);
+    send(cluster, { kind: "job", request: { kind: "check", gapMs: 0 }, by: "anna" });
+    expect(pending()).toMatchObject([{ isPending: true }]);
+    answer(cluster, { db2: ABROAD });
+    expect(said(cluster).fails).toEqual(["db2 members-differ"]);
+  });
+});
+
+// Spec: ALIKE-3
+describe("a switch", () => {
+  /** The servers have changed since they were last read. */
+  function switched(servers: Servers, begin: (cluster: Cluster) => unknown) {
+    const cluster = compared();
+    const told = listen(cluster);
+    begin(cluster);
+    live(cluster, 500);
+    expect(cluster.state.durable.plan?.step.kind).toBe("preparing");
+    answer(cluster, servers);
+    liveUntil(cluster, () => endOf(told, "switch") !== "running");
+    const named = reasonsOf(told, "target-differs").flatMap(({ differences, isUnsure }) =>
+      isUnsure ? ["unsure"] : differences.map(({ name }) => name),
+    );
+    const purged = reasonsOf(told, "sessions-purging").length > 0;
+    return { end: endOf(told, "switch"), to: reasonsOf(told, "switch-completed")[0]?.member, named, purged };
+  }
+  const toDb2 = (cluster: Cluster, force = false) => ask(cluster, { kind: "switch", to: "db2" }, { force });
+  const toAny = (cluster: Cluster) => ask(cluster, { kind: "switch", to: null });
+  const byReboot = (cluster: Cluster) => say(cluster, "db1", { hostOrder: "stop" });
+  const ALL_CLOSED = { db2: CLOSED, db3: CLOSED, db4: CLOSED };
+  const REFUSED = { end: "target-refuses-logins", named: ["pg_hba.conf"], purged: false };
+
+  test("names the differences, and continues", () => {
+    expect(switched({ db2: ABROAD }, toDb2)).toMatchObject({ to: "db2", named: ["timezone"] });
+  });
+
+  test("is refused before any session ends if logins would be turned away", () => {
+    expect(switched({ db2: CLOSED }, toDb2)).toMatchObject(REFUSED);
+    expect(switched(ALL_CLOSED, toAny)).toMatchObject(REFUSED);
+  });
+
+  test("is refused by another instance of the coordinator too", () => {
+    const begin = (cluster: Cluster) => {
+      toDb2(cluster);
+      restartCoordinator(cluster);
+    };
+    expect(switched({ db2: CLOSED }, begin)).toMatchObject(REFUSED);
+  });
+
+  test("continues with force, or if the difference is allowed", () => {
+    expect(switched({ db2: CLOSED }, (cluster) => toDb2(cluster, true))).toMatchObject({
+      to: "db2",
+      named: ["pg_hba.conf"],
+    });
+    const begin = (cluster: Cluster) => {
+      allow(cluster, "pg_hba.conf");
+      toDb2(cluster);
+    };
+    expect(switched({ db2: CLOSED }, begin)).toMatchObject({ to: "db2", named: [] });
+  });
+
+  test.each([toAny, byReboot])("without a named target takes the one most like the primary: %#", (begin) => {
+    expect(switched({ db2: CLOSED, db3: ABROAD }, begin)).toMatchObject({ to: "db4", named: [] });
+  });
+
+  test("for a host that stops is never refused", () => {
+    expect(switched(ALL_CLOSED, byReboot)).toMatchObject({ to: "db2", named: ["pg_hba.conf"] });
+  });
+
+  test("waits only a moment for a profile, and says that it has none", () => {
+    expect(switched({ db2: null }, toDb2)).toMatchObject({ to: "db2", named: ["unsure"] });
+  });
+});
+
+// Spec: ALIKE-4
+describe("a failover", () => {
+  function elect(cluster: Cluster) {
+    const told = listen(cluster);
+    const beganMs = cluster.atMs;
+    poll(cluster, "db1", releasedPatch(1));
+    for (const host of REPLICAS) say(cluster, host, endedPatch("db1"));
+    liveUntil(cluster, () => phaseOf(cluster).kind !== "collecting");
+    return { winner: reasonsOf(told, "candidate-chosen")[0]?.member, ms: cluster.atMs - beganMs };
+  }
+
+  test("prefers the member most like the primary among equals, and takes no longer", () => {
+    const { ms } = elect(compared());
+    expect(elect(compared({ db2: CLOSED, db3: ABROAD }))).toEqual({ winner: "db4", ms });
+    expect(elect(compared({ db2: CLOSED, db3: ABROAD, db4: CLOSED }))).toEqual({ winner: "db3", ms });
+    expect(elect(compared({ db2: having({ work_mem: "8MB" }) }))).toEqual({ winner: "db2", ms });
+  });
+
+  test("prefers more log to that", () => {
+    const cluster = compared({ db2: CLOSED });
+    say(cluster, "db2", { server: { position: position("0/3000700") } });
+    expect(elect(cluster).winner).toBe("db2");
+  });
+});
