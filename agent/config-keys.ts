@@ -110,6 +110,12 @@ export const zServer = z.strictObject({
   config_file: zText
     .optional()
     .describe("`postgresql.conf`, if it is outside the data directory; by default the one of the last start"),
+  config_allow: z
+    .preprocess((value) => (Array.isArray(value) ? value.join(", ") : value), z.string())
+    .optional()
+    .describe(
+      "the settings that run code or name paths, and methods such as `hba:trust`, that `rex config` may set here, with commas between",
+    ),
   member_slots: choice("on", "off")
     .default("on")
     .describe("PostgreSQL: whether a replication slot for each other member keeps the WAL that it needs"),

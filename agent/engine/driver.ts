@@ -6,6 +6,7 @@ import type { Endpoint, LogPoint, SyncSet } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
 import type { Transaction } from "#shared/domain/transactions.ts";
 import type { Deadline } from "../os/deadline.ts";
+import type { Configurer } from "./config/configurer.ts";
 import type { BlockTask, Copying, Engine, EngineHint, EngineOutcome, MayOpen, TailRange } from "./engine.ts";
 
 export interface Task {
@@ -60,6 +61,9 @@ export interface Driver extends Pick<Engine, Direct> {
   awaitOldProcesses(deadline: Deadline): Promise<EngineOutcome>;
   blockSessions(task: BlockTask): Promise<EngineOutcome>;
   unblockSessions(deadlineMs: number): Promise<void>;
+
+  /** Beside other tasks too. */
+  readonly configurer: Configurer;
 
   /** Whether the probe has a connection to the server. */
   readonly isConnected: boolean;

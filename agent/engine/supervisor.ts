@@ -2,6 +2,7 @@
 import type { Endpoint, LogNeed, LogPoint, SyncSet } from "#shared/domain/messages.ts";
 import { reportOf, type Transaction, type TransactionOrder } from "#shared/domain/transactions.ts";
 import { Deadline, OutOfTime } from "../os/deadline.ts";
+import { ConfigKeeper } from "./config/keeper.ts";
 import type { CopyTask, Driver, Supervision, Tail, Task } from "./driver.ts";
 import {
   always,
@@ -40,6 +41,7 @@ const COPY_FAILURES = new Set([
 type Work = (task: Task) => Promise<EngineOutcome | void>;
 
 export class Supervisor implements Engine, Supervision {
+  readonly config: ConfigKeeper;
   readonly #driver: Driver;
   readonly #listeners = new Set<(hint: EngineHint) => void>();
   /** The tasks that `cancelCopy` would abort. */
@@ -59,6 +61,7 @@ export class Supervisor implements Engine, Supervision {
 
   constructor(makeDriver: (supervisor: Supervision) => Driver) {
     this.#driver = makeDriver(this);
+    this.config = new ConfigKeeper(this.#driver.configurer, this);
   }
 
   get endpoint(): Endpoint {
@@ -78,6 +81,7 @@ export class Supervisor implements Engine, Supervision {
   }
 
   observe(rights?: Rights): Promise<Observation> {
+    if (this.#driver.isConnected) this.config.watch(rights?.orders);
     return this.#driver.observe(rights);
   }
 
@@ -86,11 +90,11 @@ export class Supervisor implements Engine, Supervision {
   }
 
   start(deadlineMs: number): Promise<EngineOutcome> {
-    return this.run(deadlineMs, (task) => this.#driver.start(task));
+    return this.run(deadlineMs, (task) => this.#starting("start", task));
   }
 
   restart(deadlineMs: number): Promise<EngineOutcome> {
-    return this.run(deadlineMs, (task) => this.#driver.restart(task));
+    return this.run(deadlineMs, (task) => this.#starting("restart", task));
   }
 
   adopt(deadlineMs: number): Promise<EngineOutcome> {
@@ -98,6 +102,7 @@ export class Supervisor implements Engine, Supervision {
   }
 
   promote(timeline: number, deadlineMs: number, mayOpen: MayOpen = always): Promise<EngineOutcome> {
+    this.config.cancel();
     return this.run(deadlineMs, (task) => this.#driver.promote(task, timeline, mayOpen));
   }
 
@@ -106,6 +111,7 @@ export class Supervisor implements Engine, Supervision {
   }
 
   freeze(deadlineMs: number): Promise<EngineOutcome> {
+    this.config.cancel();
     return this.run(deadlineMs, (task) => this.#driver.freeze(task));
   }
 
@@ -192,6 +198,7 @@ export class Supervisor implements Engine, Supervision {
     this.cancelCopy();
     this.#preparation.abort();
     this.#listeners.clear();
+    this.config.cancel();
     return this.#driver.close();
   }
 
@@ -220,6 +227,15 @@ export class Supervisor implements Engine, Supervision {
     this.#isAwaitingExit = true;
     // This only brings the next probe forward. If the processes cannot be seen, that probe reports it.
     void this.#attempt(() => this.#awaitExit()).finally(() => (this.#isAwaitingExit = false));
+  }
+
+  #starting(kind: "start" | "restart", task: Task): Promise<void> {
+    const start = () => this.#driver[kind](task);
+    return this.config.during(kind, start, () => {
+      assertNotCancelled(task);
+      task.deadline.beginAgain();
+      return this.#driver.start(task);
+    });
   }
 
   async #awaitExit(): Promise<void> {

@@ -35,6 +35,7 @@ import { repair } from "./errant/repair.ts";
 import { ErrantWatch } from "./errant/watch.ts";
 import { limitChecks } from "./limits.ts";
 import { assertOptions, type BinlogOptions, socketPathOf } from "./options.ts";
+import { BinlogConfigurer } from "./config/configurer.ts";
 import { PendingSettings } from "./probe/pending-settings.ts";
 import { Probe } from "./probe/probe.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
@@ -97,6 +98,7 @@ export function binlogEngine(options: BinlogOptions, dialect: Dialect): Engine {
 
 class BinlogDriver implements Driver {
   readonly endpoint: Endpoint;
+  readonly configurer: BinlogConfigurer;
   readonly #supervisor: Supervision;
   readonly #options: BinlogOptions;
   readonly #dialect: Dialect;
@@ -155,12 +157,18 @@ class BinlogDriver implements Driver {
       apart: (use) => this.#apart(use),
       connectionTo: (upstream) => new ServerConnection(this.#remote(upstream)),
     });
+    const pending = new PendingSettings(options, dialect);
+    const logins = { own: this.#local(), replicator: this.#remote(this.endpoint) };
+    this.configurer = new BinlogConfigurer(
+      { options, dialect },
+      { ...logins, pending, apart: (use) => this.#apart(use) },
+    );
     this.#probe = new Probe({
       dialect,
       member: options.applicationName,
       dataDirectory,
       stateDirectory: options.stateDirectory,
-      pending: new PendingSettings(options, dialect),
+      pending,
       target: this.#local(),
       remote: (server) => this.#remote(server),
       timeoutMs: options.probeTimeoutMs,

@@ -37,6 +37,8 @@ export interface BinlogOptions {
   rebuild: RebuildOptions | null;
   /** How `provision` copies, which needs no permission; by default as `rebuild`. */
   provision?: RebuildOptions;
+  /** What `rex config` may set here although it runs code or names a path. */
+  configAllow?: readonly string[] | undefined;
   log: Logger;
 }
 

@@ -25,6 +25,7 @@ import { withoutCommands } from "./archive/command.ts";
 import { ArchiveKeeper } from "./archive/keeper.ts";
 import { saveWhatIsLeft } from "./archive/ready.ts";
 import { holdLog, archiveReceived } from "./archive/received.ts";
+import { PostgresConfigurer } from "./config/configurer.ts";
 import { checkServer } from "./check/check.ts";
 import {
   configuredConninfo,
@@ -103,6 +104,7 @@ export function postgresEngine(options: PostgresOptions): Engine {
 
 class PostgresDriver implements Driver {
   readonly endpoint: Endpoint;
+  readonly configurer: PostgresConfigurer;
   readonly #supervisor: Supervision;
   readonly #options: PostgresOptions;
   readonly #probe: Probe;
@@ -142,6 +144,7 @@ class PostgresDriver implements Driver {
     this.endpoint = { host: options.listenHost, port: options.port };
     const { dataDirectory, runAs } = options;
     this.#account = runAs && { uid: runAs.uid, isWanted: false };
+    this.configurer = new PostgresConfigurer(options, this.#local("interrex-config"));
     this.#control = new ServerConnection(this.#local("interrex-control"));
     this.#checkpoint = new ServerConnection(this.#local("interrex-checkpoint"));
     this.#probe = new Probe({

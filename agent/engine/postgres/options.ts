@@ -63,6 +63,8 @@ export interface PostgresOptions {
   rebuild?: RebuildOptions | null;
   /** Copies another server, run by `/bin/sh -c` as the server's account; absent for `pg_basebackup`. */
   cloneCommand?: string;
+  /** What `rex config` may set here although it runs code or names a path. */
+  configAllow?: readonly string[] | undefined;
   log: Logger;
 }
 

@@ -92,7 +92,7 @@ function orNone<T>(read: () => T[]): T[] {
   }
 }
 
-function optionIn(line: string): Option {
+export function optionIn(line: string): Option {
   const text = BEFORE_COMMENT.exec(line)?.[0] ?? "";
   const at = text.indexOf("=");
   if (at === -1) return [trimmed(text), null];

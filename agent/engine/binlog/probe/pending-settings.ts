@@ -62,11 +62,30 @@ export class PendingSettings {
     return this.#names.length === 0 ? null : problemReport("restart-pending", this.#names.join(", "), this.#names);
   }
 
+  /** Which of `names` the files have changed since the server's start. Rejects if they cannot be read. */
+  changedAmong(names: readonly string[], version: string): string[] {
+    const digests = digestsOf(this.#read(version));
+    return names.filter((name) => this.#start?.digests[name] !== digests[name]);
+  }
+
+  /** Notes that the server was given what the files now say about `names`, which no comparison shows for a removed line. */
+  noteInForce(names: readonly string[], version: string): void {
+    const { stateDirectory } = this.#options;
+    if (this.#start === null || stateDirectory === undefined) return;
+    const digests = digestsOf(this.#read(version));
+    for (const name of names) {
+      if (digests[name] === undefined) delete this.#start.digests[name];
+      else this.#start.digests[name] = digests[name];
+    }
+    this.#names = this.#names.filter((name) => !names.includes(name));
+    writeDurably(join(stateDirectory, FILE), JSON.stringify(this.#start));
+  }
+
   async #compare(ask: Ask, version: string, file: string): Promise<void> {
     this.#next = new Deadline(LOOK_EVERY_MS);
     const atMs = this.#seenAtMs;
     const settings = this.#read(version);
-    const digests = Object.fromEntries(Object.entries(settings).map(([name, value]) => [name, digestOf(value)]));
+    const digests = digestsOf(settings);
     this.#start ??= readStart(file);
     if (this.#start?.atMs !== atMs) {
       this.#start = { atMs, digests };
@@ -86,16 +105,11 @@ export class PendingSettings {
   #read(version: string): Settings {
     const { configFile, dataDirectory } = this.#options;
     const { engine, persisted } = this.#dialect;
-    const series = version.split(".").slice(0, 2).join(".");
-    const groups = ["mysqld", "server", ...GROUPS[engine]].flatMap((group) => [group, `${group}-${series}`]);
-    const files = configFile === null ? USUAL_FILES.filter((path) => readIfThere(path) !== null) : [configFile];
-    const options = files.flatMap((path) => readGroup(path, groups));
     const settings: Settings = {};
-    for (const [option, value] of options) {
-      const name = variableOf(option);
+    for (const [name, value] of serverOptions({ engine, version, configFile })) {
       // Each line of these adds to the lines before it.
       const isList = /^(?:plugin_load_add|replicate_\w+_(?:db|table)|binlog_(?:do|ignore)_db)$/.test(name);
-      settings[name] = [...(isList && name in settings ? [settings[name]] : []), value ?? "1"].join();
+      settings[name] = [...(isList && name in settings ? [settings[name]] : []), value].join();
     }
     return { ...settings, ...persisted?.(dataDirectory) };
   }
@@ -108,6 +122,19 @@ export class PendingSettings {
   }
 }
 
+/** The lines of a server's option files in their order, by the names of variables. Throws if a file cannot be read. */
+export function serverOptions(server: {
+  engine: Dialect["engine"];
+  version: string;
+  configFile: string | null;
+}): [name: string, value: string][] {
+  const { engine, version, configFile } = server;
+  const series = version.split(".").slice(0, 2).join(".");
+  const groups = ["mysqld", "server", ...GROUPS[engine]].flatMap((group) => [group, `${group}-${series}`]);
+  const files = configFile === null ? USUAL_FILES.filter((path) => readIfThere(path) !== null) : [configFile];
+  return files.flatMap((path) => readGroup(path, groups)).map(([name, value]) => [variableOf(name), value ?? "1"]);
+}
+
 function variableOf(option: string): string {
   return option
     .toLowerCase()
@@ -115,8 +142,9 @@ function variableOf(option: string): string {
     .replace(/^loose_/, "");
 }
 
-function digestOf(value: string): string {
-  return createHash("sha256").update(plain(value)).digest("hex");
+function digestsOf(settings: Settings): Settings {
+  const digestOf = (value: string) => createHash("sha256").update(plain(value)).digest("hex");
+  return Object.fromEntries(Object.entries(settings).map(([name, value]) => [name, digestOf(value)]));
 }
 
 /** Null where no start was noted, or the file is damaged. */
@@ -143,7 +171,7 @@ async function isInForce(ask: Ask, name: string, value: string | undefined): Pro
 const SWITCHES = new Map(Object.entries({ on: "1", true: "1", off: "0", false: "0" }));
 
 /** One spelling for `64M` and `67108864`, `ON` and `1`, `0.5` and `0.500000`, and for a list in any order. */
-function plain(value: string): string {
+export function plain(value: string): string {
   const words = value.toLowerCase();
   const [, number, unit = ""] = /^(\d+(?:\.\d+)?)([kmgt]?)$/.exec(words) ?? [];
   if (number !== undefined) return String(Number(number) * 1_024 ** ["", "k", "m", "g", "t"].indexOf(unit));

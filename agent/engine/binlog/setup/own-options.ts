@@ -4,7 +4,7 @@
  */
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { blockIn, deleteBlock, putBlock } from "../../../setup/blocks.ts";
+import { blockIn, deleteBlock, dissolveBlock, putBlock } from "../../../setup/blocks.ts";
 import { deleteFile, textOf, writeFile, type Change } from "../../../setup/changes.ts";
 import { on, type Host } from "../../../setup/host.ts";
 
@@ -19,7 +19,7 @@ export class OwnOptions {
   readonly #title: string;
 
   /** `configFile`: the option file that the server reads alone, if there is one. */
-  constructor(host: Host, configFile: string | null, { file, title }: { file: string; title: string }) {
+  constructor(host: Pick<Host, "root">, configFile: string | null, { file, title }: { file: string; title: string }) {
     const files = configFile === null ? OPTION_FILES.filter((each) => existsSync(on(host, each))) : [configFile];
     const [directory] = files.flatMap((each) => lastDirectoryOf(host, each) ?? []);
     this.#main = on(host, files[0] ?? OPTION_FILES[1]);
@@ -42,13 +42,26 @@ export class OwnOptions {
     );
   }
 
+  /** Leaves the options in force as the operator's own: in the file `name` of the same directory, or where they are. */
+  dissolve(name: string): Change[] {
+    const text = this.#isBlock ? null : textOf(this.path);
+    const lines = blockIn(textOf(this.#main) ?? "", this.#title).filter((line) => /^[^#]/.test(line));
+    if (text === null) return dissolveBlock(this.#main, this.#title, lines);
+    const path = join(dirname(this.path), name);
+    const content = (textOf(path) ?? "") + text.replaceAll(/^#.*\n/gm, "");
+    return [
+      ...writeFile({ path, content, mode: 0o644 }, `keep the options of ${this.path} in ${path}`),
+      ...this.delete(),
+    ];
+  }
+
   /** The option file may have got a directory since. */
   delete(): Change[] {
     return [...deleteBlock(this.#main, this.#title), ...(this.#isBlock ? [] : deleteFile(this.path))];
   }
 }
 
-function lastDirectoryOf(host: Host, file: string): string | undefined {
+function lastDirectoryOf(host: Pick<Host, "root">, file: string): string | undefined {
   const found = [...(textOf(on(host, file)) ?? "").matchAll(/^\s*!includedir\s+(\S+)/gm)].at(-1)?.[1];
   return found === "." ? dirname(file) : found?.replace(/(?<=.)\/+$/, "");
 }

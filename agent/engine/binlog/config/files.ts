@@ -1,0 +1,62 @@
+/** The option file of `rex config`. Where the server reads no directory of them, it is a block at the end of its own. */
+import type { ConfigContent } from "#shared/domain/server-config.ts";
+import type { Change } from "../../../setup/changes.ts";
+import { BLOCK_TITLE, FILE_HEAD } from "../../config/configurer.ts";
+import { optionIn } from "../connection/option-file.ts";
+import { OwnOptions } from "../setup/own-options.ts";
+
+/** The files of a directory are read in the order of their names. */
+export const MANAGED_OPTIONS = { file: "zzz-interrex-config.cnf", title: BLOCK_TITLE };
+const PLAIN_FILE = "zzz-settings.cnf";
+
+export type Option = readonly [name: string, value: string];
+
+/** Variables whose option has another name. */
+const OPTIONS = new Map([
+  ["time_zone", "default_time_zone"],
+  ["tx_isolation", "transaction_isolation"],
+]);
+
+export function optionOf(name: string): string {
+  return OPTIONS.get(name) ?? name;
+}
+
+/** The name by which `variables` has a setting, if it has. */
+export function variableIn(variables: ReadonlyMap<string, string>, name: string): string | undefined {
+  const names = [
+    name,
+    optionOf(name),
+    ...[...OPTIONS].flatMap(([variable, option]) => (option === name ? variable : [])),
+  ];
+  return names.find((each) => variables.has(each));
+}
+
+export function optionsOf({ settings }: ConfigContent): Option[] {
+  return Object.entries(settings).map(([name, value]) => [optionOf(name), value]);
+}
+
+export function lineOf([name, value]: Option): string {
+  return `${name} = "${value.replaceAll(/["\\]/g, String.raw`\$&`).replaceAll("\n", String.raw`\n`)}"`;
+}
+
+export function managedFile(configFile: string | null, host = { root: "" }): OwnOptions {
+  return new OwnOptions(host, configFile, MANAGED_OPTIONS);
+}
+
+/** By the names of options. */
+export function readManaged(configFile: string | null): ConfigContent {
+  const options = managedFile(configFile).settings.map(optionIn);
+  return { settings: Object.fromEntries(options.map(([name, value]) => [name, value ?? "1"])), hba: [] };
+}
+
+export function managedChanges(configFile: string | null, content: ConfigContent): Change[] {
+  const file = managedFile(configFile);
+  const lines = optionsOf(content).map(lineOf);
+  if (lines.length === 0) return file.delete();
+  return file.put([FILE_HEAD, "[mysqld]", ...lines], { what: `write ${file.path}`, details: [] });
+}
+
+/** For the removal of Interrex: the same options in the same order, as the operator's own. */
+export function leaveManagedAsPlain(host: { root: string }, configFile: string | null): Change[] {
+  return managedFile(configFile, host).dissolve(PLAIN_FILE);
+}

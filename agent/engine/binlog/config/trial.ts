@@ -1,0 +1,203 @@
+/**
+ * Tries a document on a scratch server that has the host's own options too. Sizes and paths are left to the first replica.
+ */
+import { existsSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { createConnection } from "mysql2/promise";
+import { within } from "../../../os/deadline.ts";
+import type { Scratch } from "../../config/scratch.ts";
+import { Refusal } from "../../refusal.ts";
+import { foundBy } from "../../requirements.ts";
+import {
+  codeOf,
+  type ConnectionTarget,
+  identifier,
+  isServerRefusal,
+  ServerConnection,
+} from "../connection/connection.ts";
+import { limitChecks } from "../limits.ts";
+import type { Option } from "./files.ts";
+import { ANSWER_MS, optionFile, programOf, type Server, type Values, variablesAt } from "./values.ts";
+
+/** ER_INCORRECT_GLOBAL_LOCAL_VAR */
+export const READ_ONLY_VARIABLE = 1_238;
+const PASSWORD = "aA1-tried-and-thrown-away";
+
+/** The server still checks the values that its option file has for these. */
+export const SMALL = {
+  innodb_buffer_pool_size: "32M",
+  innodb_buffer_pool_size_max: "32M",
+  innodb_buffer_pool_instances: "1",
+  innodb_log_file_size: "16M",
+  innodb_redo_log_capacity: "16M",
+  innodb_log_buffer_size: "8M",
+  innodb_dedicated_server: "0",
+  innodb_use_native_aio: "0",
+  key_buffer_size: "1M",
+  aria_pagecache_buffer_size: "4M",
+  query_cache_size: "0",
+  performance_schema: "0",
+  large_pages: "0",
+  memlock: "0",
+  default_time_zone: "SYSTEM",
+};
+
+/** They take seconds to make, and a socket needs none. */
+const NO_KEYS = [
+  "auto_generate_certs",
+  "sha256_password_auto_generate_rsa_keys",
+  "caching_sha2_password_auto_generate_rsa_keys",
+];
+
+/** What an application does, with the defaults that it would get. */
+const SESSION_SQL = [
+  "CREATE TABLE tried (id INT PRIMARY KEY, at DATETIME, note VARCHAR(100))",
+  `INSERT INTO tried VALUES ${Array.from({ length: 200 }, (_, id) => `(${id}, NOW(), REPEAT('x', 100))`).join()}`,
+  "UPDATE tried SET note = at WHERE id < 100",
+  "COMMIT",
+  "SELECT a.note, COUNT(*) FROM tried a JOIN tried b ON a.id = b.id GROUP BY a.note ORDER BY 2",
+];
+
+export interface Tried {
+  variables: Values;
+  /** Whether the variable can be set while the server runs. */
+  isDynamic: (name: string) => Promise<boolean>;
+}
+
+interface Candidate {
+  /** Where the server finds its parts. */
+  parts: Option[];
+  options: Option[];
+  /** The options that its program knows. */
+  known: Values;
+  /** The logins of the real server. */
+  own: ConnectionTarget;
+  replicator: ConnectionTarget;
+}
+
+/** Throws the Refusal `does-not-start`, `login-fails`, `session-fails`, `harmful-value` or `trial-failed`. */
+export async function withTrial<T>(
+  server: Server,
+  scratch: Scratch,
+  candidate: Candidate,
+  use: (tried: Tried) => Promise<T>,
+): Promise<T> {
+  const { home } = scratch;
+  const socketPath = join(home, "s");
+  const small = [...Object.entries(SMALL), ...NO_KEYS.map((name) => [name, "0"])].map(
+    ([name, value]) => `--loose_${name}=${value}`,
+  );
+  const place = [`--datadir=${join(home, "data")}`, `--tmpdir=${home}`, ...small];
+  const parts = candidate.parts
+    .filter(([name]) => !name.startsWith("plugin-load"))
+    .map(([name, value]) => `--${name}=${value}`);
+  const made = await scratch.run(initialiser(server, [...parts, ...place]));
+  if (!made.ok) throw scratch.failure("trial-failed", "no scratch server could be made", made);
+  const life = scratch.run([
+    programOf(server),
+    `--defaults-file=${scratch.write("server.cnf", optionFile([...candidate.parts, ...candidate.options], candidate.known))}`,
+    ...place,
+    ...server.dialect.program.args,
+    ...["read-only=0", "loose-super-read-only=0", "log-bin=binlog", "server-id=1", "skip-networking"].map(
+      (each) => `--${each}`,
+    ),
+    ...[`socket=${socketPath}`, `pid-file=${join(home, "pid")}`, `secure-file-priv=${home}`].map((each) => `--${each}`),
+  ]);
+  const own = { at: { socketPath }, user: "root", password: () => "" };
+  const connection = new ServerConnection(own);
+  try {
+    await scratch.untilAnswering(life, () =>
+      connection.ask("SELECT 1", ANSWER_MS).then(
+        () => true,
+        (error: Error) => (isServerRefusal(error) ? failure("login-fails", "the agent cannot log in")(error) : false),
+      ),
+    );
+    const variables = await variablesAt(connection);
+    await assertWithinLimits(own, candidate);
+    await workAsApplication(connection, socketPath, variables);
+    await streamAsReplica(own);
+    const isDynamic = (name: string) =>
+      connection.ask(`SET GLOBAL ${variableSql(name)} = @@global.${variableSql(name)}`, ANSWER_MS).then(
+        () => true,
+        (error: unknown) => codeOf(error) !== READ_ONLY_VARIABLE,
+      );
+    return await use({ variables, isDynamic });
+  } finally {
+    connection.discard();
+  }
+}
+
+export function variableSql(name: string): string {
+  return name.split(".").map(identifier).join(".");
+}
+
+function initialiser(server: Server, options: string[]): string[] {
+  if (server.dialect.engine === "mysql")
+    return [programOf(server), "--no-defaults", ...options, "--skip-log-bin", "--initialize-insecure"];
+  const base = dirname(server.options.binDirectory);
+  const script = ["bin", "scripts"]
+    .map((each) => join(base, each, "mariadb-install-db"))
+    .find((path) => existsSync(path));
+  const how = ["--auth-root-authentication-method=normal", "--skip-test-db", "--skip-name-resolve"];
+  return [script ?? "mariadb-install-db", "--no-defaults", `--basedir=${base}`, ...options, ...how];
+}
+
+function failure(code: string, what: string): (error: Error) => never {
+  return (error) => {
+    throw new Refusal(code, `with it ${what}: ${error.message}`);
+  };
+}
+
+/** By the requirements of `rex agent --check`, but for what the real server fails already. */
+async function assertWithinLimits(scratch: ConnectionTarget, { own, replicator }: Candidate): Promise<void> {
+  const known = new Set(["skip_networking", ...(await limitChecks({ own, replicator })).map(({ name }) => name)]);
+  const broken = (await limitChecks({ own: scratch, replicator })).find(({ name, ok }) => !ok && !known.has(name));
+  if (broken) throw new Refusal("harmful-value", `${broken.name}: ${foundBy(broken)}`);
+}
+
+async function workAsApplication(
+  administrator: ServerConnection,
+  socketPath: string,
+  variables: Values,
+): Promise<void> {
+  const account = [
+    "CREATE DATABASE tried",
+    `CREATE USER tried@localhost IDENTIFIED BY '${PASSWORD}'`,
+    "GRANT ALL ON tried.* TO tried@localhost",
+  ];
+  for (const sql of account)
+    await administrator.ask(sql, ANSWER_MS).catch(failure("session-fails", "no account can be made"));
+  const login = { socketPath, user: "tried", password: PASSWORD, database: "tried", connectTimeout: ANSWER_MS };
+  const session = await createConnection(login).catch(failure("login-fails", "an application cannot log in"));
+  session.on("error", () => {});
+  try {
+    for (const sql of SESSION_SQL)
+      await within(session.query(sql), ANSWER_MS, "the server").catch(
+        failure("session-fails", "an application cannot work"),
+      );
+  } finally {
+    session.destroy();
+  }
+  const { kind } = await administrator.askOne(
+    "SELECT engine AS kind FROM information_schema.tables WHERE table_name = 'tried'",
+  );
+  if (kind !== "InnoDB" && variables.get("default_storage_engine") === kind)
+    throw new Refusal(
+      "harmful-value",
+      `new tables would be of the engine ${String(kind)}, which loses rows in a crash`,
+    );
+}
+
+async function streamAsReplica(target: ConnectionTarget): Promise<void> {
+  const connection = new ServerConnection(target);
+  try {
+    await connection.ask(
+      "SET @master_binlog_checksum = @@global.binlog_checksum, @source_binlog_checksum = @@global.binlog_checksum",
+    );
+    await connection.requestLog({ file: "binlog.000001", position: 4, serverId: 2 }, ANSWER_MS);
+  } catch (error) {
+    failure("session-fails", "a replica cannot stream")(error as Error);
+  } finally {
+    connection.discard();
+  }
+}

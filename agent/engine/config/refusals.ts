@@ -1,0 +1,66 @@
+/**
+ * What a host refuses of a document, whatever the coordinator has accepted: an operator's token must give no shell (decision 0065).
+ */
+import type { EngineName } from "#shared/domain/position.ts";
+import { Refusal } from "../refusal.ts";
+import { changedNames, type ConfigTask } from "./configurer.ts";
+
+interface Rules {
+  /** Beyond `whyRefused`: options that are no settings, aids for developers, and what the data was made with. */
+  never: RegExp;
+  /** Settings that run a program or a library, or give rights. */
+  code: RegExp;
+  path: RegExp;
+  /** In their values a slash is no path. */
+  slashed: RegExp;
+}
+
+const POSTGRES: Rules = {
+  never: /^(?:session_replication_role|(?:pre|post)_auth_delay|debug_(?:discard_caches|io_direct))$/,
+  code: /(?:^|[._])(?:command|cmd|program|script|librar(?:y|ies)|provider|init|start_proc|postinit|exec\w*)$|^(?:allow_system_table_mods|allow_in_place_tablespaces|lo_compat_privileges|log_file_mode|unix_socket_\w+)$|^(?:plperl|pltcl|plv8|pljava)/,
+  path: /[._](?:file|filename|keyfile|dir|destdir|directory|directories|path|location)$(?<!^search_path)/,
+  slashed: /^(?:timezone|log_timezone|log_line_prefix)$/,
+};
+
+const BINLOG: Rules = {
+  never:
+    /^(?:autoset|keyring_migration|group_replication)_|^(?:chroot|bootstrap|initialize\w*|daemonize|help|verbose|version|upgrade|validate_config|flashback|ansi|console|tc_heuristic_recover|print_defaults|no_defaults|gdb|debug\w*|lower_case_table_names|aria_block_size|innodb_(?:page_size|data_file_path|undo_tablespaces))$/,
+  code: /^(?:init_(?:connect|slave|replica|file)|(?:early_)?plugin_\w+|log_error_services|allow_suspicious_udfs|mandatory_roles|activate_all_roles_on_login|proxy_protocol_networks|\w+_proxy_users|log_bin_trust_function_creators|feedback\w*|\w+_key_management\w*|keyring\w*|connect_\w+(?<!timeout))$|_(?:cmd|command)$/,
+  path: /(?:dir|dirs|[._]directory|_directories|path|[._]file|filename|basename|_file_priv|socket|ssl_(?:ca|cert|key|crl))$|^(?:log_(?:error|bin|bin_index|tc|isam|ddl_recovery)|relay_log(?:_index)?|language)$/,
+  slashed: /time_zone$|^ft_boolean_syntax$/,
+};
+
+const CONTROL = /[^\t -~\u{a0}-\u{10ffff}]/u;
+
+/** Why a setting needs the host's consent; null if it does not. */
+export function whyRisky(engine: EngineName, name: string, value: string): string | null {
+  const rules = engine === "postgres" ? POSTGRES : BINLOG;
+  if (rules.never.test(name) || rules.code.test(name)) return "can run code or give rights";
+  if (rules.path.test(name) || (value.includes("/") && !rules.slashed.test(name))) return "names a path";
+  // What an extension does with a text is unknown.
+  return name.includes(".") && !/^[\p{L}\d ,.:_-]*$/u.test(value) ? "may run code in an extension" : null;
+}
+
+/** Throws the Refusal `refused` or `not-allowed`. A value that the files hold already is not judged again. */
+export function assertAllowed(engine: EngineName, task: Omit<ConfigTask, "signal">, allowed: readonly string[]): void {
+  const { settings, hba } = task.content;
+  if (hba.some((line) => CONTROL.test(line)))
+    throw new Refusal("refused", "a line of pg_hba.conf has a control character");
+  if (hba.length > 0 && engine !== "postgres") throw new Refusal("refused", "only PostgreSQL has a pg_hba.conf");
+  for (const name of changedNames(task)) {
+    const value = settings[name];
+    if (value === undefined) continue;
+    if (CONTROL.test(name + value)) throw new Refusal("refused", `${name} has a control character`);
+    if ((engine === "postgres" ? POSTGRES : BINLOG).never.test(name))
+      throw new Refusal("refused", `${name} cannot be set by \`rex config\`: it belongs in the host's own files`);
+    const risk = whyRisky(engine, name, value);
+    if (risk !== null) assertConsent(`${name} ${risk}`, name, allowed);
+  }
+}
+
+/** Throws unless `server.config_allow` has `word`. */
+export function assertConsent(found: string, word: string, allowed: readonly string[]): void {
+  if (allowed.includes(word)) return;
+  const remedy = `add ${word} to config_allow under [server] in each member's agent.toml, and restart the agents`;
+  throw new Refusal("not-allowed", `${found}, and this host does not allow it: ${remedy}`);
+}

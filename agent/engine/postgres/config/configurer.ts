@@ -1,0 +1,177 @@
+/** `rex config` on a PostgreSQL server. */
+import type { ConfigContent } from "#shared/domain/server-config.ts";
+import { retry } from "../../../os/wait.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { signal } from "../../../os/processes.ts";
+import { changedNames, changesRules, type ConfigTask, type Configurer, type Effect } from "../../config/configurer.ts";
+import { Refusal, waitFor } from "../../refusal.ts";
+import { type ConnectionTarget, ServerConnection } from "../connection/connection.ts";
+import { operatorArguments } from "../files/operator-arguments.ts";
+import { requiredSettings } from "../files/required-settings.ts";
+import { livingPostmaster } from "../host/postmaster.ts";
+import type { PostgresOptions } from "../options.ts";
+import { managedChanges, pathsOf, readManaged } from "./files.ts";
+import { assertWithinLimits } from "./limits.ts";
+import { assertLetIn, loginsAt, rulesAt } from "./logins.ts";
+import { assertRulesAllowed, assertSocketStaysClosed } from "./rules.ts";
+import { withTrial } from "./trial.ts";
+import { ANSWER_MS, isAltered, isSameValue, type Line, overriddenAmong, type Settings, settingsAt } from "./values.ts";
+
+const POLL_EVERY_MS = 50;
+/** A login may overtake the reload. */
+const LOGIN_ATTEMPTS = 5;
+
+export class PostgresConfigurer implements Configurer {
+  readonly engine = "postgres";
+  readonly host: PostgresOptions;
+  readonly #target: ConnectionTarget;
+
+  /** `target`: the agent's own login. */
+  constructor(options: PostgresOptions, target: ConnectionTarget) {
+    this.host = options;
+    this.#target = target;
+  }
+
+  read: Configurer["read"] = () => readManaged(this.host);
+  changes: Configurer["changes"] = (content) => managedChanges(this.host, content);
+
+  async judge(task: ConfigTask): Promise<void> {
+    assertRulesAllowed(task, this.host.configAllow ?? []);
+    if (changesRules(task) && this.changes(task.content).length > 0)
+      assertSocketStaysClosed(pathsOf(this.host).hba, task, this.host.user);
+  }
+
+  try(task: ConfigTask): Promise<Effect> {
+    return this.#withSession((connection) =>
+      withTrial(this.host, task, async (trial) => {
+        const now = await this.#settings();
+        await assertWithinLimits(task, { ...this.host, shown: now.shown, connection }, trial);
+        const scratch = await trial.start();
+        if (changesRules(task)) {
+          const rules = { before: await rulesAt(connection), after: await rulesAt(scratch) };
+          assertLetIn(await loginsAt(connection, this.host, "all"), rules, task);
+        }
+        const changed = changedNames(task);
+        const awaitsRestart: string[] = [];
+        for (const name of task.names) {
+          const shown = now.shown.get(name);
+          if (shown?.context !== "postmaster") continue;
+          if (changed.includes(name) ? (await trial.valueOf(name)) !== shown.setting : this.#isPending(name, task, now))
+            awaitsRestart.push(name);
+        }
+        return { awaitsRestart, overridden: this.#overridden(task, now) };
+      }),
+    );
+  }
+
+  enforce(task: ConfigTask, write: (content?: ConfigContent) => void): Promise<Effect> {
+    return this.#withSession(async (connection) => {
+      // Files that were put back may be what lets the agent in again.
+      const isWritten = this.changes(task.content).length === 0;
+      if (isWritten) await this.#reload(task, "");
+      const before = changesRules(task) && !isWritten ? await rulesAt(connection) : null;
+      const logins = before && (await loginsAt(connection, this.host, "members"));
+      let now = await this.#settings();
+      const withdrawn = withdrawnIn(task, now);
+      if (withdrawn) write({ ...task.held, settings: { ...task.held.settings, ...withdrawn } });
+      if (withdrawn) now = await this.#reload(task, now.loadedAt);
+      write();
+      // The views read the files as they are now, so the server gets nothing that it would refuse.
+      if (before && logins) assertLetIn(logins, { before, after: await rulesAt(connection) }, task);
+      now = await this.#reload(task, now.loadedAt);
+      const { managed } = pathsOf(this.host);
+      const awaitsRestart = task.names.filter((name) => this.#isPending(name, task, now));
+      const overridden = this.#overridden(task, now);
+      for (const name of Object.keys(task.content.settings)) {
+        const line = now.lines.findLast((each) => each.name === name);
+        if (line?.applied !== true && !awaitsRestart.includes(name) && !overridden.some((each) => each.name === name))
+          throw new Refusal("not-in-force", whyNotApplied(name, now.lines, managed));
+        const [shown, value = ""] = [now.shown.get(name), task.content.settings[name]];
+        // The server has its own spelling of some values, such as DateStyle.
+        if (shown?.source !== "configuration file" || shown.sourcefile === line?.sourcefile || shown.pending_restart)
+          continue;
+        if (!isSameValue(shown.setting, value, shown.unit) && !overridden.some((each) => each.name === name))
+          throw new Refusal("not-in-force", `${name} still has the value from ${shown.sourcefile}`);
+      }
+      return { awaitsRestart, overridden };
+    });
+  }
+
+  /** Resolves with what a new session is told once the postmaster has read the files. */
+  async #reload(task: ConfigTask, loadedAt: string): Promise<Settings> {
+    const postmaster = livingPostmaster(this.host.dataDirectory);
+    if (postmaster) signal(postmaster.pid, "SIGHUP");
+    const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(ANSWER_MS), signal: task.signal };
+    const look = () =>
+      retry(
+        { ...patience, times: LOGIN_ATTEMPTS },
+        () => this.#settings(),
+        () => true,
+      ).catch((error: Error) => {
+        throw new Refusal("login-fails", `after the reload the agent cannot log in: ${error.message}`);
+      });
+    return waitFor("the reload", patience, () => look().then((now) => now.loadedAt !== loadedAt && now));
+  }
+
+  #isPending(name: string, { content }: ConfigTask, { shown, lines }: Settings): boolean {
+    const row = shown.get(name);
+    if (row?.context !== "postmaster" || this.#given().has(name)) return false;
+    const last = lines.findLast((each) => each.name === name);
+    // The agent has raised it to the primary's.
+    if (row.source === "command line" && name in (requiredSettings(this.host.dataDirectory) ?? {}))
+      return name in content.settings && !isSameValue(last?.setting ?? "", row.setting, null);
+    // The server keeps the flag of a line that was added and removed again.
+    return row.pending_restart && (last !== undefined || row.source === "configuration file");
+  }
+
+  #overridden(task: ConfigTask, { lines, shown }: Settings): Effect["overridden"] {
+    const { managed } = pathsOf(this.host);
+    const own = lines.findLastIndex(({ sourcefile }) => sourcefile === managed);
+    const later = own === -1 ? lines.filter(isAltered) : lines.slice(own + 1);
+    return overriddenAmong(task, later, this.#given(), shown);
+  }
+
+  /** What the operator has on the server's command line, which each start by the agent repeats. */
+  #given(): Map<string, string> {
+    const settings = operatorArguments(this.host).flatMap((word) => {
+      const [, name, value = ""] = /^([\w.]+)=(.*)$/s.exec(word) ?? [];
+      return name === undefined ? [] : [[name, value] as const];
+    });
+    return new Map(settings);
+  }
+
+  #settings(): Promise<Settings> {
+    return settingsAt(new ServerConnection({ ...this.#target, options: () => "" }));
+  }
+
+  async #withSession<T>(use: (connection: ServerConnection) => Promise<T>): Promise<T> {
+    const connection = new ServerConnection(this.#target);
+    try {
+      return await use(connection);
+    } finally {
+      connection.discard();
+    }
+  }
+}
+
+/**
+ * The running values of settings that are removed before their restart; null if there are none. The server would call these pending
+ * until then, unless it reads its present value once.
+ */
+function withdrawnIn({ content, held }: ConfigTask, { shown }: Settings): Record<string, string> | null {
+  const rows = [...shown.values()].filter(
+    ({ name, source, pending_restart }) =>
+      pending_restart && source === "default" && name in held.settings && !(name in content.settings),
+  );
+  return rows.length === 0 ? null : Object.fromEntries(rows.map(({ name, setting }) => [name, setting]));
+}
+
+/** One error in any file can keep the server from applying all others. */
+function whyNotApplied(name: string, lines: readonly Line[], managed: string): string {
+  const own = lines.findLast((each) => each.name === name);
+  if (own?.error) return `the server refuses the value of ${name}: ${own.error}`;
+  const bad = lines.find(({ error }) => error !== null && !/could not be applied|without restarting/.test(error));
+  return bad
+    ? `the server applies no file while line ${bad.sourceline} of ${bad.sourcefile} is wrong: ${bad.error}`
+    : `the server does not read ${name} from ${managed}`;
+}

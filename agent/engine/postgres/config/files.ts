@@ -1,0 +1,70 @@
+/** The files of `rex config`: `interrex.conf`, the line of `postgresql.conf` that includes it, and a block of `pg_hba.conf`. */
+import { existsSync, statSync } from "node:fs";
+import { dirname, join, resolve } from "node:path";
+import type { ConfigContent } from "#shared/domain/server-config.ts";
+import { blockIn, deleteBlock, dissolveBlock, putBlock } from "../../../setup/blocks.ts";
+import { type Change, deleteFile, putFile, textOf } from "../../../setup/changes.ts";
+import { BLOCK_TITLE, FILE_HEAD, rulesOf } from "../../config/configurer.ts";
+import { parseSettings, renderSettings, type Setting } from "../files/configuration.ts";
+import { operatorSetting } from "../files/operator-arguments.ts";
+import type { PostgresOptions } from "../options.ts";
+
+const MANAGED_FILE = "interrex.conf";
+const INCLUDE = { title: BLOCK_TITLE, lines: [`include_if_exists = '${MANAGED_FILE}'`], place: "last" } as const;
+
+type Server = Pick<PostgresOptions, "dataDirectory" | "configFile">;
+
+export function pathsOf(server: Server): Record<"main" | "managed" | "hba", string> {
+  const pathOf = (name: string, usual: string) => resolve(server.dataDirectory, operatorSetting(server, name) ?? usual);
+  const main = pathOf("config_file", "postgresql.conf");
+  return { main, managed: join(dirname(main), MANAGED_FILE), hba: pathOf("hba_file", "pg_hba.conf") };
+}
+
+export function readManaged(server: Server): ConfigContent {
+  const { managed, hba } = pathsOf(server);
+  return {
+    settings: Object.fromEntries(parseSettings(textOf(managed) ?? "").map(({ name, value }) => [name, value])),
+    hba: blockIn(textOf(hba) ?? "", BLOCK_TITLE),
+  };
+}
+
+/** None while a data directory that is to hold the files is empty. */
+export function managedChanges(server: Server, content: ConfigContent): Change[] {
+  const { main, managed, hba } = pathsOf(server);
+  if (!existsSync(main) || !existsSync(hba)) return [];
+  const [lines, rules] = [linesOf(settingsOf(content)), rulesOf(content)];
+  const text = [FILE_HEAD, ...lines, ""].join("\n");
+  const apply = (): void => {
+    const { uid, gid, mode } = statSync(main);
+    putFile({ path: managed, content: text, mode: mode & 0o666, owner: { uid, gid } });
+  };
+  const write = textOf(managed) === text ? [] : [{ what: `write ${managed}`, details: [], apply }];
+  return [
+    ...(lines.length === 0
+      ? [...deleteBlock(main, BLOCK_TITLE), ...deleteFile(managed)]
+      : [...write, ...putBlock(main, INCLUDE)]),
+    ...(rules.length === 0
+      ? deleteBlock(hba, BLOCK_TITLE)
+      : putBlock(hba, { title: BLOCK_TITLE, lines: rules, place: "next" })),
+  ];
+}
+
+/** For the removal of Interrex: the same settings and rules in the same order, as lines of the operator's files. */
+export function leaveManagedAsPlain(server: Server): Change[] {
+  const { main, managed, hba } = pathsOf(server);
+  return [
+    ...dissolveBlock(main, BLOCK_TITLE, linesOf(settingsOf(readManaged(server)))),
+    ...(textOf(managed)?.startsWith(FILE_HEAD) ? deleteFile(managed) : []),
+    ...dissolveBlock(hba, BLOCK_TITLE),
+  ];
+}
+
+export function settingsOf({ settings }: ConfigContent): Setting[] {
+  return Object.entries(settings).map(([name, value]) => ({ name, value }));
+}
+
+export function linesOf(settings: Setting[]): string[] {
+  return renderSettings(settings)
+    .split("\n")
+    .filter((line) => /^[^#]/.test(line));
+}

@@ -1,0 +1,97 @@
+/** Values with which a scratch cluster works, and this server would not: it has sessions, slots and replicas. */
+import { changedNames, type ConfigTask } from "../../config/configurer.ts";
+import { assertFitsMemory } from "../../config/scratch.ts";
+import { Refusal } from "../../refusal.ts";
+import type { Row, ServerConnection } from "../connection/connection.ts";
+import { requiredSettings } from "../files/required-settings.ts";
+import type { Trial } from "./trial.ts";
+import { amountOf, ANSWER_MS, type Settings } from "./values.ts";
+
+const MEMORY = /^(?:shared_buffers|temp_buffers|wal_buffers|min_dynamic_shared_memory|\w*work_mem)$/;
+/** The least, in milliseconds, unless it is 0. A smaller one is nearly always a number of seconds without its unit. */
+const TIMEOUTS = new Map([
+  ...["statement", "transaction", "idle_session", "idle_in_transaction_session"].map(
+    (kind) => [`${kind}_timeout`, 1_000] as const,
+  ),
+  ["lock_timeout", 100],
+  ["tcp_user_timeout", 1_000],
+]);
+/** For the agent's sessions, and for some to spare. */
+const SPARE_CONNECTIONS = 10;
+
+const USE_SQL = `SELECT (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend')::int AS sessions,
+  (SELECT count(*) FROM pg_replication_slots)::int AS slots,
+  (SELECT string_agg(slot_name, ', ') FROM pg_replication_slots WHERE slot_type = 'logical') AS logical,
+  (SELECT min(version) FROM pg_stat_ssl WHERE ssl) AS tls,
+  (SELECT json_agg(spcname) FROM pg_tablespace) AS tablespaces`;
+
+type Judge = (
+  value: string,
+  use: Row,
+  valueOf: (name: string) => Promise<number>,
+) => Promise<string | false> | string | false;
+
+const roomForSessions: Judge = async (_, { sessions }, valueOf) => {
+  const reserved = (await valueOf("superuser_reserved_connections")) + (await valueOf("reserved_connections"));
+  const room = (await valueOf("max_connections")) - reserved;
+  return (
+    room < Number(sessions) + SPARE_CONNECTIONS &&
+    `it leaves ${room} connections, and the server has ${Number(sessions)} sessions`
+  );
+};
+
+const hasTablespaces: Judge = (value, { tablespaces }) => {
+  const names = value.split(",").map((name) => name.trim().replace(/^"(.*)"$/, "$1"));
+  const known = new Set((tablespaces as string[]).map((name) => name.toLowerCase()));
+  const missing = names.find((name) => name !== "" && !known.has(name.toLowerCase()));
+  return missing !== undefined && `there is no tablespace ${missing}`;
+};
+
+/** Each says what harm the value does, or false. */
+const JUDGES = new Map(
+  Object.entries<Judge>({
+    max_connections: roomForSessions,
+    superuser_reserved_connections: roomForSessions,
+    reserved_connections: roomForSessions,
+    max_replication_slots: (value, { slots }) =>
+      Number(value) < Number(slots) && `the server has ${Number(slots)} slots, and would not start`,
+    wal_level: (value, { logical }) =>
+      value !== "logical" &&
+      typeof logical === "string" &&
+      `the server has the logical slots ${logical}, and would not start`,
+    default_transaction_isolation: (value) =>
+      value === "serializable" && "a replica then refuses every query. Set it for the roles that write, by ALTER ROLE",
+    ssl: (value, { tls }) => value === "off" && tls !== null && "clients or replicas are connected with TLS",
+    ssl_min_protocol_version: (value, { tls }) =>
+      typeof tls === "string" && tls < value && `clients are connected with ${tls}`,
+    default_tablespace: hasTablespaces,
+    temp_tablespaces: hasTablespaces,
+  }),
+);
+
+/** Throws the Refusal `harmful-value` or `limit-not-lowered`. */
+export async function assertWithinLimits(
+  task: ConfigTask,
+  server: { dataDirectory: string; shown: Settings["shown"]; connection: ServerConnection },
+  trial: Trial,
+): Promise<void> {
+  const [use = {}] = await server.connection.askWithin(USE_SQL, ANSWER_MS);
+  const required = new Map(Object.entries(requiredSettings(server.dataDirectory) ?? {}));
+  for (const name of changedNames(task)) {
+    if (!MEMORY.test(name) && ![TIMEOUTS, JUDGES, required].some((table) => table.has(name))) continue;
+    const value = await trial.valueOf(name);
+    if (value === null) continue;
+    const amount = amountOf(value, server.shown.get(name)?.unit ?? null);
+    if (MEMORY.test(name)) assertFitsMemory(name, amount);
+    if (amount < (required.get(name) ?? Number.NEGATIVE_INFINITY))
+      throw new Refusal(
+        "limit-not-lowered",
+        `${name} cannot fall from ${required.get(name)} to ${value}: every server starts as a standby, which needs as much as the primary before it had`,
+      );
+    const isShort = name in task.content.settings && amount > 0 && amount < (TIMEOUTS.get(name) ?? 0);
+    const harm = isShort
+      ? `${amount} ms ends ordinary work. Give a unit, such as ${amount}s, or set it for one role by ALTER ROLE`
+      : await JUDGES.get(name)?.(value, use, async (other) => Number(await trial.valueOf(other)));
+    if (harm) throw new Refusal("harmful-value", `${name} = ${task.content.settings[name] ?? value}: ${harm}`);
+  }
+}

@@ -1,0 +1,149 @@
+/** Finds the logins that the server has now, and that new rules of `pg_hba.conf` would turn away. */
+import { isIP } from "node:net";
+import { networkInterfaces } from "node:os";
+import { type ConfigTask, rulesOf } from "../../config/configurer.ts";
+import { Refusal } from "../../refusal.ts";
+import { type Caller, type HbaRule, ruleFor } from "../check/hba.ts";
+import type { ServerConnection } from "../connection/connection.ts";
+import type { PostgresOptions } from "../options.ts";
+import { ANSWER_MS } from "./values.ts";
+
+export interface Login extends Caller {
+  who: "agent" | "member" | "client";
+  /** The roles that it is a member of, itself too. */
+  roles: string[];
+  hasScram: boolean;
+}
+
+const RULES_SQL = `SELECT line_number::text AS location, type, database AS databases, user_name AS users, address, netmask,
+  auth_method AS method, coalesce(options, '{}') AS options, error FROM pg_hba_file_rules`;
+
+/** A WAL sender without a database is a physical one. */
+const SESSIONS_SQL = `SELECT DISTINCT usename::text AS "user", datname::text AS database, host(client_addr) AS address, coalesce(ssl, false) AS "hasTls"
+  FROM pg_stat_activity LEFT JOIN pg_stat_ssl USING (pid)
+  WHERE backend_type IN ('client backend', 'walsender') AND usename IS NOT NULL`;
+
+/** pg_has_role would count a superuser as a member of every role, which pg_hba.conf does not. */
+const ROLES_SQL = `WITH RECURSIVE belongs (member, role) AS (
+    SELECT oid, oid FROM pg_authid WHERE rolcanlogin
+    UNION SELECT b.member, m.roleid FROM belongs b JOIN pg_auth_members m ON m.member = b.role)
+  SELECT a.rolname::text AS name, coalesce(a.rolpassword LIKE 'SCRAM-%', false) AS "hasScram", json_agg(r.rolname) AS roles
+  FROM belongs JOIN pg_authid a ON a.oid = member JOIN pg_authid r ON r.oid = role GROUP BY 1, 2`;
+
+const OTHERS_SQL = `SELECT current_setting('ssl')::bool AS "hasTls", (SELECT sender_host FROM pg_stat_wal_receiver) AS upstream`;
+
+/** As the file is now. A line that the server cannot read has no type. */
+export async function rulesAt(connection: ServerConnection): Promise<HbaRule[]> {
+  return (await connection.askWithin(RULES_SQL, ANSWER_MS)) as unknown as HbaRule[];
+}
+
+/** The agent's own, those that other members have or will need after a switch, and with `all` those of the clients. */
+export async function loginsAt(
+  connection: ServerConnection,
+  options: PostgresOptions,
+  which: "all" | "members",
+): Promise<Login[]> {
+  const ask = (sql: string) => connection.askWithin(sql, ANSWER_MS);
+  const sessions = (await ask(SESSIONS_SQL)) as unknown as Caller[];
+  const roles = new Map((await ask(ROLES_SQL)).map((row) => [row["name"], row as Pick<Login, "roles" | "hasScram">]));
+  const [others = {}] = await ask(OTHERS_SQL);
+  const { user, database, replicationUser, listenHost } = options;
+  const peers = [
+    ...sessions.filter((each) => each.database === null && each.user === replicationUser),
+    ...[listenHost, String(others["upstream"])]
+      .filter((address) => isIP(address) !== 0)
+      .map((address) => ({ address, hasTls: others["hasTls"] === true })),
+  ];
+  const as = (who: Login["who"], caller: Caller): Login => {
+    const role = roles.get(caller.user);
+    return { ...caller, who, roles: role?.roles ?? [], hasScram: role?.hasScram ?? false };
+  };
+  return [
+    as("agent", { address: null, hasTls: false, user, database }),
+    ...peers.flatMap((peer) =>
+      [null, database].map((each) => as("member", { ...peer, user: replicationUser, database: each })),
+    ),
+    ...(which === "all" ? sessions.map((session) => as("client", session)) : []),
+  ];
+}
+
+/** Throws the Refusal `invalid-rule` or `locks-out`. */
+export function assertLetIn(
+  logins: readonly Login[],
+  rules: Record<"before" | "after", HbaRule[]>,
+  task: Pick<ConfigTask, "content">,
+): void {
+  const bad = rules.after.find(({ type, error }) => error !== null && !type);
+  if (bad) throw new Refusal("invalid-rule", `line ${bad.location} of the new pg_hba.conf is wrong: ${bad.error}`);
+  // The server loads such a line, and never uses it.
+  const idle =
+    rulesOf(task.content).some((line) => /^\s*hostssl\s/.test(line)) &&
+    rules.after.find(({ error }) => error?.includes("SSL"));
+  if (idle && !("ssl" in task.content.settings)) throw new Refusal("invalid-rule", `${idle.error}: turn on ssl first`);
+  for (const login of logins) {
+    const [before = [], after = []] = [rules.before, rules.after].map((each) => candidates(each, login));
+    const from = before.findIndex((rule, index) => textOf(rule) !== textOf(after[index] ?? null));
+    const admitting = before.slice(from).filter((rule): rule is HbaRule => rule !== null && rule.method !== "reject");
+    if (from === -1 || admitting.length === 0) continue;
+    const worse = after.slice(from).find((rule) => !admitting.some((former) => admitsAsWell(rule, former, login)));
+    if (worse === undefined) continue;
+    const instead = worse === null ? "no rule would let it in" : `it would meet \`${textOf(worse)}\``;
+    const remedy =
+      login.who === "client" ? "keep a rule for it, or end its sessions first" : "put its present rule first";
+    throw new Refusal(
+      "locks-out",
+      `${describe(login)} logs in by \`${textOf(admitting[0] ?? null)}\`, and ${instead}: ${remedy}`,
+    );
+  }
+}
+
+/** The rules that may apply, up to the first that certainly does. Null stands for the end of the file. */
+function candidates(rules: readonly HbaRule[], login: Login): (HbaRule | null)[] {
+  const found: (HbaRule | null)[] = [];
+  for (const rule of rules.filter(({ type }) => type)) {
+    const fits = resolved(rule, login).map((each) => ruleFor([each], login));
+    if (fits.some((fit) => fit !== null && fit !== "unsure")) return [...found, rule];
+    if (fits.includes("unsure")) found.push(rule);
+  }
+  return [...found, null];
+}
+
+/** The same as rules without roles' members and the host's networks. Host names and patterns stay. */
+function resolved(rule: HbaRule, { roles, user, database }: Login): HbaRule[] {
+  const users = rule.users.flatMap((word) =>
+    word.startsWith("+") ? (roles.includes(word.slice(1)) ? user : []) : word,
+  );
+  const databases = rule.databases.flatMap((word) =>
+    /^same(?:role|group)$/.test(word) ? roles.filter((role) => role === database) : word,
+  );
+  const plain = { ...rule, users, databases, error: null };
+  if (rule.address !== "samenet" && rule.address !== "samehost") return [plain];
+  return Object.values(networkInterfaces())
+    .flatMap((each) => each ?? [])
+    .map(({ address, netmask, family }) => {
+      const whole = family === "IPv4" ? "255.255.255.255" : Array.from({ length: 8 }, () => "ffff").join(":");
+      return Object.assign({}, plain, { address, netmask: rule.address === "samenet" ? netmask : whole });
+    });
+}
+
+/** A client that needed no password may have none. */
+function admitsAsWell(rule: HbaRule | null, former: HbaRule, { hasScram }: Login): boolean {
+  if (rule === null || !rule.options.every((option) => former.options.includes(option))) return false;
+  if (rule.method === former.method || rule.method === "trust") return true;
+  const takesPassword = ({ method }: HbaRule) => /^(?:md5|password|scram-sha-256)$/.test(method);
+  return takesPassword(rule) && takesPassword(former) && (hasScram || rule.method !== "scram-sha-256");
+}
+
+/** Without the secrets in its options. */
+function textOf(rule: HbaRule | null): string {
+  if (rule === null) return "";
+  const { type, databases, users, address, netmask, method, options } = rule;
+  const more = options.map((option) => option.replace(/((?:passwd|secrets?)=).*/, "$1***"));
+  return [type, databases.join(), users.join(), address, netmask, method, ...more].filter(Boolean).join(" ");
+}
+
+function describe({ who, user, database, address }: Login): string {
+  if (who === "agent") return `the agent (${user} in database ${database}, by the Unix socket)`;
+  const what = database === null ? "replication" : `database ${database}`;
+  return `a ${who} (${user} for ${what}, from ${address ?? "the Unix socket"})`;
+}

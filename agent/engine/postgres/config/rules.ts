@@ -1,0 +1,75 @@
+/** Judges the lines that `rex config` is to write into `pg_hba.conf`, by their text. */
+import { readFileSync } from "node:fs";
+import { withBlock, withoutBlock } from "../../../setup/blocks.ts";
+import { BLOCK_TITLE, type ConfigTask, rulesOf } from "../../config/configurer.ts";
+import { assertConsent } from "../../config/refusals.ts";
+import { Refusal } from "../../refusal.ts";
+import { isOnlyFor } from "../files/socket-rules.ts";
+
+const TYPES = /^(?:local|host(?:(?:no)?(?:ssl|gssenc))?)$/;
+/** With these the server itself, or the host's own files, decide who gets in. With any other, the line's author does. */
+const PROVING = new Set(["scram-sha-256", "md5", "password", "reject", "peer", "cert", "gss"]);
+/** No quote, comma or backslash can hide a part of such a field. */
+const PLAIN = /^[\w.:/-]+$/;
+
+/** As the server splits a line: a list continues after a comma, also across blanks. */
+function fieldsOf(line: string): string[] {
+  const code = /^(?:[^#"]|"[^"]*")*/.exec(line)?.[0] ?? "";
+  return code.match(/(?:"[^"]*"|,[ \t,]*|[^ \t",])+/g) ?? [];
+}
+
+/** Throws the Refusal `refused` or `not-allowed`. A line that the file holds already is not judged again. */
+export function assertRulesAllowed(
+  { content, held }: Omit<ConfigTask, "signal" | "names">,
+  allowed: readonly string[],
+): void {
+  for (const [index, line] of content.hba.entries()) {
+    if (rulesOf({ ...content, hba: [line] }).length === 0 || held.hba.includes(line)) continue;
+    const where = `line ${index + 1} of the rules`;
+    const refuse = (why: string) => new Refusal("refused", `${where} ${why}`);
+    if (/\\\s*$/.test(line)) throw refuse("ends with a backslash: write each rule on one line");
+    if (!/^(?:[^#"]|"[^"]*")*(?:#|$)/.test(line)) throw refuse("has a quote that is not closed");
+    const fields = fieldsOf(line);
+    const [type = "", , , address = ""] = fields;
+    if (type.startsWith("include") || fields.some((field) => /(?:^|,)[ \t]*@/.test(field)))
+      throw refuse("reads another file of the host: write its content into the rules");
+    // An IP address without a length is followed by its mask.
+    const hasMask = /^[\d.]+$|^[\da-f]*:[\da-f:.]*$/i.test(address);
+    const method = fields[type === "local" ? 3 : hasMask ? 5 : 4] ?? "";
+    if (!TYPES.test(type) || !PLAIN.test(method) || (type !== "local" && !PLAIN.test(address)))
+      throw refuse(
+        "is no rule: write TYPE DATABASE USER ADDRESS METHOD, such as `host app app 10.0.0.0/8 scram-sha-256`",
+      );
+    if (PROVING.has(method)) continue;
+    if (!/^(?:trust|ident|ldap|radius|pam|oauth|bsd|sspi)$/.test(method))
+      throw refuse(`has no such method as ${method}`);
+    assertConsent(
+      `${where} has the method ${method}, by which its author could log in as a superuser`,
+      `hba:${method}`,
+      allowed,
+    );
+  }
+}
+
+/** The file as it would be, in Latin-1. */
+export function withRules(path: string, rules: readonly string[]): string {
+  const text = readFileSync(path, "latin1");
+  const lines = rules.map((line) => Buffer.from(line).toString("latin1"));
+  return lines.length === 0
+    ? withoutBlock(text, BLOCK_TITLE)
+    : withBlock(text, { title: BLOCK_TITLE, lines, place: "next" });
+}
+
+/** Spec: KERNEL-5 */
+export function assertSocketStaysClosed(
+  path: string,
+  task: Omit<ConfigTask, "signal" | "names">,
+  administrator: string,
+): void {
+  const isClosed = (rules: string[]) => isOnlyFor(withRules(path, rules), administrator);
+  if (!isClosed([]) || isClosed(rulesOf(task.content)) || !isClosed(rulesOf(task.held))) return;
+  throw new Refusal(
+    "refused",
+    `a \`local\` rule would let others than ${administrator} use the Unix socket, which the lease firewall cannot close: let them connect by TCP`,
+  );
+}

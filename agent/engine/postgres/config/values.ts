@@ -1,0 +1,116 @@
+/** What a PostgreSQL server says about its settings, and how that is compared with what an operator has typed. */
+import type { Overridden } from "#shared/domain/server-config.ts";
+import type { ConfigTask } from "../../config/configurer.ts";
+import type { ServerConnection } from "../connection/connection.ts";
+import { MEMBER_FILE, SETTINGS_FILE } from "../files/configuration.ts";
+
+export const ANSWER_MS = 10_000;
+
+/** A row of `pg_settings`. */
+export interface Shown {
+  name: string;
+  setting: string;
+  unit: string | null;
+  context: string;
+  source: string;
+  sourcefile: string | null;
+  pending_restart: boolean;
+}
+
+/** A row of `pg_file_settings`. It has no name for a syntax error. */
+export interface Line {
+  name: string | null;
+  setting: string | null;
+  sourcefile: string | null;
+  sourceline: number | null;
+  applied: boolean;
+  error: string | null;
+}
+
+export interface Settings {
+  /** When the session's process, or the postmaster before it, has read the files. */
+  loadedAt: string;
+  shown: Map<string, Shown>;
+  /** As the files are now, in their order. */
+  lines: Line[];
+}
+
+/** The session may have the operator's defaults, and a standby refuses `serializable`. */
+const SETTINGS_SQL = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL client_encoding = 'UTF8';
+  SELECT extract(epoch FROM pg_catalog.pg_conf_load_time())::text AS at,
+    (SELECT pg_catalog.json_agg(s) FROM (SELECT pg_catalog.lower(name) AS name, reset_val AS setting, unit, context, source, sourcefile, pending_restart
+      FROM pg_catalog.pg_settings) s) AS shown,
+    (SELECT pg_catalog.json_agg(f ORDER BY seqno) FROM pg_catalog.pg_file_settings f) AS lines`;
+
+/** Closes the connection. It must be a new one, and without the agent's own settings, which would hide the server's. */
+export async function settingsAt(connection: ServerConnection): Promise<Settings> {
+  const timer = setTimeout(() => connection.discard(), ANSWER_MS);
+  try {
+    const [row = {}] = await connection.askLast(SETTINGS_SQL);
+    const shown = new Map((row["shown"] as Shown[]).map((each) => [each.name, each]));
+    const lines = (row["lines"] ?? []) as Line[];
+    for (const line of lines) line.name &&= line.name.toLowerCase();
+    return { loadedAt: String(row["at"]), shown, lines };
+  } finally {
+    clearTimeout(timer);
+    connection.discard();
+  }
+}
+
+const UNITS = new Map(
+  Object.entries({
+    B: 1,
+    kB: 2 ** 10,
+    MB: 2 ** 20,
+    GB: 2 ** 30,
+    TB: 2 ** 40,
+    us: 0.001,
+    ms: 1,
+    s: 1_000,
+    min: 60_000,
+    h: 3_600_000,
+    d: 86_400_000,
+  }),
+);
+
+/** In bytes or milliseconds. `unit`: that of a number without one, such as `8kB`. NaN for what is no amount. */
+export function amountOf(value: string, unit: string | null): number {
+  const [, number, own] = /^\s*(-?\d+(?:\.\d*)?(?:e[+-]?\d+)?|0x[\da-f]+)\s*([a-z]*)\s*$/i.exec(value) ?? [];
+  if (own) return Number(number) * (UNITS.get(own) ?? Number.NaN);
+  return Number(number) * (unit === null ? 1 : amountOf(/^\d/.test(unit) ? unit : `1${unit}`, null));
+}
+
+export function isSameValue(a: string, b: string, unit: string | null): boolean {
+  const plain = (value: string) =>
+    value
+      .toLowerCase()
+      .replace(/^(?:on|true|yes)$/, "1")
+      .replace(/^(?:off|false|no)$/, "0")
+      .replaceAll(/\s*,\s*/g, ",");
+  // The server rounds to its unit.
+  const tolerance = unit === null ? 0 : amountOf("1", unit) / 2;
+  return plain(a) === plain(b) || Math.abs(amountOf(a, unit) - amountOf(b, unit)) <= tolerance;
+}
+
+/** The settings of the content that the server takes from elsewhere, with another value. `later`: the lines that are read after ours. */
+export function overriddenAmong(
+  { content }: Pick<ConfigTask, "content">,
+  later: readonly Line[],
+  given: ReadonlyMap<string, string>,
+  shown: Settings["shown"],
+): Overridden[] {
+  return Object.entries(content.settings).flatMap(([name, value]) => {
+    const line = later.findLast((each) => each.name === name);
+    const other = given.get(name) ?? line?.setting ?? value;
+    if (isSameValue(other, value, shown.get(name)?.unit ?? null)) return [];
+    if (given.has(name)) return [{ name, by: "the server's command line: start the server once without it" }];
+    const by = isAltered(line)
+      ? `ALTER SYSTEM: run ALTER SYSTEM RESET ${name} there`
+      : `line ${line?.sourceline} of ${line?.sourcefile}: delete it, or move it above the include of interrex.conf`;
+    return [{ name, by }];
+  });
+}
+
+export function isAltered(line: Line | undefined): boolean {
+  return [SETTINGS_FILE, MEMBER_FILE].some((name) => line?.sourcefile?.endsWith(`/${name}`));
+}
