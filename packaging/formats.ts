@@ -41,7 +41,7 @@ function deb({ name, summary, description, prefix, glibc }: Staged, { work, isFa
     glibc === null
       ? [`Depends: interrex (= ${VERSION}), libc6`, "Suggests: ca-certificates"]
       : // The package `rex`, a deployment tool, has a /usr/bin/rex too.
-        [`Depends: libc6 (>= ${glibc}), libstdc++6`, "Suggests: nftables, zstd", "Conflicts: rex"];
+        [`Depends: libc6 (>= ${glibc}), libstdc++6`, "Recommends: nftables", "Suggests: zstd", "Conflicts: rex"];
   const { installed, removing } = scriptsOf(name);
   const control = {
     control: lines([
@@ -77,7 +77,7 @@ function rpm({ name, summary, description, prefix, glibc }: Staged, { work, isFa
           `Requires: glibc >= ${glibc}`,
           "Requires: libstdc++.so.6()(64bit)",
           "Requires: /usr/bin/flock",
-          "Suggests: nftables",
+          "Recommends: nftables",
           "Suggests: tar",
           "Suggests: zstd",
         ];
