@@ -37,7 +37,7 @@ import { POSTGRES_PROTOCOL } from "./connector/protocol/postgres.ts";
 import { configuredFor } from "./coordinator/addresses.ts";
 import { CoordinatorClients } from "./coordinator/coordinators.ts";
 import type { CopySource, Engine } from "./engine/engine.ts";
-import { makeCopySource, makeEngine, rebuildsOf } from "./engine/registry.ts";
+import { makeConfigurationSource, makeCopySource, makeEngine, rebuildsOf } from "./engine/registry.ts";
 import { GuardianLink } from "./guardian/link.ts";
 import { RoleHook } from "./hooks.ts";
 import { JobRunner, type Work } from "./jobs/runner.ts";
@@ -235,6 +235,7 @@ async function serve(parts: {
   backups?.watchArchive(() => shell?.state ?? null);
   const peers = await openPeerChannel(config, waiting, {
     copySource: await copySourceOf(config, jobs, log),
+    configuration: config.server ? await makeConfigurationSource(config.server, config.host, log) : null,
     lookup,
     coordinator: () => destinationOf(client.addresses.current.url, config.proxy),
     onNudge: () => shell?.pollForPeer(),
@@ -425,7 +426,7 @@ async function tailOf(engine: Engine, state: MemberState, wanted: TailRequest): 
 async function openPeerChannel(
   config: AgentConfig,
   { mayWait, ending, log }: Waiting,
-  heard: Pick<PeerChannelOptions, "onNudge" | "handlers" | "lookup" | "coordinator" | "copySource">,
+  heard: Pick<PeerChannelOptions, "onNudge" | "handlers" | "lookup" | "coordinator" | "copySource" | "configuration">,
 ): Promise<{ channel: PeerChannel | null }> {
   const host = config.peer?.host ?? config.server?.host ?? "127.0.0.1";
   const port = config.peer?.port ?? 0;

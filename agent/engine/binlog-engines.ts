@@ -6,3 +6,5 @@ export { mariadbBackups } from "./mariadb/backup-driver.ts";
 export { mysqlBackups, mysqlCopySource } from "./mysql/backup-driver.ts";
 export { mariadbRecovery } from "./mariadb/recovery.ts";
 export { mysqlRecovery } from "./mysql/recovery.ts";
+export { binlogConfiguration } from "./binlog/configuration-source.ts";
+export { persistedIn } from "./mysql/start.ts";

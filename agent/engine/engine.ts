@@ -117,6 +117,8 @@ export interface Copying {
   warn?: (text: string) => void;
   /** Asked right before other data takes the place of the server's. If it refuses, nothing is changed. */
   mayReplace: () => Promise<EngineOutcome>;
+  /** Changes the files of a PostgreSQL copy for a new host, before its first start. */
+  inCopy?: ((directory: string) => void) | undefined;
   /** Whether a rebuild may keep the data of a server whose errant transactions changed none. That server is left running. */
   mayRepair?: boolean;
   /** Absent if an operator has asked for the copy. */

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import type { Logger } from "pino";
 import { ConfigError, type ServerConfig } from "../config.ts";
 import type { BackupDriver } from "./backup-driver.ts";
+import type { ConfigurationSource } from "./configuration.ts";
 import type { CopySource, Engine } from "./engine.ts";
 import type { BinlogOptions } from "./binlog/options.ts";
 import { accountNamed, type RunAs } from "../os/account.ts";
@@ -11,6 +12,7 @@ import { CLONE_COMMAND } from "./postgres/rebuild/clone-command.ts";
 import type { PostgresOptions, RebuildOptions } from "./postgres/options.ts";
 import { CannotSeeProcesses, serverProcesses } from "../os/processes.ts";
 import { postgresBackups } from "./postgres/backup/driver.ts";
+import { postgresConfiguration } from "./postgres/configuration-source.ts";
 import { postgresEngine } from "./postgres/driver.ts";
 import { socketDirectories } from "./postgres/server/socket-directories.ts";
 import { partsOfOld } from "./postgres/rebuild/parts.ts";
@@ -36,6 +38,20 @@ export async function makeCopySource(server: ServerConfig, host: string, log: Lo
   if (server.engine === "postgres") return null;
   const { mariadbCopySource, mysqlCopySource } = await binlogEngines();
   return (server.engine === "mariadb" ? mariadbCopySource : mysqlCopySource)(binlogOptionsOf(server, host, log));
+}
+
+export async function makeConfigurationSource(
+  server: ServerConfig,
+  host: string,
+  log: Logger,
+): Promise<ConfigurationSource> {
+  const { engine } = server;
+  if (engine === "postgres") return postgresConfiguration(optionsOf(server, host, log));
+  const { binlogConfiguration, persistedIn } = await binlogEngines();
+  return binlogConfiguration(binlogOptionsOf(server, host, log), {
+    engine,
+    ...(engine === "mysql" && { persisted: persistedIn }),
+  });
 }
 
 export async function makeBackupDriver(server: ServerConfig, host: string, log: Logger): Promise<BackupDriver> {

@@ -12,6 +12,7 @@ import type {
 import { BUSY_TIMES } from "#shared/domain/timing.ts";
 import { Deadline, OutOfTime } from "../os/deadline.ts";
 import { SpacedSignal } from "../connector/spaced-signal.ts";
+import type { ConfigurationSource } from "../engine/configuration.ts";
 import type { CopyRequest, CopySource } from "../engine/engine.ts";
 import { type AddressBookPort, withNewest } from "./address-book.ts";
 import type { Addressed, Question } from "./asking.ts";
@@ -48,6 +49,8 @@ export interface PeerChannelOptions {
   handlers?: Partial<Omit<PeerHandlers, "onNudge">>;
   /** Makes copies of this host's server; null, or without it, this agent gives none. */
   copySource?: CopySource | null;
+  /** The same for its configuration. */
+  configuration?: ConfigurationSource | null;
   /** The peers to which a connection is kept open before it is needed; by default none. */
   staysConnectedTo?: "all" | "primary";
   /** This agent's coordinator, to which it carries the polls of peers; without it, it carries none. */
@@ -124,7 +127,15 @@ export class PeerChannel {
     const carrier = coordinator ? new Carrier(coordinator, lookup) : null;
     const carry = (asker: Socket, head: Buffer): void => (carrier ? carrier.carry(asker, head) : void asker.destroy());
     const copies = new CopyGiver(options.copySource ?? null);
-    const listening = { self, key: () => learnt.key, nowWallMs, handlers, copies, carry };
+    const listening = {
+      self,
+      key: () => learnt.key,
+      nowWallMs,
+      handlers,
+      copies,
+      carry,
+      configuration: options.configuration,
+    };
     // The others look for this agent at its old port until a coordinator tells them another.
     const before = port === 0 ? (kept?.port ?? null) : null;
     const server = await (before === null

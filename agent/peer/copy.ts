@@ -35,12 +35,12 @@ const KEEPALIVE_MS = 10_000;
 const STALL_TIMEOUT_MS = 20_000;
 
 /** Holds only on this connection, so whoever sits between two connections cannot pass it on. */
-function proofOf(role: "asker" | "source", password: string, socket: TLSSocket): string {
+export function proofOf(role: "asker" | "source", password: string, socket: TLSSocket): string {
   const binding = socket.exportKeyingMaterial(32, "EXPERIMENTAL interrex copy", Buffer.from(role));
   return createHmac("sha256", password).update(binding).digest("base64url");
 }
 
-function isSame(given: unknown, due: string): boolean {
+export function isSame(given: unknown, due: string): boolean {
   const [a, b] = [Buffer.from(String(given)), Buffer.from(due)];
   return a.length === b.length && timingSafeEqual(a, b);
 }

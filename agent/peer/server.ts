@@ -1,7 +1,9 @@
 /** The listening side of the peer channel. A request that is not authentic learns nothing and changes nothing. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo, Socket } from "node:net";
+import type { ConfigurationSource } from "../engine/configuration.ts";
 import { TUNNEL } from "./asking.ts";
+import { CONFIGURATION, giveConfiguration } from "./configuration.ts";
 import { COPY, COPY_QUESTION, type CopyGiver } from "./copy.ts";
 import { answerPeer, type PeerHandlers } from "./requests.ts";
 import { ANSWER_HEADER, isSigned, isTimely, readClaim, signAnswer, SIGNATURE_HEADER, type Claim } from "./signature.ts";
@@ -22,6 +24,7 @@ export interface PeerServerOptions {
   nowWallMs: () => number;
   handlers: PeerHandlers;
   copies: CopyGiver;
+  configuration?: ConfigurationSource | null | undefined;
   /** Connects an authentic peer to the coordinator. */
   carry: (asker: Socket, head: Buffer) => void;
 }
@@ -110,13 +113,15 @@ async function answer(
     claim,
     body,
   }: { request: IncomingMessage; response: ServerResponse; claim: Claim; body: string },
-  { key, handlers, copies }: PeerServerOptions,
+  { key, handlers, copies, configuration }: PeerServerOptions,
 ): Promise<void> {
   const { method = "", url: path = "" } = request;
   const held = key();
   if (held === null || !isSigned(held, claim, { method, path, body })) return refuse(request, response, 401);
   if (method === COPY.method && path === COPY.path) return copies.give({ from: claim.from, body }, response);
   if (method === COPY_QUESTION.method && path === COPY_QUESTION.path) return copies.answer(response);
+  if (method === CONFIGURATION.method && path === CONFIGURATION.path)
+    return giveConfiguration(configuration, body, response);
   const { status, body: text = "" } = await answerPeer({ method, path, from: claim.from, body }, handlers).catch(
     () => ({
       status: 503,

@@ -8,6 +8,7 @@ import { always, type Engine, type EngineOutcome } from "../engine/engine.ts";
 import { Deadline } from "../os/deadline.ts";
 import { serverProcesses, signal } from "../os/processes.ts";
 import { isEmptyDirectory } from "./unit-files.ts";
+import type { Adopted } from "./adopt.ts";
 import { SetupError, systemctl, unitOf, type Change } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import type { Host } from "./host.ts";
@@ -27,32 +28,35 @@ interface Copying {
   found: FoundServer;
   values: () => ConfigValues;
   token: string;
+  /** The primary's agent has reported in it. */
+  view: HostView;
+  adopted: Adopted;
 }
 
-/** `reported` resolves when the primary's agent has been heard. */
-export function copyPrimary(host: Host, { found, values, token }: Copying, reported: () => Promise<HostView>): Change {
+export function copyPrimary(host: Host, { found, values, token, view, adopted }: Copying): Change {
   const { dataDirectory } = found.server;
   const unit = unitOf(host, found.server);
   const software = softwareOf(found.server);
   const apply = async (): Promise<void> => {
-    const view = await reported();
     const primary = view.members.find(({ member }) => member === view.primary)?.server;
     if (!primary) throw new SetupError(["the dataservice has no primary just now: type this again"]);
     const config = await withTrialFile(host, values(), token, async (file) => readConfig(file));
     // Without systemd the copy writes its error log there, before any agent has run.
     mkdirSync(config.state_directory, { recursive: true, mode: 0o700 });
     const release = await software.holdLog(config, primary);
-    await setAside(host, found, unit).catch(async (error: unknown) => {
-      await release();
-      throw error;
-    });
+    await setAside(host, found, unit)
+      .then(adopted.write)
+      .catch(async (error: unknown) => {
+        await release();
+        throw error;
+      });
     const engine = await engineForCopy(config, view, pino({ level: "silent" }));
     const cancel = (): void => engine.cancelCopy();
     for (const name of ENDING) process.on(name, cancel);
     try {
       await must(
         "the copy has failed",
-        engine.provision(primary, STEP_MS, { mayReplace: always, onProgress: teller(host) }),
+        engine.provision(primary, STEP_MS, { mayReplace: always, onProgress: teller(host), inCopy: adopted.inCopy }),
       );
     } catch (error) {
       await Promise.all([release(), engine.close()]);
@@ -72,7 +76,11 @@ export function copyPrimary(host: Host, { found, values, token }: Copying, repor
   const details = isEmptyDirectory(host, dataDirectory)
     ? []
     : [`the unused one stays beside it, as ${dataDirectory}.unused-TIME: delete that when you like`];
-  return { what: `copy the primary into ${dataDirectory}, and start it as a replica`, details, apply };
+  return {
+    what: `copy the primary into ${dataDirectory}, and start it as a replica`,
+    details: [...details, ...adopted.details],
+    apply,
+  };
 }
 
 /** Leaves an empty directory: a copy replaces no server of another system, and an interrupted one is simply made again. */

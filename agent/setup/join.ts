@@ -1,19 +1,23 @@
 /** `rex agent setup --join`: makes this host's server fit for its dataservice, a copy if need be, before the agent is set up. */
 import { once } from "node:events";
-import { existsSync } from "node:fs";
+import { existsSync, realpathSync, statfsSync, statSync } from "node:fs";
 import { connect } from "node:net";
 import { hostname } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
+import { LOGIN } from "../engine/configuration.ts";
 import { Deadline } from "../os/deadline.ts";
+import { lowBytesOf } from "../os/disks.ts";
+import { sizeOf } from "../os/files.ts";
+import { planAdoption } from "./adopt.ts";
 import { SetupError, writeFile, type Change } from "./changes.ts";
 import { readConfigured, writeToken } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { readState } from "./guards.ts";
 import { copyPrimary } from "./copy.ts";
-import { caFile, type Host } from "./host.ts";
+import { caFile, on, type Host } from "./host.ts";
 import type { Arrangement, FoundServer, SetupOptions } from "./server.ts";
 import { findServer, planSetup, valuesFor, type Plan } from "./setup.ts";
 import { ALL, findServers, softwareOf } from "./software.ts";
@@ -22,8 +26,6 @@ import { fetchCa } from "../coordinator/fetch-ca.ts";
 import { parseJoin, type Join } from "#shared/protocol/join.ts";
 import { until } from "../os/wait.ts";
 
-/** The account with which replicas log in, unless the operator names another. */
-const LOGIN = "interrex";
 const CONNECTOR_PORTS = { postgres: 6432, mysql: 3306 };
 /** The hosts may be set up in any order, or all at once. */
 const PRIMARY_MS = 600_000;
@@ -96,10 +98,14 @@ function lineIn(text: string, wanted = hostname().split(".")[0]?.toLowerCase()):
 }
 
 /** The agent is planned when the server is as it should be. */
-async function then(host: Host, first: Omit<Plan, "tasks"> & Partial<Plan>, words: SetupOptions): Promise<Plan> {
+async function then(
+  host: Host,
+  first: Omit<Plan, "tasks"> & Partial<Plan>,
+  words: SetupOptions | (() => Promise<SetupOptions>),
+): Promise<Plan> {
   const { tasks = [] } = first;
   const next = async (): Promise<Plan> => {
-    const plan = await planSetup(host, words);
+    const plan = await planSetup(host, typeof words === "function" ? await words() : words);
     return { ...plan, tasks: [...tasks, ...plan.tasks] };
   };
   if (first.changes.length === 0) return next();
@@ -116,7 +122,7 @@ async function planRouter(host: Host, { words, files, look }: Joining, first: Ho
 }
 
 async function planMember(host: Host, joining: Joining, view: HostView): Promise<Plan> {
-  const { words, token, files, look } = joining;
+  const { words, token, files } = joining;
   const { primary } = view;
   if (primary === undefined)
     throw new SetupError([`${words.dataservice} has no primary just now: \`rex ls\` says why`]);
@@ -143,21 +149,48 @@ async function planMember(host: Host, joining: Joining, view: HostView): Promise
     allow: words.allow,
   };
   const arranged = await software.arrange(host, found, arrangement);
-  const firewall = await software.closeSocket(host, found, words.hasFirewall === true || isCopied);
   const more = { ...words, hasFirewall: false, ...arranged.words, ...(words.rebuild && { rebuild: words.rebuild }) };
-  const copying = { found, values: () => valuesFor(host, more, { found, configured: null }), token };
-  const reported = () => awaitView(host, look, `the agent of ${primary}`, hasPrimary);
+  const values = () => valuesFor(host, more, { found, configured: null });
   // An address that must be asked for is asked for before anything is changed.
-  copying.values();
+  values();
+  const seen = [intro, `${software.title} ${found.server.name} ${isCopied ? "holds no data" : "keeps its data"}.`];
+  const mayBegin = (): void => software.mustBeAlone?.(found, arranged.checks ?? []);
+  if (isCopied && !hasPrimary(view))
+    return { found: seen, tasks: [], mayBegin, ...awaitPrimary(host, joining, primary) };
+  const adopted = isCopied ? await planAdoption(host, { found, view, words, login: arrangement.login }) : null;
+  // A host that gets the primary's rules lets in whom the primary does.
+  const closes = words.hasFirewall === true || (isCopied && !adopted?.hasRules);
   const changes = [
     ...files(),
-    ...firewall,
+    ...(adopted?.hasRules ? [] : await software.closeSocket(host, found, closes)),
     ...arranged.changes,
-    ...(isCopied ? [copyPrimary(host, copying, reported)] : []),
+    ...(adopted ? [copyPrimary(host, { found, values, token, view, adopted })] : []),
   ];
-  const server = `${software.title} ${found.server.name} ${isCopied ? "holds no data" : "keeps its data"}.`;
-  const mayBegin = (): void => software.mustBeAlone?.(found, arranged.checks ?? []);
-  return then(host, { found: [intro, server], changes, tasks: arranged.tasks, mayBegin }, more);
+  const tasks = [...arranged.tasks, ...(adopted?.tasks ?? [])];
+  return then(host, { found: seen, changes, tasks, mayBegin }, async () => {
+    const isCloned = words.rebuild === undefined && (await fitsTwice(on(host, found.server.dataDirectory)));
+    return isCloned ? { ...more, rebuild: "clone" } : more;
+  });
+}
+
+function awaitPrimary(host: Host, joining: Joining, primary: string): Pick<Plan, "changes" | "next"> {
+  const reported = () => awaitView(host, joining.look, `the agent of ${primary}`, hasPrimary);
+  const apply = async (): Promise<void> => void (await reported());
+  return {
+    changes: [{ what: `wait until the agent of ${primary} has reported`, details: [], apply }],
+    next: {
+      what: "take over its configuration, copy it, and set up this host's agent",
+      plan: async () => planMember(host, joining, await reported()),
+    },
+  };
+}
+
+/** Whether a rebuild can put a copy beside the data. That mends more than a rewind does, and gives nothing up. */
+async function fitsTwice(dataDirectory: string): Promise<boolean> {
+  const directory = realpathSync(dataDirectory);
+  if (statSync(directory).dev !== statSync(dirname(directory)).dev) return false;
+  const { bavail, blocks, bsize } = statfsSync(directory);
+  return (await sizeOf(directory)) + lowBytesOf(blocks * bsize) < bavail * bsize;
 }
 
 function passwordIn({ replicationPassword }: HostView): string {

@@ -8,6 +8,7 @@ import { thisHost, type Host } from "./host.ts";
 import { planJoin } from "./join.ts";
 import { serve, type ServiceVerb } from "./service.ts";
 import { confirm, hasTerminal, readJoinLine } from "./terminal.ts";
+import { rehearseUpgrade, type RehearsalOptions } from "./rehearse.ts";
 import { planRemoval } from "./remove.ts";
 import { planSetup, type Plan } from "./setup.ts";
 import type { SetupOptions } from "./server.ts";
@@ -44,6 +45,10 @@ export async function serviceMain(verb: ServiceVerb, host: Host = ownHost()): Pr
 
 export function removeMain(how: How, host: Host = ownHost()): Promise<number> {
   return carryOut(host, how, () => planRemoval(host));
+}
+
+export function rehearseMain(words: RehearsalOptions, json: boolean, host: Host = ownHost()): Promise<number> {
+  return rehearseUpgrade(host, words, json);
 }
 
 export function setupCoordinatorMain(words: CoordinatorWords, how: How, host: Host = ownHost()): Promise<number> {

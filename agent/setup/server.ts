@@ -3,6 +3,7 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import type { AgentConfig } from "../config.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { EngineCheck } from "../engine/engine.ts";
+import type { Adopting, Adoption } from "./adoption.ts";
 import type { Before } from "./before.ts";
 import type { Change, Task } from "./changes.ts";
 import type { Table } from "./config-text.ts";
@@ -118,8 +119,12 @@ export interface Software {
   isUnused: (host: Host, found: FoundServer) => Promise<boolean>;
   /** Settings, rules and the login, so that any member can replicate from any other. */
   arrange: (host: Host, found: FoundServer, wanted: Arrangement) => Promise<Arranged>;
+  /** What becomes of the primary's configuration on this host, which is about to be copied. */
+  adopt: (host: Host, found: FoundServer, adopting: Adopting) => Promise<Adoption>;
+  /** The password with which replicas log in to `server`: of `given`, the coordinator's, or else from this host's file. */
+  passwordFor: (found: FoundServer, login: { user: string; given: string | null; server: Endpoint }) => string;
   /** Lets the login of `arrange` in from these networks. */
-  admit: (host: Host, found: FoundServer, allow: string[]) => Change[];
+  admit: (host: Host, found: FoundServer, allow: string[] | undefined) => Change[];
   /** Leaves the Unix socket to administrators, as the lease firewall needs it: if that shuts nobody out, or `isWanted`. */
   closeSocket: (host: Host, found: FoundServer, isWanted: boolean) => Promise<Change[]>;
   /** Has the primary keep its log for a copy. Returns what undoes that. */
@@ -162,6 +167,8 @@ export interface SetupOptions {
   /** The networks from which replicas may log in. */
   allow?: string[] | undefined;
   hasFirewall?: boolean;
+  /** The settings that a host which joins does not take from the primary, or `all`. */
+  ownSettings?: string[] | undefined;
   /** The agent is restarted although none of its files has changed. */
   isAgentOutdated?: boolean;
   /** `15/main` */

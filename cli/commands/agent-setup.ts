@@ -11,10 +11,13 @@ export const SETUP_DETAILS = [
   "setup   finds this host's database server and shows what its agent needs; with --apply it does that: configuration,",
   "        service units, and the server's start left to the agent. No session notices. It may be typed again at any time.",
   "remove  shows what is given back, and gives it back with --apply: the server continues, and is its package's again.",
+  "rehearse-upgrade runs pg_upgrade on a copy of the schema, to a VERSION such as 18 or the directory of its programs.",
+  "        The server continues. It names what would fail, and the logical slots that would vanish.",
   "service is what the server's own unit runs for `systemctl start`, `stop` and `reload`: type those.",
   "",
   "The first setup on a host needs --join, which reads this host's line of `rex create --join`. It also arranges the",
-  "replication login, rebuilds and the lease firewall, and replaces an unused server by a copy of the primary.",
+  "replication login, rebuilds and the lease firewall, and replaces an unused server by a copy of the primary,",
+  "with the primary's configuration. If you manage these files yourself, give --own-settings all.",
   "With --dataservice, --host, --coordinator and --token-file instead, all that is left to you. Later setups need none of them.",
   "",
   "--keep-sessions without a file is the usual way to keep sessions: TLS then ends in the connector, with a certificate",
@@ -32,6 +35,10 @@ export const SETUP_OPTIONS: OptionSpec[] = [
   {
     flags: "--allow <networks>",
     summary: "setup: from where PostgreSQL lets the login of --join in (default samenet)",
+  },
+  {
+    flags: "--own-settings <names>",
+    summary: "setup: what a copy does not take from the primary's configuration, between commas; or `all`",
   },
   { flags: "--firewall", summary: "setup: leave the server's Unix socket to administrators, for the lease firewall" },
   { flags: "--cluster <name>", summary: "setup: which server, where there are several: 15/main" },
@@ -60,7 +67,8 @@ export const SETUP_OPTIONS: OptionSpec[] = [
 
 export type Deed = "setup" | "remove";
 
-const USAGE: Record<Deed, string> = {
+const USAGE = {
+  "rehearse-upgrade": "agent rehearse-upgrade {VERSION | BIN_DIRECTORY} [--cluster NAME | --data-directory DIR]",
   setup:
     "agent setup --join [--apply], or --dataservice NAME --host NAME --coordinator URL --token-file FILE [--apply]; `rex help agent` has more",
   remove: "agent remove [--apply]",
@@ -111,6 +119,8 @@ export function parseSetup(call: Call): Record<string, string | number | boolean
   if (join !== undefined) words["join"] = join === true ? "-" : join;
   const backups = optionText(call, "backups");
   if (backups !== undefined) words["backups"] = parseStorage(backups, join !== undefined);
+  const ownSettings = optionText(call, "ownSettings");
+  if (ownSettings !== undefined) words["ownSettings"] = parseOwnSettings(ownSettings, join !== undefined);
   if (typeof caFile === "string") words["caFile"] = resolve(caFile);
   if (typeof allow === "string")
     words["allow"] = allow
@@ -125,6 +135,26 @@ function parseStorage(text: string, isJoining: boolean): string {
     throw failure("usage", "--backups is for a host that has joined", "type it afterwards, without --join");
   if (text.startsWith("/") && !/\p{Cc}/u.test(text)) return resolve(text);
   throw failure("usage", `--backups is '${text}'`, "give the absolute path of a directory, such as /mnt/backups");
+}
+
+function parseOwnSettings(text: string, isJoining: boolean): string[] {
+  if (!isJoining) throw failure("usage", "--own-settings belongs to --join", "leave it out");
+  const names =
+    text
+      .toLowerCase()
+      .replaceAll("-", "_")
+      .match(/[^\s,]+/g) ?? [];
+  if (names.length > 0 && names.every((name) => /^[\w.]+$/.test(name))) return names;
+  throw failure("usage", "--own-settings takes names, and no values", "give such as shared_buffers,work_mem, or all");
+}
+
+/** `rehearse-upgrade VERSION`; null if the words ask for something else. */
+export function rehearsalOf(call: Call): Record<string, string | undefined> | null {
+  const [word, to, ...extra] = call.operands;
+  if (word !== "rehearse-upgrade") return null;
+  if (to === undefined || extra.length > 0) throw usageFailure(`'agent ${word}' wants one version`, USAGE[word]);
+  mustKnow(call, word, ["cluster", "dataDirectory"]);
+  return { to, cluster: optionText(call, "cluster"), dataDirectory: optionText(call, "dataDirectory") };
 }
 
 function parseKeeping(call: Call): Record<string, string | boolean> {
@@ -176,7 +206,7 @@ export function parseRemove(call: Call): void {
 }
 
 /** Refuses options that belong to the other word. They would otherwise be ignored silently. */
-function mustKnow(call: Call, deed: Deed, known: string[]): void {
+function mustKnow(call: Call, deed: keyof typeof USAGE, known: string[]): void {
   const other = Object.keys(call.options).find((name) => !known.includes(name));
   if (other === undefined) return;
   const flag = other.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);

@@ -10,6 +10,7 @@ import {
   deedOf,
   parseRemove,
   parseSetup,
+  rehearsalOf,
   serviceVerbOf,
   SETUP_DETAILS,
   SETUP_OPTIONS,
@@ -31,6 +32,7 @@ const USUAL_CONFIG = "/etc/interrex/agent.toml";
 
 type AgentMain = (argv: { config: string; check: boolean; json: boolean }) => Promise<number>;
 type SetupMain = (words: object, how: { apply: boolean; json: boolean }) => Promise<number>;
+type RehearseMain = (words: object, json: boolean) => Promise<number>;
 type ServiceMain = (verb: string) => Promise<number>;
 type RemoveMain = (how: { apply: boolean; json: boolean }) => Promise<number>;
 type SetupCoordinatorMain = (
@@ -62,15 +64,18 @@ const RUNNING: CommandSpec = {
 /** Sets up, runs or removes this host's agent. */
 export const AGENT: CommandSpec = {
   ...RUNNING,
-  operands: "[setup | remove]",
+  operands: "[setup | remove | rehearse-upgrade VERSION]",
   summary: "set up, run or remove this host's agent",
   details: SETUP_DETAILS,
   example: "rex agent setup --join --apply",
   options: [...RUNNING.options, ...SETUP_OPTIONS],
-  next: (before) => (before.length === 0 ? ["setup", "remove"] : []),
+  next: (before) => (before.length === 0 ? ["setup", "remove", "rehearse-upgrade"] : []),
   run: (call, session) => {
     const verb = serviceVerbOf(call);
     if (verb !== null) return load<ServiceMain>(SETUP_MODULE, "serviceMain").then((main) => main(verb));
+    const rehearsal = rehearsalOf(call);
+    if (rehearsal)
+      return load<RehearseMain>(SETUP_MODULE, "rehearseMain").then((main) => main(rehearsal, session.json));
     const deed = deedOf(call);
     return deed === null ? RUNNING.run(call, session) : arrange(deed, call, session);
   },

@@ -1,6 +1,8 @@
 import { expect, test } from "vitest";
+import type { Engine } from "./company.ts";
 import { replicateByHand } from "./servers.ts";
 import { onHosts } from "./story.ts";
+import { TUNED } from "./tuned.ts";
 
 onHosts("PostgreSQL servers that serve already", "postgres", (get) => {
   // Spec: FOUND-9, FOUND-11
@@ -12,6 +14,7 @@ onHosts("PostgreSQL servers that serve already", "postgres", (get) => {
     const before = await pids();
     await company.follow("install/postgresql.md", "1.");
     expect(await company.follow("install/postgresql.md", "2.")).not.toContain("copy the primary");
+    await company.at.db1.type("rex agent setup --rebuild rewind --apply");
     await company.settled();
     expect(await pids()).toEqual(before);
     for (const host of members) await company.shows(host, "rex agent --check", /^ok +lease firewall: table inet/m);
@@ -33,3 +36,37 @@ onHosts("PostgreSQL servers that serve already", "postgres", (get) => {
     expect(await db1.type("ls /var/lib/postgresql/17")).toBe("main\n");
   });
 });
+
+for (const [engine, { page, packages, tune, session, expected, lacking, remedy }] of Object.entries(TUNED))
+  onHosts(`a tuned primary of ${engine}`, engine as Engine, (get) => {
+    // Spec: PEER-6
+    test("gives the hosts that join its configuration, and its application notices nothing of a switch", async () => {
+      const company = get();
+      const { db1, db2, db3, app1 } = company.at;
+      const setup = "rex agent setup --join";
+      await Promise.all([
+        db1.type(tune),
+        ...[db2, db3].map((host) => host.type(`apt-get install ./interrex_*.deb ${packages}`)),
+        company.follow("install/postgresql.md", "1."),
+      ]);
+      await db1.type(`apt-get install ./interrex_*.deb < /dev/null; ${setup} --apply`, company.joinLineOf("db1"));
+      for (const host of [db2, db3]) {
+        const { status, output } = await host.run(`${setup} --apply`, company.joinLineOf(host.name));
+        expect({ status, output }).toMatchObject({ status: 1, output: expect.stringMatching(lacking) });
+        expect(await host.type("find /var/lib -maxdepth 3 -name '*.unused-*'")).toBe("");
+        await host.type(remedy(output));
+      }
+      expect(await db2.type(setup, company.joinLineOf("db2"))).toContain("max_connections = 200");
+      expect(await company.follow(page, "2.")).not.toContain("Left to you");
+      await company.settled();
+      const before = await app1.type(session("10.77.0.11", "direct"));
+      expect(before).toMatch(expected);
+      await company.startWriting();
+      await company.rex("validate");
+      for (const { name } of [db2, db3]) {
+        await company.losesNothing(`switch to ${name}`, () => company.rex(`switch to ${name}`));
+        expect(await app1.type(session("127.0.0.1", "connector"))).toBe(before);
+        await company.settled();
+      }
+    }, 900_000);
+  });

@@ -2,7 +2,7 @@
  * Two MySQL servers that replicate by file and position, and serve, get their agents, and no session notices. An unused third one joins
  * them by a copy. db1 is as Ubuntu's package makes it, db2 as Oracle's deb, and db3 as Oracle's rpm.
  */
-import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { appendFileSync, existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -24,6 +24,7 @@ const PATIENCE = { deadlineMs: 90_000, everyMs: 50 };
 const APPLY = { apply: true, json: false };
 /** Such as `validate_password` takes. */
 const PASSWORD = "Secret-123";
+const TUNED = "max_connections = 200\ninit_connect = \"SET @shop = 'a # b'\"\ntransaction-isolation = SERIALIZABLE\n";
 
 interface Site {
   name: string;
@@ -34,7 +35,7 @@ interface Site {
   said: string;
 }
 
-// Spec: FOUND-9, FOUND-11
+// Spec: FOUND-9, FOUND-11, PEER-6
 describe.skipIf(process.getuid?.() !== 0)(
   "servers of MySQL's packages (skipped without root)",
   { timeout: 300_000 },
@@ -55,6 +56,8 @@ describe.skipIf(process.getuid?.() !== 0)(
       [db1, db2, db3] = sites as [Site, Site, Site];
       await db1.server.initialise();
       for (const { server } of [db2, db3]) await server.copyOf(db1.server);
+      for (const { server } of [db1, db2]) appendFileSync(join(server.optionDirectory, "mysqld.cnf"), TUNED);
+      appendFileSync(db3.server.optionFile, "wait_timeout = 77\n");
       await Promise.all(sites.map(({ server }) => server.start()));
       await db1.server.sql(
         "SET sql_log_bin = 0",
@@ -78,6 +81,9 @@ describe.skipIf(process.getuid?.() !== 0)(
         "START REPLICA",
       );
       db2.server.rootPassword = PASSWORD;
+      for (const { server } of [db1, db2])
+        await server.sql("SET PERSIST time_zone = '+09:00'", "SET GLOBAL sql_mode = 'ANSI_QUOTES'");
+      await db1.server.sql("SET PERSIST validate_password.length = 9");
       coordinator = await RealCoordinator.start(join(directory, "coordinator"));
       client = clientFor(coordinator.url, coordinator.adminToken, AbortSignal.timeout(900_000));
       const { tokens } = await client.create({
@@ -220,6 +226,10 @@ describe.skipIf(process.getuid?.() !== 0)(
       await startAgent(db2, await joining(db2, 0));
       const third = await joining(db3, 0);
       expect(third).toMatch(/holds no data[^]*mysqld\.service starts it/);
+      const settings = `SELECT @@max_connections, @@init_connect, @@transaction_isolation, @@time_zone, @@sql_mode,
+        @@wait_timeout, @@validate_password.length`;
+      expect(await db3.server.sql(settings)).toEqual(await db1.server.sql(settings));
+      expect(third).toMatch(/max_connections = 200\n +init_connect = \(not shown\)/);
       await startAgent(db3, third);
       expect((await untilOnline()).primary).toBe("db1");
       await write();

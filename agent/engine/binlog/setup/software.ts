@@ -6,7 +6,9 @@ import { deleteFile, type Change } from "../../../setup/changes.ts";
 import { on, type Host } from "../../../setup/host.ts";
 import type { Software, ServerFacts } from "../../../setup/server.ts";
 import type { EngineCheck } from "../../engine.ts";
+import { passwordOf } from "../connection/option-file.ts";
 import { ADMINISTRATOR, ask, commandFor } from "./administrator.ts";
+import { adopt } from "./adopt.ts";
 import { arrange, isUnused, useOf } from "./arrange.ts";
 import type { SetupDialect } from "./dialect.ts";
 import { factsOf } from "./facts.ts";
@@ -50,6 +52,9 @@ export function softwareFor(dialect: SetupDialect): Software {
     create: () => null,
     isUnused: (host, found) => isUnused(dialect, host, found),
     arrange: (host, found, wanted) => arrange(dialect, host, found, wanted),
+    adopt: (host, found, adopting) => adopt(dialect, host, found, adopting),
+    passwordFor: ({ facts }, { user, given }) =>
+      given === null ? passwordOf(facts.passwordFile, user) : dialect.passwordOf(given),
     admit: () => [],
     closeSocket: async (host, found, isWanted) =>
       hasOwnDirectory(host, found) && (isWanted || (await useOf(dialect, found))?.accounts === 0)

@@ -34,6 +34,7 @@ export async function provision(control: Provisioning): Promise<string> {
   mayClone(control);
   const isNew = isWithoutData(dataDirectory);
   const configure = async (fresh: string) => {
+    control.inCopy?.(fresh);
     if (isNew) return listenHere(fresh, options);
     for (const path of configurationFiles(fresh)) rmSync(join(fresh, path), { force: true });
     await keepConfiguration(dataDirectory, fresh);

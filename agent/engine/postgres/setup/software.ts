@@ -3,6 +3,7 @@ import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { isIPv6 } from "node:net";
 import { parseSettings } from "../files/configuration.ts";
+import { findPassword } from "../files/password-file.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
 import { findsManager } from "../check/managers.ts";
 import { SetupError, taskLines, textOf, type Change, type Task } from "../../../setup/changes.ts";
@@ -10,6 +11,7 @@ import { on } from "../../../setup/host.ts";
 import type { Software, ServerFacts, FoundServer } from "../../../setup/server.ts";
 import { tasksOf } from "../../../setup/trial.ts";
 import { factsOf, connectionTo } from "./facts.ts";
+import { adopt } from "./adopt.ts";
 import { admit, arrange, closeSocket, holdLog, isUnused, ONLY_THIS_HOST } from "./arrange.ts";
 import { createCluster, packagedServers, serverAt } from "./find.ts";
 import { giveServerBack } from "./remove.ts";
@@ -63,6 +65,9 @@ export const POSTGRES: Software = {
   create: createCluster,
   isUnused,
   arrange,
+  adopt,
+  passwordFor: ({ facts: { passwordFile } }, { user, given, server }) =>
+    given ?? ((passwordFile && findPassword(passwordFile, { ...server, database: "replication", user })) || ""),
   admit,
   closeSocket,
   holdLog,

@@ -1,0 +1,136 @@
+/** Reads the configuration of this host's server for a host that joins. */
+import { readdir, stat } from "node:fs/promises";
+import { join } from "node:path";
+import { buffer } from "node:stream/consumers";
+import { PassThrough } from "node:stream";
+import { Deadline } from "../../os/deadline.ts";
+import { lastOutput } from "../../os/programs.ts";
+import { hostFacts, LOGIN, withPackages, type Configuration, type ConfigurationSource } from "../configuration.ts";
+import { ServerConnection, type Row } from "./connection/connection.ts";
+import { sessionOptions } from "./connection/session-settings.ts";
+import { readSettings } from "./files/configuration.ts";
+import { libraryFile } from "./files/libraries.ts";
+import { operatorArguments } from "./files/operator-arguments.ts";
+import { findPassword } from "./files/password-file.ts";
+import { isIncluded, quoted, withReferences, type Reference } from "./files/references.ts";
+import { runProgram } from "./host/programs.ts";
+import type { PostgresOptions } from "./options.ts";
+import { majorOfCluster } from "./server/version.ts";
+
+const QUESTION_MS = 10_000;
+
+const SERVER_SQL = `
+  SELECT (SELECT json_object_agg(name, setting) FROM pg_settings) AS running,
+    pg_size_bytes(current_setting('shared_buffers'))::text AS buffers,
+    ARRAY(SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit <> -2) AS databases,
+    ARRAY(SELECT unnest(ARRAY[datcollate::text, datctype::text]) FROM pg_database) AS locales,
+    ARRAY(SELECT unnest(setconfig) FROM pg_db_role_setting) AS defaults,
+    ARRAY(SELECT plugin::text FROM pg_replication_slots WHERE plugin IS NOT NULL) AS plugins`;
+
+/** Its C functions, and the collations of the system that something depends on. */
+const DATABASE_SQL = `
+  SELECT ARRAY(SELECT DISTINCT probin FROM pg_proc WHERE prolang = 13 AND oid >= 16384) AS libraries,
+    ARRAY(SELECT unnest(ARRAY[collcollate::text, collctype::text]) FROM pg_collation WHERE collprovider = 'c'
+      AND oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass AND deptype = 'n')) AS locales`;
+
+export function postgresConfiguration(options: PostgresOptions): ConfigurationSource {
+  const { passwordFile, listenHost: host, port, replicationUser } = options;
+  return {
+    password: (user) =>
+      (passwordFile !== null &&
+        [LOGIN, replicationUser].includes(user) &&
+        findPassword(passwordFile, { host, port, database: "replication", user })) ||
+      "",
+    read: () => read(options),
+  };
+}
+
+async function read(options: PostgresOptions): Promise<Configuration> {
+  const server = await ask(options, options.database, SERVER_SQL);
+  const running = server["running"] as Record<string, string>;
+  const databases: Row[] = [];
+  // The rules may keep the agent out of a database.
+  for (const name of server["databases"] as string[])
+    databases.push(await ask(options, name, DATABASE_SQL).catch(() => ({})));
+  const listed = (column: string) => [server, ...databases].flatMap((row) => (row[column] ?? []) as string[]);
+  const defaults = listed("defaults").map((line) => line.split(/=(.*)/s));
+  const valuesOf = (names: RegExp) =>
+    [...Object.entries(running), ...defaults].flatMap(([name = "", value = ""]) => (names.test(name) ? [value] : []));
+  const loaded = valuesOf(/_preload_libraries$|^archive_library$/).flatMap((list) => list.match(/[^\s,"]+/g) ?? []);
+  const libraries = [...loaded, ...listed("libraries"), ...listed("plugins")].flatMap((written) => {
+    const name = written.replace(/^\$libdir\//, "").replace(/\.so$/, "");
+    const file = libraryFile(name, options.binDirectory, running["dynamic_library_path"]);
+    return file === undefined ? [] : [[name, file] as const];
+  });
+  return {
+    ...hostFacts(),
+    series: String(majorOfCluster(options.dataDirectory)),
+    bufferBytes: Number(server["buffers"]),
+    libraries: await withPackages(new Map(libraries)),
+    locales: [...new Set([...listed("locales"), ...valuesOf(/^lc_/)])].filter(Boolean),
+    running,
+    options: readSettings(options.dataDirectory).map(({ name, value }) => [name, value]),
+    managed: [],
+    files: await filesOf(options, running),
+  };
+}
+
+async function ask(options: PostgresOptions, database: string, sql: string): Promise<Row> {
+  const { dataDirectory, socketDirectory: host, port, user, passwordFile, runAs } = options;
+  const connection = new ServerConnection({
+    host,
+    port,
+    user,
+    database,
+    passwordFile,
+    applicationName: "interrex-control",
+    account: runAs && { uid: runAs.uid, isWanted: false },
+    // The owner of a database must not have a superuser call his functions.
+    options: () => `${sessionOptions(majorOfCluster(dataDirectory))} -c search_path=pg_catalog`,
+  });
+  const [row = {}] = await connection.askOnce(sql, QUESTION_MS);
+  return row;
+}
+
+/** The three files of a server, and all that they name. */
+async function filesOf(options: PostgresOptions, running: Record<string, string>): Promise<Configuration["files"]> {
+  const { config_file: settings = "", hba_file: rules = "", ident_file: maps = "" } = running;
+  const wanted: Reference[] = [
+    { path: settings, kind: "settings", isDirectory: false },
+    ...[rules, maps].map((path) => ({ path, kind: "rules" as const, isDirectory: false })),
+  ];
+  const files = new Map<string, Configuration["files"][number]>();
+  for (const { path, kind, isDirectory } of wanted) {
+    if (isDirectory) {
+      const names = (await readdir(path).catch(() => [])).filter(isIncluded);
+      wanted.push(...names.map((name) => ({ path: join(path, name), kind, isDirectory: false })));
+      continue;
+    }
+    const found = files.has(path) ? null : await stat(path).catch(() => null);
+    if (!found?.isFile()) continue;
+    const text = await textOf(options, path);
+    files.set(path, { path, mode: found.mode, text: path === settings ? text + argumentLines(options) : text });
+    withReferences({ path, kind }, text, (reference, written) => (wanted.push(reference), written));
+  }
+  return [...files.values()];
+}
+
+/** As the server's account: it writes the includes, and they must not get it a file that only root may read. */
+async function textOf(owner: PostgresOptions, path: string): Promise<string> {
+  const stdout = new PassThrough();
+  const bytes = buffer(stdout);
+  const how = { owner, stdout, workingDirectory: "/", deadline: new Deadline(QUESTION_MS) };
+  const end = await runProgram({ path: "/bin/cat", args: [path], ...how });
+  stdout.end();
+  if (!end.ok) throw new Error(`the server's account cannot read ${path}: ${lastOutput(end)}`);
+  return (await bytes).toString("latin1");
+}
+
+/** The settings that the server was started with. */
+function argumentLines(options: PostgresOptions): string {
+  const settings = operatorArguments(options).flatMap((word, at, all) => {
+    const [name = "", value = ""] = word.split(/=(.*)/s);
+    return all[at - 1] === "-c" && !name.endsWith("_file") ? [`\n${name} = ${quoted(value)}\n`] : [];
+  });
+  return Buffer.from(settings.join("")).toString("latin1");
+}

@@ -1,0 +1,15 @@
+/** Where a server finds the libraries that its settings and functions name. */
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+
+/** `$libdir` beside the directory of the programs, in the packages of Debian, of PostgreSQL itself and of Red Hat. */
+const LIBDIRS = ["../lib", "../lib/postgresql", "../lib64/pgsql"];
+
+/** `searched`: the setting `dynamic_library_path`. Undefined if the library is not installed. */
+export function libraryFile(name: string, binDirectory: string, searched = "$libdir"): string | undefined {
+  const names = name.includes("/") ? [name] : searched.split(":").map((directory) => `${directory}/${name}`);
+  return names
+    .flatMap((each) => LIBDIRS.map((libdir) => each.replace(/^\$libdir/, () => join(binDirectory, libdir))))
+    .flatMap((path) => [`${path}.so`, path])
+    .find((path) => existsSync(path));
+}

@@ -1,0 +1,57 @@
+/** The files that PostgreSQL's configuration names: includes, and the lists of names in `pg_hba.conf`. */
+import { dirname, resolve } from "node:path";
+import { parseSettings } from "./configuration.ts";
+
+export interface Reference {
+  path: string;
+  /** Whether it has the form of `postgresql.conf`, or that of `pg_hba.conf`, `pg_ident.conf` and the lists that they name. */
+  kind: "settings" | "rules";
+  /** All files in it whose names end with `.conf` are meant. */
+  isDirectory: boolean;
+}
+
+const INCLUDE = /^include(?:_if_exists|_dir)?$/;
+const RULES_INCLUDE = /^([ \t]*(include(?:_if_exists|_dir)?)[ \t]+)("[^"]*"|[^\s#"]+)(?=\s*(?:#|$))/;
+/** Text in quotes and comments come first, because they name no file. */
+const LIST = /"[^"]*"|#.*|(?<=^|[\s,])@("[^"]*"|[^\s,#"]+)/g;
+
+/** Calls `rename` for each file that a text names, and returns the text with the names that it has returned. */
+export function withReferences(
+  { path, kind }: Pick<Reference, "path" | "kind">,
+  text: string,
+  rename: (reference: Reference, written: string) => string,
+): string {
+  const renamed = (written: string, directive = ""): string | null => {
+    const reference = { path: resolve(dirname(path), written), kind, isDirectory: directive === "include_dir" };
+    const name = rename(reference, written);
+    return name === written ? null : name;
+  };
+  const inSettings = (line: string): string => {
+    const [setting] = parseSettings(line);
+    const name = setting && INCLUDE.test(setting.name) ? renamed(setting.value, setting.name) : null;
+    return name === null ? line : `${setting?.name} ${quoted(name)}`;
+  };
+  const inRules = (line: string): string => {
+    const token = (written: string, directive?: string): string => {
+      const name = renamed(written.replaceAll('"', ""), directive);
+      return name === null ? written : `"${name}"`;
+    };
+    if (RULES_INCLUDE.test(line))
+      return line.replace(RULES_INCLUDE, (_, before: string, word: string, name: string) => before + token(name, word));
+    return line.replaceAll(LIST, (all, name?: string) => (name === undefined ? all : `@${token(name)}`));
+  };
+  return text
+    .split("\n")
+    .map(kind === "settings" ? inSettings : inRules)
+    .join("\n");
+}
+
+/** Whether `include_dir` reads a file of this name. */
+export function isIncluded(name: string): boolean {
+  return name.endsWith(".conf") && !name.startsWith(".");
+}
+
+/** A value as `postgresql.conf` has it. */
+export function quoted(value: string): string {
+  return `'${value.replaceAll("\\", "\\\\").replaceAll("'", "''").replaceAll("\n", "\\n")}'`;
+}
