@@ -15,11 +15,12 @@ import {
   type ServerFacts,
 } from "../engine/backup-driver.ts";
 import { ArchiveWatch } from "../engine/binlog/archive/watch.ts";
-import { warning, well } from "../engine/check-result.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { makeBackupDriver } from "../engine/registry.ts";
+import { judge } from "../engine/requirements.ts";
 import { Deadline } from "../os/deadline.ts";
 import { sizeOf } from "../os/files.ts";
+import { BACKUPS, CREATE_DIRECTORY } from "./check.ts";
 import { assertZstd, BackupDirectory, bytesIn, runRestoreCommand } from "./directory.ts";
 import { type Guard, guarded, lockGuard, timeGuard } from "./guards.ts";
 import { jobOf, runScript } from "./job.ts";
@@ -36,7 +37,6 @@ const DISCARD_TIMEOUT_MS = 60_000;
 const CHECK_TIMEOUT_MS = 6_000;
 /** At least so fast the files of a backup are read for their checksums. */
 const MIN_CHECKED_BYTES_PER_MS = 10_000;
-const CREATE_DIRECTORY = "mount or create it, and give it to that account";
 
 export class Backups {
   readonly #server: ServerConfig;
@@ -125,10 +125,9 @@ export class Backups {
   /** No failover depends on a backup, so all faults are warnings. */
   async check(): Promise<EngineCheck[]> {
     const job = this.#job(AbortSignal.timeout(CHECK_TIMEOUT_MS));
-    const { backup_command: command } = this.#server;
-    const tool = command === undefined ? this.#driver.tool.check(job) : this.#checkCommands(job, command);
-    const directory = this.#directory ? this.#checkDirectory(job, this.#directory) : [];
-    return (await Promise.all([tool, directory, this.#checkCompression(job)])).flat();
+    const facts = { job, server: this.#server, directory: this.#directory, variables: this.#variables };
+    const tool = this.#server.backup_command === undefined ? this.#driver.tool.check(job) : [];
+    return (await Promise.all([tool, judge(BACKUPS, facts)])).flat();
   }
 
   async #makeIn(directory: BackupDirectory, outer: AbortSignal, { onProgress, warn }: Reporting): Promise<MadeBackup> {
@@ -215,41 +214,6 @@ export class Backups {
     }
     if (name !== "command" && restore) return restore(job, place);
     throw new Error("this host cannot restore its backups: set server.backup_restore_command");
-  }
-
-  async #checkCommands(job: Job, command: string): Promise<EngineCheck[]> {
-    const name = "backup_command";
-    const program = /^\s*([\w./-]+)(?=\s|$)/.exec(command)?.[1] ?? "sh";
-    try {
-      await runScript(job, 'command -v "$1"', [program], this.#variables);
-    } catch {
-      return [warning(name, `the server's account does not find ${program}`, `install it, or correct server.${name}`)];
-    }
-    if (this.#directory || this.#server.backup_restore_command !== undefined) return [well(name, `runs ${program}`)];
-    return [warning(name, "`datasource M restore` cannot use its backups", "set server.backup_restore_command")];
-  }
-
-  async #checkCompression(job: Job): Promise<EngineCheck[]> {
-    const name = "backup_compression";
-    if (this.#server.backup_compression !== "zstd") return [];
-    return assertZstd(job).then(
-      () => [well(name, "zstd")],
-      () => [warning(name, "zstd or tar is missing, so backups fail", "install the packages zstd and tar")],
-    );
-  }
-
-  async #checkDirectory(job: Job, directory: BackupDirectory): Promise<EngineCheck> {
-    const name = "backup_directory";
-    try {
-      await directory.assertWritable(job);
-      const devices = await job.run(["stat", "-L", "-c", "%d", directory.path, this.#server.data_directory]);
-      if (new Set(devices.trim().split("\n")).size > 1)
-        return well(name, (await directory.newest(job)) ?? `${directory.path} holds no backup yet`);
-      const found = `${directory.path} is on the disk of the data, and would be lost with it`;
-      return warning(name, found, "mount storage there that all members share");
-    } catch (error) {
-      return warning(name, (error as Error).message, CREATE_DIRECTORY);
-    }
   }
 
   get #path(): string {

@@ -1,25 +1,35 @@
 /** `rex agent --check`: checks everything that the agent will need, also on the other hosts. Changes nothing. */
 import { pino } from "pino";
 import type { HostView } from "#shared/protocol/hosts.ts";
-import { checkConnectorCertificate, checkServersCa } from "./connector-certificate.ts";
-import { askCoordinator } from "./coordinator.ts";
-import { checkHook } from "./hooks.ts";
-import { hostChecks } from "./host.ts";
-import { checkPasswordFiles } from "./password-files.ts";
-import { checkPeers } from "./peers.ts";
+import { CONNECTOR_TLS } from "./connector-certificate.ts";
+import { askCoordinator, COORDINATOR, STANDBY } from "./coordinator.ts";
+import { HOOK } from "./hooks.ts";
+import { CONFIGURATION, HOST } from "./host.ts";
+import { PASSWORD_FILES } from "./password-files.ts";
+import { checkPeers, PEERS } from "./peers.ts";
 import { Backups } from "../backup/backups.ts";
+import { BACKUPS } from "../backup/check.ts";
 import type { AgentConfig } from "../config.ts";
-import { endsTls } from "../connector/certificate/identity.ts";
-import { checkFirewall } from "../firewall/find.ts";
+import { FIREWALL } from "../firewall/find.ts";
 import type { EngineCheck, Surroundings } from "../engine/engine.ts";
-import { failing, warning } from "../engine/check-result.ts";
-import { foundBy } from "../engine/requirements.ts";
+import { about, type Declared, failing, foundBy, judge, lineOf, messageOf } from "../engine/requirements.ts";
 import { makeEngine } from "../engine/registry.ts";
 import { within } from "../os/deadline.ts";
 
 /** The limit for each part of the checks. Every question in it has a shorter one. */
 const PART_MS = 8_000;
 const PROGRESS_EVERY_MS = 1_000;
+
+const OF_HOST = [CONFIGURATION, ...PASSWORD_FILES, ...HOST];
+const FINISHES: Declared = { code: "check-finishes", line: "*", must: "each part of the check ends within 8 s" };
+
+/** What is required of every host, whatever its engine. */
+export const HOST_REQUIREMENTS: Record<string, Declared[]> = {
+  "The host": [...OF_HOST, FIREWALL, ...CONNECTOR_TLS, HOOK, FINISHES],
+  "The coordinator": [...COORDINATOR, STANDBY],
+  "The other agents": PEERS,
+  "The backups": BACKUPS,
+};
 
 /** What is waited for, and its findings. */
 type Part = [string, Promise<EngineCheck[]>];
@@ -57,7 +67,7 @@ export async function agentChecks(
     try {
       return await within(checks, PART_MS, name);
     } catch (error) {
-      return [failing(name, error instanceof Error ? error.message : String(error))];
+      return [lineOf(FINISHES, about(name, failing(messageOf(error))))];
     } finally {
       awaited.delete(name);
     }
@@ -70,21 +80,17 @@ export async function agentChecks(
       ["the other agents", asked.then((answer) => checkPeers(answer.view))],
     ];
     if (engine) parts.push(["the servers", engine.check(among)]);
-    if (server) parts.push(["the lease firewall", checkFirewall(config, server).then((check) => [check])]);
+    if (server) parts.push(["the lease firewall", judge([FIREWALL], config, failing)]);
     if (server?.backup_tool !== undefined) {
       const opened = Backups.open(server, host, log);
       parts.push(["the backups", opened.then((backups) => backups.check())]);
     }
-    if (endsTls(config)) parts.push(["the connector's certificate", checkConnectorCertificate(config)]);
-    if (config.hooks) parts.push(["the hook", checkHook(config.hooks.on_role_change).then((check) => [check])]);
+    parts.push(
+      ["the connector's certificate", judge(CONNECTOR_TLS, config, failing)],
+      ["the hook", judge([HOOK], config)],
+    );
     const found = await Promise.all(parts.map((each) => part(each)));
-    return [
-      ...checkFile(config),
-      ...checkPasswordFiles(config),
-      ...checkServersCa(config),
-      ...hostChecks(config),
-      ...found.flat(),
-    ];
+    return [...(await judge(OF_HOST, config, failing)), ...found.flat()];
   } finally {
     clearInterval(timer);
     await engine?.close();
@@ -95,10 +101,6 @@ export async function agentChecks(
 function surroundingsOf({ host, durability, members }: HostView): Surroundings {
   const others = members.filter(({ member }) => member !== host);
   return { durability, others: others.map(({ member: name, role, server }) => ({ name, role, server })) };
-}
-
-function checkFile({ warnings }: AgentConfig): EngineCheck[] {
-  return warnings.map(({ found, remedy }) => warning("configuration file", found, remedy));
 }
 
 const LEVELS = [

@@ -1,33 +1,19 @@
-/** Checks how long the coordinator's certificate is valid: after its end no agent can reach the coordinator. */
+/** Whether this host reaches the coordinator and its standby, and whether its token is accepted. */
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
 import { fetchBy, mayFollow, urlOf, wayTo, type Way } from "#shared/net/way.ts";
 import { zHostView, type HostView } from "#shared/protocol/hosts.ts";
+import { STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import { zAddress } from "#shared/protocol/wire.ts";
 import type { EngineCheck } from "../engine/engine.ts";
-import { checkEnd, failing, warning, well } from "../engine/check-result.ts";
+import { failing, judge, judgeExpiry, type Requirement, type Verdict, warning, well } from "../engine/requirements.ts";
 import type { AgentConfig } from "../config.ts";
 import { Addresses, configuredFor } from "../coordinator/addresses.ts";
 import { causeOf, detailOf, UNREACHABLE } from "../coordinator/failures.ts";
-import { checkClock } from "./clock.ts";
+import { judgeClock } from "./clock.ts";
 
 const TLS_TIMEOUT_MS = 2_000;
-
-/** Empty if no TLS connection comes about: the coordinator's own check reports that. Never rejects. */
-export async function checkCertificate(way: Way): Promise<EngineCheck[]> {
-  if (way.url.protocol !== "https:") return isLoopback(way.url) ? [] : [UNENCRYPTED];
-  const [own] = (await handshake(way, AbortSignal.timeout(TLS_TIMEOUT_MS)).catch(() => null))?.chain ?? [];
-  const ending = { consequence: "no agent can connect after that", remedy: "renew it" };
-  return own ? [checkEnd("coordinator's certificate", own.validTo, ending)] : [];
-}
-
-const UNENCRYPTED = warning(
-  "encryption",
-  "the coordinator is reached by plain http, so tokens and the peer key cross the network in the clear",
-  "type `rex coordinator setup --tls --apply` on its host; then write https into `coordinator`, name a copy of its ca.pem in `ca_file`, and restart the agent (docs/operate/tls.md)",
-);
-
 const TIMEOUT_MS = 3_000;
 
 export interface CoordinatorAnswer {
@@ -43,56 +29,113 @@ interface Answer {
   clocks: { theirsMs: number; oursMs: number };
 }
 
-/** Asks the coordinator that the agent polls, and whether this host reaches its standby. Never rejects. */
+/** What a coordinator has answered. */
+interface Contact {
+  config: AgentConfig;
+  way: Way;
+  health: PromiseSettledResult<Answer>;
+  /** To a question that needs the token; null unless the coordinator is healthy. */
+  host: PromiseSettledResult<Answer> | null;
+  /** When its certificate expires; null without TLS. */
+  validTo: string | null;
+  view: HostView | null;
+}
+
+export const COORDINATOR: Requirement<Contact>[] = [
+  {
+    code: "coordinator",
+    must: "the coordinator answers",
+    judge({ way, health }) {
+      const { href } = urlOf(way, "healthz");
+      if (health.status === "rejected") {
+        const { found, remedy } = reasonOf(health.reason);
+        return failing(`${href}: ${found}`, remedy);
+      }
+      const { status, body } = health.value;
+      const found = `${href} answers ${status}`;
+      return status === 200 ? well(found) : failing(found, problemOf(body)?.detail ?? UNREACHABLE.status.remedy);
+    },
+  },
+  {
+    code: "coordinator-encryption",
+    line: "encryption",
+    must: "a coordinator on another host is reached by https",
+    judge({ way: { url }, host }) {
+      if (host === null || url.protocol === "https:" || isLoopback(url)) return [];
+      return warning(
+        "the coordinator is reached by plain http, so tokens and the peer key cross the network in the clear",
+        "type `rex coordinator setup --tls --apply` on its host; then write https into `coordinator`, name a copy of its ca.pem in `ca_file`, and restart the agent (docs/operate/tls.md)",
+      );
+    },
+  },
+  {
+    code: "coordinator-certificate",
+    line: "coordinator's certificate",
+    must: "the coordinator's certificate is valid for 30 more days",
+    judge: ({ validTo }) => (validTo ? judgeExpiry(validTo, "no agent can connect after that", "renew it") : []),
+  },
+  {
+    code: "token",
+    must: "the coordinator accepts the token, which is this host's own",
+    judge({ config, host }) {
+      if (host?.status === "rejected") return warning(`not known whether it is good: ${reasonOf(host.reason).found}`);
+      return host ? judgeToken(config, host.value) : [];
+    },
+  },
+  {
+    code: "clock-differs",
+    line: "clock against the coordinator",
+    must: "this host's clock agrees with the coordinator's within 2 s",
+    judge: ({ host, view }) =>
+      host?.status === "fulfilled" ? judgeClock({ ...host.value.clocks, ...(view && { theirsMs: view.wallMs }) }) : [],
+  },
+];
+
+export const STANDBY: Requirement<AgentConfig> = {
+  code: STANDBY_CHECK,
+  line: "standby coordinator",
+  must: "this host reaches the standby coordinator, which otherwise never takes over",
+  async judge(config) {
+    const [url, remedy] = [config.coordinator, "start it, and let this host reach its port"];
+    try {
+      const { status } = await ask(wayTo(url, config), "healthz");
+      return status === 200 ? well(`${url} answers`) : warning(`${url} answers ${status}`, remedy);
+    } catch (error) {
+      return warning(`${url}: ${reasonOf(error).found}`, remedy);
+    }
+  },
+};
+
+/** Asks the coordinator that the agent polls, and its standby. Never rejects. */
 export async function askCoordinator(config: AgentConfig): Promise<CoordinatorAnswer> {
   const { current, pair } = new Addresses(config);
-  const others = pair.filter(({ url }) => url !== current.url).map((address) => configuredFor(config, address));
-  const [{ checks, view }, standby] = await Promise.all([
-    askAt(configuredFor(config, current), true),
-    Promise.all(others.map(checkStandby)),
+  const [contact, ...standby] = await Promise.all([
+    contactAt(configuredFor(config, current), true),
+    ...pair.filter(({ url }) => url !== current.url).map((other) => judge([STANDBY], configuredFor(config, other))),
   ]);
-  return { checks: [...checks, ...standby], view };
+  return { checks: [...(await judge(COORDINATOR, contact, failing)), ...standby.flat()], view: contact.view };
 }
 
-/** A standby that one member does not reach never takes over. That stops neither this agent nor a failover, so it is a warning. */
-async function checkStandby(config: AgentConfig): Promise<EngineCheck> {
-  const [name, url] = ["standby coordinator", config.coordinator];
-  const remedy = "start it, and let this host reach its port";
-  try {
-    const { status } = await ask(wayTo(url, config), "healthz");
-    return status === 200 ? well(name, `${url} answers`) : warning(name, `${url} answers ${status}`, remedy);
-  } catch (error) {
-    return warning(name, `${url}: ${reasonOf(error).found}`, remedy);
-  }
-}
-
-async function askAt(config: AgentConfig, mayBeReferred: boolean): Promise<CoordinatorAnswer> {
+async function contactAt(config: AgentConfig, mayBeReferred: boolean): Promise<Contact> {
   const way = wayTo(config.coordinator, config);
-  const healthUrl = urlOf(way, "healthz");
   const hostPath = `v1/dataservices/${config.dataservice}/hosts/${config.host}`;
   const authorization = `Bearer ${config.token}`;
-  const certificate = checkCertificate(way);
+  const validTo = expiryOf(way);
   const [health, host] = await Promise.allSettled([ask(way, "healthz"), ask(way, hostPath, { authorization })]);
-  if (health.status === "rejected") return { checks: [unreachable(healthUrl, health.reason)], view: null };
-  const { status, body } = health.value;
-  if (status !== 200) {
-    const why = problemOf(body)?.detail ?? UNREACHABLE.status.remedy;
-    return { checks: [failing("coordinator", `${healthUrl.href} answers ${status}`, why)], view: null };
-  }
-  const reached = [well("coordinator", `${healthUrl.href} answers ${status}`), ...(await certificate)];
-  if (host.status === "rejected") {
-    return {
-      checks: [...reached, warning("token", `not known whether it is good: ${reasonOf(host.reason).found}`)],
-      view: null,
-    };
-  }
-  const other = zAddress.safeParse((host.value.body as { coordinator?: unknown } | null)?.coordinator).data;
+  if (health.status === "rejected" || health.value.status !== 200)
+    return { config, way, health, host: null, validTo: null, view: null };
+  const answer = host.status === "fulfilled" ? host.value : null;
+  const other = zAddress.safeParse((answer?.body as { coordinator?: unknown } | undefined)?.coordinator).data;
   if (other && mayBeReferred && mayFollow(config.coordinator, other.url))
-    return askAt(configuredFor(config, other), false);
-  const view = host.value.status === 200 ? (zHostView.safeParse(host.value.body).data ?? null) : null;
-  const { theirsMs, oursMs } = host.value.clocks;
-  const clock = { theirsMs: view?.wallMs ?? theirsMs, oursMs };
-  return { checks: [...reached, checkToken(config, host.value), checkClock("the coordinator", clock)], view };
+    return contactAt(configuredFor(config, other), false);
+  const view = answer?.status === 200 ? (zHostView.safeParse(answer.body).data ?? null) : null;
+  return { config, way, health, host, validTo: await validTo, view };
+}
+
+/** Null if no TLS connection comes about. */
+export async function expiryOf(way: Way): Promise<string | null> {
+  if (way.url.protocol !== "https:") return null;
+  return (await handshake(way, AbortSignal.timeout(TLS_TIMEOUT_MS)).catch(() => null))?.chain[0]?.validTo ?? null;
 }
 
 async function ask(way: Way, path: string, headers: Record<string, string> = {}): Promise<Answer> {
@@ -109,11 +152,6 @@ async function ask(way: Way, path: string, headers: Record<string, string> = {})
   return { status: response.status, body, clocks: { theirsMs, oursMs } };
 }
 
-function unreachable(url: URL, error: unknown): EngineCheck {
-  const { found, remedy } = reasonOf(error);
-  return failing("coordinator", `${url.href}: ${found}`, remedy);
-}
-
 function reasonOf(error: unknown): { found: string; remedy: string } {
   // The system's error, or the deadline's, is wrapped.
   const inner = (error as Error | null)?.cause ?? error;
@@ -122,28 +160,24 @@ function reasonOf(error: unknown): { found: string; remedy: string } {
   return { found: `${what} (${detailOf(inner)})`, remedy };
 }
 
-function checkToken({ dataservice, host, token }: AgentConfig, { status, body }: Answer): EngineCheck {
-  const name = "token";
+function judgeToken({ dataservice, host, token }: AgentConfig, { status, body }: Answer): Verdict {
   const another = `rex token create agent --host ${host} --service ${dataservice}, then put what it prints into token_file`;
   const problem = problemOf(body);
   if (status === 200) {
-    if (token.startsWith("rex_agent_")) return well(name, `good for ${host} in ${dataservice}`);
-    return warning(name, "it is the administrator's, which opens everything", another);
+    if (token.startsWith("rex_agent_")) return well(`good for ${host} in ${dataservice}`);
+    return warning("it is the administrator's, which opens everything", another);
   }
   switch (problem?.code ?? "") {
     case "not-found":
-      return well(name, "accepted; this coordinator is of a version that does not say for which host");
+      return well("accepted; this coordinator is of a version that does not say for which host");
     case "unauthorized":
-      return failing(name, "the coordinator does not know it, or it was revoked", another);
+      return failing("the coordinator does not know it, or it was revoked", another);
     case "forbidden":
-      return failing(name, problem?.detail ?? "", another);
+      return failing(problem?.detail ?? "", another);
     case "unknown-dataservice":
-      return failing(name, problem?.detail ?? "", `rex create ${dataservice} --members ${host},... --primary ...`);
+      return failing(problem?.detail ?? "", `rex create ${dataservice} --members ${host},... --primary ...`);
     default:
-      return warning(
-        name,
-        `not known whether it is good: the coordinator answers ${status} ${problem?.detail ?? ""}`.trim(),
-      );
+      return warning(`not known whether it is good: the coordinator answers ${status} ${problem?.detail ?? ""}`.trim());
   }
 }
 

@@ -1,23 +1,29 @@
 /** Checks the operator's hook without running it. No failover depends on it, so its faults are warnings. */
 import { access, constants, realpath, stat } from "node:fs/promises";
 import { dirname } from "node:path";
-import { warning, well } from "../engine/check-result.ts";
-import type { EngineCheck } from "../engine/engine.ts";
+import type { AgentConfig } from "../config.ts";
+import { type Requirement, type Verdict, warning, well } from "../engine/requirements.ts";
 
-const NAME = "hooks.on_role_change";
 const STICKY = 0o1000;
 
-export async function checkHook(program: string): Promise<EngineCheck> {
+export const HOOK: Requirement<AgentConfig> = {
+  code: "hook",
+  line: "hooks.on_role_change",
+  must: "the hook is an executable file that no other account can change",
+  judge: ({ hooks }) => (hooks ? judgeHook(hooks.on_role_change) : []),
+};
+
+export async function judgeHook(program: string): Promise<Verdict> {
   const remedy = "name an executable file, without arguments";
   try {
     await access(program, constants.X_OK);
-    if (!(await stat(program)).isFile()) return warning(NAME, `${program} is not a file`, remedy);
+    if (!(await stat(program)).isFile()) return warning(`${program} is not a file`, remedy);
     const exposed = (await writableByOthers(program)) ?? (await writableByOthers(await realpath(program)));
-    if (exposed === null) return well(NAME, program);
+    if (exposed === null) return well(program);
     const found = `another account may change ${exposed}, and so run commands as the agent`;
-    return warning(NAME, found, "keep the program where only the agent's account may write");
+    return warning(found, "keep the program where only the agent's account may write");
   } catch (error) {
-    return warning(NAME, `${program} cannot be run (${(error as NodeJS.ErrnoException).code})`, remedy);
+    return warning(`${program} cannot be run (${(error as NodeJS.ErrnoException).code})`, remedy);
   }
 }
 

@@ -3,39 +3,57 @@ import { accessSync, constants, existsSync, readFileSync, statfsSync } from "nod
 import { getPriority } from "node:os";
 import { dirname, join } from "node:path";
 import type { AgentConfig } from "../config.ts";
-import type { EngineCheck } from "../engine/engine.ts";
-import { failing, warning, well } from "../engine/check-result.ts";
+import { about, failing, messageOf, type Requirement, type Verdict, warning, well } from "../engine/requirements.ts";
 import { runningAgent } from "../state/lock.ts";
 import { StateFile } from "../state/state-file.ts";
 
 /** Room for the agent's state, of which there are two copies while it is written. */
 const FEWEST_BYTES = 1_048_576;
 const CAP_SYS_NICE = 23n;
-export const PRIORITY = "priority of the agent";
 
-export function hostChecks(config: AgentConfig): EngineCheck[] {
-  return [...checkPrograms(config), checkPriority(), checkState(config)];
-}
+export const CONFIGURATION: Requirement<AgentConfig> = {
+  code: "configuration-file",
+  line: "configuration file",
+  must: "the agent's configuration file has no fault, and is the one that the agent runs with",
+  judge: ({ warnings }) => warnings.map(({ found, remedy }) => warning(found, remedy)),
+};
 
-/** The programs that an agent runs besides the server's own, each with its package. */
-function checkPrograms({ server }: AgentConfig): EngineCheck[] {
-  const needed = {
-    flock: "util-linux",
-    getent: "the programs of glibc (libc-bin, or glibc-common)",
-    ...(server?.run_as !== undefined && { setpriv: "util-linux" }),
-  };
-  const places = (process.env["PATH"] ?? "").split(":");
-  return Object.entries(needed)
-    .filter(([program]) => !places.some((place) => existsSync(join(place, program))))
-    .map(([program, its]) => failing(`program ${program}`, "it is not there", `install ${its}`));
-}
+export const PRIORITY: Requirement<AgentConfig> = {
+  code: "agent-priority",
+  line: "priority of the agent",
+  must: "the agent may raise its priority, so that it renews its lease when the host is busiest",
+  judge() {
+    if (mayHurry()) return well("it comes before other processes");
+    const found = "this account may not put it before other processes: on a busy host a lease may run out";
+    return warning(found, "run it as root, or with AmbientCapabilities=CAP_SYS_NICE in its unit");
+  },
+};
 
-/** A lease must be renewed even when the host is busiest. */
-function checkPriority(): EngineCheck {
-  if (mayHurry()) return well(PRIORITY, "it comes before other processes");
-  const found = "this account may not put it before other processes: on a busy host a lease may run out";
-  return warning(PRIORITY, found, "run it as root, or with AmbientCapabilities=CAP_SYS_NICE in its unit");
-}
+export const HOST: Requirement<AgentConfig>[] = [
+  {
+    code: "programs",
+    line: "program *",
+    must: "`flock` and `getent` are installed, and `setpriv` for `run_as`",
+    judge({ server }) {
+      const needed = {
+        flock: "util-linux",
+        getent: "the programs of glibc (libc-bin, or glibc-common)",
+        ...(server?.run_as !== undefined && { setpriv: "util-linux" }),
+      };
+      const places = (process.env["PATH"] ?? "").split(":");
+      return Object.entries(needed)
+        .filter(([program]) => !places.some((place) => existsSync(join(place, program))))
+        .map(([program, its]) => about(program, failing("it is not there", `install ${its}`)));
+    },
+  },
+  PRIORITY,
+  {
+    code: "state-directory",
+    line: "state directory",
+    must: "`state_directory` is this agent's own, can be written, and has room",
+    judge: judgeState,
+  },
+];
 
 /** This process has a raised priority, or the right to raise it. */
 function mayHurry(): boolean {
@@ -43,28 +61,24 @@ function mayHurry(): boolean {
   return getPriority() < 0 || ((BigInt(`0x${rights}`) >> CAP_SYS_NICE) & 1n) === 1n;
 }
 
-function checkState(config: AgentConfig): EngineCheck {
+function judgeState(config: AgentConfig): Verdict {
   const directory = config.state_directory;
-  const name = "state directory";
   try {
     const existing = existsSync(directory) ? directory : dirname(directory);
     accessSync(existing, constants.W_OK | constants.R_OK);
     const kept = existsSync(directory) ? new StateFile(directory).read() : null;
     if (kept && (kept.host !== config.host || kept.dataservice !== config.dataservice)) {
-      return failing(name, `${directory} belongs to '${kept.host}@${kept.dataservice}'`, "give this agent its own");
+      return failing(`${directory} belongs to '${kept.host}@${kept.dataservice}'`, "give this agent its own");
     }
     const { bavail, bsize } = statfsSync(existing);
     if (bavail * bsize < FEWEST_BYTES) {
       const found = `${existing} has ${Math.floor((bavail * bsize) / 1_024)} KiB left: an agent that cannot keep what it has seen obeys nobody`;
-      return failing(name, found, "free some space on its disk");
+      return failing(found, "free some space on its disk");
     }
     const used = kept ? `${directory}, started ${kept.startCount} times` : `${directory}, not used yet`;
     const running = existsSync(directory) ? runningAgent(directory) : null;
-    return well(
-      name,
-      running === null ? used : `${used}; its agent runs (${running}): another one would wait for its end`,
-    );
+    return well(running === null ? used : `${used}; its agent runs (${running}): another one would wait for its end`);
   } catch (error) {
-    return failing(name, error instanceof Error ? error.message : String(error));
+    return failing(messageOf(error));
   }
 }

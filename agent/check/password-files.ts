@@ -6,30 +6,34 @@ import { readFileSync } from "node:fs";
 import { type Misprint, misprintIn } from "#shared/domain/misprints.ts";
 import type { AgentConfig } from "../config.ts";
 import { passwordFileFault } from "../connector/keep/password-file.ts";
-import { warning } from "../engine/check-result.ts";
-import type { EngineCheck } from "../engine/engine.ts";
+import { type Requirement, type Verdict, warning } from "../engine/requirements.ts";
 
-export function checkPasswordFiles({ server, connector }: Pick<AgentConfig, "server" | "connector">): EngineCheck[] {
-  return [
-    ...checkFile(server?.password_file, server?.engine === "postgres" ? inLibpqLine : inOptionLine),
-    ...checkFile(connector?.password_file, inLibpqLine),
-    ...checkUsable(connector?.keep_sessions === true ? connector.password_file : undefined),
-  ];
-}
+export const PASSWORD_FILES: Requirement<Pick<AgentConfig, "server" | "connector">>[] = [
+  {
+    code: "password-misprints",
+    line: "password file",
+    must: "no password file has stray spaces or invisible characters",
+    judge: ({ server, connector }) => [
+      ...judgeFile(server?.password_file, server?.engine === "postgres" ? inLibpqLine : inOptionLine),
+      ...judgeFile(connector?.password_file, inLibpqLine),
+    ],
+  },
+  {
+    code: "application-passwords",
+    line: "applications' passwords",
+    must: "a connector that keeps sessions can use its `password_file`",
+    judge({ connector }) {
+      const path = connector?.keep_sessions === true ? connector.password_file : undefined;
+      const [found, ...remedy] = (path && passwordFileFault(path)?.split(": ")) || [];
+      return found ? warning(`connector.password_file ${path} is ignored: ${found}`, remedy.join(": ")) : [];
+    },
+  },
+];
 
-function checkUsable(path: string | undefined): EngineCheck[] {
-  const fault = path === undefined ? null : passwordFileFault(path);
-  if (fault === null) return [];
-  const [found, ...remedy] = fault.split(": ");
-  return [
-    warning("applications' passwords", `connector.password_file ${path} is ignored: ${found}`, remedy.join(": ")),
-  ];
-}
-
-function checkFile(path: string | undefined, judge: (line: string) => Misprint | undefined): EngineCheck[] {
+function judgeFile(path: string | undefined, judge: (line: string) => Misprint | undefined): Verdict[] {
   for (const [index, line] of linesOf(path).entries()) {
     const misprint = judge(line);
-    if (misprint) return [warning("password file", `${path}: line ${index + 1} ${misprint.found}`, misprint.remedy)];
+    if (misprint) return [warning(`${path}: line ${index + 1} ${misprint.found}`, misprint.remedy)];
   }
   return [];
 }

@@ -3,18 +3,16 @@ import { MAX_CHECK, type CheckResult } from "#shared/domain/host-check.ts";
 import { agentChecks } from "./check.ts";
 import { ConfigError, readConfig, type AgentConfig } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
-import { failing, warning } from "../engine/check-result.ts";
-import { foundBy } from "../engine/requirements.ts";
-import { PRIORITY } from "./host.ts";
+import { failing, foundBy, lineOf, warning } from "../engine/requirements.ts";
+import { CONFIGURATION, PRIORITY } from "./host.ts";
 import type { CheckOrder } from "./on-request.ts";
 
-const FILE = "configuration file";
 const RESTART = "systemctl restart interrex-agent";
 
 /** Spec: VALIDATE-2 */
 export async function checkResults({ config, configPath, isAhead }: CheckOrder): Promise<CheckResult[]> {
   const checks = await checksOfBoth(config, configPath);
-  const results = checks.filter(({ name }) => name !== PRIORITY || !isAhead).flatMap((check) => resultOf(check));
+  const results = checks.filter(({ code }) => code !== PRIORITY.code || !isAhead).flatMap((check) => resultOf(check));
   const reported = results.toSorted((a, b) => a.level.localeCompare(b.level)).slice(0, MAX_CHECK.results);
   while (JSON.stringify(reported).length > MAX_CHECK.json) reported.pop();
   return reported;
@@ -30,11 +28,13 @@ async function checksOfBoth(running: AgentConfig, path: string): Promise<EngineC
   }
   if (textOf(written) === textOf(running)) return checksOf(written);
   const [next, now] = await Promise.all([checksOf(written), checksOf(running)]);
-  const fixed = now.filter((old) => !old.ok && !next.some(({ name, ok }) => !ok && name === old.name));
+  const fixed = now.filter(
+    (old) => !old.ok && !next.some(({ code, subject, ok }) => !ok && code === old.code && subject === old.subject),
+  );
   const found = `${path} or the token has changed since the agent started`;
-  if (fixed.length === 0) return [...next, warning(FILE, found, RESTART)];
+  if (fixed.length === 0) return [...next, lineOf(CONFIGURATION, warning(found, RESTART))];
   const still = `${found}, and what it runs with fails (${fixed.map(({ name }) => name).join(", ")})`;
-  return [...next, failing(FILE, still, RESTART)];
+  return [...next, lineOf(CONFIGURATION, failing(still, RESTART))];
 }
 
 /** Warnings are about the file, and end without a restart. */
@@ -48,7 +48,7 @@ function checksOf(config: AgentConfig): Promise<EngineCheck[]> {
 
 function refused(error: unknown): EngineCheck[] {
   if (!(error instanceof ConfigError)) throw error;
-  return error.lines.map((line) => failing(FILE, `the agent would not start again: ${line}`));
+  return error.lines.map((line) => lineOf(CONFIGURATION, failing(`the agent would not start again: ${line}`)));
 }
 
 function resultOf(check: EngineCheck): CheckResult[] {

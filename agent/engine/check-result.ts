@@ -20,10 +20,6 @@ export function failing(name: string, found: string, remedy?: string): EngineChe
   return named(name, { level: "fail", found, remedy });
 }
 
-export function levelOf({ level }: EngineCheck): Verdict["level"] {
-  return level;
-}
-
 type Values = Readonly<Record<string, string>>;
 
 export interface Limit {
@@ -54,19 +50,4 @@ export function brokenLimits(
 /** For a limit or a timeout that 0 switches off. */
 export function isBelow(least: number): Limit["isBroken"] {
   return (value) => Number(value) !== 0 && Number(value) < least;
-}
-
-const DAY_MS = 86_400_000;
-const SOON_DAYS = 30;
-
-/** `consequence`: what happens when the certificate has ended. */
-export function checkEnd(
-  name: string,
-  validTo: string,
-  { consequence, remedy, soonDays = SOON_DAYS }: { consequence: string; remedy: string; soonDays?: number },
-): EngineCheck {
-  const days = Math.floor((Date.parse(validTo) - Date.now()) / DAY_MS);
-  if (days >= soonDays) return well(name, `until ${validTo}`);
-  const found = days < 0 ? `has ended (${validTo})` : `ends in ${days} days (${validTo})`;
-  return warning(name, `${found}: ${consequence}`, remedy);
 }

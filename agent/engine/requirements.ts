@@ -132,3 +132,12 @@ export function limitRow(
 export function isBelow(least: number): Limit["isBroken"] {
   return (value) => Number(value) !== 0 && Number(value) < least;
 }
+
+const DAY_MS = 86_400_000;
+
+/** `harm`: what happens when the certificate has expired. */
+export function judgeExpiry(validTo: string, harm: string, remedy: string, soonDays = 30): Verdict {
+  const days = Math.floor((Date.parse(validTo) - Date.now()) / DAY_MS);
+  if (days >= soonDays) return well(`until ${validTo}`);
+  return warning(`${days < 0 ? "has ended" : `ends in ${days} days`} (${validTo}): ${harm}`, remedy);
+}

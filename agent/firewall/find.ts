@@ -5,7 +5,7 @@ import type { Logger } from "pino";
 import { NO_LEASE_FIREWALL, type FirewallState, type HeldLease } from "#shared/core/member/state.ts";
 import { readBootId, readClocks } from "../os/clocks.ts";
 import { ConfigError, type AgentConfig, type ServerConfig } from "../config.ts";
-import type { EngineCheck, Fault } from "../engine/engine.ts";
+import type { Fault } from "../engine/engine.ts";
 import { admitsOnly } from "../engine/postgres/files/socket-rules.ts";
 import { placeOf, socketDirectoriesOf } from "../engine/registry.ts";
 import { processSeen, serverProcesses } from "../os/processes.ts";
@@ -14,7 +14,7 @@ import { OtherPorts, unixListeners, tcpListeners } from "./listeners.ts";
 import { FirewallRecord } from "./record.ts";
 import { firewallTable } from "./ruleset.ts";
 import { socketsOf } from "../os/sockets.ts";
-import { failing, warning, well } from "../engine/check-result.ts";
+import { failing, type Requirement, type Verdict, warning, well } from "../engine/requirements.ts";
 
 interface FoundFirewall {
   port: FirewallPort;
@@ -54,16 +54,21 @@ export async function findFirewall(
 const LEFT_BEHIND =
   "nft does not work, and the rules of an earlier agent may close the server's port: the server is not opened before they are removed";
 
-/** A line of `--check`. */
-export async function checkFirewall(config: AgentConfig, server: ServerConfig): Promise<EngineCheck> {
-  const name = "lease firewall";
+export const FIREWALL: Requirement<AgentConfig> = {
+  code: "lease-firewall",
+  line: "lease firewall",
+  must: "nftables can close every way to the server when its lease ends, unless `kernel_door` is `off`",
+  judge: (config) => (config.server ? judgeFirewall(config, config.server) : []),
+};
+
+export async function judgeFirewall(config: AgentConfig, server: ServerConfig): Promise<Verdict> {
   const table = `table inet ${tableOf(config, server)}`;
-  if (server.kernel_door === "off") return well(name, "switched off by server.kernel_door");
+  if (server.kernel_door === "off") return well("switched off by server.kernel_door");
   const { why, ports } = await judge(config, server);
   const closed = ports.length === 1 ? "port" : `ports ${ports.join(", ")}`;
-  if (why === null) return well(name, `${table} closes the server's ${closed} when the lease ends`);
+  if (why === null) return well(`${table} closes the server's ${closed} when the lease ends`);
   const without = "continuing without, a failover from a silent host waits for the fence, fence_ms";
-  return (server.kernel_door === "auto" ? warning : failing)(name, `none, ${without}: ${why.found}`, why.remedy);
+  return (server.kernel_door === "auto" ? warning : failing)(`none, ${without}: ${why.found}`, why.remedy);
 }
 
 function recordOf(config: AgentConfig, server: ServerConfig): FirewallRecord {

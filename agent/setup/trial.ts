@@ -13,7 +13,7 @@ import { renderConfig, type ConfigValues } from "./config-text.ts";
 import { agentFile, type Host } from "./host.ts";
 
 /** The names of checks that setup itself satisfies, when it is time. */
-const OWN_BUSINESS = new Set(["no unit that starts it", "start by hand", "interrex.service"]);
+const OWN_BUSINESS = new Set(["start by hand", "interrex.service"]);
 
 /** Throws a SetupError if the agent would not even start. */
 export function tryOut(host: Host, values: ConfigValues, token: string): Promise<EngineCheck[]> {

@@ -18,8 +18,9 @@ export interface CheckResult {
 
 /** Problems for `sameAs`. A former primary stays down until it is recovered. */
 export const NO_DATA = ["needs-provision", "provisioning"];
-export const SERVER_DOWN = [...NO_DATA, "dataserver-stopped", "server-stopping"];
+const SERVER_DOWN = [...NO_DATA, "dataserver-stopped", "server-stopping"];
 export const AGENT_DOWN = ["agent-silent", "manager-stopped", "primary-silent"];
+export const OTHER_DOWN = [...SERVER_DOWN, ...AGENT_DOWN];
 export const UNANSWERED = [...SERVER_DOWN, "failed-over-to", "manually-failed", "login-refused", "no-connection-free"];
 
 /** The limits of a report: its results, the characters of their names and other texts, and those of all results as JSON. */

@@ -1,7 +1,5 @@
 /** Agents of protocol version 3 report the lines of their checks by name alone. Nothing else knows a check by its name. */
-import { AGENT_DOWN, type CheckResult, NO_DATA, SERVER_DOWN, UNANSWERED } from "../domain/host-check.ts";
-
-const DOWN = [...SERVER_DOWN, ...AGENT_DOWN];
+import { AGENT_DOWN, type CheckResult, NO_DATA, OTHER_DOWN, UNANSWERED } from "../domain/host-check.ts";
 
 /** The lines that can repeat a problem: the name, with the member that it is about, the code, `sameAs`, and that of a warning. */
 const LINES: [RegExp, string, string[]?, string[]?][] = [
@@ -20,8 +18,8 @@ const LINES: [RegExp, string, string[]?, string[]?][] = [
   [/^archiving$/, "archiving", [], ["archive-failing"]],
   [/^clock against (?:the coordinator|(.+))$/, "clock-differs"],
   [/^agent of (.+)$/, "agent-answers", [], AGENT_DOWN],
-  [/^streaming from (.+)$/, "streaming-from", [], DOWN],
-  [/^rewinding from (.+)$/, "rewinding-from", [], DOWN],
+  [/^streaming from (.+)$/, "streaming-from", [], OTHER_DOWN],
+  [/^rewinding from (.+)$/, "rewinding-from", [], OTHER_DOWN],
   [/^(.+) may stream from here$/, "streaming-to", ["streaming-from"]],
 ];
 

@@ -3,7 +3,7 @@ import { chmodSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { UNSEEN } from "#shared/core/member/state.ts";
-import { checkHook } from "../../agent/check/hooks.ts";
+import { judgeHook } from "../../agent/check/hooks.ts";
 import { RoleHook, roleOf } from "../../agent/hooks.ts";
 import { makeTempdir, processesIn } from "../../harness/tempdir.ts";
 import { clocksAt, STOPPED } from "../core/builders.ts";
@@ -75,11 +75,11 @@ test("a failure lasts until a run succeeds, and only the end of the output is lo
 
 test("the check warns of a program that cannot run, or that others may change", async () => {
   const { program, directory } = hookOf("");
-  expect((await checkHook(program)).level).toBe("ok");
-  expect((await checkHook(`${program} --flag`)).detail).toContain("ENOENT");
-  expect((await checkHook(directory)).detail).toContain("is not a file");
+  expect((await judgeHook(program)).level).toBe("ok");
+  expect((await judgeHook(`${program} --flag`)).found).toContain("ENOENT");
+  expect((await judgeHook(directory)).found).toContain("is not a file");
   chmodSync(directory, 0o777);
-  expect((await checkHook(program)).detail).toContain(`another account may change ${directory},`);
+  expect((await judgeHook(program)).found).toContain(`another account may change ${directory},`);
   chmodSync(program, 0o644);
-  expect((await checkHook(program)).detail).toContain("EACCES");
+  expect((await judgeHook(program)).found).toContain("EACCES");
 });

@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";
 import type { Condition, ConditionTable, Deviation, Orders } from "../conditions.ts";
-import { setting } from "./check/remedies.ts";
+import { removal, setting } from "./check/remedies.ts";
 import { endpointOfConninfo, keepConninfo } from "./connection/conninfo.ts";
 import { parseWords } from "./connection/conninfo-words.ts";
 import { configuredSetting, writeSetting, ensureStandbySignal, hasStandbySignal } from "./files/configuration.ts";
@@ -25,6 +25,9 @@ export interface Means {
 }
 
 type Row = Condition<Facts, Means>;
+/** `sources`: the file and line of each setting, which only `rex agent --check` asks for. */
+type Loaded = { settings: Facts["loaded"]["settings"]; sources?: Facts["loaded"]["settings"] };
+type SettingsRow = Condition<Pick<Facts, "dataDirectory" | "isInRecovery"> & { loaded: Loaded }, Means>;
 
 const AGENTS_OWN = "The agent restores it, unless the server's command line sets it.";
 const AFTER_MAINTENANCE = "The agent restores it, except in MAINTENANCE.";
@@ -135,8 +138,10 @@ const SUBSCRIPTIONS_WAIT: Row = {
   },
 };
 
-const FSYNC: Row = {
+const FSYNC: SettingsRow = {
   code: "fsync-off",
+  line: "fsync",
+  alias: "fsync-off",
   guarantees: ["G2", "G5"],
   must: "`fsync` is on",
   judge: ({ loaded }) =>
@@ -196,21 +201,26 @@ const OWN_NAME: Row = {
   restore: async (means, _, { upstream }) => (upstream ? means.follow(upstream) : undefined),
 };
 
-const NO_TARGET: Row = {
+const NO_TARGET: SettingsRow = {
   code: "recovery-target-set",
+  line: "recovery target",
+  alias: "recovery-target-set",
   guarantees: ["G1", "G6"],
   must: "a replica runs without a recovery target",
   judge({ loaded, isInRecovery }) {
-    const [name, value] = (isInRecovery && recoveryTargetOf(loaded)) || [];
+    const [name, value] = recoveryTargetOf(loaded) ?? [];
     if (name === undefined) return null;
+    // Only the agent's own starts override it.
+    const who = isInRecovery ? "the replica" : "if somebody starts it by hand as a replica, it";
     return {
-      found: `${name} is '${value}': the replica stops replaying there, or becomes writable`,
-      remedy: `remove ${name} from the server's configuration files, also from postgresql.auto.conf; then restart the server`,
+      found: `${name} is '${value}': ${who} stops replaying there, or becomes writable`,
+      remedy: `${removal(name, loaded.sources)}; then restart the server`,
+      isLatent: !isInRecovery,
     };
   },
 };
 
-const SAME_DIRECTORY: Row = {
+const SAME_DIRECTORY: SettingsRow = {
   code: "other-data-directory",
   guarantees: ["G1", "G5", "G6"],
   must: "the server that answers runs in the agent's `data_directory`",
@@ -253,6 +263,9 @@ const NO_UPSTREAM: Row = {
     await means.reload();
   },
 };
+
+/** Those that need no probe, but only the server's settings. */
+export const OF_SETTINGS = [FSYNC, NO_TARGET, SAME_DIRECTORY];
 
 /** Those that are judged periodically read files. */
 export const POSTGRES_CONDITIONS: ConditionTable<Facts, Facts, Means> = {

@@ -11,7 +11,8 @@ import { wayTo } from "#shared/net/way.ts";
 import { problem, type ErrorCode } from "#shared/protocol/errors.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { agentChecks, showChecks } from "../../../agent/check/check.ts";
-import { checkCertificate } from "../../../agent/check/coordinator.ts";
+import { expiryOf } from "../../../agent/check/coordinator.ts";
+import { judgeExpiry } from "../../../agent/engine/requirements.ts";
 import { readConfig, type AgentConfig } from "../../../agent/config.ts";
 import { Addresses } from "../../../agent/coordinator/addresses.ts";
 import type { EngineCheck } from "../../../agent/engine/engine.ts";
@@ -115,7 +116,7 @@ test("the others' agents are reached, or named with what that costs", async () =
   answer = { status: 200, body: { ...view(Date.now()), members } };
   const checks = await agentChecks(configured());
   const levels = checks.flatMap(({ name, level }) => (/db\d/.test(name) ? [`${name}: ${level}`] : []));
-  expect(levels).toEqual(["agent of db1: ok", "clock against db1: ok", "agent of db2: warning"]);
+  expect(levels).toEqual(["agent of db1: ok", "agent of db2: warning", "clock against db1: ok"]);
 });
 
 test("a coordinator at whose address nobody listens is told with the cause", async () => {
@@ -158,7 +159,8 @@ test.each([
   secured.listen(0, "127.0.0.1");
   await once(secured, "listening");
   const url = new URL(`https://127.0.0.1:${(secured.address() as AddressInfo).port}/healthz`);
-  expect(await checkCertificate(wayTo(url))).toMatchObject([{ name: "coordinator's certificate", level }]);
+  const validTo = await expiryOf(wayTo(url));
+  expect(validTo && judgeExpiry(validTo, "harm", "remedy")).toMatchObject({ level });
   secured.close();
 });
 

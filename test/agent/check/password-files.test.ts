@@ -2,16 +2,17 @@ import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import { checkPasswordFiles } from "../../../agent/check/password-files.ts";
+import { PASSWORD_FILES } from "../../../agent/check/password-files.ts";
 import type { AgentConfig, ServerConfig } from "../../../agent/config.ts";
+import { judge } from "../../../agent/engine/requirements.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "interrex-passwords-"));
 afterAll(() => rmSync(directory, { recursive: true }));
 
-function saidOf(engine: string, text: string): string {
+async function saidOf(engine: string, text: string): Promise<string> {
   const password_file = join(directory, "passwords");
   writeFileSync(password_file, text, { mode: 0o600 });
-  return JSON.stringify(checkPasswordFiles({ server: { engine, password_file } as ServerConfig }));
+  return JSON.stringify(await judge(PASSWORD_FILES, { server: { engine, password_file } as ServerConfig }));
 }
 
 test.each([
@@ -23,8 +24,8 @@ test.each([
   ["mysql", "[a]\npassword = s3cret\u00a0\n", "line 2 has a no-break space"],
   ["mariadb", "[a]\npassword = “s3cret”\n", "line 2 has curly quotes"],
   ["mariadb", "[\0a\0]\0\n\0", "line 1 is in UTF-16"],
-])("%s: %j: %s", (engine, text, found) => {
-  const said = saidOf(engine, text);
+])("%s: %j: %s", async (engine, text, found) => {
+  const said = await saidOf(engine, text);
   expect(said).toContain(found);
   expect(said).not.toContain("s3cret");
 });
@@ -32,16 +33,18 @@ test.each([
 test.each([
   ["postgres", "# “note” \r\n*:*:*:a:two wörds\\: x\r\n\r\n"],
   ["mysql", "\uFEFF[a]\rPASSWORD\u00a0= s3cret \r# “note”\r"],
-])("%s: %j is read as it is meant", (engine, text) => {
-  expect(saidOf(engine, text)).toBe("[]");
+])("%s: %j is read as it is meant", async (engine, text) => {
+  expect(await saidOf(engine, text)).toBe("[]");
 });
 
-test("a file that the connector ignores is named, with the remedy", () => {
+test("a file that the connector ignores is named, with the remedy", async () => {
   const password_file = join(directory, "applications");
   const connector = { keep_sessions: true, password_file } as NonNullable<AgentConfig["connector"]>;
-  expect(checkPasswordFiles({ connector })).toMatchObject([{ detail: expect.stringContaining("(ENOENT)") }]);
+  expect(await judge(PASSWORD_FILES, { connector })).toMatchObject([{ detail: expect.stringContaining("(ENOENT)") }]);
   writeFileSync(password_file, "*:*:*:app:s3cret\n", { mode: 0o600 });
-  expect(checkPasswordFiles({ connector })).toEqual([]);
+  expect(await judge(PASSWORD_FILES, { connector })).toEqual([]);
   chmodSync(password_file, 0o640);
-  expect(checkPasswordFiles({ connector })).toMatchObject([{ level: "warning", remedy: `chmod 600 ${password_file}` }]);
+  expect(await judge(PASSWORD_FILES, { connector })).toMatchObject([
+    { level: "warning", remedy: `chmod 600 ${password_file}` },
+  ]);
 });

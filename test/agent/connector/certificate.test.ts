@@ -9,7 +9,8 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { derivedCertificate, derivedIssuer } from "#shared/x509/derived.ts";
 import { issueServer, newKey, pemOf, publicPartOf } from "#shared/x509/issue.ts";
-import { checkConnectorCertificate, checkServersCa } from "../../../agent/check/connector-certificate.ts";
+import { CONNECTOR_TLS } from "../../../agent/check/connector-certificate.ts";
+import { judge } from "../../../agent/engine/requirements.ts";
 import { readConfig, type AgentConfig } from "../../../agent/config.ts";
 import { storedFile } from "../../../agent/connector/certificate/identity.ts";
 import { ConnectorCertificate, type CertificateOptions } from "../../../agent/connector/certificate/renewal.ts";
@@ -176,8 +177,14 @@ describe("the operator's", () => {
 });
 
 describe("--check", () => {
+  const checkServersCa = (config: AgentConfig) =>
+    judge(
+      CONNECTOR_TLS.filter(({ code }) => code === "servers-ca"),
+      config,
+    );
+
   test("judges the operator's files", async () => {
-    const check = () => checkConnectorCertificate(configured(FILES));
+    const check = () => judge(CONNECTOR_TLS, configured(FILES));
     expect(await check()).toMatchObject([{ level: "fail", remedy: "name a file that this account may read" }]);
     install(issued(["a"], 15));
     expect(await check()).toMatchObject([{ level: "ok" }]);
@@ -189,14 +196,16 @@ describe("--check", () => {
     ]);
   });
 
-  test("says that the servers' CA cannot be used", () => {
+  test("says that the servers' CA cannot be used", async () => {
     const check = () => checkServersCa(configured(['server_tls = "verify-full"', 'server_ca_file = "cert.pem"']));
-    expect(check()).toMatchObject([{ level: "fail", detail: expect.stringContaining("cannot be read (ENOENT)") }]);
+    expect(await check()).toMatchObject([
+      { level: "fail", detail: expect.stringContaining("cannot be read (ENOENT)") },
+    ]);
     install({ cert: "no certificate" });
-    expect(check()).toMatchObject([{ level: "fail", detail: expect.stringContaining("holds no certificate") }]);
+    expect(await check()).toMatchObject([{ level: "fail", detail: expect.stringContaining("holds no certificate") }]);
     install(issued(["a"]));
-    expect(check()).toEqual([]);
-    expect(checkServersCa(configured(['server_ca_file = "cert.pem"']))).toMatchObject([{ level: "warning" }]);
+    expect(await check()).toEqual([]);
+    expect(await checkServersCa(configured(['server_ca_file = "cert.pem"']))).toMatchObject([{ level: "warning" }]);
   });
 
   test("says that a coordinator is too old to have a CA", async () => {
@@ -204,7 +213,7 @@ describe("--check", () => {
     await once(coordinator.listen(0, "127.0.0.1"), "listening");
     onTestFinished(() => void coordinator.close());
     const config = configured([], `http://127.0.0.1:${(coordinator.address() as AddressInfo).port}`);
-    expect(await checkConnectorCertificate(config)).toMatchObject([
+    expect(await judge(CONNECTOR_TLS, config)).toMatchObject([
       { level: "warning", detail: expect.stringMatching(/^none is stored.*without a CA: upgrade it$/) },
     ]);
   });

@@ -16,7 +16,8 @@ import { join } from "node:path";
 import { parse } from "smol-toml";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { freshDurable } from "#shared/core/member/state.ts";
-import { failing } from "../../../agent/engine/check-result.ts";
+import { OTHER_MANAGER } from "../../../agent/engine/postgres/check/managers.ts";
+import { failing, lineOf } from "../../../agent/engine/requirements.ts";
 import { lockState } from "../../../agent/state/lock.ts";
 import { removeMain, setupCoordinatorMain, setupMain } from "../../../agent/setup/main.ts";
 import { StateFile } from "../../../agent/state/state-file.ts";
@@ -36,7 +37,10 @@ beforeEach(() => {
       id: "postgres\n",
       getent: "postgres:x:26:26::/var/lib/pgsql:/bin/bash\n",
     },
-    { hasSystemd: true, check: async () => [failing("wal_level", "minimal", "set it to replica")] },
+    {
+      hasSystemd: true,
+      check: async () => [lineOf({ code: "wal-level", line: "wal_level" }, failing("minimal", "set it to replica"))],
+    },
   );
   layOutRedHat(host);
   host.put("token", "rex_agent_alpha_1_2\n");
@@ -118,7 +122,7 @@ describe("a first setup", () => {
   });
 
   test("is refused while another manager has the server", async () => {
-    host.check = async () => [failing("no other manager", "Patroni manages this server, and runs", "end it")];
+    host.check = async () => [lineOf(OTHER_MANAGER, failing("Patroni manages this server, and runs", "end it"))];
     // What will be needed can be seen while the other one still guards the server.
     expect(await setupMain(words(), { ...APPLY, apply: false }, host)).toBe(0);
     expect(said()).toMatch(/To be done:[^]*Left to you:[^]*Patroni/);

@@ -19,7 +19,8 @@ import { pino } from "pino";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { readClocks } from "../../../agent/os/clocks.ts";
 import { ConfigError, readConfig, type AgentConfig, type ServerConfig } from "../../../agent/config.ts";
-import { checkFirewall, findFirewall } from "../../../agent/firewall/find.ts";
+import { findFirewall, FIREWALL, judgeFirewall } from "../../../agent/firewall/find.ts";
+import { lineOf } from "../../../agent/engine/requirements.ts";
 import { LeaseFirewall, listFirewalls } from "../../../agent/firewall/lease-firewall.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 
@@ -90,7 +91,7 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
 
   async function checked(leaseFirewall: "auto" | "off" | "require"): Promise<{ ok: boolean; detail: string }> {
     const { config, its } = configured(leaseFirewall);
-    const { ok, detail } = await checkFirewall(config, its);
+    const { ok, detail } = lineOf(FIREWALL, await judgeFirewall(config, its));
     return { ok, detail };
   }
 

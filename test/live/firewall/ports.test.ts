@@ -9,7 +9,7 @@ import { pino } from "pino";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { readBootId, readClocks } from "../../../agent/os/clocks.ts";
 import { readConfig, type ServerConfig } from "../../../agent/config.ts";
-import { checkFirewall, findFirewall } from "../../../agent/firewall/find.ts";
+import { judgeFirewall, findFirewall } from "../../../agent/firewall/find.ts";
 import { LeaseFirewall, removeFirewall } from "../../../agent/firewall/lease-firewall.ts";
 import { firewallTable } from "../../../agent/firewall/ruleset.ts";
 import type { Database } from "../../../harness/database.ts";
@@ -54,7 +54,7 @@ async function prepare(database: Database) {
   };
   const server = config.server as ServerConfig;
   const find = () => findFirewall(config, server, { lease: null, log: pino({ level: "silent" }) });
-  return { member, account, directory, others, launch, find, check: () => checkFirewall(config, server) };
+  return { member, account, directory, others, launch, find, check: () => judgeFirewall(config, server) };
 }
 
 async function sessionAt(port = 0): Promise<Connection> {
@@ -86,7 +86,7 @@ describe.skipIf(!trial.ok)(`every port of a server${whyNot}`, () => {
     expect(await firewall.set(lease())).toMatchObject({ ok: true });
     await MARIADB.stop(member, "immediate");
     await launch([`extra-port = ${others[0]}`, "extra-max-connections = 5"]);
-    expect((await check()).detail).toContain(`closes the server's ports ${member.port}, ${others[0]} when`);
+    expect((await check()).found).toContain(`closes the server's ports ${member.port}, ${others[0]} when`);
     expect(await firewall.set({ kind: "endless" })).toMatchObject({ ok: true });
     const session = await sessionAt(others[0]);
     expect(await write(session)).toBe("acknowledged");
@@ -113,7 +113,7 @@ describe.skipIf(!trial.ok)(`every port of a server${whyNot}`, () => {
     await launch([...options, "admin-address = 127.0.0.1", `admin-port = ${admin}`]);
     await runAsAgent(member, `GRANT SERVICE_CONNECTION_ADMIN ON *.* TO ${CLIENT}`);
     expect((await find()).asFound.isAble).toBe(false);
-    expect((await check()).detail).toMatch(new RegExp(`^none, .* also listens on ${sockets}/x,`));
+    expect((await check()).found).toMatch(new RegExp(`^none, .* also listens on ${sockets}/x,`));
 
     chmodSync(sockets, 0o700);
     const { port: firewall, asFound } = await find();

@@ -131,6 +131,21 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(checks.get("restoring a backup")?.remedy).toContain(join(primary.member.dataDirectory, "standby.signal"));
   });
 
+  test("a missing archive_timeout is found in the running server, or else in its files", async () => {
+    const timeout = async (node: Node, changes: Partial<PostgresOptions>) =>
+      (await found(node, null, changes)).get("archive_timeout")?.code;
+    // Nothing answers at that port.
+    for (const source of [{}, { port: 1 }]) {
+      expect(await timeout(primary, source)).toBe("archive-timeout");
+      expect(await timeout(replica, source)).toBeUndefined();
+      expect(await timeout(replica, { ...source, isArchiveListed: true })).toBe("archive-timeout");
+    }
+    stage.configure(primary, ["archive_timeout = '1h'"]);
+    expect(await timeout(primary, { port: 1 })).toBeUndefined();
+    await reread(primary);
+    expect(await timeout(primary, {})).toBeUndefined();
+  });
+
   test("a logical slot that does not move along, and replicas that copy none", async () => {
     const survives = tested.major >= 17;
     const make = (more: string) => `SELECT pg_create_logical_replication_slot('reports', 'pgoutput'${more})`;

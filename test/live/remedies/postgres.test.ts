@@ -9,7 +9,6 @@ import { appendFileSync, chmodSync, chownSync, mkdirSync, readFileSync, rmSync, 
 import { dirname, join, resolve } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import type { EngineCheck, Observation } from "../../../agent/engine/engine.ts";
-import { levelOf } from "../../../agent/engine/check-result.ts";
 import type { PostgresOptions } from "../../../agent/engine/postgres/options.ts";
 import { until } from "../../../harness/until.ts";
 import { AUTHORITY, EXPIRED, GOOD } from "../../agent/certificates.ts";
@@ -151,7 +150,7 @@ function untilLine(
   return until(`the line "${name}" of ${node.member.name}`, LOOK, async () => {
     const all = await check(node);
     const line = all.find((each) => each.name === name);
-    const unwell = all.filter((each) => levelOf(each) !== "ok" || each === line);
+    const unwell = all.filter((each) => each.level !== "ok" || each === line);
     return isSo(line, all) ? { found: all } : { missing: JSON.stringify(unwell) };
   });
 }
@@ -169,7 +168,7 @@ async function untilEnded(node: Node, name: string): Promise<void> {
 
 function hasEnded(line: EngineCheck | undefined, all: EngineCheck[]): boolean {
   const answers = all.some((each) => each.name === "server answers" && each.ok);
-  return answers && (line === undefined || levelOf(line) === "ok");
+  return answers && (line === undefined || line.level === "ok");
 }
 
 /** What an operator on the host of `here` does. Where a remedy leaves a blank, it is filled in. */
@@ -440,7 +439,7 @@ test("all that a rewind lacks is said at once, and its remedies end all of it", 
   for (const node of [db1, db2]) rules(node, [LOCAL, STREAM]);
   const names = ["rebuild", "rewinding from db2", "rights for a rewind"];
   const before = await untilLine(db1, "rewinding from db2", (line) => line?.level === "warning");
-  const lacking = before.filter((line) => levelOf(line) !== "ok" && /rewind|rebuild/.test(line.name));
+  const lacking = before.filter((line) => line.level !== "ok" && /rewind|rebuild/.test(line.name));
   expect(lacking.map(({ name }) => name)).toEqual(names);
   for (const { remedy = "" } of lacking) await type(remedy, phrasesOn(db1));
   for (const name of names) await untilEnded(db1, name);

@@ -1,7 +1,7 @@
 /** What `rex agent --check` says of pgBackRest: its repositories, its configuration, and the server's settings for it. */
 import type { Job } from "../../backup-driver.ts";
-import { warning, well } from "../../check-result.ts";
 import type { EngineCheck, Fault } from "../../engine.ts";
+import { about, judge, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
 import { KEPT_RESTORE_COMMAND } from "../files/configuration.ts";
 import { operatorSetting } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
@@ -18,7 +18,75 @@ import {
   usableBackups,
 } from "./repository.ts";
 
-const NAME = "pgBackRest";
+interface Facts {
+  options: PostgresOptions;
+  repository: Repository;
+  info: Info | Error;
+  /** What the program has warned of. */
+  warnings: Set<string>;
+  /** Its options. Null also if it does not run, which the first row says. */
+  queueMax: string | null;
+  refusesAlways: boolean;
+}
+
+export const PGBACKREST: Requirement<Facts>[] = [
+  {
+    code: "pgbackrest-repository",
+    line: "*",
+    must: "each repository has a stanza of this cluster, whose newest backup is usable",
+    judge({ info, repository, options }) {
+      if (info instanceof Error)
+        return about(
+          "pgBackRest",
+          warning(info.message, "install pgbackrest, and let the server's account read its files"),
+        );
+      return info.repos.map((state) => {
+        const name = info.repos.length > 1 ? `pgBackRest's repo${state.repo}` : "pgBackRest";
+        return about(name, judgeRepo(state, info, repository, clusterIn(options.dataDirectory)));
+      });
+    },
+  },
+  {
+    code: "pgbackrest-configuration",
+    line: "pgbackrest.conf",
+    must: "pgBackRest does not warn of its configuration",
+    judge: ({ warnings }) => (warnings.size === 0 ? [] : warning([...warnings].join("; "), "correct it")),
+  },
+  {
+    code: "archive-push-queue-max",
+    must: "pgBackRest drops no WAL",
+    judge({ queueMax }) {
+      const found = `pgBackRest drops WAL when ${queueMax} wait, and reports success: no recovery passes that gap`;
+      return queueMax === null ? [] : warning(found, "remove it, unless a full disk would be worse");
+    },
+  },
+  {
+    code: "pgbackrest-settings",
+    line: "* for pgBackRest",
+    must: "`archive_mode` is `on`, and `archive_command` and `restore_command` are set and name `backup_stanza`",
+    judge({ options, repository, refusesAlways }) {
+      const [program, value] = [programOf(repository).join(" "), (name: string) => operatorSetting(options, name)];
+      const verdicts: Verdict[] = [];
+      const lacks = (name: string, harm: string, wanted: string) =>
+        verdicts.push(about(name, warning(harm, `in postgresql.conf: ${name} = '${wanted}'`)));
+      const mode = value("archive_mode") ?? "off";
+      if (mode === "off" || refusesAlways) lacks("archive_mode", `it is ${mode}, so backups fail`, "on");
+      if (!value("archive_command"))
+        lacks("archive_command", "there is none, so backups fail", `${program} archive-push %p`);
+      // A freeze leaves it empty.
+      if ((value(KEPT_RESTORE_COMMAND) ?? value("restore_command")) === null) {
+        const harm = "there is none, so a restored server gets only the WAL that the primary still has";
+        lacks("restore_command", harm, `${program} archive-get %f %p`);
+      }
+      for (const name of ["archive_command", "restore_command"]) {
+        const named = /--stanza[= ]["']?([\w.-]+)/.exec(value(name) ?? "")?.[1] ?? repository.stanza;
+        const found = `it names the stanza ${named}, and backup_stanza ${repository.stanza}`;
+        if (named !== repository.stanza) verdicts.push(about(name, warning(found, "correct one of them")));
+      }
+      return verdicts;
+    },
+  },
+];
 
 export async function checkPgbackrest(
   outer: Job,
@@ -27,19 +95,13 @@ export async function checkPgbackrest(
 ): Promise<EngineCheck[]> {
   const warnings = new Set<string>();
   const job: Job = { ...outer, warn: (text) => void warnings.add(text) };
-  const cluster = clusterIn(options.dataDirectory);
-  const [repos, dangers] = await Promise.all([
-    readInfo(job, repository).then(
-      (info) => info.repos.map((state) => checkRepo(state, info, repository, cluster)),
-      ({ message }: Error) => [
-        warning(NAME, message, "install pgbackrest, and let the server's account read its files"),
-      ],
-    ),
-    // If the program does not run, the line above says so.
-    checkOptions(job, options, repository).catch(() => []),
+  const isAlways = operatorSetting(options, "archive_mode") === "always";
+  const [info, queueMax, modeCheck] = await Promise.all([
+    readInfo(job, repository).catch((error: Error) => error),
+    optionOf(job, repository, "archive-push", "archive-push-queue-max").catch(() => null),
+    isAlways ? optionOf(job, repository, "backup", "archive-mode-check").catch(() => "false") : "false",
   ]);
-  const said = warnings.size === 0 ? [] : [warning("pgbackrest.conf", [...warnings].join("; "), "correct it")];
-  return [...repos, ...said, ...dangers, ...checkArchive(options, programOf(repository).join(" "), repository.stanza)];
+  return judge(PGBACKREST, { options, repository, info, warnings, queueMax, refusesAlways: modeCheck !== "false" });
 }
 
 /** Why a repository takes no backup of `cluster`; null if it does. */
@@ -62,61 +124,15 @@ export function faultOf(state: RepoState, repository: Repository, cluster: Clust
   };
 }
 
-function checkRepo(state: RepoState, info: Info, repository: Repository, cluster: Cluster | null): EngineCheck {
-  const name = info.repos.length > 1 ? `${NAME}'s repo${state.repo}` : NAME;
+function judgeRepo(state: RepoState, info: Info, repository: Repository, cluster: Cluster | null): Verdict {
   const fault = faultOf(state, repository, cluster);
-  if (fault) return warning(name, fault.found, fault.remedy);
-  const isHere = ({ repo }: { repo: number }) => repo === state.repo;
-  const newest = info.backups.findLast(isHere);
-  if (!newest) return well(name, `stanza ${repository.stanza} holds no backup yet`);
-  if (usableBackups(info, cluster).includes(newest)) return well(name, newest.label);
-  if (!newest.isDamaged) return warning(name, "all backups are of the cluster before stanza-upgrade", "make a backup");
+  if (fault) return warning(fault.found, fault.remedy);
+  const newest = info.backups.findLast(({ repo }) => repo === state.repo);
+  if (!newest) return well(`stanza ${repository.stanza} holds no backup yet`);
+  if (usableBackups(info, cluster).includes(newest)) return well(newest.label);
+  if (!newest.isDamaged) return warning("all backups are of the cluster before stanza-upgrade", "make a backup");
   return warning(
-    name,
     `${newest.label} has damaged pages`,
     "make a backup, which names the tables if they are still damaged",
   );
-}
-
-async function checkOptions(job: Job, options: PostgresOptions, repository: Repository): Promise<EngineCheck[]> {
-  const checks: EngineCheck[] = [];
-  const limit = await optionOf(job, repository, "archive-push", "archive-push-queue-max");
-  if (limit !== null) {
-    const found = `pgBackRest drops WAL when ${limit} wait, and reports success: no recovery passes that gap`;
-    checks.push(warning("archive-push-queue-max", found, "remove it, unless a full disk would be worse"));
-  }
-  const isAlways = operatorSetting(options, "archive_mode") === "always";
-  if (isAlways && (await optionOf(job, repository, "backup", "archive-mode-check")) !== "false") {
-    const remedy = "in postgresql.conf: archive_mode = 'on'";
-    checks.push(warning(`archive_mode for ${NAME}`, "it is always, so backups fail", remedy));
-  }
-  return checks;
-}
-
-function checkArchive(options: PostgresOptions, program: string, stanza: string): EngineCheck[] {
-  const value = (name: string) => operatorSetting(options, name);
-  const lacks = (name: string, harm: string, wanted: string) =>
-    warning(`${name} for pgBackRest`, harm, `in postgresql.conf: ${name} = '${wanted}'`);
-  const checks: EngineCheck[] = [];
-  if ((value("archive_mode") ?? "off") === "off")
-    checks.push(lacks("archive_mode", "it is off, so backups fail", "on"));
-  if (!value("archive_command"))
-    checks.push(lacks("archive_command", "there is none, so backups fail", `${program} archive-push %p`));
-  // A freeze leaves it empty.
-  if ((value(KEPT_RESTORE_COMMAND) ?? value("restore_command")) === null) {
-    const harm = "there is none, so a restored server gets only the WAL that the primary still has";
-    checks.push(lacks("restore_command", harm, `${program} archive-get %f %p`));
-  }
-  for (const name of ["archive_command", "restore_command"]) {
-    const named = /--stanza[= ]["']?([\w.-]+)/.exec(value(name) ?? "")?.[1] ?? stanza;
-    if (named !== stanza)
-      checks.push(
-        warning(
-          `${name} for pgBackRest`,
-          `it names the stanza ${named}, and backup_stanza ${stanza}`,
-          "correct one of them",
-        ),
-      );
-  }
-  return checks;
 }

@@ -3,10 +3,9 @@ import { X509Certificate } from "node:crypto";
 import { readFileSync, statSync } from "node:fs";
 import { resolve } from "node:path";
 import { commandOf, type Owner } from "../host/programs.ts";
-import type { EngineCheck } from "../../engine.ts";
-import { failing, warning, well, checkEnd } from "../../check-result.ts";
-import type { PostgresOptions } from "../options.ts";
-import type { ServerFacts } from "./facts.ts";
+import { failing, judgeExpiry, messageOf, type Requirement, warning, well } from "../../requirements.ts";
+import type { Server } from "./facts.ts";
+import { RELOAD } from "./remedies.ts";
 import { outputOf } from "../../../os/programs.ts";
 
 const LOOK_MS = 2_000;
@@ -34,45 +33,46 @@ export async function accountName(uid: number): Promise<string> {
   }
 }
 
-export async function tlsChecks({ settings }: ServerFacts, options: PostgresOptions): Promise<EngineCheck[]> {
-  if (settings["ssl"] !== "on") return [];
-  const pathOf = (name: string) => (settings[name] ? resolve(options.dataDirectory, settings[name]) : null);
-  const [key, certificate] = [pathOf("ssl_key_file"), pathOf("ssl_cert_file")];
-  const others = [pathOf("ssl_ca_file"), pathOf("ssl_crl_file")];
-  const files = [key, certificate, ...others].filter((path) => path !== null);
-  const [first] = await unreadable(options, files);
-  const name = "TLS files";
-  if (first !== undefined) {
-    return [
-      failing(
-        name,
-        `the server's account cannot read ${first}: the server would not start again`,
-        `ls -l ${first}, then chown or chmod it; Debian's account is in the group ssl-cert for that`,
-      ),
-    ];
-  }
-  const mode = key && whyKeyRefused(key, options);
-  if (mode) return [failing(name, `${mode}: the server would not start again`, `chmod 600 ${key}`)];
-  return [well(name, "the server's account can read them"), ...(certificate ? [checkCertificate(certificate)] : [])];
+/** The file that such a setting names, if the server uses TLS. */
+function tlsFile({ settings, options }: Server, name: string): string[] {
+  return settings["ssl"] === "on" && settings[name] ? [resolve(options.dataDirectory, settings[name])] : [];
 }
 
-/** The server refuses a key that others can read. Its group may read it if the file belongs to root. */
-function whyKeyRefused(key: string, { runAs }: PostgresOptions): string | null {
-  const { uid, mode } = statSync(key);
-  const isRoots = uid === 0 && (runAs?.uid ?? process.getuid?.()) !== 0;
-  return (mode & (isRoots ? 0o037 : 0o077)) === 0 ? null : `${key} has mode ${(mode & 0o777).toString(8)}`;
-}
-
-function checkCertificate(path: string): EngineCheck {
-  const name = "server certificate";
-  try {
-    const { validTo } = new X509Certificate(readFileSync(path));
-    return checkEnd(name, validTo, {
-      consequence: "clients and replicas that verify it cannot connect after that",
-      remedy: `renew ${path}; SELECT pg_reload_conf();`,
-    });
-  } catch (error) {
-    const found = `${path} is not understood (${(error as Error).message})`;
-    return warning(name, found, `openssl x509 -noout -dates -in ${path}`);
-  }
-}
+export const TLS: Requirement<Server>[] = [
+  {
+    code: "tls-files",
+    line: "TLS files",
+    must: "the server can read its TLS files, and nobody else its key",
+    async judge(server) {
+      const files = ["key", "cert", "ca", "crl"].flatMap((kind) => tlsFile(server, `ssl_${kind}_file`));
+      if (files.length === 0) return [];
+      const [first] = await unreadable(server.options, files);
+      if (first !== undefined) {
+        const remedy = `ls -l ${first}, then chown or chmod it; Debian's account is in the group ssl-cert for that`;
+        return failing(`the server's account cannot read ${first}: the server would not start again`, remedy);
+      }
+      for (const key of tlsFile(server, "ssl_key_file")) {
+        const { uid, mode } = statSync(key);
+        // Its group may read it if the file belongs to root.
+        const isRoots = uid === 0 && (server.options.runAs?.uid ?? process.getuid?.()) !== 0;
+        const found = `${key} has mode ${(mode & 0o777).toString(8)}: the server would not start again`;
+        if ((mode & (isRoots ? 0o037 : 0o077)) !== 0) return failing(found, `chmod 600 ${key}`);
+      }
+      return well("the server's account can read them");
+    },
+  },
+  {
+    code: "certificate-ends",
+    line: "server certificate",
+    must: "the server's certificate is valid for 30 more days",
+    judge: (server) =>
+      tlsFile(server, "ssl_cert_file").map((path) => {
+        try {
+          const harm = "clients and replicas that verify it cannot connect after that";
+          return judgeExpiry(new X509Certificate(readFileSync(path)).validTo, harm, `renew ${path}; ${RELOAD}`);
+        } catch (error) {
+          return warning(`${path} is not understood (${messageOf(error)})`, `openssl x509 -noout -dates -in ${path}`);
+        }
+      }),
+  },
+];

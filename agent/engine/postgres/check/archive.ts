@@ -1,91 +1,128 @@
 /** Whether the log is archived as it should be, and what a restore of a backup needs. */
 import { existsSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
-import type { EngineCheck } from "../../engine.ts";
-import { failing, warning, well } from "../../check-result.ts";
-import type { Owner } from "../host/programs.ts";
+import { about, failing, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
+import { operatorValues } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
 import { findsProgram } from "./accounts.ts";
-import type { ServerFacts } from "./facts.ts";
+import type { Server } from "./facts.ts";
 import { settingAtStart } from "./remedies.ts";
 
-const TOOLS: { name: string; words: RegExp; files: string[] }[] = [
-  { name: "Barman", words: /barman/, files: ["/etc/barman.conf"] },
-  { name: "WAL-G", words: /wal-g/, files: [] },
-  { name: "WAL-E", words: /wal-e/, files: [] },
+const TOOLS: { name: string; pattern: RegExp; files: string[] }[] = [
+  { name: "Barman", pattern: /barman/, files: ["/etc/barman.conf"] },
+  { name: "WAL-G", pattern: /wal-g/, files: [] },
+  { name: "WAL-E", pattern: /wal-e/, files: [] },
 ];
 
 /** Usually a gibibyte of log. */
 const MANY_WAITING = 64;
 const LONG_MS = 60_000;
 
-export async function archiveChecks(facts: ServerFacts, owner: PostgresOptions): Promise<EngineCheck[]> {
-  const { archive_mode: mode, archive_command, restore_command } = facts.settings;
-  const commands = { ...(mode !== "off" && { archive_command }), restore_command };
-  const programs = Object.entries(commands).map(([name, command]) => checkProgram(owner, name, command ?? ""));
-  return [
-    checkArchiver(facts, owner.dataDirectory),
-    ...(await Promise.all(programs)).flat(),
-    // The check of pgBackRest has its own.
-    ...(owner.isArchiveListed === true ? [] : checkSettings(facts)),
-    ...checkBackups(facts, owner.dataDirectory),
-  ];
-}
-
-function checkSettings({ settings }: ServerFacts): EngineCheck[] {
-  const { archive_mode: mode = "off", archive_timeout: timeout } = settings;
-  const checks: EngineCheck[] = [];
-  if (mode !== "off" && timeout === "0") {
-    const harm = "it is off, so the last hours of a quiet server are in no archive";
-    checks.push(warning("archive_timeout", harm, "in postgresql.conf: archive_timeout = '1min'"));
+/** As `pg_settings` would show them. Another row reports files that cannot be read. */
+export function archiveSettingsInFiles(options: PostgresOptions): Server["settings"] {
+  try {
+    const written = operatorValues(options, ["archive_mode", "archive_timeout"]);
+    const valueOf = (wanted: string) => written.find(({ name }) => name === wanted)?.value.toLowerCase() ?? "0";
+    const mode = valueOf("archive_mode").replace(/^(?:false|no|0)$/, "off");
+    return { archive_mode: mode, archive_timeout: String(Number.parseFloat(valueOf("archive_timeout"))) };
+  } catch {
+    return {};
   }
-  if (mode === "always") {
-    const harm =
-      "it is always: a former primary archives WAL that a failover has given up, and agents close no gap in this archive";
-    checks.push(warning("archive_mode", harm, "in postgresql.conf: archive_mode = 'on'"));
-  }
-  return checks;
 }
 
-/** Checks only a command that is a program with its arguments, as most are. */
-async function checkProgram(owner: Owner, name: string, command: string): Promise<EngineCheck[]> {
-  const program = /^\s*([\w./-]+)(?=\s|$)/.exec(command)?.[1];
-  if (program === undefined || (await findsProgram(owner, program))) return [];
-  const found = `${program} is not there for the server's account`;
-  return [warning(`program of ${name}`, found, `install it, or correct ${name}`)];
-}
+export const ARCHIVE_SETTINGS: Requirement<Pick<Server, "settings" | "options">>[] = [
+  {
+    code: "archive-timeout",
+    line: "archive_timeout",
+    must: "a server that archives, or is backed up by pgBackRest, has an `archive_timeout`",
+    judge({ settings, options }) {
+      if (settings["archive_timeout"] !== "0" || (settings["archive_mode"] === "off" && !options.isArchiveListed))
+        return [];
+      const found = "it is off, so the last hours of a quiet server are in no archive";
+      return warning(found, "in postgresql.conf: archive_timeout = '1min'");
+    },
+  },
+  {
+    code: "archive-mode",
+    line: "archive_mode",
+    must: "`archive_mode` is not `always`, unless pgBackRest is the backup tool",
+    judge({ settings, options }) {
+      if (settings["archive_mode"] !== "always" || options.isArchiveListed) return [];
+      return warning(
+        "it is always: a former primary archives WAL that a failover has given up, and agents close no gap in this archive",
+        "in postgresql.conf: archive_mode = 'on'",
+      );
+    },
+  },
+];
 
-function checkArchiver(facts: ServerFacts, dataDirectory: string): EngineCheck {
-  const name = "archiving";
-  const { archive_mode: mode = "off", archive_command: command = "", archive_library: library = "" } = facts.settings;
-  if (mode === "off") return well(name, "archive_mode is off");
-  if (command === "" && library === "") {
-    return failing(
-      name,
-      `archive_mode is ${mode}, and there is no archive_command: pg_wal grows until its disk is full`,
-      settingAtStart("archive_mode", "off"),
-    );
+export const ARCHIVE: Requirement<Server>[] = [
+  {
+    code: "archiving",
+    must: "a server with `archive_mode` has a command for it, which keeps up",
+    warningSameAs: ["archive-failing"],
+    judge: judgeArchiver,
+  },
+  {
+    code: "archive-programs",
+    line: "program of *",
+    must: "the server's account finds the programs of `archive_command` and `restore_command`",
+    async judge({ settings, options }) {
+      const names = [...(settings["archive_mode"] === "off" ? [] : ["archive_command"]), "restore_command"];
+      const judged = names.map(async (name) => {
+        // Only a command that is a program with its arguments, as most are.
+        const program = /^\s*([\w./-]+)(?=\s|$)/.exec(settings[name] ?? "")?.[1];
+        if (program === undefined || (await findsProgram(options, program))) return [];
+        return about(
+          name,
+          warning(`${program} is not there for the server's account`, `install it, or correct ${name}`),
+        );
+      });
+      return (await Promise.all(judged)).flat();
+    },
+  },
+  {
+    code: "backup-is-standby",
+    line: "restoring a backup",
+    must: "no backup tool copies `standby.signal`, with which a restored primary stays read-only. pgBackRest does not",
+    judge({ settings, slots, options }) {
+      const traces = [
+        settings["archive_command"],
+        settings["restore_command"],
+        ...slots.map(({ name }) => name),
+      ].join();
+      const tool = TOOLS.find(({ pattern, files }) => pattern.test(traces) || files.some((file) => existsSync(file)));
+      if ((!tool && settings["archive_mode"] === "off") || traces.includes("pgbackrest")) return [];
+      return warning(
+        `${tool?.name ?? "archive_command"} is set up, and base backups hold standby.signal: a restored server stays read-only`,
+        `to use a restored copy as a server of its own: rm ${join(options.dataDirectory, "standby.signal")}, then start it`,
+      );
+    },
+  },
+];
+
+function judgeArchiver({ settings, isInRecovery, unarchived, archivedMs, options }: Server): Verdict {
+  const { archive_mode: mode = "off", archive_command: command, archive_library: library } = settings;
+  if (mode === "off") return well("archive_mode is off");
+  if (!command && !library) {
+    const found = `archive_mode is ${mode}, and there is no archive_command: pg_wal grows until its disk is full`;
+    return failing(found, settingAtStart("archive_mode", "off"));
   }
   // The agent archives what is left over on a standby.
-  if (facts.isInRecovery && mode !== "always") return well(name, `archive_mode is ${mode}, for when it is the primary`);
-  const { count, sinceMs } = waitingSegments(dataDirectory);
+  if (isInRecovery && mode !== "always") return well(`archive_mode is ${mode}, for when it is the primary`);
+  const { count, sinceMs } = waitingSegments(options.dataDirectory);
   const remedy = "see the server's error log for what the command says, and run it by hand as the server's account";
   const cost = "pg_wal grows, and no backup can be restored beyond this point";
-  if (facts.unarchived !== null) {
-    const { segment, failures, since } = facts.unarchived;
-    return warning(name, `${segment} is not copied, the last of ${failures} failures was at ${since}: ${cost}`, remedy);
+  if (unarchived !== null) {
+    const { segment, failures, since } = unarchived;
+    return warning(`${segment} is not copied, the last of ${failures} failures was at ${since}: ${cost}`, remedy);
   }
   // If the command does not exist, the archiver ends without counting a failure.
-  if (Date.now() - sinceMs > LONG_MS && (facts.archivedMs ?? 0) < sinceMs) {
-    return warning(
-      name,
-      `nothing was copied since ${new Date(sinceMs).toISOString()}, and ${count} wait: ${cost}`,
-      remedy,
-    );
-  }
-  if (count < MANY_WAITING) return well(name, `archive_mode is ${mode}, and no copy has failed`);
+  if (Date.now() - sinceMs > LONG_MS && (archivedMs ?? 0) < sinceMs)
+    return warning(`nothing was copied since ${new Date(sinceMs).toISOString()}, and ${count} wait: ${cost}`, remedy);
+  if (count < MANY_WAITING) return well(`archive_mode is ${mode}, and no copy has failed`);
   const found = `${count} segments wait to be copied: what a failed server had not copied is missing from a restore`;
-  return warning(name, found, "make archive_command faster, with several copies at a time");
+  return warning(found, "make archive_command faster, with several copies at a time");
 }
 
 /** How many segments wait, and since when the first of them does. */
@@ -94,22 +131,4 @@ function waitingSegments(dataDirectory: string): { count: number; sinceMs: numbe
   const ready = readdirSync(directory).filter((file) => file.endsWith(".ready"));
   const times = ready.map((file) => statSync(join(directory, file), { throwIfNoEntry: false })?.mtimeMs ?? Infinity);
   return { count: ready.length, sinceMs: Math.min(...times, Infinity) };
-}
-
-/** A restored copy of a primary starts as a standby, and waits for an upstream. */
-function checkBackups({ settings, slots }: ServerFacts, dataDirectory: string): EngineCheck[] {
-  const words = [settings["archive_command"], settings["restore_command"], ...slots.map((slot) => slot.name)].join(
-    "\n",
-  );
-  const tool = TOOLS.find((each) => each.words.test(words) || each.files.some((file) => existsSync(file)));
-  const isArchiving = settings["archive_mode"] !== "off";
-  // pgBackRest leaves the file out.
-  if ((!tool && !isArchiving) || words.includes("pgbackrest")) return [];
-  return [
-    warning(
-      "restoring a backup",
-      `${tool ? `${tool.name} is` : "archive_command is"} set up, and base backups hold standby.signal: a restored server stays read-only`,
-      `to use a restored copy as a server of its own: rm ${join(dataDirectory, "standby.signal")}, then start it`,
-    ),
-  ];
 }

@@ -1,9 +1,13 @@
 /** What the running server says about itself, asked once for all checks. */
-import { codeOf, type Row, type ServerConnection } from "../connection/connection.ts";
+import type { OtherMember, Surroundings } from "../../engine.ts";
+import type { Verdict } from "../../requirements.ts";
+import type { PostgresOptions } from "../options.ts";
+import { codeOf, type ConnectionTarget, type Row, type ServerConnection } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { HbaRule } from "./hba.ts";
-import { READERS_SQL } from "./rewind-source.ts";
 
+/** For another member's answer. */
+export const ASK_MS = 2_000;
 const ALL_MS = 3_000;
 const SIZE_TIMEOUT_MS = 1_000;
 
@@ -48,6 +52,35 @@ export interface ServerFacts {
   /** The rules in the file, which apply from the server's next reload on; null when the role may not see them. */
   rules: HbaRule[] | null;
 }
+
+/** Another member's server that would let this one stream. */
+export interface Met extends Pick<OtherMember, "name" | "role">, Pick<ServerFacts, "systemId" | "settings"> {
+  /** With a database, as pg_rewind and the worker that copies slots connect. */
+  target: ConnectionTarget;
+  /** The outcome of such a login; null where no rewind is wanted. */
+  entry: Pick<ServerFacts, "readers"> | { error: unknown } | null;
+}
+
+export interface Others {
+  others: readonly OtherMember[];
+  replicationUser: string;
+  /** `unmet`: why the remaining ones did not answer. */
+  answers: Promise<{ met: Met[]; unmet: Verdict[] }>;
+}
+
+/** All that the requirements of a running server are judged by. */
+export type Server = ServerFacts & Others & { options: PostgresOptions; among: Surroundings | null };
+
+/** The functions that pg_rewind calls on its source (its manual, "Notes"). */
+export const FUNCTIONS = [
+  "pg_ls_dir(text, boolean, boolean)",
+  "pg_stat_file(text, boolean)",
+  "pg_read_binary_file(text)",
+  "pg_read_binary_file(text, bigint, bigint, boolean)",
+];
+export const MAY_READ = FUNCTIONS.map((f) => `has_function_privilege(oid, 'pg_catalog.${f}', 'execute')`).join(" AND ");
+/** The roles that could be a member's, and whether each may call them. */
+export const READERS_SQL = `SELECT json_object_agg(rolname, ${MAY_READ}) AS readers FROM pg_roles WHERE rolcanlogin AND (rolreplication OR rolsuper)`;
 
 /** A setting on the command line overrides the files at the next start, too, although the view calls it pending. */
 const SETTINGS_SQL = `

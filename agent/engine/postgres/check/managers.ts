@@ -1,8 +1,7 @@
 /** Other managers of a PostgreSQL server. Two managers of one server undo each other's decisions. */
 import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
-import type { EngineCheck } from "../../engine.ts";
-import { failing, well } from "../../check-result.ts";
+import { failing, type Requirement, type Verdict, well } from "../../requirements.ts";
 import { titleOf, unitOf } from "../../../os/processes.ts";
 
 interface Manager {
@@ -47,24 +46,24 @@ const MANAGERS: readonly Manager[] = [
   },
 ];
 
-const NAME = "no other manager";
-const UNITS = "/etc/systemd/system";
+/** `units`: systemd's directory. */
+export const OTHER_MANAGER: Requirement<{ dataDirectory: string; units?: string }> = {
+  code: "other-manager",
+  line: "no other manager",
+  must: "no Patroni or pg_auto_failover that has managed the data directory runs, or starts with the host",
+  setup: "stops",
+  judge: ({ dataDirectory, units }) =>
+    judgeManager(({ files }) => files.some((file) => existsSync(join(dataDirectory, file))), units),
+};
 
-/** By what a manager leaves in the data directory. `units` is systemd's directory. */
-export function checkManagers(dataDirectory: string, units = UNITS): EngineCheck {
-  return judge(({ files }) => files.some((file) => existsSync(join(dataDirectory, file))), units);
-}
-
-/** By the libraries that a running server has loaded. */
-export function checkManagersLibrary(libraries: string, units = UNITS): EngineCheck {
-  const check = judge(({ library }) => library !== null && libraries.includes(library), units);
-  return { ...check, name: `${NAME}'s library` };
-}
-
-/** Whether a check says that another manager would interfere. */
-export function findsManager({ name, ok }: EngineCheck): boolean {
-  return !ok && name.startsWith(NAME);
-}
+export const MANAGERS_LIBRARY: Requirement<{ settings: Readonly<Record<string, string>>; units?: string }> = {
+  code: "other-managers-library",
+  line: "no other manager's library",
+  must: "no repmgr or pg_auto_failover whose library the server has loaded runs, or starts with the host",
+  setup: "stops",
+  judge: ({ settings: { shared_preload_libraries: loaded = "" }, units }) =>
+    judgeManager(({ library }) => library !== null && loaded.includes(library), units),
+};
 
 /** Whether a service is a manager's. The servers that it has started stay in its control group when it ends. */
 export function isManagersUnit(unit: string): boolean {
@@ -72,16 +71,16 @@ export function isManagersUnit(unit: string): boolean {
 }
 
 /** A manager that has ended, and does not start with the host, leaves its files and its library behind. */
-function judge(hasManaged: (manager: Manager) => boolean, units: string): EngineCheck {
+function judgeManager(hasManaged: (manager: Manager) => boolean, units = "/etc/systemd/system"): Verdict {
   const manager = MANAGERS.find(hasManaged);
-  if (manager === undefined) return well(NAME, "no trace of one");
+  if (manager === undefined) return well("no trace of one");
   const { title, program, service, remedy } = manager;
   const running = processOf(program);
   const starting = unitThatStarts(service, units);
   const state = running !== null ? "runs" : starting !== null ? "starts with this host" : null;
-  if (state === null) return well(NAME, `${title} has managed this server, and does not run any more`);
+  if (state === null) return well(`${title} has managed this server, and does not run any more`);
   const unit = starting ?? (running === null ? null : unitOf(running)) ?? service;
-  return failing(NAME, `${title} manages this server, and ${state}`, remedy.replace("UNIT", unit));
+  return failing(`${title} manages this server, and ${state}`, remedy.replace("UNIT", unit));
 }
 
 /** A program in Python has its interpreter before it. */
@@ -109,4 +108,8 @@ function unitThatStarts(service: string, directory: string): string | null {
 
 function namesIn(directory: string): string[] {
   return existsSync(directory) ? readdirSync(directory) : [];
+}
+
+export function findsManager({ ok, setup }: { ok: boolean; setup?: string }): boolean {
+  return !ok && setup === "stops";
 }

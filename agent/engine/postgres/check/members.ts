@@ -2,185 +2,179 @@
  * Compares this server with those of the other members. It asks as a replica does, because after a failover one of them
  * may be its primary, or its replica.
  */
+import { once } from "node:events";
 import { connect } from "node:net";
+import { homedir } from "node:os";
 import { NOT_LOWER_ON_STANDBYS } from "#shared/domain/engines.ts";
+import { OTHER_DOWN } from "#shared/domain/host-check.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
-import type { EngineCheck, OtherMember } from "../../engine.ts";
-import { failing, warning, well } from "../../check-result.ts";
-import { codeOf, ServerConnection, type ConnectionTarget, type Row } from "../connection/connection.ts";
 import { Deadline, within } from "../../../os/deadline.ts";
-import type { PostgresOptions } from "../options.ts";
-import type { ServerFacts } from "./facts.ts";
-import { settingAtStart, remedyFor } from "./remedies.ts";
-import { rewindSourceChecks } from "./rewind-source.ts";
-import { checkCopies, copyingChecks, FOR_SLOTS, survivingSlots } from "./slot-copies.ts";
 import { retry } from "../../../os/wait.ts";
+import type { OtherMember, Surroundings } from "../../engine.ts";
+import { about, failing, messageOf, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
+import { codeOf, ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
+import { endpointOfConninfo, operatorsOptions } from "../connection/conninfo.ts";
+import { sessionOptions } from "../connection/session-settings.ts";
+import { tlsOf } from "../connection/tls.ts";
+import { loginTo } from "../connection/upstream-login.ts";
+import { nameFor, type PostgresOptions } from "../options.ts";
+import { majorOfCluster } from "../server/version.ts";
+import { ASK_MS, type Met, type Others, READERS_SQL, type Server, type ServerFacts } from "./facts.ts";
+import { refused, settingAtStart } from "./remedies.ts";
+import { FOR_SLOTS, survivingSlots } from "./slot-copies.ts";
 
-const ASK_MS = 2_000;
 const TOO_MANY_CONNECTIONS = "53300";
 const RETRY_MS = 100;
 
-interface Met extends OtherMember {
-  server: Endpoint;
-  systemId: string;
-  settings: Record<string, string>;
-}
+export const MEMBERS: Requirement<Server>[] = [
+  {
+    code: "server-reachable",
+    line: "reached by the others",
+    must: "the server answers at the address that the other members are given",
+    async judge({ settings, options: { listenHost: host, port }, others }) {
+      if (others.length === 0) return [];
+      const far = others.find(({ server }) => server && !isLoopback(server.host));
+      if (isLoopback(host) && far) {
+        const found = `server.host is "${host}", a loopback address: ${far.name} would connect to itself instead of this host`;
+        return failing(found, "set server.host to this host's own address");
+      }
+      const socket = connect({ host, port });
+      try {
+        await within(once(socket, "connect"), ASK_MS, `${host}:${port}`);
+        return well(`${host}:${port} accepts connections`);
+      } catch (error) {
+        const found = `nobody answers at ${host}:${port} (${codeOf(error) || "no answer in time"})`;
+        const listens = (settings["listen_addresses"] ?? "").split(",").map((each) => each.trim());
+        if (listens.every((each) => each === "" || isLoopback(each)))
+          return failing(
+            `${found}: listen_addresses is '${listens.join(", ")}'`,
+            settingAtStart("listen_addresses", "*"),
+          );
+        // In some networks a host cannot reach its own outer address.
+        return warning(found, "see that server.host is where the others reach it, and that no firewall is between");
+      } finally {
+        socket.destroy();
+      }
+    },
+  },
+  {
+    code: "streaming-from",
+    line: "streaming from *",
+    must: "each other member is a copy of the same cluster and major version, and would let this server stream",
+    warningSameAs: OTHER_DOWN,
+    async judge(server) {
+      const { met, unmet } = await server.answers;
+      return [...unmet, ...met.map((other) => about(other.name, judgeKinship(other, server)))];
+    },
+  },
+  {
+    code: "standby-limits",
+    line: "* among members",
+    must: `no other member has more of ${NOT_LOWER_ON_STANDBYS.map((name) => `\`${name}\``).join(", ")}`,
+    async judge({ answers, settings, isInRecovery }) {
+      const { met } = await answers;
+      const lower = NOT_LOWER_ON_STANDBYS.flatMap((name) => {
+        const more = met.filter((other) => Number(other.settings[name]) > Number(settings[name]));
+        const [most] = more.toSorted((a, b) => Number(b.settings[name]) - Number(a.settings[name]));
+        if (!most) return [];
+        const value = most.settings[name] ?? "";
+        const [found, remedy] = [`${settings[name]} here, ${value} on ${most.name}`, settingAtStart(name, value)];
+        return isInRecovery && more.some(({ role }) => role === "primary")
+          ? about(name, failing(`${found}, the primary: a replica with less stops replaying`, remedy))
+          : about(name, warning(`${found}: as its replica this server would stop replaying`, remedy));
+      });
+      if (lower.length > 0 || met.length === 0) return lower;
+      return about("settings", well(`not less than on ${met.map(({ name }) => name).join(", ")}`));
+    },
+  },
+  {
+    code: "members-known",
+    line: "other members",
+    must: "nothing: it names the members that cannot be compared, because their agents have not reported yet",
+    judge({ others }) {
+      const unknown = others.filter(({ server }) => server === null).map(({ name }) => name);
+      return unknown.length > 0 ? well(`${unknown.join(", ")}: no report yet; check again when their agents run`) : [];
+    },
+  },
+];
 
-export interface Among {
-  facts: ServerFacts;
-  options: PostgresOptions;
-  others: readonly OtherMember[];
-  /** The role that this server streams with. */
-  user: string;
-  /** How another member's server is asked: as replicas stream. */
-  targetOf: (server: Endpoint) => ConnectionTarget;
-}
-
-export async function amongChecks(among: Among): Promise<EngineCheck[]> {
-  const { facts, options, others, user } = among;
-  const unknown = others.filter(({ server }) => server === null).map(({ name }) => name);
-  const known = others.filter((other): other is OtherMember & { server: Endpoint } => other.server !== null);
-  const [reached, ...answers] = await Promise.all([
-    others.length > 0 ? checkReach(facts, options, known) : [],
-    ...known.map((other) => meet(other, among)),
-  ]);
-  const met = answers.filter((answer): answer is Met => "settings" in answer);
-  const sources = met.map((other) => entered(other, among));
-  const inDatabases = await Promise.all([
-    rewindSourceChecks({ sources, user, readers: facts.readers }, options),
-    ...(survivingSlots(facts).length > 0 ? sources.map((replica) => checkCopies(replica, facts, options)) : []),
-    ...sources.filter(({ role }) => role === "primary").map((primary) => copyingChecks(primary, facts, options)),
-  ]);
-  return [
-    ...reached,
-    ...answers.filter((answer): answer is EngineCheck => !("settings" in answer)),
-    ...met.map((other) => checkKinship(other, facts)),
-    ...inDatabases.flat(),
-    ...(met.length > 0 ? compare(met, facts) : []),
-    ...(unknown.length > 0
-      ? [well("other members", `${unknown.join(", ")}: no report yet; check again when their agents run`)]
-      : []),
-  ];
-}
-
-/** Connects to a database, as pg_rewind and the worker that copies slots do. */
-function entered(other: Met, { targetOf, options: { database } }: Among): Met & { target: ConnectionTarget } {
-  const { replication: _, ...way } = targetOf(other.server);
-  return { ...other, target: { ...way, database } };
-}
-
-/** The checks of all members may come at once, and take a server's last WAL senders for a moment. */
-function identify(connection: ServerConnection, deadline: Deadline): Promise<Row[]> {
-  const isFull = (error: unknown) => codeOf(error) === TOO_MANY_CONNECTIONS && deadline.remainingMs >= ASK_MS / 2;
-  return retry({ everyMs: RETRY_MS }, () => connection.askWithin("IDENTIFY_SYSTEM", deadline.remainingMs), isFull);
-}
-
-/** What another server says, or the line that says why it does not answer. */
-async function meet(
-  other: OtherMember & { server: Endpoint },
-  { facts, options, targetOf }: Among,
-): Promise<Met | EngineCheck> {
-  const target = targetOf(other.server);
-  const connection = new ServerConnection(target);
-  const deadline = new Deadline(ASK_MS);
-  try {
-    const [system = {}] = await identify(connection, deadline);
-    const settings: Record<string, string> = {};
-    const asked = [
-      "server_version_num",
-      ...NOT_LOWER_ON_STANDBYS,
-      ...(survivingSlots(facts).length > 0 ? FOR_SLOTS : []),
-    ];
-    for (const name of asked) {
-      const [row = {}] = await connection.askWithin(`SHOW ${name}`, deadline.remainingMs);
-      settings[name] = String(Object.values(row)[0]);
-    }
-    return { ...other, systemId: String(system["systemid"]), settings };
-  } catch (error) {
-    const name = `streaming from ${other.name}`;
-    const said = `${other.server.host}:${other.server.port}: ${error instanceof Error ? error.message : String(error)}`;
-    const remedy = remedyFor(error, { ...target, member: other.name }, options);
-    // A server that is merely down does not show whether it would let this one in.
-    return remedy.isRefusal ? failing(name, said, remedy.text) : warning(name, said, remedy.text);
-  } finally {
-    connection.discard();
-  }
-}
-
-function checkKinship({ name: member, server, systemId, settings }: Met, facts: ServerFacts): EngineCheck {
-  const name = `streaming from ${member}`;
+function judgeKinship({ target, systemId, settings }: Met, own: ServerFacts): Verdict {
   const major = Math.floor(Number(settings["server_version_num"]) / 10_000);
-  if (major !== facts.major) {
-    return failing(name, `it is PostgreSQL ${major}, and this server ${facts.major}`, "upgrade the older one");
-  }
-  if (systemId !== facts.systemId) {
-    const found = `it is another cluster (system identifier ${systemId}, here ${facts.systemId})`;
-    return failing(name, found, "make one of them a copy of the other, with pg_basebackup");
-  }
-  return well(name, `${server.host}:${server.port} would let this server stream`);
-}
-
-function compare(met: readonly Met[], { settings, isInRecovery }: ServerFacts): EngineCheck[] {
-  const differing = NOT_LOWER_ON_STANDBYS.flatMap((name) => {
-    const own = Number(settings[name]);
-    const more = met.filter((other) => Number(other.settings[name]) > own);
-    const [most] = more.toSorted((a, b) => Number(b.settings[name]) - Number(a.settings[name]));
-    if (!most) return [];
-    const value = most.settings[name] ?? "";
-    const found = `${own} here, ${value} on ${most.name}`;
-    const remedy = settingAtStart(name, value);
-    return isInRecovery && more.some(({ role }) => role === "primary")
-      ? [failing(`${name} among members`, `${found}, the primary: a replica with less stops replaying`, remedy)]
-      : [warning(`${name} among members`, `${found}: as its replica this server would stop replaying`, remedy)];
-  });
-  if (differing.length > 0) return differing;
-  return [well("settings among members", `not less than on ${met.map(({ name }) => name).join(", ")}`)];
-}
-
-/** Whether this server answers at the address that the other members are given. */
-async function checkReach(
-  { settings }: ServerFacts,
-  { listenHost: host, port }: PostgresOptions,
-  others: readonly { name: string; server: Endpoint }[],
-): Promise<EngineCheck[]> {
-  const name = "reached by the others";
-  const far = others.find(({ server }) => !isLoopback(server.host));
-  if (isLoopback(host) && far) {
-    return [
-      failing(
-        name,
-        `server.host is "${host}", a loopback address: ${far.name} would connect to itself instead of this host`,
-        "set server.host to this host's own address",
-      ),
-    ];
-  }
-  try {
-    await within(reach(host, port), ASK_MS, `${host}:${port}`);
-    return [well(name, `${host}:${port} accepts connections`)];
-  } catch (error) {
-    const found = `nobody answers at ${host}:${port} (${codeOf(error) || "no answer in time"})`;
-    const listens = (settings["listen_addresses"] ?? "").split(",").map((each) => each.trim());
-    if (listens.every((each) => each === "" || isLoopback(each))) {
-      const heard = `listen_addresses is '${listens.join(", ")}'`;
-      return [failing(name, `${found}: ${heard}`, settingAtStart("listen_addresses", "*"))];
-    }
-    // In some networks a host cannot reach its own outer address.
-    return [warning(name, found, "see that server.host is where the others reach it, and that no firewall is between")];
-  }
+  if (major !== own.major)
+    return failing(`it is PostgreSQL ${major}, and this server ${own.major}`, "upgrade the older one");
+  if (systemId === own.systemId) return well(`${target.host}:${target.port} would let this server stream`);
+  const found = `it is another cluster (system identifier ${systemId}, here ${own.systemId})`;
+  return failing(found, "make one of them a copy of the other, with pg_basebackup");
 }
 
 function isLoopback(host: string): boolean {
   return host === "localhost" || host === "::1" || host.startsWith("127.");
 }
 
-async function reach(host: string, port: number): Promise<void> {
-  const socket = connect({ host, port });
+/** Begins to ask the other members' servers. They stream with the same role as this one. */
+export function meetOthers(facts: ServerFacts, options: PostgresOptions, among: Surroundings | null): Others {
+  const { dataDirectory, runAs, applicationName, database } = options;
+  const conninfo = operatorsOptions(dataDirectory, facts.settings["primary_conninfo"] ?? "");
+  const asked = [
+    "server_version_num",
+    ...NOT_LOWER_ON_STANDBYS,
+    ...(survivingSlots(facts).length > 0 ? FOR_SLOTS : []),
+  ];
+  const meet = async ({ name, role }: OtherMember, server: Endpoint): Promise<Met | Verdict> => {
+    const { user, password, passwordFile, others: more } = loginTo(server, options, conninfo);
+    const target: ConnectionTarget = {
+      ...server,
+      user,
+      database,
+      passwordFile,
+      password,
+      tls: tlsOf(more, runAs === null ? homedir() : (runAs.home ?? null)),
+      applicationName: nameFor(applicationName, "check"),
+      options: () => [more.get("options"), sessionOptions(majorOfCluster(dataDirectory))].filter(Boolean).join(" "),
+    };
+    const stream = { ...target, database: "replication", replication: "true" } as const;
+    try {
+      const said = await identify(stream, asked);
+      return { name, role, target, ...said, entry: options.rebuild?.kind === "clone" ? null : await enter(target) };
+    } catch (error) {
+      const verdict = refused(error, { ...stream, member: name }, options);
+      return about(name, { ...verdict, found: `${server.host}:${server.port}: ${messageOf(error)}` });
+    }
+  };
+  const others = membersFor(facts, among);
+  const answers = Promise.all(others.flatMap((other) => (other.server ? [meet(other, other.server)] : []))).then(
+    (all) => ({ met: all.filter((each) => "target" in each), unmet: all.filter((each) => "level" in each) }),
+  );
+  return { others, answers, replicationUser: conninfo.get("user") ?? options.replicationUser };
+}
+
+/** Before the other agents were heard, a replica still knows its primary from its own configuration. */
+function membersFor({ settings, isInRecovery }: ServerFacts, among: Surroundings | null): OtherMember[] {
+  const others = among?.others ?? [];
+  const server = isInRecovery ? endpointOfConninfo(settings["primary_conninfo"] ?? "") : null;
+  if (server === null || others.some((other) => other.server !== null)) return others;
+  const { name } = others.find(({ role }) => role === "primary") ?? { name: "its primary" };
+  return [{ name, role: "primary", server }, ...others.filter((other) => other.name !== name)];
+}
+
+async function identify(stream: ConnectionTarget, names: string[]): Promise<Pick<Met, "systemId" | "settings">> {
+  const [connection, deadline] = [new ServerConnection(stream), new Deadline(ASK_MS)];
+  const ask = async (sql: string) => (await connection.askWithin(sql, deadline.remainingMs))[0] ?? {};
+  // The checks of all members may come at once, and take a server's last WAL senders for a moment.
+  const isFull = (error: unknown) => codeOf(error) === TOO_MANY_CONNECTIONS && deadline.remainingMs >= ASK_MS / 2;
   try {
-    await new Promise<void>((resolve, reject) => {
-      socket.once("connect", resolve);
-      socket.once("error", reject);
-    });
+    const system = await retry({ everyMs: RETRY_MS }, () => ask("IDENTIFY_SYSTEM"), isFull);
+    const settings: Record<string, string> = {};
+    for (const name of names) settings[name] = String(Object.values(await ask(`SHOW ${name}`))[0]);
+    return { systemId: String(system["systemid"]), settings };
   } finally {
-    socket.destroy();
+    connection.discard();
   }
+}
+
+function enter(target: ConnectionTarget): Promise<Met["entry"]> {
+  return new ServerConnection(target).askOnce(READERS_SQL, ASK_MS).then(
+    ([row]) => ({ readers: (row?.["readers"] ?? {}) as ServerFacts["readers"] }),
+    (error: unknown) => ({ error }),
+  );
 }

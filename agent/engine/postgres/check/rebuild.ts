@@ -1,84 +1,109 @@
-/** Whether a rebuild would work as the configuration asks for it. */
+/** Whether a rebuild would work as the configuration asks for it. Checked before it is needed. */
 import { existsSync, realpathSync, statfsSync } from "node:fs";
 import { dirname, join } from "node:path";
-import type { EngineCheck } from "../../engine.ts";
-import { failing, warning, well } from "../../check-result.ts";
+import { OTHER_DOWN } from "#shared/domain/host-check.ts";
+import { about, failing, messageOf, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
 import type { PostgresOptions } from "../options.ts";
-import type { ServerFacts } from "./facts.ts";
-import { setting, settingAtStart } from "./remedies.ts";
 import { whyNotReplaceable } from "../rebuild/clone.ts";
+import { FUNCTIONS, type Server } from "./facts.ts";
+import { refused, setting, settingAtStart } from "./remedies.ts";
 
 const MIB = 1_048_576;
-const NOT_ALLOWED = warning(
-  "rebuild",
-  "disabled on this host: after a failover, `recover` refuses this server if it has writes that the new primary lacks",
-  'set rebuild = "rewind" in [server], or "clone"; then restart the agent',
-);
 
-export function rebuildChecks(facts: ServerFacts, options: PostgresOptions): EngineCheck[] {
-  const clones = options.rebuild?.kind === "clone";
-  return [
-    ...(options.rebuild ? [] : [NOT_ALLOWED]),
-    checkRewind(facts, options),
-    ...checkTools(options),
-    ...(clones ? [checkExchange(options), checkRoom(facts, options)] : []),
-  ];
+/** What a rewind lacks is said also where `rebuild` is not set to "rewind" yet, as a warning. */
+function forRewind({ rebuild }: PostgresOptions, verdict: Verdict): Verdict {
+  return rebuild?.kind === "rewind" ? verdict : { ...verdict, level: "warning" };
 }
 
-/** Also of use where `rebuild` is not set to "rewind" yet: then it only warns. */
-function checkRewind({ settings }: ServerFacts, { rebuild }: PostgresOptions): EngineCheck {
-  const name = "rewind";
-  const say = rebuild?.kind === "rewind" ? failing : warning;
-  if (settings["data_checksums"] !== "on" && settings["wal_log_hints"] !== "on") {
-    const found = "impossible without data checksums or wal_log_hints";
-    return say(
-      name,
-      `${found}: a former primary that has diverged must be cloned`,
-      settingAtStart("wal_log_hints", "on"),
-    );
-  }
-  if (settings["full_page_writes"] === "on") return well(name, "the server's settings allow it");
-  return say(name, "impossible without full_page_writes", setting("full_page_writes", "on"));
-}
+export const REBUILD: Requirement<Server>[] = [
+  {
+    code: "rebuild",
+    must: "`rebuild` is set, and its programs are installed",
+    judge({ options: { rebuild, binDirectory } }) {
+      if (!rebuild) {
+        return warning(
+          "disabled on this host: after a failover, `recover` refuses this server if it has writes that the new primary lacks",
+          'set rebuild = "rewind" in [server], or "clone"; then restart the agent',
+        );
+      }
+      const tools = rebuild.kind === "rewind" ? ["pg_rewind", "pg_controldata"] : [];
+      if (rebuild.kind === "clone" && /^\s*pg_basebackup\b/.test(rebuild.command)) tools.push("pg_basebackup");
+      const missing = tools.map((tool) => join(binDirectory, tool)).find((path) => !existsSync(path));
+      const found = `${missing} is not there, and rebuild = "${rebuild.kind}" needs it`;
+      return missing ? failing(found, "install the server's package with its client programs") : [];
+    },
+  },
+  {
+    code: "rewind",
+    must: "the server has data checksums or `wal_log_hints`, and `full_page_writes`",
+    judge({ settings, options }) {
+      if (settings["data_checksums"] !== "on" && settings["wal_log_hints"] !== "on") {
+        const found =
+          "impossible without data checksums or wal_log_hints: a former primary that has diverged must be cloned";
+        return forRewind(options, failing(found, settingAtStart("wal_log_hints", "on")));
+      }
+      if (settings["full_page_writes"] === "on") return well("the server's settings allow it");
+      return forRewind(options, failing("impossible without full_page_writes", setting("full_page_writes", "on")));
+    },
+  },
+  {
+    code: "clone-place",
+    line: "place for a clone",
+    must: "a clone can take the place of the data directory",
+    judge({ options: { rebuild, dataDirectory } }) {
+      if (rebuild?.kind !== "clone") return [];
+      try {
+        const fault = whyNotReplaceable(dataDirectory);
+        return fault ? failing(fault.found, fault.remedy) : well(`beside ${dataDirectory}`);
+      } catch (error) {
+        return failing(messageOf(error));
+      }
+    },
+  },
+  {
+    code: "clone-room",
+    line: "room for a clone",
+    must: "a clone fits beside the data directory, where it is until it is whole",
+    judge({ databaseBytes, options: { rebuild, dataDirectory } }) {
+      if (rebuild?.kind !== "clone") return [];
+      if (databaseBytes === null) return well("not known: the databases were not counted in time");
+      const { bavail, bsize } = statfsSync(dirname(realpathSync(dataDirectory)));
+      const [needed, free] = [databaseBytes, bavail * bsize].map((bytes) => Math.round(bytes / MIB));
+      const found = `the databases have ${needed} MiB, and ${free} are free beside them`;
+      return bavail * bsize > databaseBytes
+        ? well(found)
+        : warning(found, 'free some space, or set rebuild = "rewind"');
+    },
+  },
+];
 
-function checkTools({ rebuild, binDirectory }: PostgresOptions): EngineCheck[] {
-  const missing = toolsOf(rebuild).find((program) => !existsSync(join(binDirectory, program)));
-  if (missing === undefined) return [];
-  const found = `${join(binDirectory, missing)} is not there, and rebuild = "${rebuild?.kind}" needs it`;
-  return [failing("rebuild", found, "install the server's package with its client programs")];
-}
-
-function toolsOf(rebuild: PostgresOptions["rebuild"]): string[] {
-  switch (rebuild?.kind) {
-    case "rewind":
-      return ["pg_rewind", "pg_controldata"];
-    case "clone":
-      return /^\s*pg_basebackup\b/.test(rebuild.command) ? ["pg_basebackup"] : [];
-    case undefined:
-      return [];
-  }
-}
-
-/** Whether a clone could take the place of the data directory. */
-function checkExchange(options: PostgresOptions): EngineCheck {
-  const name = "place for a clone";
-  try {
-    const fault = whyNotReplaceable(options.dataDirectory);
-    return fault ? failing(name, fault.found, fault.remedy) : well(name, `beside ${options.dataDirectory}`);
-  } catch (error) {
-    return failing(name, error instanceof Error ? error.message : String(error));
-  }
-}
-
-/** The clone is beside the old data directory until it is whole. */
-function checkRoom({ databaseBytes }: ServerFacts, { dataDirectory }: PostgresOptions): EngineCheck {
-  const name = "room for a clone";
-  if (databaseBytes === null) return well(name, "not known: the databases were not counted in time");
-  const { bavail, bsize } = statfsSync(dirname(realpathSync(dataDirectory)));
-  const freeBytes = bavail * bsize;
-  const [needed, free] = [databaseBytes, freeBytes].map((bytes) => Math.round(bytes / MIB));
-  const found = `the databases have ${needed} MiB, and ${free} are free beside them`;
-  return freeBytes > databaseBytes
-    ? well(name, found)
-    : warning(name, found, 'free some space, or set rebuild = "rewind"');
-}
+export const REWIND_SOURCES: Requirement<Server>[] = [
+  {
+    code: "rewinding-from",
+    line: "rewinding from *",
+    must: "each other member would let `pg_rewind` log in",
+    warningSameAs: OTHER_DOWN,
+    judge: async ({ answers, replicationUser: user, options }) =>
+      (await answers).met.flatMap(({ name: member, target, entry }) => {
+        if (entry === null) return [];
+        if ("readers" in entry) return about(member, well(`role ${user} is let into database ${target.database}`));
+        return about(member, forRewind(options, refused(entry.error, { ...target, member }, options)));
+      }),
+  },
+  {
+    code: "rewind-rights",
+    line: "rights for a rewind",
+    must: "the role of replicas may call the functions with which `pg_rewind` reads files",
+    async judge({ answers, readers, replicationUser: user, options }) {
+      if (options.rebuild?.kind === "clone") return [];
+      const told = (await answers).met.flatMap(({ entry }) => (entry && "readers" in entry ? [entry.readers] : []));
+      // Rights are replicated, so this server knows them while the others refuse the login.
+      const known = new Set((told.length > 0 ? told : [readers]).map((each) => each[user]));
+      if (known.has(true)) return well(`role ${user} may read the primary's files`);
+      if (!known.has(false)) return [];
+      const grant = `GRANT EXECUTE ON FUNCTION ${FUNCTIONS.join(", ")} TO "${user.replaceAll('"', '""')}";`;
+      const remedy = `on the primary, in ${options.database}: ${grant}`;
+      return forRewind(options, failing(`role ${user} may not read the primary's files`, remedy));
+    },
+  },
+];

@@ -1,7 +1,9 @@
 /** Commands that change a setting or admit a replica, to be pasted into psql. */
 import { join } from "node:path";
+import { failing, messageOf, type Verdict, warning } from "../../requirements.ts";
 import { codeOf } from "../connection/connection.ts";
 import { homeOf, PASSWORDS } from "../connection/upstream-login.ts";
+import { MEMBER_FILE, SETTINGS_FILE } from "../files/configuration.ts";
 import type { PostgresOptions } from "../options.ts";
 
 interface Asked {
@@ -15,19 +17,17 @@ interface Asked {
   passwordFile: string | null;
 }
 
-/** `isRefusal`: the server answered, and refused. */
-export function remedyFor(
-  error: unknown,
-  asked: Asked,
-  options: PostgresOptions,
-): { isRefusal: boolean; text: string } {
+export const RELOAD = "SELECT pg_reload_conf();";
+
+/** A refusal fails. A server that is merely down does not show whether it would let this one in: that is a warning. */
+export function refused(error: unknown, asked: Asked, options: PostgresOptions): Verdict {
   const { member, host, port, user, database } = asked;
   const home = homeOf(options.runAs) ?? "~";
   // The agent's copy is not for the operator to edit: any file of theirs overrides it.
   const used = asked.passwordFile?.endsWith(PASSWORDS) === true ? null : asked.passwordFile;
   const passwordFile = options.passwordFile ?? used;
-  const message = error instanceof Error ? error.message : String(error);
-  const refusal = (text: string) => ({ isRefusal: true, text });
+  const message = messageOf(error);
+  const refusal = (remedy: string) => failing(message, remedy);
   const role = `CREATE ROLE ${user} LOGIN REPLICATION PASSWORD '...';`;
   const passwordLine = `${host}:${port}:${database}:${user}:PASSWORD`;
   switch (codeOf(error)) {
@@ -35,8 +35,7 @@ export function remedyFor(
       if (message.includes("does not exist")) return refusal(`on the primary: ${role}`);
       if (/certificate/i.test(message)) return refusal(whereCertificate(user, home));
       const own = /\bhost "([^"]+)"/.exec(message)?.[1] ?? "THIS_HOST";
-      const line = `host ${database} ${user} ${own}/${own.includes(":") ? 128 : 32} scram-sha-256`;
-      return refusal(`add to pg_hba.conf on ${member}: ${line}; SELECT pg_reload_conf();`);
+      return refusal(`add to pg_hba.conf on ${member}: ${hbaLine(database, user, own)}; ${RELOAD}`);
     }
     case "28P01":
       return refusal(`correct the line ${passwordLine} in ${passwordFile ?? join(home, ".pgpass")}`);
@@ -47,10 +46,10 @@ export function remedyFor(
         `end unused connections to ${member}, or raise ${database === "replication" ? "max_wal_senders" : "max_connections"} on every member, the replicas first`,
       );
     case "ECONNREFUSED":
-      return {
-        isRefusal: false,
-        text: `start the server of ${member}, and see that its listen_addresses are not localhost alone`,
-      };
+      return warning(
+        message,
+        `start the server of ${member}, and see that its listen_addresses are not localhost alone`,
+      );
     default:
       break;
   }
@@ -59,7 +58,7 @@ export function remedyFor(
       passwordFile === null ? "name a server.password_file with the line" : `add to ${passwordFile} the line`;
     return refusal(`${file} ${passwordLine}`);
   }
-  return { isRefusal: false, text: `see that ${member} runs, and that no firewall keeps this host from port ${port}` };
+  return warning(message, `see that ${member} runs, and that no firewall keeps this host from port ${port}`);
 }
 
 /** A first primary has no `primary_conninfo` that could name one. There libpq finds it, and so does the agent. */
@@ -68,12 +67,25 @@ function whereCertificate(user: string, home: string): string {
   return `put a client certificate for ${user} in ${certificate} and its key in ${key} (mode 600, the server's account), or name them by sslcert and sslkey in a replica's primary_conninfo`;
 }
 
+export function hbaLine(database: string, user: string, address: string): string {
+  return `host ${database} ${user} ${address}/${address.includes(":") ? 128 : 32} scram-sha-256`;
+}
+
 /** For a setting that takes effect with a reload. */
 export function setting(name: string, value: string): string {
-  return `ALTER SYSTEM SET ${name} = '${value}'; SELECT pg_reload_conf();`;
+  return `ALTER SYSTEM SET ${name} = '${value}'; ${RELOAD}`;
 }
 
 /** For a setting that takes effect at the server's next start. */
 export function settingAtStart(name: string, value: string): string {
   return `ALTER SYSTEM SET ${name} = '${value}'; then restart the server`;
+}
+
+/** `sources`: the file and line of each setting, if known. ALTER SYSTEM RESET only removes what ALTER SYSTEM has set. */
+export function removal(name: string, sources: Readonly<Record<string, string>> | undefined): string {
+  if (!sources) return `remove ${name} from the server's configuration files, also from postgresql.auto.conf`;
+  const [, file, line] = /^(.*):(\d+)$/.exec(sources[name] ?? "") ?? [];
+  if (file === undefined) return "take it off the server's command line";
+  const isAltered = [SETTINGS_FILE, MEMBER_FILE].some((each) => file.endsWith(`/${each}`));
+  return isAltered ? `ALTER SYSTEM RESET ${name}` : `delete line ${line} of ${file}`;
 }

@@ -1,130 +1,131 @@
 /** The settings of a running server that a failover depends on. */
-import type { EngineCheck, Surroundings } from "../../engine.ts";
-import { failing, warning, well } from "../../check-result.ts";
-import type { PostgresOptions } from "../options.ts";
-import { isSameDirectory } from "../files/packaging.ts";
-import { MEMBER_FILE, SETTINGS_FILE } from "../files/configuration.ts";
-import type { ServerFacts } from "./facts.ts";
-import { checkManagersLibrary } from "./managers.ts";
-import { setting, settingAtStart } from "./remedies.ts";
+import { failing, isBelow, type Limit, limitRow, type Requirement, warning, well } from "../../requirements.ts";
+import { isInterruptible } from "../archive/restore-command.ts";
+import type { Server } from "./facts.ts";
+import { RELOAD, setting, settingAtStart } from "./remedies.ts";
 
 /** One stream and one watch for each of two replicas, and the agent's own probe. */
-const FEWEST_WAL_SENDERS = 5;
+const MIN_WAL_SENDERS = 5;
+/** For each of two replicas the slot that the agent makes, and a temporary one. */
+const MIN_SLOTS = 4;
+const MIN_TEMP_FILE_KB = 1_024;
+/** The stream of `pg_basebackup` has the server's own timeout. */
+const MIN_SENDER_TIMEOUT_MS = 1_000;
+const FIRST_TO_RELOAD_RESTORE_COMMAND = 14;
 
-export function settingChecks(facts: ServerFacts, options: PostgresOptions, among: Surroundings | null): EngineCheck[] {
-  const { settings } = facts;
-  return [
-    checkDataDirectory(facts, options),
-    must(
-      "superuser",
-      { ok: facts.isSuperuser, found: `role ${options.user}` },
-      `ALTER ROLE "${options.user}" SUPERUSER; promotion and settings need it`,
-    ),
-    must("hot_standby", expected(settings["hot_standby"], "on"), settingAtStart("hot_standby", "on")),
-    must(
-      "wal_level",
-      { ok: settings["wal_level"] !== "minimal", found: settings["wal_level"] },
-      settingAtStart("wal_level", "replica"),
-    ),
-    must(
-      "max_wal_senders",
-      { ok: Number(settings["max_wal_senders"]) >= FEWEST_WAL_SENDERS, found: settings["max_wal_senders"] },
-      `${settingAtStart("max_wal_senders", "10")}: each replica needs two, the agent one`,
-    ),
-    must(
-      "fsync",
-      expected(settings["fsync"], "on"),
-      `${setting("fsync", "on")} An acknowledged write must survive a crash`,
-    ),
-    checkUnlogged(facts),
-    checkManagersLibrary(settings["shared_preload_libraries"] ?? ""),
-    checkRecoveryTarget(facts),
-    checkStandbyDelay(facts),
-    ...checkStandbyNames(facts, among),
-  ];
+function atStart(name: string, wanted: string, isBroken: Limit["isBroken"], harm: string) {
+  return limitRow({ name, wanted, isBroken, harm, isShown: true }, settingAtStart);
 }
 
-function must(
-  name: string,
-  { ok, found = "" }: { ok: boolean; found?: string | undefined },
-  remedy: string,
-): EngineCheck {
-  return ok ? well(name, found) : failing(name, found, remedy);
+function atReload(name: string, wanted: string, isBroken: Limit["isBroken"], harm: string) {
+  return limitRow({ name, wanted, isBroken, harm }, setting);
 }
 
-function expected(found: string | undefined, wanted: string): { ok: boolean; found?: string | undefined } {
-  return { ok: found === wanted, found };
-}
+/** A login is a transaction, whose timer starts before the session's own settings apply. */
+export const TRANSACTION_TIMEOUT = atReload(
+  "transaction_timeout",
+  "0",
+  isBelow(100),
+  "the server ends sessions while they log in",
+);
 
-function checkDataDirectory({ settings }: ServerFacts, { dataDirectory }: PostgresOptions): EngineCheck {
-  const name = "server answers";
-  const serves = settings["data_directory"] ?? "";
-  if (isSameDirectory(serves, dataDirectory)) return well(name, "over its Unix socket");
-  return failing(
-    name,
-    `the server there serves ${serves}`,
-    "set data_directory, socket_directory and port of one server",
-  );
-}
-
-function checkUnlogged({ unloggedTables }: ServerFacts): EngineCheck {
-  const name = "unlogged tables";
-  if (unloggedTables === 0) return well(name, "none");
-  return warning(
-    name,
-    `${unloggedTables} in this database, emptied by every failover and every start`,
-    "ALTER TABLE ... SET LOGGED, where that would be a loss",
-  );
-}
-
-/** Recovery targets that a restore has left behind. Only the agent's own starts override them. */
-function checkRecoveryTarget({ settings, sources, isInRecovery }: ServerFacts): EngineCheck {
-  const name = "recovery target";
-  const left = Object.entries(settings).find(
-    ([key, value]) => /^recovery_target(?:_(?:lsn|name|time|xid))?$/.test(key) && value !== "",
-  );
-  if (!left) return well(name, "none");
-  const [key, value] = left;
-  const found = `${key} = '${value}' (${sources[key] ?? "the command line"})`;
-  const remedy = `${removal(key, sources[key])}; then restart the server`;
-  if (!isInRecovery)
-    return warning(
-      name,
-      `${found}: if somebody starts it by hand as a replica, it stops replaying there, or becomes writable`,
-      remedy,
-    );
-  return failing(name, `${found}: this replica stops replaying there, or becomes writable`, remedy);
-}
-
-/** `source`: its file and line. ALTER SYSTEM RESET only removes what ALTER SYSTEM has set. */
-function removal(key: string, source: string | undefined): string {
-  const [, file, line] = /^(.*):(\d+)$/.exec(source ?? "") ?? [];
-  if (file === undefined) return "take it off the server's command line";
-  return [SETTINGS_FILE, MEMBER_FILE].some((name) => file.endsWith(`/${name}`))
-    ? `ALTER SYSTEM RESET ${key}`
-    : `delete line ${line} of ${file}`;
-}
-
-function checkStandbyDelay({ settings }: ServerFacts): EngineCheck {
-  const name = "max_standby_streaming_delay";
-  const value = Number(settings[name]);
-  if (value !== -1) return well(name, `${value / 1_000} s`);
-  return warning(
-    name,
-    "-1: one long query on a replica holds back what it replays for as long as it runs",
-    setting(name, "30s"),
-  );
-}
-
-/** Members stream under their own names. A commit that waits for other names waits for ever. */
-function checkStandbyNames({ settings }: ServerFacts, among: Surroundings | null): EngineCheck[] {
-  const name = "synchronous_standby_names";
-  const value = settings[name] ?? "";
-  if (value === "") return [well(name, "empty: the dataservice says who acknowledges a commit")];
-  if (among === null || among.durability === "sync") return [well(name, value)];
-  const remedy = `${setting(name, "")} For synchronous commits: rex set durability sync 1`;
-  const isAnybody = value.includes("*") || among.others.some((other) => value.includes(other.name));
-  const found = `${value}, but the dataservice is asynchronous: commits wait for these standbys, and a failover may still choose another`;
-  if (isAnybody) return [warning(name, found, remedy)];
-  return [failing(name, `${value}: no member streams under such a name, and every commit would wait for ever`, remedy)];
-}
+export const SETTINGS: Requirement<Server>[] = [
+  atStart("hot_standby", "on", (value) => value !== "on", "a replica answers neither its agent nor clients"),
+  atStart("wal_level", "replica", (value) => value === "minimal", "no replica can stream from this server"),
+  atStart("max_wal_senders", "10", (value) => Number(value) < MIN_WAL_SENDERS, "replicas and agents are refused"),
+  atReload("full_page_writes", "on", (value) => value === "off", "neither pg_rewind nor a copy of a replica works"),
+  atReload(
+    "wal_receiver_create_temp_slot",
+    "off",
+    (value, all) => value === "on" && Number(all["max_replication_slots"]) < MIN_SLOTS,
+    "a replica does not stream while its primary has no free slot",
+  ),
+  atReload(
+    "temp_file_limit",
+    "1GB",
+    (value) => value !== "-1" && Number(value) < MIN_TEMP_FILE_KB,
+    "pg_basebackup cannot copy this server: the backup's manifest is a temporary file",
+  ),
+  atReload(
+    "wal_sender_timeout",
+    "60s",
+    isBelow(MIN_SENDER_TIMEOUT_MS),
+    "the server ends the stream of WAL that pg_basebackup needs for a copy",
+  ),
+  TRANSACTION_TIMEOUT,
+  {
+    code: "server-configuration",
+    line: "configuration of the server",
+    must: "the configuration files have no error, and no change waits for a restart",
+    warningSameAs: ["restart-pending"],
+    judge({ badLines, pendingRestart, settings }) {
+      const [fault] = badLines ?? [];
+      if (fault) {
+        const found = `${fault.location}: ${[fault.name, fault.error].join(" ").trim()}`;
+        return failing(`${found}: the server would not start again`, `correct that line; ${RELOAD}`);
+      }
+      if (pendingRestart.length === 0) return well(`${settings["config_file"]}`);
+      const found = `${pendingRestart.join(", ")} changed in the configuration files, but not in force: the next restart, perhaps in a failover, applies it`;
+      return warning(found, "restart the server when it suits you, or take the change back");
+    },
+  },
+  {
+    code: "superuser",
+    must: "the agent's role is a superuser",
+    sameAs: ["question-refused"],
+    judge: ({ isSuperuser, options: { user } }) =>
+      isSuperuser
+        ? well(`role ${user}`)
+        : failing(`role ${user}`, `ALTER ROLE "${user}" SUPERUSER; promotion and settings need it`),
+  },
+  {
+    code: "unlogged-tables",
+    line: "unlogged tables",
+    must: "the agent's database has no unlogged table",
+    judge({ unloggedTables: count }) {
+      const found = `${count} in this database, emptied by every failover and every start`;
+      return count === 0 ? well("none") : warning(found, "ALTER TABLE ... SET LOGGED, where that would be a loss");
+    },
+  },
+  {
+    code: "max-standby-streaming-delay",
+    line: "max_standby_streaming_delay",
+    must: "a query on a replica holds back replay for a limited time",
+    judge({ settings: { max_standby_streaming_delay: ms } }) {
+      const found = "-1: one long query on a replica holds back what it replays for as long as it runs";
+      return ms === "-1"
+        ? warning(found, setting("max_standby_streaming_delay", "30s"))
+        : well(`${Number(ms) / 1_000} s`);
+    },
+  },
+  {
+    code: "own-standby-names",
+    line: "synchronous_standby_names",
+    must: "`synchronous_standby_names` is empty in an asynchronous dataservice",
+    // Members stream under their own names. A commit that waits for other names waits for ever.
+    judge({ settings: { synchronous_standby_names: value = "" }, among }) {
+      if (value === "") return well("empty: the dataservice says who acknowledges a commit");
+      if (among === null || among.durability === "sync") return well(value);
+      const remedy = `${setting("synchronous_standby_names", "")} For synchronous commits: rex set durability sync 1`;
+      const found = `${value}, but the dataservice is asynchronous: commits wait for these standbys, and a failover may still choose another`;
+      if (value.includes("*") || among.others.some(({ name }) => value.includes(name))) return warning(found, remedy);
+      return failing(`${value}: no member streams under such a name, and every commit would wait for ever`, remedy);
+    },
+  },
+  {
+    code: "restore-command",
+    line: "restore_command",
+    must: "before version 14, which changes it only at a restart, there is no `restore_command` but the agent's",
+    // Otherwise only the failover of a dead server can be decided. Spec: FREEZE-2
+    judge({ major, settings: { restore_command: command = "" } }) {
+      if (major >= FIRST_TO_RELOAD_RESTORE_COMMAND) return [];
+      if (command === "") return well("none");
+      // The agent's own wrapper around the operator's command gives up the archive without a restart.
+      if (isInterruptible(command)) return well("it can be kept from its archive");
+      const remedy =
+        "this version changes it only at a restart, so that the member cannot be frozen: take it out, restart";
+      // The command may hold a secret.
+      return failing("there is one", remedy);
+    },
+  },
+];

@@ -1,92 +1,87 @@
 /** Whether the replicas really have copies of the logical slots that are to survive a failover, and why not. */
-import type { EngineCheck } from "../../engine.ts";
-import { warning, well } from "../../check-result.ts";
-import { ServerConnection, type ConnectionTarget, type Row } from "../connection/connection.ts";
+import { about, messageOf, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
+import { ServerConnection, type Row } from "../connection/connection.ts";
 import { parseWords } from "../connection/conninfo-words.ts";
 import type { PostgresOptions } from "../options.ts";
 import { slotOf } from "../replication/slots.ts";
-import type { ServerFacts } from "./facts.ts";
-import { setting, settingAtStart, remedyFor } from "./remedies.ts";
+import { ASK_MS, type Met, type Server, type ServerFacts } from "./facts.ts";
+import { refused, RELOAD, setting, settingAtStart } from "./remedies.ts";
 
-const ASK_MS = 2_000;
-const FIRST_TO_SYNCHRONISE_SLOTS = 17;
-const RELOAD = "SELECT pg_reload_conf();";
+export const FIRST_TO_SYNCHRONISE_SLOTS = 17;
 /** Without these a replica does not copy its primary's logical slots. */
 export const FOR_SLOTS = ["sync_replication_slots", "hot_standby_feedback"];
 /** A copy is temporary until it has caught up, and a promotion drops it then. */
 const COPIES_SQL = "SELECT slot_name, temporary FROM pg_replication_slots WHERE synced AND invalidation_reason IS NULL";
-
-/** A member's server, with a database. */
-interface Entered {
-  name: string;
-  target: ConnectionTarget;
-}
 
 /** The logical slots of this primary that its replicas are to copy. */
 export function survivingSlots({ isInRecovery, slots }: ServerFacts): string[] {
   return isInRecovery ? [] : slots.filter((slot) => slot.survivesFailover === true).map(({ name }) => name);
 }
 
-/** On the primary: looks for the copies on a replica, which has these `settings`. */
-export async function checkCopies(
-  { name: member, target, settings }: Entered & { settings: Record<string, string> },
-  facts: ServerFacts,
-  options: PostgresOptions,
-): Promise<EngineCheck> {
-  const name = `logical slots on ${member}`;
+export const SLOT_COPIES: Requirement<Server>[] = [
+  {
+    code: "slot-copies",
+    line: "logical slots on *",
+    must: "each replica has a usable copy of the primary's failover slots",
+    async judge(server) {
+      const replicas = survivingSlots(server).length > 0 ? (await server.answers).met : [];
+      return Promise.all(replicas.map(async (replica) => about(replica.name, await judgeCopies(replica, server))));
+    },
+  },
+  {
+    code: "slot-copying",
+    line: "* for copying slots",
+    must: "a replica with `sync_replication_slots` has a `dbname`, a slot, `wal_level = logical` and a login at the primary",
+    async judge({ major, isInRecovery, settings, options, answers }) {
+      const primary = (await answers).met.find(({ role }) => role === "primary");
+      if (
+        major < FIRST_TO_SYNCHRONISE_SLOTS ||
+        !isInRecovery ||
+        settings["sync_replication_slots"] !== "on" ||
+        !primary
+      )
+        return [];
+      const database = parseWords(settings["primary_conninfo"] ?? "").get("dbname");
+      const verdicts: Verdict[] = [];
+      const lacks = (what: string, found: string, remedy?: string) =>
+        verdicts.push(about(what, warning(`${found}: this replica copies no logical slot`, remedy)));
+      if (!database) lacks("dbname", "primary_conninfo has none", `in psql: ${addDatabase(options)}`);
+      if (settings["wal_level"] !== "logical")
+        lacks("wal_level", "it is not logical", settingAtStart("wal_level", "logical"));
+      if (!settings["primary_slot_name"]) lacks("primary_slot_name", "it is empty", useOwnSlot(options));
+      const target = { ...primary.target, ...(database && { database }) };
+      await new ServerConnection(target).askOnce("SELECT 1", ASK_MS).catch((error: unknown) => {
+        const { level, found, remedy } = refused(error, { ...target, member: primary.name }, options);
+        if (level === "fail") lacks("login", found, remedy);
+      });
+      return verdicts;
+    },
+  },
+];
+
+async function judgeCopies({ name: member, target, settings }: Met, server: Server): Promise<Verdict> {
   const loss = "consumers lose their place when it is promoted";
   const off = FOR_SLOTS.filter((each) => settings[each] === "off");
   if (off.length > 0) {
     const on = off.map((each) => `ALTER SYSTEM SET ${each} = 'on';`).join(" ");
-    const remedy = `on ${member}, in psql: ${on} ${addDatabase(options)}`;
-    return warning(name, `${off.join(" and ")} off: it copies no logical slot, and ${loss}`, remedy);
+    const remedy = `on ${member}, in psql: ${on} ${addDatabase(server.options)}`;
+    return warning(`${off.join(" and ")} off: it copies no logical slot, and ${loss}`, remedy);
   }
   let copies: Row[];
   try {
     copies = await new ServerConnection(target).askOnce(COPIES_SQL, ASK_MS);
   } catch (error) {
-    const found = `not known whether it has copies: ${error instanceof Error ? error.message : String(error)}`;
-    return warning(name, found, remedyFor(error, { ...target, member }, options).text);
+    const { remedy } = refused(error, { ...target, member }, server.options);
+    return warning(`not known whether it has copies: ${messageOf(error)}`, remedy);
   }
-  const wanted = survivingSlots(facts);
+  const wanted = survivingSlots(server);
   const copyOf = (slot: string) => copies.find((copy) => copy["slot_name"] === slot);
   const missing = wanted.filter((slot) => copyOf(slot) === undefined);
-  if (missing.length > 0) {
-    const remedy = `wait half a minute if it is new; else rex agent --check on ${member} says why, or its server's log`;
-    return warning(name, `it has no copy of ${missing.join(", ")}: ${loss}`, remedy);
-  }
+  const wait = `wait half a minute if it is new; else rex agent --check on ${member} says why, or its server's log`;
+  if (missing.length > 0) return warning(`it has no copy of ${missing.join(", ")}: ${loss}`, wait);
   const behind = wanted.filter((slot) => copyOf(slot)?.["temporary"] === true);
-  if (behind.length === 0) return well(name, `it has a copy of ${wanted.join(", ")}`);
-  return warning(
-    name,
-    `its copy of ${behind.join(", ")} is not usable yet: ${loss}`,
-    "let the slot's consumer catch up",
-  );
-}
-
-/** On a replica that is told to copy slots: all that keeps it from that. */
-export async function copyingChecks(
-  primary: Entered,
-  { major, isInRecovery, settings }: ServerFacts,
-  options: PostgresOptions,
-): Promise<EngineCheck[]> {
-  if (major < FIRST_TO_SYNCHRONISE_SLOTS || !isInRecovery || settings["sync_replication_slots"] !== "on") return [];
-  const database = parseWords(settings["primary_conninfo"] ?? "").get("dbname");
-  const lacks = (what: string, found: string, remedy: string) =>
-    warning(`${what} for copying slots`, `${found}: this replica copies no logical slot`, remedy);
-  const checks: EngineCheck[] = [];
-  if (!database) checks.push(lacks("dbname", "primary_conninfo has none", `in psql: ${addDatabase(options)}`));
-  if (settings["wal_level"] !== "logical")
-    checks.push(lacks("wal_level", "it is not logical", settingAtStart("wal_level", "logical")));
-  if (!settings["primary_slot_name"]) checks.push(lacks("primary_slot_name", "it is empty", useOwnSlot(options)));
-  const target = { ...primary.target, ...(database && { database }) };
-  try {
-    await new ServerConnection(target).askOnce("SELECT 1", ASK_MS);
-  } catch (error) {
-    const { isRefusal, text } = remedyFor(error, { ...target, member: primary.name }, options);
-    if (isRefusal) checks.push(lacks("login", error instanceof Error ? error.message : String(error), text));
-  }
-  return checks;
+  if (behind.length === 0) return well(`it has a copy of ${wanted.join(", ")}`);
+  return warning(`its copy of ${behind.join(", ")} is not usable yet: ${loss}`, "let the slot's consumer catch up");
 }
 
 /** The agent names the slot only when it repoints its server, which it does not do while that streams. */

@@ -1,118 +1,96 @@
-/** Whether there is room for the members' replication slots, and what becomes of all others. */
+/** Whether there is room for the members' replication slots and their WAL, and what becomes of all other slots. */
 import { statfsSync } from "node:fs";
 import { join } from "node:path";
-import type { EngineCheck, Surroundings } from "../../engine.ts";
-import { failing, warning, well } from "../../check-result.ts";
-import type { PostgresOptions } from "../options.ts";
+import { about, failing, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
 import { CLONE_COMMAND } from "../rebuild/clone-command.ts";
 import { isMemberSlot } from "../replication/slots.ts";
-import type { ServerFacts, Slot } from "./facts.ts";
-import { settingAtStart, setting } from "./remedies.ts";
+import type { Server, Slot } from "./facts.ts";
+import { setting, settingAtStart } from "./remedies.ts";
+import { FIRST_TO_SYNCHRONISE_SLOTS } from "./slot-copies.ts";
 
 const MIB = 1_048_576;
 /** An unused slot is reported when it holds back at least this much. */
-const MUCH_BYTES = 256 * MIB;
-const FIRST_TO_SYNCHRONISE_SLOTS = 17;
+const MUCH_MIB = 256;
+/** A few segments. The server stops when they are written. */
+const MIN_FREE_MIB = 128;
 
-export function slotChecks(facts: ServerFacts, options: PostgresOptions, among: Surroundings | null): EngineCheck[] {
-  return [
-    checkRoom(facts, options, among),
-    ...facts.slots.filter(({ name }) => !isMemberSlot(name)).flatMap((slot) => checkHeld(slot)),
-    ...facts.slots.filter(({ isLogical }) => isLogical).flatMap((slot) => checkLogical(slot, facts)),
-  ];
-}
+export const SLOTS: Requirement<Server>[] = [
+  {
+    code: "max-replication-slots",
+    line: "max_replication_slots",
+    must: "there is a replication slot for each other member, and one for a copy",
+    sameAs: ["slot-refused"],
+    judge({ settings, slots, among, options: { memberSlots, cloneCommand = CLONE_COMMAND } }) {
+      const room = Number(settings["max_replication_slots"]);
+      const needed = memberSlots === true ? (among?.others.length ?? 0) : 0;
+      const foreign = slots.filter(({ name }) => !isMemberSlot(name)).length;
+      const found = `${room}, of which ${foreign} are in use by others than members`;
+      const remedy = settingAtStart("max_replication_slots", String(foreign + needed + 5));
+      if (room <= foreign && cloneCommand === CLONE_COMMAND)
+        return failing(`${found}, so pg_basebackup cannot copy this server: it needs a temporary slot`, remedy);
+      const harm = `the members need ${needed}: WAL that a replica lacks may be gone when it comes back`;
+      return room >= foreign + needed ? well(found) : warning(`${found}, and ${harm}`, remedy);
+    },
+  },
+  {
+    code: "slot-in-use",
+    line: "slot *",
+    must: `a slot that is no member's has its WAL, and is in use or keeps less than ${MUCH_MIB} MiB`,
+    judge: ({ slots }) =>
+      slots.flatMap(({ name, isActive, heldBytes, walStatus }) => {
+        if (isMemberSlot(name)) return [];
+        const [drop, held] = [`SELECT pg_drop_replication_slot('${name}');`, Math.round((heldBytes ?? 0) / MIB)];
+        if (walStatus === "lost")
+          return about(name, warning("the WAL that it needs is gone: its consumer must start again", drop));
+        const found = `nobody uses it, and it keeps ${held} MiB of WAL on this disk`;
+        return isActive || held < MUCH_MIB ? [] : about(name, warning(found, `if nobody will: ${drop}`));
+      }),
+  },
+  {
+    code: "logical-slot",
+    line: "logical slot *",
+    must: "each logical slot is a failover slot",
+    judge: ({ slots, major }) =>
+      slots.flatMap((slot) => (slot.isLogical ? about(slot.name, judgeLogical(slot, major)) : [])),
+  },
+  {
+    code: "room-for-wal",
+    line: "room for WAL",
+    must: "the disk of `pg_wal` has room for `max_wal_size`",
+    sameAs: ["disk-low", "disk-full"],
+    judge({ settings: { max_wal_size: grownMib }, options }) {
+      const directory = join(options.dataDirectory, "pg_wal");
+      const { bavail, bsize } = statfsSync(directory);
+      const freeMib = Math.floor((bavail * bsize) / MIB);
+      const [found, remedy] = [`${freeMib} MiB are free under ${directory}`, "free some space on that disk"];
+      if (freeMib < MIN_FREE_MIB) return failing(`${found}: the server stops when it is full`, remedy);
+      if (freeMib >= Number(grownMib)) return well(found);
+      return warning(`${found}, and max_wal_size lets it grow by ${grownMib}`, remedy);
+    },
+  },
+  {
+    code: "wal-kept",
+    line: "WAL for a replica that was away",
+    must: "slots or `wal_keep_size` keep the WAL that a replica needs after it was away",
+    // Where nothing limits its slot, the agent drops the slot before the disk is full.
+    judge({ settings: { max_slot_wal_keep_size: slotMib, wal_keep_size: keptMib }, options }) {
+      if (options.memberSlots === true)
+        return well(slotMib === "-1" ? "its slot keeps it while there is room" : `its slot keeps up to ${slotMib} MiB`);
+      if (Number(keptMib) > 0) return well(`wal_keep_size keeps ${keptMib} MiB`);
+      const found = "nothing keeps it: after minutes without its primary a replica must be rebuilt";
+      return warning(found, `${setting("wal_keep_size", "1GB")} Or member_slots = "on"`);
+    },
+  },
+];
 
-function checkRoom(
-  { settings, slots }: ServerFacts,
-  { memberSlots, cloneCommand = CLONE_COMMAND }: PostgresOptions,
-  among: Surroundings | null,
-): EngineCheck {
-  const name = "max_replication_slots";
-  const room = Number(settings[name]);
-  const needed = memberSlots === true ? (among?.others.length ?? 0) : 0;
-  const foreign = slots.filter(({ name: slot }) => !isMemberSlot(slot)).length;
-  const found = `${room}, of which ${foreign} are in use by others than members`;
-  const remedy = settingAtStart(name, String(foreign + needed + 5));
-  if (room <= foreign && cloneCommand === CLONE_COMMAND)
-    return failing(name, `${found}, so pg_basebackup cannot copy this server: it needs a temporary slot`, remedy);
-  if (room >= foreign + needed) return well(name, found);
-  return warning(
-    name,
-    `${found}, and the members need ${needed}: WAL that a replica lacks may be gone when it comes back`,
-    remedy,
-  );
-}
-
-function checkHeld({ name, isActive, heldBytes, walStatus }: Slot): EngineCheck[] {
-  const drop = `SELECT pg_drop_replication_slot('${name}');`;
-  if (walStatus === "lost") {
-    return [warning(`slot ${name}`, "the WAL that it needs is gone: its consumer must start again", drop)];
-  }
-  if (isActive || (heldBytes ?? 0) < MUCH_BYTES) return [];
-  const held = Math.round((heldBytes ?? 0) / MIB);
-  return [
-    warning(`slot ${name}`, `nobody uses it, and it keeps ${held} MiB of WAL on this disk`, `if nobody will: ${drop}`),
-  ];
-}
-
-function checkLogical({ name, survivesFailover }: Slot, { major }: ServerFacts): EngineCheck[] {
-  const what = `logical slot ${name}`;
+function judgeLogical({ survivesFailover }: Slot, major: number): Verdict {
   if (major < FIRST_TO_SYNCHRONISE_SLOTS) {
     const found = `it does not survive a failover on PostgreSQL ${major}: the next primary has none`;
-    return [warning(what, found, "have its consumer copy its tables again after a failover, or upgrade to 17")];
+    return warning(found, "have its consumer copy its tables again after a failover, or upgrade to 17");
   }
-  if (survivesFailover === true) return [well(what, "its replicas are to keep a copy of it")];
-  const found = "it is not copied to the replicas: the next primary has none";
-  const remedy =
-    "on the subscriber: ALTER SUBSCRIPTION ... DISABLE; ALTER SUBSCRIPTION ... SET (failover = true); ALTER SUBSCRIPTION ... ENABLE";
-  return [warning(what, found, remedy)];
-}
-
-/** A few segments. The server stops when they are written. */
-const FEWEST_MIB = 128;
-
-export function roomChecks({ settings }: ServerFacts, { dataDirectory, memberSlots }: PostgresOptions): EngineCheck[] {
-  const directory = join(dataDirectory, "pg_wal");
-  const { bavail, bsize } = statfsSync(directory);
-  const freeMib = Math.floor((bavail * bsize) / MIB);
-  const [grownMib, slotsMib, keptMib] = ["max_wal_size", "max_slot_wal_keep_size", "wal_keep_size"].map((name) =>
-    Number(settings[name]),
-  ) as [number, number, number];
-  return [
-    checkFree(directory, { freeMib, grownMib }),
-    checkKept({ isBySlots: memberSlots === true, slotsMib, keptMib }),
-  ];
-}
-
-function checkFree(directory: string, { freeMib, grownMib }: { freeMib: number; grownMib: number }): EngineCheck {
-  const name = "room for WAL";
-  const found = `${freeMib} MiB are free under ${directory}`;
-  if (freeMib < FEWEST_MIB)
-    return failing(name, `${found}: the server stops when it is full`, "free some space on that disk");
-  if (freeMib >= grownMib) return well(name, found);
-  return warning(name, `${found}, and max_wal_size lets it grow by ${grownMib}`, "free some space on that disk");
-}
-
-/**
- * The log that a replica needs after it was away. Where nothing limits its slot, the agent drops the slot before the
- * disk is full.
- */
-function checkKept({
-  isBySlots,
-  slotsMib,
-  keptMib,
-}: {
-  isBySlots: boolean;
-  slotsMib: number;
-  keptMib: number;
-}): EngineCheck {
-  const name = "WAL for a replica that was away";
-  if (isBySlots)
-    return well(
-      name,
-      slotsMib === -1 ? "its slot keeps it while there is room" : `its slot keeps up to ${slotsMib} MiB`,
-    );
-  if (keptMib > 0) return well(name, `wal_keep_size keeps ${keptMib} MiB`);
-  const found = "nothing keeps it: after minutes without its primary a replica must be rebuilt";
-  return warning(name, found, `${setting("wal_keep_size", "1GB")} Or member_slots = "on"`);
+  if (survivesFailover === true) return well("its replicas are to keep a copy of it");
+  return warning(
+    "it is not copied to the replicas: the next primary has none",
+    "on the subscriber: ALTER SUBSCRIPTION ... DISABLE; ALTER SUBSCRIPTION ... SET (failover = true); ALTER SUBSCRIPTION ... ENABLE",
+  );
 }

@@ -1,77 +1,61 @@
 /** Why the server does not answer the agent, and the remedy. */
-import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { UNANSWERED } from "#shared/domain/host-check.ts";
 import { OutOfTime } from "../../../os/deadline.ts";
 import type { EngineCheck } from "../../engine.ts";
-import { failing } from "../../check-result.ts";
+import { type Declared, failing, lineOf, messageOf } from "../../requirements.ts";
 import { codeOf } from "../connection/connection.ts";
-import type { PostgresOptions } from "../options.ts";
 import { packagedCluster } from "../files/packaging.ts";
-import { postmasterSeen } from "../host/postmaster.ts";
+import { lockFileSocket, postmasterSeen } from "../host/postmaster.ts";
+import type { PostgresOptions } from "../options.ts";
 import { ownRule } from "./hba.ts";
+import { TRANSACTION_TIMEOUT } from "./settings.ts";
+
+export const SERVER_ANSWERS: Declared = {
+  code: "server-answers",
+  line: "server answers",
+  must: "the server runs, and lets the agent in over its Unix socket",
+  sameAs: UNANSWERED,
+};
 
 const OTHER_USER = "set server.user to a superuser of this server";
+const TIMED_OUT_AT_LOGIN = "25P04";
+const REMEDIES: Record<string, string> = {
+  EACCES: "run the agent as root or as the server's account",
+  "53300": "end some sessions, or raise max_connections",
+  "3D000": "set server.database to one that exists",
+  "57P03": "wait until it has started, and check again",
+  "42501": OTHER_USER,
+  [TIMED_OUT_AT_LOGIN]: "raise that setting in the server's files, and reload the server",
+};
 
 export async function unanswered(error: unknown, options: PostgresOptions): Promise<EngineCheck> {
   const { socketDirectory, port, dataDirectory } = options;
-  const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
-  const name = "server answers";
-  const socket = `${socketDirectory} port ${port}`;
-  if (postmaster === null)
-    return failing(name, `${socket}: the server is down`, `${startOf(dataDirectory)}, or let its agent do so`);
-  const words = error instanceof Error ? error.message : String(error);
-  const found = `${socket}: ${[codeOf(error), words].join(" ").trim()}`;
-  switch (codeOf(error)) {
-    case "ENOENT":
-    case "ECONNREFUSED":
-      return failing(name, found, elsewhere(dataDirectory));
-    case "EACCES":
-      return failing(name, found, "run the agent as root or as the server's account");
-    case "53300":
-      return failing(name, found, "end some sessions, or raise max_connections");
-    case "3D000":
-      return failing(name, found, "set server.database to one that exists");
-    case "25P04":
-      return failing("transaction_timeout", found, "raise that setting in the server's files, and reload the server");
-    case "57P03":
-      return failing(name, found, "wait until it has started, and check again");
-    case "42501":
-      return failing(name, found, OTHER_USER);
-    default:
-      break;
+  const [code, message, socket] = [codeOf(error), messageOf(error), `${socketDirectory} port ${port}`];
+  const row = code === TIMED_OUT_AT_LOGIN ? TRANSACTION_TIMEOUT : SERVER_ANSWERS;
+  const say = (remedy: string, found = `${socket}: ${[code, message].join(" ").trim()}`) =>
+    lineOf(row, failing(found, remedy));
+  const [postmaster, cluster] = [postmasterSeen(dataDirectory), packagedCluster(dataDirectory)];
+  if (postmaster === null) {
+    const start = cluster
+      ? `pg_ctlcluster ${cluster.version} ${cluster.name} start`
+      : `pg_ctl -D ${dataDirectory} start, as the server's account`;
+    return say(`${start}, or let its agent do so`, `${socket}: the server is down`);
+  }
+  if (code === "ENOENT" || code === "ECONNREFUSED") {
+    const real = lockFileSocket(dataDirectory);
+    if (real === null) return say("set server.port and server.socket_directory to those of the running server");
+    return say(`set port = ${real.port} and socket_directory = "${real.socketDirectory}" in [server]`);
   }
   if (error instanceof OutOfTime)
-    return failing(
-      name,
-      "the connection timed out",
+    return say(
       "check again; if it stays so, see whether the server is overloaded, or hangs",
+      "the connection timed out",
     );
   // A missing password is an error of the driver, which has no code.
-  const isLogin = codeOf(error).startsWith("28") || (codeOf(error) === "" && /password/i.test(words));
-  if (!isLogin) return failing(name, found, "see the server's error log, and check again");
-  return failing(name, found, words.includes("does not exist") ? OTHER_USER : await letIn(options, postmaster));
-}
-
-function startOf(dataDirectory: string): string {
-  const cluster = packagedCluster(dataDirectory);
-  if (cluster) return `pg_ctlcluster ${cluster.version} ${cluster.name} start`;
-  return `pg_ctl -D ${dataDirectory} start, as the server's account`;
-}
-
-/** The fourth and fifth line of the server's own lock file name its port and directory. */
-function elsewhere(dataDirectory: string): string {
-  const remedy = "set server.port and server.socket_directory to those of the running server";
-  try {
-    const [, , , port = "", directory = ""] = readFileSync(join(dataDirectory, "postmaster.pid"), "utf8").split("\n");
-    return directory === "" ? remedy : `set port = ${port} and socket_directory = "${directory}" in [server]`;
-  } catch {
-    return remedy;
-  }
-}
-
-async function letIn(options: PostgresOptions, postmaster: number): Promise<string> {
-  const { dataDirectory } = options;
-  const cluster = packagedCluster(dataDirectory);
+  const isLogin = code.startsWith("28") || (code === "" && /password/i.test(message));
+  if (!isLogin) return say(REMEDIES[code] ?? "see the server's error log, and check again");
+  if (message.includes("does not exist")) return say(OTHER_USER);
   const rules = join(cluster ? dirname(cluster.configFile) : dataDirectory, "pg_hba.conf");
-  return `${await ownRule(options, rules)}; then kill -HUP ${postmaster}`;
+  return say(`${await ownRule(options, rules)}; then kill -HUP ${postmaster.pid}`);
 }

@@ -42,6 +42,17 @@ export function readLockFile(dataDirectory: string): LockFile | null {
   }
 }
 
+/** Where a running server listens, by its lock file: line 4 is its port, line 5 the directory of its first socket. */
+export function lockFileSocket(dataDirectory: string): { port: number; socketDirectory: string } | null {
+  try {
+    const lines = readFileSync(join(dataDirectory, "postmaster.pid"), "utf8").split("\n");
+    const [port, socketDirectory] = [Number(lines[3]), (lines[4] ?? "").trim()];
+    return port > 0 && socketDirectory !== "" ? { port, socketDirectory } : null;
+  } catch {
+    return null;
+  }
+}
+
 /**
  * The living postmaster of `dataDirectory`; null when none lives, whatever the lock file says. Throws when this is
  * unclear.

@@ -63,7 +63,7 @@ export function loadedOf(row: Row | undefined, at: string, dataDirectory: string
 }
 
 /** The recovery target that the server runs with, as its name and value. */
-export function recoveryTargetOf({ settings }: Loaded): [string, string] | undefined {
+export function recoveryTargetOf({ settings }: Pick<Loaded, "settings">): [string, string] | undefined {
   return Object.entries(settings).find(([name, value]) => TARGETS.includes(name) && value !== "");
 }
 

@@ -11,8 +11,9 @@ import { restartOrAsk, SetupError, textOf, type Change, type Task } from "../../
 import { on, type Host } from "../../../setup/host.ts";
 import type { Arranged, Arrangement, FoundServer } from "../../../setup/server.ts";
 import { isEmptyDirectory } from "../../../setup/unit-files.ts";
-import { checkManagers } from "../check/managers.ts";
-import { FUNCTIONS, MAY_READ } from "../check/rewind-source.ts";
+import { OTHER_MANAGER } from "../check/managers.ts";
+import { FUNCTIONS, MAY_READ } from "../check/facts.ts";
+import { judge } from "../../requirements.ts";
 import { codeOf, ServerConnection, type Row } from "../connection/connection.ts";
 import { tlsOf } from "../connection/tls.ts";
 import { settingIn, settingsFiles } from "../files/setting-files.ts";
@@ -89,7 +90,7 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   return {
     changes: [...changes, ...restart.changes],
     tasks: [...restart.tasks, ...(isCopied && facts.configFile !== null ? [ownFiles(facts.configFile)] : [])],
-    checks: [checkManagers(server.dataDirectory)],
+    checks: await judge([OTHER_MANAGER], server),
     words: { rebuild, ...(own && { replicationUser: own.name, passwordFile }) },
   };
 }

@@ -1,9 +1,9 @@
 /** What a server says of itself or, while it is down, what its files say. */
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { ServerConnection, type Row } from "../connection/connection.ts";
 import { parseWords } from "../connection/conninfo-words.ts";
-import { livingPostmaster } from "../host/postmaster.ts";
+import { livingPostmaster, lockFileSocket } from "../host/postmaster.ts";
 import { settingIn, settingsFiles, type SettingsFile } from "../files/setting-files.ts";
 import { accountOf, accountOfReplicas } from "../../../setup/accounts.ts";
 import { on, type Host } from "../../../setup/host.ts";
@@ -79,17 +79,6 @@ function factsIn(
       askPassword: row["asks_password"] === true,
     },
   };
-}
-
-/** Where a running server listens, by its lock file: line 4 is its port, line 5 the directory of its first socket. */
-function lockFileSocket(dataDirectory: string): Pick<ServerFacts, "port" | "socketDirectory"> | null {
-  try {
-    const lines = readFileSync(join(dataDirectory, "postmaster.pid"), "utf8").split("\n");
-    const [port, socketDirectory] = [Number(lines[3]), (lines[4] ?? "").trim()];
-    return port > 0 && socketDirectory !== "" ? { port, socketDirectory } : null;
-  } catch {
-    return null;
-  }
 }
 
 function factsInFiles(host: Host, server: LocalServer, account: Account): ServerFacts {

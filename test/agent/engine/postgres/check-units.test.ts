@@ -14,5 +14,6 @@ test.each([
   ],
   ["one that nobody tells of", {}, "warning", /systemctl cat/],
 ])("%s", (_, properties, level, detail) => {
-  expect(judgeUnit("its.service", 7, properties)).toMatchObject({ level, detail: expect.stringMatching(detail) });
+  const verdict = judgeUnit("its.service", 7, properties);
+  expect([verdict.level, verdict.remedy ?? verdict.found]).toEqual([level, expect.stringMatching(detail)]);
 });

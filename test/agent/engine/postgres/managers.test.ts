@@ -6,12 +6,14 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { titleOf } from "../../../../agent/os/processes.ts";
-import {
-  checkManagers,
-  checkManagersLibrary,
-  findsManager,
-  isManagersUnit,
-} from "../../../../agent/engine/postgres/check/managers.ts";
+import { isManagersUnit, MANAGERS_LIBRARY, OTHER_MANAGER } from "../../../../agent/engine/postgres/check/managers.ts";
+import type { Verdict } from "../../../../agent/engine/requirements.ts";
+
+const checkManagers = (dataDirectory: string, units: string) =>
+  OTHER_MANAGER.judge({ dataDirectory, units }) as Verdict;
+const checkManagersLibrary = (libraries: string, units: string) =>
+  MANAGERS_LIBRARY.judge({ settings: { shared_preload_libraries: libraries }, units }) as Verdict;
+const findsManager = ({ level }: Verdict) => level === "fail";
 
 let directory: string;
 beforeEach(() => {
@@ -41,7 +43,7 @@ test.each([
 ])("%s is one as long as it runs", async (program, file, remedy) => {
   copyFileSync("/bin/sleep", join(directory, program));
   const look = () => checkManagers(directory, directory);
-  expect((await around(program, ["60"], look)).map(({ ok }) => ok)).toEqual([true, true]);
+  expect((await around(program, ["60"], look)).map(findsManager)).toEqual([false, false]);
   writeFileSync(join(directory, file), "");
   const [during, after] = await around(program, ["60"], look);
   expect(findsManager(during)).toBe(true);
@@ -56,7 +58,7 @@ test("one that starts with the host is one although it does not run", () => {
   mkdirSync(join(directory, "multi-user.target.wants"));
   writeFileSync(join(directory, "multi-user.target.wants", "patroni@15-main.service"), "");
   const check = checkManagers(directory, directory);
-  expect(check.detail).toContain("starts with this host");
+  expect(check.found).toContain("starts with this host");
   expect(check.remedy).toContain("disable --now patroni@15-main.service");
 });
 

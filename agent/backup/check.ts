@@ -1,0 +1,56 @@
+/** What backups need of the host, whatever its engine. No failover depends on a backup, so all faults are warnings. */
+import type { ServerConfig } from "../config.ts";
+import type { Job } from "../engine/backup-driver.ts";
+import { messageOf, type Requirement, warning, well } from "../engine/requirements.ts";
+import { assertZstd, type BackupDirectory } from "./directory.ts";
+import { runScript } from "./job.ts";
+
+export const CREATE_DIRECTORY = "mount or create it, and give it to that account";
+
+type Facts = { job: Job; server: ServerConfig; directory: BackupDirectory | null; variables: Record<string, string> };
+
+export const BACKUPS: Requirement<Facts>[] = [
+  {
+    code: "backup-command",
+    line: "backup_command",
+    must: "the server's account finds the program of `backup_command`, and its backups can be restored",
+    async judge({ job, server, directory, variables }) {
+      if (server.backup_command === undefined) return [];
+      const program = /^\s*([\w./-]+)(?=\s|$)/.exec(server.backup_command)?.[1] ?? "sh";
+      try {
+        await runScript(job, 'command -v "$1"', [program], variables);
+      } catch {
+        return warning(`the server's account does not find ${program}`, "install it, or correct server.backup_command");
+      }
+      if (directory || server.backup_restore_command !== undefined) return well(`runs ${program}`);
+      return warning("`datasource M restore` cannot use its backups", "set server.backup_restore_command");
+    },
+  },
+  {
+    code: "backup-directory",
+    line: "backup_directory",
+    must: "`backup_directory` can be written, and is not on the disk of the data",
+    async judge({ job, server, directory }) {
+      if (!directory) return [];
+      try {
+        await directory.assertWritable(job);
+        const devices = await job.run(["stat", "-L", "-c", "%d", directory.path, server.data_directory]);
+        if (new Set(devices.trim().split("\n")).size > 1)
+          return well((await directory.newest(job)) ?? `${directory.path} holds no backup yet`);
+        const found = `${directory.path} is on the disk of the data, and would be lost with it`;
+        return warning(found, "mount storage there that all members share");
+      } catch (error) {
+        return warning(messageOf(error), CREATE_DIRECTORY);
+      }
+    },
+  },
+  {
+    code: "backup-compression",
+    line: "backup_compression",
+    must: "`zstd` and `tar` are installed where backups are compressed",
+    judge({ job, server }) {
+      const missing = () => warning("zstd or tar is missing, so backups fail", "install the packages zstd and tar");
+      return server.backup_compression === "zstd" ? assertZstd(job).then(() => well("zstd"), missing) : [];
+    },
+  },
+];

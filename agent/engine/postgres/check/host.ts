@@ -1,0 +1,112 @@
+/** What the agent needs to start the server, which a failover may ask for. */
+import { statSync } from "node:fs";
+import { join } from "node:path";
+import { NO_DATA } from "#shared/domain/host-check.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { askProgram, lastOutput } from "../../../os/programs.ts";
+import { failing, messageOf, type Requirement, warning, well } from "../../requirements.ts";
+import { codeOf } from "../connection/connection.ts";
+import { operatorArguments } from "../files/operator-arguments.ts";
+import { uselessLines, whyIgnored } from "../files/password-file.ts";
+import { runProgram } from "../host/programs.ts";
+import type { PostgresOptions } from "../options.ts";
+import { isWithoutData } from "../rebuild/clone.ts";
+import { isKnown, majorOfCluster, NEWEST_MAJOR, OLDEST_MAJOR } from "../server/version.ts";
+import { unreadable } from "./accounts.ts";
+
+const VERSION_MS = 2_000;
+const START_MS = 3_000;
+
+export const HOST: Requirement<PostgresOptions>[] = [
+  {
+    code: "server-program",
+    line: "server program",
+    must: "`bin_directory` holds a supported `postgres` of the data directory's version",
+    // Spec: FOUND-7
+    async judge({ binDirectory, dataDirectory }) {
+      const file = join(binDirectory, "postgres");
+      const { ok, how, stdout } = await askProgram({ file, args: ["--version"] }, { timeoutMs: VERSION_MS }).catch(
+        (error: unknown) => ({ ok: false, how: messageOf(error), stdout: "" }),
+      );
+      if (!ok) return failing(`${file} does not run: ${how}`, "set bin_directory to the server's own bin directory");
+      const version = /\(PostgreSQL\) (\S+)/.exec(stdout)?.[1] ?? stdout.trim();
+      const [found, major] = [`${file} is version ${version}`, Number.parseInt(version, 10)];
+      if (!isKnown(major)) return failing(found, `use one of ${OLDEST_MAJOR} to ${NEWEST_MAJOR}`);
+      const cluster = majorOfCluster(dataDirectory) ?? major;
+      if (cluster === major) return well(`${file}, version ${version}`);
+      return failing(`${found}, the data directory is of ${cluster}`, `set bin_directory to that of ${cluster}`);
+    },
+  },
+  {
+    code: "data-directory",
+    line: "data directory",
+    must: "`data_directory` holds a cluster, and belongs to the server's account alone",
+    sameAs: NO_DATA,
+    judge({ applicationName, dataDirectory: path, runAs }) {
+      const provision = `when the agent runs: rex datasource ${applicationName} provision`;
+      if (isWithoutData(path)) return failing(`${path} is empty, and is filled by a copy of another member`, provision);
+      if (majorOfCluster(path) === null)
+        return failing(`${path} holds no readable PG_VERSION`, "set data_directory to an initialised cluster");
+      const { uid, mode } = statSync(path);
+      const own = runAs?.uid ?? process.getuid?.();
+      if (uid !== own)
+        return failing(`${path} belongs to uid ${uid}, the server runs as ${own}`, "set run_as to the owner's account");
+      if ((mode & 0o027) === 0) return well(`${path}, owned by uid ${uid}`);
+      const found = `${path} has mode ${(mode & 0o777).toString(8)}, and the server refuses to start`;
+      return failing(found, `chmod 700 ${path}`);
+    },
+  },
+  {
+    code: "socket-directory",
+    line: "socket directory",
+    must: "`socket_directory` exists",
+    // That others may enter it is no fault by itself. The check of the lease firewall says what it costs.
+    judge({ socketDirectory: path, dataDirectory }) {
+      try {
+        const { uid, mode } = statSync(path);
+        const isPrivate = (mode & 0o077) === 0 && uid === statSync(dataDirectory).uid;
+        return well(`${path} ${isPrivate ? "is private" : "can be entered by others"}`);
+      } catch (error) {
+        return failing(`${path} cannot be read (${codeOf(error)})`, "create it with mode 700 for the server's account");
+      }
+    },
+  },
+  {
+    code: "server-starts",
+    line: "start by the agent",
+    must: "the server accepts the configuration with which the agent would start it",
+    async judge(options) {
+      // Another row says what is wrong with the directory itself.
+      if (majorOfCluster(options.dataDirectory) === null) return [];
+      const said = await runProgram({
+        path: join(options.binDirectory, "postgres"),
+        args: ["-D", options.dataDirectory, ...operatorArguments(options), "-C", "config_file"],
+        owner: options,
+        // In the data directory it would be taken for the server.
+        workingDirectory: "/",
+        deadline: new Deadline(START_MS),
+      });
+      if (said.ok) return well(`with ${said.output.trim()}`);
+      // The first complaint names the cause. Each line begins with the prefix of the server's log.
+      const cause = /^.*?\b(?:LOG|ERROR|FATAL): +(.+)$/m.exec(said.output)?.[1] ?? lastOutput(said);
+      return failing(cause, "correct that, or name the right postgresql.conf in server.config_file");
+    },
+  },
+  {
+    code: "password-file",
+    line: "password file",
+    must: "libpq uses `password_file`. A replica does not report a file that it ignores",
+    async judge({ passwordFile: path, runAs, dataDirectory }) {
+      if (path === null) return [];
+      const ignored = whyIgnored(path, runAs?.uid ?? process.getuid?.() ?? 0);
+      if (ignored !== null) return failing(`${path} ${ignored.found}`, ignored.remedy);
+      if ((await unreadable({ dataDirectory, runAs }, [path])).length > 0) {
+        const found = `the server's account cannot get to ${path}, and libpq continues without`;
+        return failing(found, "move it into that account's home, and name that in server.password_file");
+      }
+      const useless = uselessLines(path).join(", ");
+      const remedy = "write HOST:PORT:DATABASE:USER:PASSWORD, without a byte-order mark before the first";
+      return useless === "" ? well(path) : warning(`${path}: libpq finds nothing in line ${useless}`, remedy);
+    },
+  },
+];
