@@ -2,8 +2,8 @@
 
 export const PRODUCTION_TOPICS = [
   "durability",
-  "rebuilds",
   "sessions",
+  "rebuilds",
   "backups",
   "alerts",
   "standby",
@@ -27,12 +27,17 @@ export interface ProductionItem {
   commands: ShellCommand[];
 }
 
-const SET = "rex set ";
+/** The commands that take several settings or options at once: their beginning, these, and their end. */
+const COMBINABLE = /^(rex set|rex agent setup) (.*?)((?: --apply)?)$/;
 
-/** The commands of all items, in their order. `set` takes several settings, so its lines become one. */
+/** The commands of all items in their order, with those combined that can be typed as one. */
 export function allCommands(items: readonly ProductionItem[]): ShellCommand[] {
-  const all = items.flatMap(({ commands }) => commands);
-  const settings = all.filter(({ line }) => line.startsWith(SET));
-  const line = SET + settings.map((command) => command.line.slice(SET.length)).join(" ");
-  return [...(settings.length > 0 ? [{ host: null, line }] : []), ...all.filter((each) => !settings.includes(each))];
+  const combined = new Map<string, { host: string | null; words: string[]; end: string }>();
+  for (const { host, line } of items.flatMap(({ commands }) => commands)) {
+    const [, start = line, middle, end = ""] = COMBINABLE.exec(line) ?? [];
+    const key = `${host} ${start}`;
+    const words = combined.get(key)?.words ?? [start];
+    combined.set(key, { host, words: middle === undefined ? words : [...words, middle], end });
+  }
+  return [...combined.values()].map(({ host, words, end }) => ({ host, line: words.join(" ") + end }));
 }

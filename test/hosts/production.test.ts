@@ -28,7 +28,7 @@ onHosts(
       const before = await mon1.run("rex validate --production");
       expect(before.status).toBe(1);
       expect(before.output).toContain(
-        "lacks: durability, rebuilds, sessions, backups, alerts, standby, coordinator-backup.",
+        "lacks: durability, sessions, rebuilds, backups, alerts, standby, coordinator-backup.",
       );
       expect((await db1.run("rex agent setup --backups /mnt/none --apply")).output).toContain("no such directory");
       process.stdout.write(before.output);

@@ -47,7 +47,6 @@ function configChanges(host: Host, { server, facts }: FoundServer, { stanza, dir
     "repo1-retention-full-type=time",
     `repo1-retention-full=${days}`,
     "repo1-bundle=y",
-    "compress-type=zst",
   ];
   return putBlock(path, { title: TITLE, lines, place: "last" });
 }
