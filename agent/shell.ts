@@ -5,6 +5,7 @@
 import type { ConnectorOrders, ConnectorReport, Poll, Reply } from "#shared/domain/messages.ts";
 import type { MemberLogEvent, MemberState, MemberStep, Task } from "#shared/core/member/state.ts";
 import { nextDeadlineMs, step } from "#shared/core/member/step.ts";
+import type { ConfigPort } from "#shared/core/shell/config.ts";
 import { AgentShell } from "#shared/core/shell/shell.ts";
 import type { BackupHost } from "./backup/host.ts";
 import { readClocks } from "./os/clocks.ts";
@@ -12,6 +13,7 @@ import type { PollOutcome } from "./coordinator/client.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
 import { carryOut, type Means, type Rebuilds } from "./engine/carry-out.ts";
 import type { Engine, EngineOutcome } from "./engine/engine.ts";
+import type { ConfigDriver } from "./engine/config-driver.ts";
 import { isReached } from "./engine/reach.ts";
 import { ordersOf } from "./engine/conditions.ts";
 import type { RoleHook } from "./hooks.ts";
@@ -26,7 +28,7 @@ const NO_FIREWALL: EngineOutcome = { ok: false, code: "no-door", detail: "this h
 
 /** What this host gives the shell. `engine` is null on a host that has only a connector. */
 export interface HostPorts {
-  engine: Engine | null;
+  engine: (Engine & { readonly config?: ConfigDriver }) | null;
   rebuilds?: Rebuilds | undefined;
   backups?: BackupHost | null;
   jobs?: JobRunner;
@@ -116,6 +118,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
       nudge: (hosts) => ports.peers?.nudge(hosts),
       askPromises: (of, request, onPromise) => ports.peers?.askPromises(of, request, onPromise),
       reach: engine ? (server, then) => void isReached(engine, server).then(then) : undefined,
+      config: engine?.config && configPort(engine.config),
       onLogEvent: ports.onLogEvent,
       onBroken: ports.onBroken,
     },
@@ -147,6 +150,17 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
   engine?.onHint(() => shell.observe());
   shell.start();
   return shell;
+}
+
+function configPort(driver: ConfigDriver): ConfigPort {
+  return {
+    held: () => driver.document,
+    run: (action, document, then) => {
+      const ending = new AbortController();
+      void driver[action](document, ending.signal).then(then);
+      return () => ending.abort();
+    },
+  };
 }
 
 const NO_ORDERS: ConnectorOrders = { order: "online", draining: [] };

@@ -64,6 +64,7 @@ import { addressOf, wayTo, type Way } from "#shared/net/way.ts";
 import { Failure, failure, REMEDIES } from "./failure.ts";
 import { fetchDeciding } from "./reach.ts";
 import type { Settings } from "./settings.ts";
+import { type Config, zConfig } from "#shared/protocol/config.ts";
 import type { ListedKind } from "#shared/domain/jobs.ts";
 import {
   type Backup,
@@ -113,6 +114,7 @@ export interface Client {
   verifications(service: string): Promise<Backup[]>;
   beginJob(service: string, kind: ListedKind, spec: { member?: string }): Promise<Backup>;
   cancelJob(service: string, kind: ListedKind): Promise<Backup>;
+  config(service: string): Promise<Config>;
   hosts(service: string): Promise<Hosts>;
   /** The token of the new host's agent is in this answer and nowhere else. */
   addMember(service: string, member: z.input<typeof zMemberToAdd>): Promise<HostAdded>;
@@ -168,6 +170,7 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
     operation: async (name, op, waitMs) =>
       checked(zOperation, await get(`${service(name)}/operations/${op}${waitMs ? `?waitMs=${waitMs}` : ""}`)),
     command: async (name, command) => checked(zAccepted, await post(`${service(name)}/commands`, command)).operation,
+    config: async (name) => checked(zConfig, await get(`${service(name)}/config`)),
     settings: async (name) => checked(zSettingsInForce, await get(`${service(name)}/settings`)),
     changeSettings: async (name, body) =>
       checked(zSettingsInForce, await ask({ method: "PATCH", path: `${service(name)}/settings`, body })),

@@ -102,6 +102,8 @@ export const REMEDIES: Record<ErrorCode, string> = {
     "if that does not answer, `rex ls` shows whether this one waits for a member, and what to type then",
   "wrong-secret":
     "give it the backup's secret first. On a new host: `rex coordinator setup --from FILE --apply`. On Cloudflare: `jq -r .secret FILE | npx wrangler secret put SECRET`, which voids the tokens of other dataservices there",
+  "config-refused": "nothing was changed; `help config` shows the commands",
+  "agent-too-old": "upgrade that agent first: `rex ls` shows the versions",
   "too-many-tokens": "revoke one first: `rex token ls`, `rex token revoke ID`",
   "too-many-webhooks": "delete one first: `rex webhook ls`, `rex webhook delete ID`",
   "wrong-state": "`rex ls` shows the state of everything",
@@ -174,6 +176,10 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "some-not-recovered": "the lines above say which, and why; `rex datasource MEMBER recover` tries one again",
   "provision-failed":
     "its data directory is as it was; the lines above say why. `datasource MEMBER provision from OTHER` copies another member",
+  "config-rejected": "nothing was changed: correct what the lines above name, and type it again",
+  "restart-needed":
+    "add --restart: the replicas are then restarted one after the other, and the primary by a switch to one of them",
+  "config-failed": "the lines above say on which member and why; `rex config` shows what each member holds",
   cancelled: "an operator has cancelled it",
   "not-in-time": "recover it again; `rex events` shows which step took too long",
 };

@@ -19,6 +19,7 @@ import type { Machines } from "./machines.ts";
 import type { Network } from "./network.ts";
 import { Engine, type FetchTailTask } from "./engine.ts";
 import type { Server } from "./server.ts";
+import { configPort, isBad } from "./server-config.ts";
 import { answersProbe, hasToken } from "./shut-out.ts";
 import type { Random } from "./random.ts";
 import type { Scenario } from "./scenario.ts";
@@ -227,9 +228,27 @@ export class Agent {
       reach:
         this.#ports.scenario.hasReachProbes &&
         (({ member }, then) => void this.#after(5, () => then(answersProbe(network, name, member)))),
+      config: this.#configPort(),
       onLogEvent: () => {},
       onBroken: (error) => checkers.broken(name, error),
     };
+  }
+
+  /** Spec: CONFIG-3 */
+  #configPort(): ShellPorts["config"] {
+    const { world, random, scenario, checkers } = this.#ports;
+    const { server, name } = this.#host;
+    return configPort(server.config, {
+      world,
+      random,
+      taskFailureP: scenario.taskFailureP,
+      isRunning: () => server.process.kind === "running",
+      act: (deed) => this.act(deed),
+      onApply: (document) => {
+        if (isBad(document) && server.accepts && !server.isByHand)
+          checkers.fail("config", `the primary ${name} is ordered to apply the bad version ${document.number}`);
+      },
+    });
   }
 
   #note(what: string, { events }: MemberStep): void {

@@ -14,6 +14,7 @@ import { wrongAboutJobs } from "./jobs.ts";
 import { ReportedGaps } from "./reported-gaps.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Server, Write } from "./server.ts";
+import { isBad } from "./server-config.ts";
 import { UndoneSwitches } from "./undone-switches.ts";
 import type { World } from "./world.ts";
 import { SiteChecker } from "./site-checker.ts";
@@ -24,6 +25,7 @@ import { CommandChecker } from "./command-checker.ts";
 export interface Violation {
   rule:
     | "command"
+    | "config"
     | "tail"
     | "archive"
     | "site"
@@ -358,6 +360,7 @@ export class Checkers {
   persisted(before: DurableState, result: ClusterStep, isCommand: boolean): void {
     const after = result.state.durable;
     this.#sites.persisted(before, result);
+    if (after.config && isBad(after.config.current)) this.fail("config", "a bad version has become the current one");
     if (after.epoch < before.epoch || after.op < before.op || after.version < before.version) {
       this.fail("G3", `the storage went back from ${before.epoch}/${before.op} to ${after.epoch}/${after.op}`);
     }

@@ -30,6 +30,7 @@ import { stopService } from "./services.ts";
 import { upgrade } from "./upgrade.ts";
 import type { World } from "./world.ts";
 import { cutSiteOff, leaveSiteBehind, loseSite, moveToSite } from "./sites.ts";
+import { typeConfig } from "./changing-config.ts";
 import { typeAnyCommand } from "./operator.ts";
 
 export interface FaultPorts {
@@ -184,6 +185,8 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return coordinator.clock.step(wallStep(random));
     case "operator-any":
       return typeAnyCommand(ports, host);
+    case "operator-config":
+      return typeConfig(ports);
     case "operator-fail":
       return coordinator.command({ kind: "datasource-fail", member: host.name });
     case "operator-failover":

@@ -7,6 +7,7 @@ import { ancestry, lastOpenedEpoch } from "#shared/domain/reign.ts";
 import type { AbortCode } from "#shared/core/cluster/events.ts";
 import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
 import type { DurableState, MemberRecord, PhaseOf } from "#shared/core/cluster/state.ts";
+import { whyConfigUnsettled } from "./changing-config.ts";
 import type { Host } from "./host.ts";
 
 /** A failover that ends with one of these codes waits for a person, by design. */
@@ -39,6 +40,8 @@ export function restOf(durable: DurableState, hosts: Host[]): Rest {
   if (durable.durabilityChange !== null) return { kind: "unsettled", why: "the durability is being changed" };
   if (durable.durability === "async" && primary.server.syncNames.k > 0)
     return { kind: "unsettled", why: `${phase.primary} waits for others, and nobody has asked for that` };
+  const unsettled = whyConfigUnsettled(durable, hosts);
+  if (unsettled !== null) return { kind: "unsettled", why: unsettled };
   const aside: string[] = [];
   for (const host of hosts) {
     if (host === primary) continue;

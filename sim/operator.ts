@@ -3,6 +3,7 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { type CommandName, type CommandRow, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 import type { DatasourceRequest, OperatorRequest } from "#shared/core/cluster/state.ts";
 import { typeAnyChange } from "./changes.ts";
+import { anyEdit } from "./changing-config.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 import type { FaultKind, Scenario } from "./scenario.ts";
@@ -77,6 +78,9 @@ const ARGUMENTS: Record<Field, (ports: FaultPorts, host: Host) => object> = {
   noKill: ({ random }) => ({ noKill: random.chance(0.3) }),
   acceptLoss: ({ random }) => ({ acceptLoss: random.chance(0.2) }),
   op: ({ random, coordinator }) => (random.chance(0.5) ? {} : { op: coordinator.stored.durable.op }),
+  settings: ({ random }) => anyEdit(random),
+  hba: () => ({}),
+  restart: ({ random }) => ({ restart: random.chance(0.7) }),
   force: () => ({}),
 };
 

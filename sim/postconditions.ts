@@ -5,6 +5,8 @@ import type { DurableState, OperatorRequest } from "#shared/core/cluster/state.t
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { Postcondition } from "#shared/domain/commands.ts";
 import { JOB_NOUNS, type JobRecord, type ListedKind } from "#shared/domain/jobs.ts";
+import { isSameVersion, NO_CONFIG } from "#shared/domain/server-config.ts";
+import { READ_AT_START } from "./server-config.ts";
 import type { Host } from "./host.ts";
 import { isPrefixOf, type Log } from "./log.ts";
 
@@ -121,6 +123,16 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
   "data-replaced": (typed) =>
     membersOf(typed).map((host) => changed(`${host.name} has new data`, () => host.disk.written.incarnation)),
   restarted: (typed) => membersOf(typed).map((host) => changed(`${host.name} was restarted`, () => host.server.life)),
+  "config-in-force": ({ hosts, after: { config } }) => {
+    const { document = NO_CONFIG, names = [] } = config?.change ?? {};
+    return hosts.map((host) => ({
+      what: `${host.name} runs with version ${document.number}`,
+      holds: () =>
+        isSameVersion(host.server.config.held, document) &&
+        (!names.includes(READ_AT_START) || host.server.config.started === document.settings[READ_AT_START]),
+      of: [host],
+    }));
+  },
   "receives-nothing": (typed) =>
     membersOf(typed).map((host) => ({
       what: `${host.name} receives nothing`,

@@ -1,6 +1,7 @@
 /** Runs one seed: creates a world, breaks it for a while, and then gives it time to heal. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { AgentPorts } from "./agent.ts";
+import { restartUnconfirmed } from "./changing-config.ts";
 import { Checkers, type Violation } from "./checkers.ts";
 import { Coordinator } from "./coordinator.ts";
 import { unleash } from "./faults.ts";
@@ -282,6 +283,7 @@ function operate(stage: Stage, isLate: boolean): void {
   if (isLate) leaveLostSite(stage);
   if (isLate) nameFirstPrimary(stage);
   if (isLate) recoverCancelled(stage);
+  if (isLate) restartUnconfirmed(stage.hosts);
   // A member whose agent is refused never reports. After a while an operator continues without it.
   if (coordinator.stored.durable.restoration?.kind === "reporting" && isLate) {
     coordinator.command({ kind: "coordinator-restored" }, true);

@@ -103,7 +103,11 @@ export const COMMAND_FAULTS = ["operator-any"] as const;
 /** Hosts that others refuse or do not reach. They have a world of their own (`shut-out.ts`). */
 export const ACCESS_FAULTS = ["token-revoked", "unreached", "cut-from-sites"] as const;
 
+/** An operator changes the servers' configuration. This has worlds of its own (`changing-config.ts`). */
+export const CONFIG_FAULTS = ["operator-config"] as const;
+
 export type FaultKind =
+  | (typeof CONFIG_FAULTS)[number]
   | (typeof ACCESS_FAULTS)[number]
   | (typeof COMMAND_FAULTS)[number]
   | (typeof SITE_FAULTS)[number]

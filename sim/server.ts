@@ -14,6 +14,7 @@ import * as logs from "./log.ts";
 import type { Log } from "./log.ts";
 import type { Network } from "./network.ts";
 import type { Random } from "./random.ts";
+import { ServerConfig } from "./server-config.ts";
 import { SyncResets } from "./sync-resets.ts";
 import type { World } from "./world.ts";
 
@@ -98,6 +99,7 @@ export class Server {
   shutdownLsn: number | null = null;
   /** Stored in the data directory. */
   syncNames: SyncNames = { k: 0, members: [] };
+  readonly config = new ServerConfig();
   readonly syncResets = new SyncResets();
   /** The acknowledged writes of this server's own clients. */
   readonly acknowledged: Write[] = [];
@@ -462,9 +464,11 @@ export class Server {
     this.#lives += 1;
     const life = this.#lives;
     this.process = { kind: "starting", life };
+    const starts = this.config.start();
     const begin = (): void => {
       if (this.process.kind !== "starting" || this.process.life !== life) return;
       if (this.#isDiskStuck) return void this.#ports.world.after(50, begin);
+      if (!starts) return this.kill();
       this.process = { kind: "running", life, inRecovery: this.standbySignal };
       this.#changed();
       this.#connectSoon();
@@ -735,6 +739,7 @@ export class Server {
     const isUnreached = upstream !== null && upstream === this.#reachedUpstream && !this.#reaches(upstream);
     this.#unreachedSinceMs = isUnreached ? (this.#unreachedSinceMs ?? this.#ports.world.nowMs) : null;
     const isStill = this.isHung || this.isAsleep || this.#isDiskStuck;
+    if (!this.config.streams) return;
     if (!upstream || isStill || !this.#mayStreamFrom(upstream)) return this.#connectSoon();
     if (this.log.end < upstream.log.start) return this.#flicker(upstream);
     this.stream = { upstream, heardAtMs: this.#ports.world.nowMs };

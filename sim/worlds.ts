@@ -1,5 +1,6 @@
 /** The worlds that can be chosen by name: the seed's own, and some in which one kind of fault is frequent. */
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { CHANGING_CONFIG, CHANGING_CONFIG_AMONG_FAULTS } from "./changing-config.ts";
 import { CHANGING_DURABILITY } from "./changing-durability.ts";
 import { CHANGING_SETTINGS } from "./changing-settings.ts";
 import { COPIED_COORDINATORS } from "./copied-coordinators.ts";
@@ -254,6 +255,8 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
   },
   sites: { ...QUIET, ...SITES },
   "shut-out": { ...QUIET, ...SHUT_OUT },
+  config: { ...QUIET, ...CHANGING_CONFIG },
+  "config-among-faults": { ...QUIET, ...CHANGING_CONFIG_AMONG_FAULTS },
   takeover: { ...QUIET, ...TAKEOVER },
   commands: { ...QUIET, ...COMMANDS },
   "commands-mysql": { ...QUIET, ...COMMANDS, engine: "mysql" },

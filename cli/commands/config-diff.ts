@@ -18,18 +18,24 @@ type Difference = NonNullable<Member["differences"]>[number];
 
 export const DIFFERENCE_VERBS = {
   diff: {
-    usage: "diff",
+    operands: "diff",
     summary: "list how each member is configured otherwise than the primary; exits with 1 if clients would notice",
+    details: [],
+    example: "config diff",
     run: diff,
   },
   "allow-difference": {
-    usage: "allow-difference NAME [MEMBER]",
+    operands: "allow-difference NAME [MEMBER]",
     summary: "declare a difference as meant, between all members or for one",
+    details: [],
+    example: "config allow-difference work_mem db3",
     run: (call: Call, session: Session) => declare(call, session, "allow-difference"),
   },
   "forbid-difference": {
-    usage: "forbid-difference NAME [MEMBER]",
-    summary: "take that back",
+    operands: "forbid-difference NAME [MEMBER]",
+    summary: "take back what allow-difference has declared",
+    details: [],
+    example: "config forbid-difference work_mem db3",
     run: (call: Call, session: Session) => declare(call, session, "forbid-difference"),
   },
 };
@@ -107,7 +113,7 @@ async function declare({ operands }: Call, session: Session, verb: `${"allow" | 
   if (!/^[^\s,]{1,200}$/.test(typed) || extra !== undefined)
     throw usageFailure(
       `'config ${verb}' takes a name as \`config diff\` shows it`,
-      `config ${DIFFERENCE_VERBS[verb].usage}`,
+      `config ${DIFFERENCE_VERBS[verb].operands}`,
     );
   const [client, service] = [clientOf(session), serviceOf(session)];
   const member = host === undefined ? null : parseName(host, "the member");

@@ -3,6 +3,7 @@ import { failure, type Failure } from "../failure.ts";
 import type { CommandSpec } from "./command.ts";
 import { CANCEL, FAILOVER, RECOVER, RESTART, SWITCH } from "./roles.ts";
 import { CLUSTER } from "./cluster.ts";
+import { CONFIG } from "./config.ts";
 import { CREATE } from "./create.ts";
 import { DATASOURCE } from "./datasource.ts";
 import { DIAG } from "./diag.ts";
@@ -58,6 +59,7 @@ export const COMMANDS: readonly CommandSpec[] = [
   CANCEL,
   SET,
   SETTINGS,
+  CONFIG,
   RESTORED,
   TAKEOVER,
   CREATE,

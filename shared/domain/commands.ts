@@ -23,6 +23,7 @@ export const POSTCONDITIONS = {
   "commits-wait-as-set": "The primary's commits wait for that many replicas.",
   "data-replaced": "The member has a new data directory.",
   restarted: "The servers concerned have been started again.",
+  "config-in-force": "Every member's server runs with the new configuration.",
   "receives-nothing": "The member's server has stopped receiving.",
   "work-ended": "No host works for the cancelled operation any more, and no session is blocked.",
   "coordinator-obeyed": "The primary's agent has chosen this coordinator, unless you continued without it by force.",
@@ -55,6 +56,9 @@ export interface CommandRow {
     | "site"
     | "acceptLoss"
     | "op"
+    | "settings"
+    | "hba"
+    | "restart"
   )[];
   /** What holds when it has succeeded. */
   ensures: readonly [Postcondition, ...Postcondition[]];
@@ -183,6 +187,18 @@ export const OPERATOR_COMMANDS = {
     takes: ["onlyPending"],
     ensures: ["restarted", "primary-open"],
     summary: "restarts the replicas' servers one after the other, then the primary's by a switch",
+    listedAs: "recover",
+  },
+  config: {
+    takes: ["settings", "hba", "restart"],
+    ensures: ["config-in-force"],
+    summary: "changes settings or the lines of pg_hba.conf on all servers: a trial, the replicas, the primary last",
+    listedAs: "recover",
+  },
+  "config-undo": {
+    takes: ["restart"],
+    ensures: ["config-in-force"],
+    summary: "brings back the configuration from before the last change, in the same way",
     listedAs: "recover",
   },
   cancel: {

@@ -19,6 +19,7 @@ import type { TransactionOrder, Transactions } from "./transactions.ts";
 import type { Reach } from "./reach.ts";
 import type { BackupReport } from "./backup.ts";
 import type { JobOrders, JobRuns } from "./jobs.ts";
+import type { ConfigOrder, ConfigReport } from "./server-config.ts";
 import type { ProfileOrder, ProfileReport } from "./server-profile.ts";
 
 /** Where clients and replicas reach a server. */
@@ -333,6 +334,8 @@ export interface Poll {
   backup?: BackupReport | undefined;
   /** Protocol version 4. */
   jobs?: JobRuns | undefined;
+  /** Absent from a host that has never had a document or an order. Protocol version 4. */
+  config?: ConfigReport | undefined;
   /** The results of `Reply.reach`; absent from a host that cannot try. Protocol version 4. */
   reach?: Reach[] | undefined;
   /** Absent on a host without a server. Protocol version 4. */
@@ -526,6 +529,8 @@ export interface Reply {
   /** The same in protocol version 3 (`protocol/released-jobs.ts`). */
   check?: string | undefined;
   backup?: string | undefined;
+  /** Protocol version 4. */
+  config?: ConfigOrder | undefined;
   /** Answers the host's order `stop`: no switch is to be waited for. Protocol version 3. */
   mayStop?: true | undefined;
   /** The servers to which the agent is to connect; protocol version 4. */

@@ -5,6 +5,7 @@ import { type Settings, SETTING_KEYS, SETTINGS, type SettingRow } from "../domai
 import { zEndpoint, zName, zPosition, zTransaction } from "./wire.ts";
 import { type CommandName, OPERATOR_COMMANDS } from "../domain/commands.ts";
 import { zBackupSummary } from "./backups.ts";
+import { CONFIG_FIELDS } from "./config.ts";
 
 const MAX_MS = 86_400_000;
 
@@ -359,6 +360,7 @@ const zFields = zDurabilityChange.extend({
     .optional()
     .describe("how long open sessions may continue; null: without a limit"),
   onlyPending: z.boolean().default(false).describe("only servers with settings that wait for a restart"),
+  ...CONFIG_FIELDS,
   noKill: z.boolean().optional().describe("the switch fails where it would terminate an open transaction"),
 });
 

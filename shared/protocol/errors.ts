@@ -43,6 +43,8 @@ export const ERRORS = {
   "coordinator-standby": { status: 409, retryable: true, title: "This coordinator is the standby of another" },
   "wrong-secret": { status: 409, retryable: false, title: "The copy is of a coordinator with another secret" },
   "wrong-state": { status: 409, retryable: false, title: "The member's state does not allow that" },
+  "config-refused": { status: 400, retryable: false, title: "The servers' configuration cannot hold that" },
+  "agent-too-old": { status: 409, retryable: false, title: "An agent is of a release that cannot do that" },
   "too-many-tokens": { status: 409, retryable: false, title: "No more tokens of this kind can be live at once" },
   "too-many-webhooks": { status: 409, retryable: false, title: "The dataservice has all the webhooks it can have" },
   "not-supported": { status: 400, retryable: false, title: "This command is not supported" },

@@ -9,10 +9,13 @@ import type { HostName, MemberName } from "../domain/names.ts";
 import { type LogAmount, lsnBytes, type Lsn } from "../domain/position.ts";
 import { type TransactionFate, transactionLines, type Transactions } from "../domain/transactions.ts";
 import { warningLines } from "../domain/warnings.ts";
+import type { ConfigEvent } from "../domain/config-change.ts";
+import { CONFIG_WORDS } from "./config.ts";
 import { differenceText, type TargetDiffers } from "../domain/differences.ts";
 
 /** The reasons that a transcript shows. Everything else that an operation noted stays in the event log. */
 export type TranscriptEvent =
+  | ConfigEvent
   | { kind: "founded"; primary: MemberName; how: "adopt" | "promote" }
   | { kind: "datasource-set"; member: MemberName; to: State }
   | { kind: "replicator-set"; member: MemberName; to: "offline" | "online" }
@@ -109,6 +112,7 @@ type EventOf<K, R = TranscriptEvent> = R extends { kind: infer Kinds } ? (K exte
 type Words = { [K in TranscriptEvent["kind"]]: (reason: EventOf<K>, telling: Telling) => string[] };
 
 const WORDS: Words = {
+  ...CONFIG_WORDS,
   founded: ({ primary, how }, { dataservice: s }) => [
     how === "adopt" ? `ADOPT THE SERVING MASTER '${primary}@${s}'` : `PROMOTE THE FIRST MASTER '${primary}@${s}'`,
   ],

@@ -27,6 +27,7 @@ import { MAX_WARNINGS } from "../domain/warnings.ts";
 import { BACKUP_TOOLS } from "../domain/backup.ts";
 import { MAX_CHECK } from "../domain/host-check.ts";
 import { JOB_KINDS, MAX_JOB_TEXT } from "../domain/jobs.ts";
+import { zConfigOrder, zConfigReport } from "./config.ts";
 import { zProfileOrder, zProfileReport } from "./server-profile.ts";
 
 export const zName = z.string().regex(NAME_PATTERN, { error: `must be ${NAME_RULE}` });
@@ -374,6 +375,8 @@ export const zPoll = z.strictObject({
   jobs: z.partialRecord(z.enum(JOB_KINDS), zJobRun).optional(),
   /** The server's configuration, by which members are compared; protocol version 4. */
   profile: zProfileReport.optional(),
+  /** Protocol version 4. */
+  config: zConfigReport.optional(),
 });
 
 export const zUpstream = z.strictObject({ member: zName, host: zHostAddress, port: zPort });
@@ -529,6 +532,8 @@ export const zReply = z.strictObject({
   /** The same in protocol version 3. */
   check: zId.optional(),
   backup: zJobId.optional(),
+  /** Protocol version 4. */
+  config: zConfigOrder.optional(),
   /** Answers the host's order `stop`: no switch is to be waited for; protocol version 3. */
   mayStop: z.literal(true).optional(),
   /** The servers to which the agent is to connect; protocol version 4. */

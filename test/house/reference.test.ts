@@ -9,6 +9,7 @@ import { problemOf, type Row } from "#shared/domain/problems/declare.ts";
 import { MEMBER_PROBLEMS, REFUSALS, STATES } from "#shared/domain/problems/members.ts";
 import { OUTAGES, PRIMARY_PROBLEMS } from "#shared/domain/problems/primary.ts";
 import { ERRANT_PROBLEMS, SERVER_PROBLEMS, UNLOGGED_PROBLEMS } from "#shared/domain/problems/servers.ts";
+import { CONFIG_PROBLEMS } from "#shared/domain/problems/config.ts";
 import { STREAM_PROBLEMS } from "#shared/domain/problems/streams.ts";
 import { SETTINGS, typedName } from "#shared/domain/settings.ts";
 import type { DatasourceStatus } from "#shared/protocol/api.ts";
@@ -92,7 +93,7 @@ const PARTS: Record<string, () => string> = {
   primary: () => problems(PRIMARY_PROBLEMS),
   coordinator: () => problems(COORDINATOR_PROBLEMS),
   states: () => problems(STATES, stateOnScreen),
-  members: () => problems(MEMBER_PROBLEMS),
+  members: () => problems({ ...MEMBER_PROBLEMS, ...CONFIG_PROBLEMS }),
   streams: () => problems(STREAM_PROBLEMS),
   refusals: () => problems(REFUSALS),
   servers: () => problems({ ...SERVER_PROBLEMS, ...ERRANT_PROBLEMS, ...UNLOGGED_PROBLEMS }),

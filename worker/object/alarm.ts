@@ -78,8 +78,8 @@ export function dueAt(state: ClusterState, othersMs: readonly (number | null)[])
 }
 
 /** Whether the state machine has nothing to do before the next poll. */
-export function isAtRest({ durable: { phase, plan, confirmations } }: ClusterState): boolean {
-  return phase.kind === "reigning" && phase.opened && plan === null && !confirmations;
+export function isAtRest({ durable: { phase, plan, confirmations, config } }: ClusterState): boolean {
+  return phase.kind === "reigning" && phase.opened && plan === null && !confirmations && !config?.change;
 }
 
 /** Whether an alarm that is set for `setMs` (null: none) must be set again in order to fire by `dueMs`. */

@@ -90,6 +90,8 @@ import { archiveSummary } from "#shared/core/cluster/archive.ts";
 import { listOf } from "#shared/core/cluster/jobs/records.ts";
 import { inItsProtocol, withJobs } from "#shared/protocol/released-jobs.ts";
 import type { Backup, BackupList } from "#shared/protocol/backups.ts";
+import { configView } from "#shared/core/cluster/config/view.ts";
+import type { Config } from "#shared/protocol/config.ts";
 import { isRunning } from "#shared/core/cluster/confirmations.ts";
 import { differencesView } from "#shared/core/cluster/problems/differences.ts";
 import type { Differences } from "#shared/protocol/differences.ts";
@@ -383,6 +385,12 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const by = this.#rights.nameOf(caller);
     const done = found.value.step({ kind: "settings", change, by });
     return done.ok ? { ok: true, value: done.value.state.durable.settings } : done;
+  }
+
+  config(caller: Caller): Answer<Config> {
+    const found = this.#find(caller, "read");
+    const done = found.ok ? (found.value.referral ?? found.value.step({ kind: "tick" })) : found;
+    return done.ok ? { ok: true, value: configView(done.value.state) } : done;
   }
 
   hosts(caller: Caller): Answer<Hosts> {

@@ -301,6 +301,31 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
     "operators",
     (e) => `${who(e)} changed ${typedName(e.setting)} from ${String(e.from)} to ${String(e.to)}.`,
   ],
+  "config-started": [
+    "operators",
+    (e) =>
+      `${who(e)} asked for version ${e.number} of the configuration: ${[...e.names, ...(e.hasRules ? ["pg_hba.conf"] : [])].join(", ") || "nothing differs"}.`,
+  ],
+  "config-tried": ["members", (e) => `Version ${e.number} has passed its trial on ${listed(e.members)}.`, INTERNAL],
+  "config-restarting": [
+    "members",
+    (e) =>
+      `The server of ${e.member} is restarted for the configuration${e.target ? `, by a switch to ${e.target}` : ""}.`,
+  ],
+  "config-applied": ["members", (e) => `${e.member} has version ${e.number} of the configuration.`],
+  "config-failed": [
+    "members",
+    (e) => sentence(`Version ${e.number} of the configuration failed${e.member ? ` on ${e.member}` : ""}: ${e.detail}`),
+  ],
+  "config-ended": [
+    "operators",
+    (e) =>
+      `The change of the configuration ${e.outcome === "completed" ? "is complete" : "was given up"}: version ${e.number} is in force${e.unconfirmed.length > 0 ? `, but not confirmed by ${listed(e.unconfirmed)}` : ""}.`,
+  ],
+  "config-adopted": [
+    "coordinator",
+    (e) => `The coordinator had forgotten version ${e.number} of the configuration, and took it from ${e.member}.`,
+  ],
   "member-added": ["operators", (e) => `${who(e)} added the member ${e.member}.`],
   "member-changed": [
     "operators",

@@ -118,6 +118,7 @@ export function unconfirmedHosts(state: ClusterState, wait: Wait): HostName[] {
 
 /** Whether an operation has not ended: it is the one under way, or it waits for the hosts. */
 export function isRunning({ durable }: ClusterState, op: number): boolean {
+  if (durable.config?.change?.op === op) return true;
   return durable.operation?.op === op || durable.confirmations?.some(({ operation }) => operation?.op === op) === true;
 }
 

@@ -13,6 +13,7 @@ import type { Awaited } from "../../domain/commands.ts";
 import type { HostChanged } from "../../domain/host-change.ts";
 import type { SettingChanged } from "../../domain/settings-change.ts";
 import type { JobChanged } from "../../domain/jobs.ts";
+import type { ConfigEvent } from "../../domain/config-change.ts";
 import type { TargetDiffers } from "../../domain/differences.ts";
 
 /** Why a reign is being ended, or has ended by itself. */
@@ -128,6 +129,7 @@ export type LogEvent =
   | SettingChanged
   | HostChanged
   | JobChanged
+  | ConfigEvent
   | { kind: "coordinator-started"; generation: number }
   /** It has taken a new number, and waits for members to confirm it. */
   | { kind: "coordinator-taking-over"; installation: number; cause: TakeoverCause }

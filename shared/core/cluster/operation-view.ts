@@ -1,6 +1,7 @@
 /** The operation under way as `ls` and the status page show it: what it waits for, and whether it can be cancelled. */
 import { copyLeftMs, timeText } from "../../domain/copy-progress.ts";
 import type { MemberName } from "../../domain/names.ts";
+import { configOperation } from "./config/view.ts";
 import { startingHolder } from "./failover/at-work.ts";
 import { copyInto } from "./operations/copies.ts";
 import { isCancellable } from "./requests/cancel-command.ts";
@@ -26,7 +27,7 @@ export interface CopyView {
 
 export function operationView(state: ClusterState): OperationView | null {
   const { operation, plan, durabilityChange, phase } = state.durable;
-  if (operation === null) return null;
+  if (operation === null) return configOperation(state);
   const starting = startingHolder(state);
   const waitsFor = starting === null ? awaitedBy(state.durable) : `the server of ${starting} to start`;
   return {

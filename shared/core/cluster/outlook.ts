@@ -188,6 +188,8 @@ function reasonFor(winner: Candidate, other: Candidate): string {
       return `nobody reaches ${other.member}`;
     case "has-failed":
       return `the last promotion of ${other.member} failed`;
+    case "on-trial":
+      return `a new configuration is not proved on ${other.member} yet`;
     case "preferred":
       return "it was the primary last";
     case "late":

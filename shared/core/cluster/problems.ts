@@ -30,6 +30,7 @@ import type { ClusterState, MemberRecord } from "./state.ts";
 import { type Problem, problemOf } from "../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "../../domain/problems/members.ts";
 import { syncSiteProblem } from "./problems/sites.ts";
+import { configProblems } from "./config/view.ts";
 
 /**
  * All present problems, the most urgent first: what keeps clients from writing, then those of each member.
@@ -64,6 +65,7 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     ...refused,
     ...others.flatMap((record) => withLag(state, record, memberProblems(state, record, { refused, failures }))),
     ...Object.values(state.durable.members).map((record) => lostWritesProblem(state, record)),
+    ...configProblems(state),
     syncSiteProblem(state),
     ...connectorProblems(state),
     standbyProblem(state),

@@ -53,9 +53,10 @@ export function noteProfile(ctx: StepContext, poll: Poll): void {
 }
 
 /** What may have changed a profile. */
-function basisOf({ startCount, incarnation, server }: Poll): string {
+function basisOf({ startCount, incarnation, server, config }: Poll): string {
   const isUp = server !== null && server.report.state !== "stopped" && server.report.state !== "starting";
-  return [startCount, incarnation, isUp, server?.engineVersion, awaitsRestart(server)].join();
+  const version = config?.run && !config.run.outcome ? "changing" : (config?.number ?? 0);
+  return [startCount, incarnation, isUp, server?.engineVersion, awaitsRestart(server), version].join();
 }
 
 function awaitsRestart(server: Poll["server"] | undefined): string[] {
@@ -131,7 +132,8 @@ export function unmeantFor(state: ClusterState, name: MemberName): Difference[] 
 export function isPassing(state: ClusterState, name: MemberName, difference: Difference): boolean {
   const polls = [name, lastPrimary(state)].map((each) => state.live.hosts[each]?.poll);
   const pending = polls.flatMap((poll) => awaitsRestart(poll?.server)).map((each) => each.toLowerCase());
-  return pending.includes(difference.name);
+  const isChanging = (state.durable.config?.change?.reached.length ?? 0) > 0;
+  return isChanging || pending.includes(difference.name);
 }
 
 /** 2 if the member would turn away logins, 1 if results may differ there, and otherwise 0. Spec: ALIKE-4 */

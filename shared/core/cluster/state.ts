@@ -25,6 +25,8 @@ import type { Awaited, DatasourceCommand, ShownLoss } from "../../domain/command
 import type { Backups } from "../../domain/backup.ts";
 import type { HostChecks } from "../../domain/host-check.ts";
 import type { JobEvent } from "../../domain/jobs.ts";
+import type { ConfigState } from "../../domain/config-change.ts";
+import type { ConfigEdit } from "../../domain/config-rules.ts";
 import { noProfiles, type Profiles } from "../../domain/server-profile.ts";
 
 /** The proofs that can end a reign. */
@@ -390,6 +392,8 @@ export interface DurableState {
   operatedWallMs?: number;
   /** Absent until a backup is asked for. */
   backups?: Backups;
+  /** The servers' common configuration (config/); absent until it is first changed. */
+  config?: ConfigState;
   /** From a failover that has left a site, until replicas outside the new one stream again. Spec: SITE-4 */
   isSiteLost?: true;
   /** The hosts that are shut out, oldest first (identity/barred-hosts.ts); absent while there are none. */
@@ -653,6 +657,9 @@ export type OperatorRequest =
   | { kind: "replicator-offline" | "replicator-online"; member: MemberName }
   /** Restarts the servers of all replicas, one after the other, and then the primary's. */
   | { kind: "restart"; onlyPending: boolean }
+  /** With `restart`, servers may be restarted for it. */
+  | ({ kind: "config"; restart: boolean } & ConfigEdit)
+  | { kind: "config-undo"; restart: boolean }
   /** Ends the operation under way, if it can still be undone. With `op`, only that one. */
   | { kind: "cancel"; op?: number | undefined };
 
@@ -694,6 +701,8 @@ export interface Refusal {
     | "coordinator-superseded"
     | "coordinator-standby"
     | "not-supported"
+    | "config-refused"
+    | "agent-too-old"
     | "wrong-state";
   detail: string;
   /** With `loss-not-accepted`: what `acceptLoss` can accept. */

@@ -53,6 +53,7 @@ import { advance } from "./failover/phases.ts";
 import { emit, newContext, identity, setIdentity, type StepContext } from "./context.ts";
 import { advanceJobs, noteJobs, requestJob } from "./jobs/jobs.ts";
 import { advanceConfirmations, awaitChange } from "./confirmations.ts";
+import { abandonConfig, advanceConfig } from "./config/rollout.ts";
 import { noteProfile } from "./profiles.ts";
 
 type PollEvent = Extract<ClusterEvent, { kind: "poll" }>;
@@ -223,12 +224,14 @@ function operate(ctx: StepContext, request: () => ClusterStep["answer"]): Cluste
 function reconcile(ctx: StepContext): void {
   if (!isDeciding(ctx)) return;
   watchStandby(ctx);
+  if (isRestoring(ctx)) abandonConfig(ctx);
   // A restored coordinator decides nothing until its members have reported what it has missed.
   if (isRestoring(ctx) && !restoreFromMembers(ctx)) return;
   observeDatasources(ctx);
   const before = ctx.durable;
   advance(ctx);
   if (ctx.durable !== before) observeDatasources(ctx);
+  advanceConfig(ctx);
   advanceJobs(ctx);
 }
 

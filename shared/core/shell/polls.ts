@@ -5,6 +5,7 @@ import { pollOf, routerPollOf } from "../member/poll.ts";
 import { isAlone } from "../member/promises.ts";
 import type { FirewallRequests } from "./firewall-requests.ts";
 import type { Observations } from "./observations.ts";
+import { ConfigOrders } from "./config.ts";
 import { ReachProbes } from "./reach.ts";
 import type { Member, ShellPorts } from "./ports.ts";
 
@@ -32,6 +33,7 @@ export class Polls {
   readonly #observations: Observations;
   readonly #firewallRequests: FirewallRequests;
   readonly #reach: ReachProbes;
+  readonly #config: ConfigOrders;
   #seq = 0;
   /** When the first poll was sent to which no coordinator that decides has replied; null once one has. */
   #unansweredSince: Clocks | null = null;
@@ -51,9 +53,11 @@ export class Polls {
     this.#observations = parts.observations;
     this.#firewallRequests = parts.firewallRequests;
     this.#reach = new ReachProbes(ports, () => this.pollSoon());
+    this.#config = new ConfigOrders(ports.config, () => this.pollSoon());
   }
 
   stop(): void {
+    this.#config.obey(undefined);
     this.#reach.obey([]);
     this.#cancelNext();
   }
@@ -120,7 +124,9 @@ export class Polls {
     const since = this.#unansweredSince;
     const unanswered = since && { unansweredMs: Math.floor(sent.monoMs - since.monoMs) };
     const sending = { seq: this.#seq, clocks: sent, ...unanswered, ...aboutHost() };
-    const report = hasServer ? { ...pollOf(state, sending), ...this.#reach.report } : routerPollOf(state, sending);
+    const report = hasServer
+      ? { ...pollOf(state, sending), ...this.#reach.report, ...this.#config.report }
+      : routerPollOf(state, sending);
     poll(report, isAlone(state, sent), (reply) => {
       this.#isPolling = false;
       if (this.#member.isStopped) return;
@@ -137,6 +143,7 @@ export class Polls {
     if (hasQuickened || hasNews) this.#ports.nudge(reply.call);
     this.#member.handle({ kind: "replied", clocks: this.#ports.clocks(), sent, reply });
     if (!this.#member.isStopped) this.#reach.obey(reply.reach ?? []);
+    if (!this.#member.isStopped && reply.installation?.decides !== false) this.#config.obey(reply.config);
   }
 
   #scheduleNext(isAnswered: boolean): void {

@@ -11,6 +11,7 @@ import type {
   MemberStep,
   Task,
 } from "../member/state.ts";
+import type { ConfigPort } from "./config.ts";
 
 /** How a task, or a request for the lease firewall, ended. */
 export type Outcome = Extract<MemberEvent, { kind: "finished" }>["outcome"];
@@ -71,6 +72,9 @@ export interface ShellPorts {
 
   /** Connects to another member's server, and says whether anything answers there. Absent on a host that cannot. */
   reach?: ((server: Upstream, then: (isReached: boolean) => void) => void) | undefined;
+
+  /** Absent on a host without a server. */
+  config?: ConfigPort | undefined;
 
   onLogEvent: (reason: MemberLogEvent) => void;
   /** An invariant is broken: the shell has stopped, and the server must be fenced. */

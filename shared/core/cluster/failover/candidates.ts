@@ -3,6 +3,7 @@
  * preference, priority and name. If no candidate covers all others, the failover stops: some member's writes would be
  * discarded, and an operator must decide that.
  */
+import { isOnTrial } from "../../../domain/config-change.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberServerReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -40,6 +41,8 @@ export interface Candidate {
   preferred: boolean;
   /** It was given an epoch since the last one that opened: among equals another member is tried first. */
   hasFailed: boolean;
+  /** It may hold a configuration with which it was not seen to work. */
+  isOnTrial?: boolean;
   /** Its replay is paused or far behind, so that it would need long to open. */
   isLate: boolean;
   /** It is outside the active site. */
@@ -244,7 +247,8 @@ export function candidatesOf(
     const isLate = isReplayLate(server);
     const reach = (isUnreached(state, name) || isCutOffToo(state, name)) && { isUnreached: true };
     const isRemote = !isInActiveSite(state, name);
-    const traits = { hasFailed, isLate, isRemote, unlikeness: unlikenessOf(state, name), ...reach };
+    const trial = isOnTrial(state.durable.config, name) && { isOnTrial: true };
+    const traits = { hasFailed, isLate, isRemote, unlikeness: unlikenessOf(state, name), ...trial, ...reach };
     return [{ member: name, position, priority, preferred: name === preferred, ...traits }];
   });
 }
@@ -278,11 +282,21 @@ export function reachedAmong(candidates: readonly Candidate[]): Candidate[] {
 }
 
 /** What decides between candidates of which none has more log than the others, in this order. */
-export type Preference = "unreached" | "has-failed" | "preferred" | "late" | "site" | "alike" | "priority" | "name";
+export type Preference =
+  | "unreached"
+  | "has-failed"
+  | "on-trial"
+  | "preferred"
+  | "late"
+  | "site"
+  | "alike"
+  | "priority"
+  | "name";
 
 const PREFERENCES: readonly { by: Preference; compare: (a: Candidate, b: Candidate) => number }[] = [
   { by: "unreached", compare: (a, b) => Number(a.isUnreached ?? false) - Number(b.isUnreached ?? false) },
   { by: "has-failed", compare: (a, b) => Number(a.hasFailed) - Number(b.hasFailed) },
+  { by: "on-trial", compare: (a, b) => Number(a.isOnTrial ?? false) - Number(b.isOnTrial ?? false) },
   { by: "preferred", compare: (a, b) => Number(b.preferred) - Number(a.preferred) },
   { by: "late", compare: (a, b) => Number(a.isLate) - Number(b.isLate) },
   { by: "site", compare: (a, b) => Number(a.isRemote ?? false) - Number(b.isRemote ?? false) },
@@ -292,7 +306,7 @@ const PREFERENCES: readonly { by: Preference; compare: (a: Candidate, b: Candida
 ];
 
 /**
- * The candidate that covers all others. Ties are decided by: being reached, no failed opening, preference, a replay that is not late,
+ * The candidate that covers all others. Ties are decided by: being reached, no failed opening, no unproved configuration, preference, a replay that is not late,
  * the active site, a configuration like the primary's, priority, name.
  * So the same reports always give the same winner.
  * Spec: CHOOSE-4

@@ -32,7 +32,17 @@ import { automaticRebuildOf, isAutoRebuilding, rebuildNeeded, rebuildObstacle } 
 import { noteLostWrites, noteRebuilt, ownLog } from "./lost-writes.ts";
 import { AGENT_TOO_OLD, isOldAgent, copyInto } from "./copies.ts";
 import { beginSwitchTo, bestTarget, isOver, resultOf } from "./switchover.ts";
-import { emit, endPlan, noteUnconfirmed, member, setMember, setState, setStep, type StepContext } from "../context.ts";
+import {
+  emit,
+  endPlan,
+  noteUnconfirmed,
+  member,
+  setMember,
+  setPlan,
+  setState,
+  setStep,
+  type StepContext,
+} from "../context.ts";
 import { isInActiveSite } from "../sites.ts";
 
 /** How long an agent may be silent, or a following server apply nothing, before its member is given up. */
@@ -123,6 +133,26 @@ export function beginMember(ctx: StepContext, plan: RecoverPlan): void {
     op,
   );
   emit(ctx, { kind: "recovery-verifying", op, member: name }, op);
+}
+
+/** Begins to restart servers as part of operation `op`, which is under way. */
+export function beginRestart(
+  ctx: StepContext,
+  { op, first, waiting, thenSwitch }: Pick<RecoverPlan, "op" | "waiting"> & { first: MemberName; thenSwitch: boolean },
+): void {
+  const plan: RecoverPlan = {
+    kind: "recover",
+    op,
+    member: first,
+    step: { kind: "restarting" },
+    isWhole: false,
+    waiting,
+    recovered: [],
+    failed: [],
+    restart: { thenSwitch },
+  };
+  setPlan(ctx, plan);
+  beginMember(ctx, plan);
 }
 
 /** Ends a recovery whose primary was lost: a successor comes first. */

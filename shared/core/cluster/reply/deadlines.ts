@@ -8,6 +8,7 @@ import { phaseDeadline } from "../failover/phases.ts";
 import { switchDeadlines } from "../operations/switchover.ts";
 import { silentSince } from "../silence.ts";
 import { confirmationDeadlines } from "../confirmations.ts";
+import { configDeadline } from "../config/steps.ts";
 
 /** The next moment, in `at`, at which time alone can change something; null if there is none. Spec: POLL-7 */
 export function nextDeadlineAt(state: ClusterState): number | null {
@@ -20,6 +21,7 @@ export function nextDeadlineAt(state: ClusterState): number | null {
   consider(phaseDeadline(state));
   for (const moment of planned(state)) consider(moment);
   consider(durabilityDeadline(state));
+  consider(configDeadline(state));
   considerSilences(state, consider);
   for (const { notBefore } of Object.values(state.live.restarts)) consider(notBefore);
   return next === Infinity ? null : next;

@@ -30,6 +30,7 @@ import { mayStop } from "../requests/host-order.ts";
 import { syncFor } from "../durability/sync-sets.ts";
 import { member, setHost, type StepContext } from "../context.ts";
 import { jobOrders } from "../jobs/jobs.ts";
+import { configOrder } from "../config/orders.ts";
 import { profileOrder } from "../profiles.ts";
 
 /** Builds the reply. With a lease or a command in it, it may leave only after a write to the storage. Spec: POLL-8 */
@@ -69,6 +70,7 @@ export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
     routes,
     ...(orders && { connector: orders }),
     ...jobOrders(ctx, poll),
+    ...(decides && configOrder(ctx, poll)),
     ...(mayStop(ctx, poll.host) && { mayStop: true }),
     ...reachOrdersFor(ctx, poll.host),
     ...barredFor(ctx, poll),

@@ -47,6 +47,7 @@ import {
 import { setAndConfirm } from "../confirmations.ts";
 import { hasSeveralDomains } from "../gtid-domains.ts";
 import { unloggedOf } from "../unlogged.ts";
+import { cancelConfig, changeConfig, refuseDuringConfig } from "../config/requests.ts";
 import { mostAlike } from "../operations/alike-target.ts";
 
 /** Who gives a command, for the event log, and whether guards are overridden (`set force true`). */
@@ -82,7 +83,8 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
   if (isRestoring(ctx) && request.kind !== "coordinator-restored") return restoring(ctx);
   const { phase } = ctx.durable;
   if (phase.kind === "founding" && !isAlways) return beforeBootstrap(ctx, phase, request, { force, tell });
-  if (request.kind === "cancel") return cancelOperation(ctx, request.op, { by, tell });
+  if (request.kind === "cancel")
+    return cancelConfig(ctx, request.op, { by, tell }) ?? cancelOperation(ctx, request.op, { by, tell });
   if (named !== null && NEEDS_SERVER.has(request.kind) && isStoppedByHost(ctx, named) && isHeard(ctx, named)) {
     return refused(
       "wrong-state",
@@ -90,7 +92,7 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
     );
   }
   if (!isAlways) giveWay(ctx);
-  const busy = isAlways ? null : refuseBusy(ctx, request, force);
+  const busy = isAlways ? null : (refuseDuringConfig(ctx, request) ?? refuseBusy(ctx, request, force));
   if (busy) return busy;
   switch (request.kind) {
     case "failover": {
@@ -129,6 +131,9 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
       return startReplicator(ctx, request.member, { force, tell });
     case "restart":
       return restartAll(ctx, request, tell);
+    case "config":
+    case "config-undo":
+      return changeConfig(ctx, request, { by, tell });
   }
 }
 

@@ -3,10 +3,10 @@ import type { MemberName } from "../../../domain/names.ts";
 import { type Answer, noPrimary, refused } from "../responses.ts";
 import { isHeard, isReplicating, livingPrimary } from "../datasources.ts";
 import { AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
-import { beginMember } from "../operations/recovery.ts";
+import { beginRestart } from "../operations/recovery.ts";
 import { beginSwitchTo, bestTarget } from "../operations/switchover.ts";
-import type { ClusterState, MemberRecord, OperatorRequest, RecoverPlan } from "../state.ts";
-import { type StepContext, beginOperation, emit, nextOp, setPlan } from "../context.ts";
+import type { ClusterState, MemberRecord, OperatorRequest } from "../state.ts";
+import { type StepContext, beginOperation, emit, nextOp } from "../context.ts";
 
 /** Restarts the server of one replica. Spec: RESTART-1 */
 export function restartOne(ctx: StepContext, { name }: MemberRecord, tell: () => void): Answer {
@@ -89,23 +89,4 @@ function whyNotRestarted(
   // After a change of the primary an ONLINE replica has no stream for a moment. The restart waits for it.
   if (ctx.durable.members[name]?.state === "online" && isHeard(ctx, primary)) return null;
   return { code: "wrong-state", detail: `does not replicate from '${primary}': \`datasource ${name} recover\`` };
-}
-
-function beginRestart(
-  ctx: StepContext,
-  { op, first, waiting, thenSwitch }: Pick<RecoverPlan, "op" | "waiting"> & { first: MemberName; thenSwitch: boolean },
-): void {
-  const plan: RecoverPlan = {
-    kind: "recover",
-    op,
-    member: first,
-    step: { kind: "restarting" },
-    isWhole: false,
-    waiting,
-    recovered: [],
-    failed: [],
-    restart: { thenSwitch },
-  };
-  setPlan(ctx, plan);
-  beginMember(ctx, plan);
 }

@@ -1,0 +1,138 @@
+/** The servers' common configuration: shows it, changes it, and takes a change back. */
+import { plainName } from "#shared/domain/config-rules.ts";
+import type { Config } from "#shared/protocol/config.ts";
+import { failure, usageFailure } from "../failure.ts";
+import { carryOut } from "../order.ts";
+import { withProgress } from "../progress.ts";
+import { renderConfig, renderRules } from "../render/config.ts";
+import { readRules } from "../rules-file.ts";
+import { clientOf, serviceOf, type Session, writeJson } from "../session.ts";
+import { type Call, type CommandSpec, ORDINARY } from "./command.ts";
+import { DIFFERENCE_VERBS } from "./config-diff.ts";
+import { nearest, parsePairs } from "./operands.ts";
+
+/** A word after `config`. `run` gets the operands after it. */
+interface ConfigVerb extends Pick<CommandSpec, "operands" | "summary" | "details" | "example"> {
+  run: (call: Call, session: Session) => Promise<number | void>;
+}
+
+/** In `config reset`, the word for all lines of pg_hba.conf. */
+const RULES = "hba";
+
+const VERBS: Record<string, ConfigVerb> = {
+  set: {
+    operands: "set NAME VALUE [NAME VALUE ...]",
+    summary: "change settings on all servers",
+    details: [
+      "Give a value as it is meant, without the quotes of a configuration file. NAME=VALUE is understood too.",
+      "A setting that a server reads only at its start needs --restart.",
+    ],
+    example: "config set work_mem 64MB timezone Europe/Berlin",
+    run: (call, session) => {
+      const pairs = parsePairs(call.operands);
+      if (!pairs?.length) throw misused("set", "a name or a value is missing");
+      return change(call, session, { settings: byName(pairs) });
+    },
+  },
+  reset: {
+    operands: "reset NAME [NAME ...]",
+    summary: "remove settings, so that each host's own files count again",
+    details: ["`config reset hba` removes the lines that `config hba` has put into pg_hba.conf."],
+    example: "config reset work_mem",
+    run: (call, session) => {
+      if (call.operands.length === 0) throw misused("reset", "a name is missing");
+      const names = call.operands.filter((name) => name !== RULES);
+      const settings = byName(names.map((name) => [name, null]));
+      return change(call, session, { settings, ...(names.length < call.operands.length && { hba: [] }) });
+    },
+  },
+  hba: {
+    operands: "hba [FILE]",
+    summary: "replace the common lines of pg_hba.conf by those of FILE, or print them",
+    details: [
+      "They stand below the agent's own lines, so they cannot keep an agent or a replica out. - is standard input.",
+      "To add a line: `rex config hba > rules`, edit that file, `rex config hba rules`.",
+    ],
+    example: "config hba rules.conf",
+    run: async (call, session) => {
+      const [path, extra] = call.operands;
+      if (extra !== undefined) throw misused("hba", `'${extra}' is not understood`);
+      if (path !== undefined) return change(call, session, { hba: await readRules(path) });
+      const { hba } = await fetchConfig(session);
+      return session.json ? writeJson(session, { hba }) : session.screen.write(renderRules(hba));
+    },
+  },
+  undo: {
+    operands: "undo",
+    summary: "bring back the configuration from before the last change",
+    details: ["It is tried and applied like any other change. A second `config undo` brings the change back."],
+    example: "config undo",
+    run: (call, session) => {
+      if (call.operands.length > 0) throw misused("undo", `'${call.operands[0]}' is not understood`);
+      return carryOut(session, { words: "config undo", command: { command: "config-undo", ...restartOf(call) } });
+    },
+  },
+  ...DIFFERENCE_VERBS,
+};
+
+const WIDTH = Math.max(...Object.keys(VERBS).map((verb) => verb.length)) + 2;
+
+export const CONFIG: CommandSpec = {
+  ...ORDINARY,
+  name: "config",
+  operands: "[set | reset | hba | undo | diff] ...",
+  summary: "show or change the configuration of all database servers",
+  details: [
+    "",
+    ...Object.entries(VERBS).map(([verb, { summary }]) => `${verb.padEnd(WIDTH)}${summary}`),
+    "",
+    "A change is first tried on every host. Then one replica gets it, then the others, and the primary last. Each must let a",
+    "login in and replicate. After a failure or `cancel` the former version is put back. `help config set` says more.",
+  ],
+  example: "config set work_mem 64MB",
+  options: [{ flags: "--restart", summary: "restart servers where a setting needs it; the primary's by a switch" }],
+  next: (before) => (before.length === 0 ? Object.keys(VERBS) : []),
+  partOf: (word) => verbOf(word) ?? null,
+  run: async ({ operands: [word, ...operands], options }, session) => {
+    if (word === undefined) {
+      const config = await fetchConfig(session);
+      return session.json ? writeJson(session, config) : session.screen.write(renderConfig(config));
+    }
+    const verb = verbOf(word);
+    if (verb) return verb.run({ operands, options }, session);
+    const meant = nearest(word.toLowerCase(), Object.keys(VERBS));
+    const remedy = meant === null ? "`help config` lists what can follow" : `did you mean '${meant}'?`;
+    throw failure("usage", `'${word}' is not understood after 'config'`, remedy);
+  },
+};
+
+function verbOf(word: string): ConfigVerb | undefined {
+  return Object.hasOwn(VERBS, word.toLowerCase()) ? VERBS[word.toLowerCase()] : undefined;
+}
+
+function misused(verb: string, what: string): Error {
+  return usageFailure(what, `config ${VERBS[verb]?.operands}`);
+}
+
+function byName<T>(pairs: [name: string, value: T][]): Record<string, T> {
+  const names = pairs.map(([name]) => plainName(name));
+  const twice = names.find((name, index) => names.indexOf(name) < index);
+  if (twice !== undefined) throw failure("usage", `${twice} is given twice`, "give it once");
+  return Object.fromEntries(pairs.map(([name, value]) => [plainName(name), value]));
+}
+
+function restartOf({ options }: Call): { restart: boolean } {
+  return { restart: options["restart"] === true };
+}
+
+function change(
+  call: Call,
+  session: Session,
+  edit: { settings?: Record<string, string | null>; hba?: string[] },
+): Promise<void> {
+  return carryOut(session, { words: "config", command: { command: "config", ...edit, ...restartOf(call) } });
+}
+
+function fetchConfig(session: Session): Promise<Config> {
+  return withProgress(session, "asking the coordinator", clientOf(session).config(serviceOf(session)));
+}

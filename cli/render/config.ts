@@ -1,0 +1,45 @@
+/** What `config` shows. */
+import type { Config } from "#shared/protocol/config.ts";
+import { logTime, plain } from "./text.ts";
+
+const STATES: Record<Config["members"][number]["state"], string> = {
+  current: "",
+  changing: "is being changed",
+  behind: "gets the current version next",
+  failed: "cannot apply the current version",
+  "agent-too-old": "its agent is of a release that does not know `config`: upgrade it",
+  unknown: "its agent does not report",
+};
+
+export function renderConfig({ number, wallMs, settings, hba, change, members }: Config): string {
+  const head =
+    wallMs === null
+      ? "Nothing is set: each server uses only its host's own files. `help config` shows how to change that."
+      : `Version ${number}, of ${logTime(wallMs).replace(/\.\d+/, "")}`;
+  const ofMembers = members.map(({ name, number: held, state, detail }): [string, string] => {
+    const parts = [held === null ? "" : `version ${held}`, STATES[state], detail];
+    return [name, parts.filter((part) => part !== "").join(": ")];
+  });
+  const parts = [
+    [head],
+    columns(Object.entries(settings).map(([name, value]) => [name, value === "" ? "''" : value])),
+    hba.length === 0 ? [] : ["pg_hba.conf:", ...hba.map((line) => `  ${shown(line)}`)],
+    columns(ofMembers),
+    change ? [`Operation ${change.op} (version ${change.number}) waits for ${plain(change.waitsFor)}.`] : [],
+  ];
+  return `${parts.flatMap((lines) => lines.join("\n") || []).join("\n\n")}\n`;
+}
+
+/** As a file that `config hba` reads again. */
+export function renderRules(hba: readonly string[]): string {
+  return hba.map((line) => `${shown(line)}\n`).join("");
+}
+
+function shown(line: string): string {
+  return line.split("\t").map(plain).join("\t");
+}
+
+function columns(rows: readonly (readonly [string, string])[]): string[] {
+  const width = Math.max(0, ...rows.map(([name]) => name.length));
+  return rows.map(([name, text]) => plain(`${name.padEnd(width)}  ${text}`));
+}

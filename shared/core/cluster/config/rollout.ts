@@ -1,0 +1,214 @@
+/**
+ * A change of the servers' configuration. All members try the document. Then each has its turn, the primary last:
+ *
+ *   trying -> applying -> (restarting ->) streaming -> verifying -> the next member
+ *
+ * After a failure the members that were reached go through the same steps with the former document, in reverse order.
+ */
+import type { ConfigChange, ConfigStep, MemberStep } from "../../../domain/config-change.ts";
+import type { MemberName } from "../../../domain/names.ts";
+import { listed } from "../../../domain/problems/declare.ts";
+import type { ConfigOutcome } from "../../../domain/server-config.ts";
+import { beginOperation, nextOp, type StepContext } from "../context.ts";
+import { isReignChanging, isReplicating, isSilent, isStoppedByHost, livingPrimary } from "../datasources.ts";
+import { counterOf } from "../identity/duplicate-agents.ts";
+import { beginRestart } from "../operations/recovery.ts";
+import { giveWay, isKeptOut } from "../operations/rejoin.ts";
+import { beginSwitchTo, bestTarget } from "../operations/switchover.ts";
+import { adoptFromPrimary, configOf, isBehindPrimary, outcomeOf, setConfig, wantedBy } from "./orders.ts";
+import {
+  commit,
+  fail,
+  type Fault,
+  goTo,
+  isCommitted,
+  isOwnOperation,
+  nextMember,
+  STEP_TIMEOUTS_MS,
+  stepDeadline,
+  tell,
+} from "./steps.ts";
+
+type Restarting = Extract<ConfigStep, { kind: "restarting" }>;
+
+/** Continues the change under way as far as the members' reports allow. */
+export function advanceConfig(ctx: StepContext): void {
+  if (isBehindPrimary(ctx)) {
+    abandonConfig(ctx);
+    return adoptFromPrimary(ctx);
+  }
+  // Every step but the first of a turn waits for a poll, so this ends.
+  for (let before = null, { change } = configOf(ctx); change && change !== before; { change } = configOf(ctx)) {
+    before = change;
+    advanceStep(ctx, change);
+  }
+}
+
+/** For a coordinator whose state is outdated: the change may have ended long ago, in either way. Spec: CONFIG-6 */
+export function abandonConfig(ctx: StepContext): void {
+  const { change, current } = configOf(ctx);
+  if (!change) return;
+  const detail = "the coordinator's state was outdated: the primary's version stays";
+  fail(ctx, { ...change, failure: null }, { code: "coordinator-restored", member: null, detail });
+  if (change.failure === null) setConfig(ctx, { issued: current.number });
+}
+
+function advanceStep(ctx: StepContext, change: ConfigChange): void {
+  const { step } = change;
+  const isLate = ctx.live.at >= stepDeadline(ctx, change);
+  if (step.kind === "stopping") return isOwnOperation(ctx, change) && !isLate ? undefined : nextMember(ctx, change);
+  if (step.kind === "restarting" && step.op !== null) return awaitRestart(ctx, change, step);
+  if (change.failure === null && hasPrimaryChanged(ctx, change))
+    return fail(ctx, change, { code: "primary-lost", member: null, detail: "the primary has failed or is moving" });
+  if (step.kind === "trying") return awaitTrials(ctx, change, isLate);
+  const { member } = step;
+  if (!Object.hasOwn(ctx.durable.members, member)) return fail(ctx, change, faultOf(member, "it was removed"));
+  if (isSilent(ctx, member)) return fail(ctx, change, faultOf(member, "its agent is silent"));
+  if (isLate) return fail(ctx, change, faultOf(member, whyLate(ctx, step)));
+  if (step.kind === "restarting") return restart(ctx, change, step);
+  if (step.kind === "streaming") return awaitStream(ctx, change, step);
+  awaitApplied(ctx, change, step);
+}
+
+function faultOf(member: MemberName, detail: string): Fault {
+  return { code: "config-failed", member, detail };
+}
+
+/** Spec: CONFIG-4 */
+function hasPrimaryChanged(ctx: StepContext, { epoch }: ConfigChange): boolean {
+  return livingPrimary(ctx) === null || ctx.durable.epoch !== epoch || ctx.durable.plan?.kind === "switch";
+}
+
+function whyLate(ctx: StepContext, { kind, member }: MemberStep | Restarting): string {
+  const within = `within ${STEP_TIMEOUTS_MS[kind] / 1_000} s`;
+  if (kind === "restarting") return `it could not be restarted ${within}: another operation or a failover went first`;
+  if (kind !== "streaming") return `its agent has not applied it ${within}`;
+  if (member === livingPrimary(ctx)) return `no replica has replicated from it ${within}`;
+  const troubles = ctx.live.hosts[member]?.poll.server?.health.troubles ?? [];
+  return [`it has not replicated ${within}`, ...troubles.map(({ detail }) => detail)].join(": ");
+}
+
+/** What is wrong with a member's answer. Settings that the change is not about do not count. */
+function flawIn(outcome: ConfigOutcome, { names }: ConfigChange): string | null {
+  if (!outcome.ok) return outcome.detail || outcome.code;
+  const overridden = outcome.overridden.filter(({ name }) => names.includes(name));
+  return overridden.length === 0 ? null : overridden.map(({ name, by }) => `${name} is overridden: ${by}`).join("; ");
+}
+
+function pendingIn(outcome: ConfigOutcome | undefined, { names }: ConfigChange): string[] {
+  return outcome?.ok ? outcome.awaitsRestart.filter((name) => names.includes(name)) : [];
+}
+
+function needsRestart(names: string[], member: MemberName | null): Fault {
+  const detail = `${listed(names)} ${names.length === 1 ? "takes" : "take"} effect only when a server is restarted`;
+  return { code: "restart-needed", member, detail };
+}
+
+/** Spec: CONFIG-2 */
+function awaitTrials(ctx: StepContext, change: ConfigChange, isLate: boolean): void {
+  const { op, document, mayRestart } = change;
+  const primary = livingPrimary(ctx) ?? "";
+  const isAway = (name: MemberName): boolean => !(name in ctx.durable.members) || isSilent(ctx, name);
+  const members = change.waiting.filter((name) => name === primary || !isAway(name));
+  const outcomes = members.map((member) => ({ member, outcome: outcomeOf(ctx, change, member) }));
+  for (const { member, outcome } of outcomes) {
+    const detail = outcome ? flawIn(outcome, change) : isLate ? "its agent has not ended the trial in time" : null;
+    if (detail !== null) return fail(ctx, change, { code: "config-rejected", member, detail });
+  }
+  if (outcomes.some(({ outcome }) => !outcome)) return;
+  const pending = [...new Set(outcomes.flatMap(({ outcome }) => pendingIn(outcome, change)))];
+  if (pending.length > 0 && !mayRestart) return fail(ctx, change, needsRestart(pending, null));
+  const needsSwitch = pendingIn(outcomeOf(ctx, change, primary), change).length > 0;
+  if (needsSwitch && bestTarget(ctx, members, primary) === null)
+    return fail(ctx, change, { ...faultOf(primary, NO_TARGET), code: "config-rejected" });
+  tell(ctx, { kind: "config-tried", op, number: document.number, members });
+  nextMember(ctx, { ...change, waiting: members });
+}
+
+const NO_TARGET = "no replica can take over while its server is restarted";
+
+/** Spec: CONFIG-3 */
+function awaitApplied(ctx: StepContext, change: ConfigChange, step: MemberStep): void {
+  const { member, isRestarted } = step;
+  const outcome = outcomeOf(ctx, change, member);
+  if (!outcome) return;
+  const isUndoing = change.failure !== null;
+  const flaw = isUndoing && outcome.ok ? null : flawIn(outcome, change);
+  if (flaw !== null) return fail(ctx, change, faultOf(member, flaw));
+  const pending = pendingIn(outcome, change);
+  const state = ctx.live.hosts[member]?.poll.server?.report.state;
+  // The document that is taken back may be why it does not run.
+  const mustStart = isUndoing && state === "stopped" && member !== livingPrimary(ctx);
+  if ((pending.length > 0 || mustStart) && change.mayRestart && !isRestarted)
+    return goTo(ctx, change, { kind: "restarting", member, op: null, target: null });
+  if (pending.length > 0 && !isRestarted) return fail(ctx, change, needsRestart(pending, member));
+  if (pending.length > 0)
+    return fail(ctx, change, faultOf(member, `its server was restarted, and still lacks ${listed(pending)}`));
+  if (step.kind === "applying" && (change.mayRestart || !isUndoing))
+    return goTo(ctx, change, { ...step, kind: "streaming" });
+  if (state !== "running" && !isUndoing) return fail(ctx, change, faultOf(member, "its server does not answer"));
+  tell(ctx, { kind: "config-applied", op: change.op, number: wantedBy(ctx, member).number, member });
+  if (isUndoing) return nextMember(ctx, { ...change, restored: [...change.restored, member] });
+  if (member === livingPrimary(ctx)) commit(ctx, change);
+  nextMember(ctx, { ...change, proved: [...change.proved, member] });
+}
+
+/** Only what was observed after the step began counts. The primary shows by its replicas that it sends. Spec: CONFIG-3 */
+function awaitStream(ctx: StepContext, change: ConfigChange, step: MemberStep): void {
+  const { since, proved, failure } = change;
+  const primary = livingPrimary(ctx);
+  if (primary === null) return;
+  const isFresh = (name: MemberName): boolean => {
+    const counter = counterOf(ctx.live, ctx.live.hosts[name]?.poll.server?.lookedAfter ?? null);
+    return counter !== null && (since.generation !== ctx.live.generation || counter > since.nonce);
+  };
+  const replicas = step.member === primary ? proved : [step.member];
+  const streams = replicas.some((name) => isFresh(name) && isReplicating(ctx, name, primary));
+  if (streams || (failure !== null && step.member === primary)) goTo(ctx, change, { ...step, kind: "verifying" });
+}
+
+/** Restarts a server as `restart --rolling` does, in an operation of its own. Spec: CONFIG-3 */
+function restart(ctx: StepContext, change: ConfigChange, step: Restarting): void {
+  const { member } = step;
+  const [primary, record] = [livingPrimary(ctx), ctx.durable.members[member]];
+  if (primary === null || isReignChanging(ctx) || !record || !ctx.live.hosts[primary]) return;
+  if (member === primary && change.failure !== null)
+    return fail(ctx, change, faultOf(member, "it is the primary, and needs a restart: `restart --rolling --pending`"));
+  const isOut = isKeptOut(record) || record.state === "shunned" || isStoppedByHost(ctx, member);
+  if (member !== primary && (isOut || record.role !== "replica"))
+    return fail(ctx, change, faultOf(member, "it is out of service, and is not restarted"));
+  const target = member === primary ? bestTarget(ctx, change.proved, primary) : null;
+  if (member === primary && target === null)
+    return change.proved.every((name) => ctx.live.hosts[name])
+      ? fail(ctx, change, faultOf(member, NO_TARGET))
+      : undefined;
+  giveWay(ctx);
+  if (ctx.durable.operation !== null) return;
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, target === null ? "datasource-restart" : "switch", true);
+  tell(ctx, { kind: "config-restarting", op: change.op, member, target, byOp: op });
+  if (target === null) beginRestart(ctx, { op, first: member, waiting: [], thenSwitch: false });
+  else beginSwitchTo(ctx, { op, primary, target });
+  goTo(ctx, change, { ...step, op, target });
+}
+
+/** Once the target of the switch is the primary, the change cannot be undone. Spec: CONFIG-4 */
+function awaitRestart(ctx: StepContext, change: ConfigChange, { member, op, target }: Restarting): void {
+  const { plan, epoch } = ctx.durable;
+  const hasSwitched = target !== null && livingPrimary(ctx) === target;
+  if (hasSwitched && (change.epoch !== epoch || !isCommitted(ctx, change))) {
+    commit(ctx, change);
+    return setConfig(ctx, { change: { ...change, epoch } });
+  }
+  const isSwitchUndone = plan?.kind === "switch" && plan.step.kind === "undoing";
+  if (isOwnOperation(ctx, change) && !isSwitchUndone) return;
+  const isPrimaryLost = change.failure === null && (livingPrimary(ctx) === null || change.epoch !== epoch);
+  const failed = ctx.events.find((event) => event.kind === "recovery-failed" && event.op === op);
+  if (failed?.kind === "recovery-failed" && !isPrimaryLost)
+    return fail(ctx, change, faultOf(member, `${failed.code.replaceAll("-", " ")}: ${failed.detail}`));
+  if (isPrimaryLost || (target !== null && !hasSwitched)) {
+    const detail = `operation ${op} has not restarted its server: \`operations ${op}\` says why`;
+    return fail(ctx, change, { code: isPrimaryLost ? "primary-lost" : "config-failed", member, detail });
+  }
+  goTo(ctx, change, { kind: "streaming", member, isRestarted: true });
+}

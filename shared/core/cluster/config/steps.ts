@@ -1,0 +1,128 @@
+/** How a change of the configuration goes from step to step, fails and ends. */
+import type { ConfigChange, ConfigEvent, ConfigFailure, ConfigStep } from "../../../domain/config-change.ts";
+import type { MemberName } from "../../../domain/names.ts";
+import { isSameVersion } from "../../../domain/server-config.ts";
+import type { StepContext } from "../context.ts";
+import { isHeard, isOnline, isReplicating, isStoppedByHost, livingPrimary } from "../datasources.ts";
+import type { LogEvent } from "../events.ts";
+import { isUndoable, rollBack } from "../operations/switchover.ts";
+import type { ClusterState, OperationRecord } from "../state.ts";
+import { configOf, setConfig } from "./orders.ts";
+
+export interface Fault {
+  code: ConfigFailure;
+  member: MemberName | null;
+  detail: string;
+}
+
+/** For a restart it is the time until it can begin. Once begun, it has the limits of its own operation. */
+export const STEP_TIMEOUTS_MS: Record<ConfigStep["kind"], number> = {
+  trying: 150_000,
+  applying: 60_000,
+  restarting: 30_000,
+  streaming: 30_000,
+  verifying: 60_000,
+  stopping: 150_000,
+};
+
+/** When the present step is given up, in `at`. Another instance of the coordinator waits from its own start. */
+export function stepDeadline({ live }: ClusterState, { since, step }: ConfigChange): number {
+  const isOwn = since.generation === live.generation && since.at <= live.originAt + live.at;
+  return (isOwn ? since.at - live.originAt : 0) + STEP_TIMEOUTS_MS[step.kind];
+}
+
+export function configDeadline(state: ClusterState): number | null {
+  const { change } = configOf(state);
+  return change && stepDeadline(state, change);
+}
+
+export function now({ live }: ClusterState): ConfigChange["since"] {
+  return { generation: live.generation, at: live.originAt + live.at, nonce: live.nonceCounter };
+}
+
+export function goTo(ctx: StepContext, change: ConfigChange, step: ConfigStep): void {
+  setConfig(ctx, { change: { ...change, step, serial: change.serial + 1, since: now(ctx) } });
+}
+
+/** `emit` would write into the transcript of the restart or failover under way. */
+export function tell(ctx: StepContext, entry: Extract<ConfigEvent | LogEvent, { op: number }>): void {
+  ctx.events.push(entry);
+  ctx.effects.push({ kind: "transcript", op: entry.op, entry });
+}
+
+export function recordOf({ op, kind, startedWallMs }: ConfigChange): OperationRecord {
+  return { op, kind, requestedBy: "operator", state: "running", code: "", startedWallMs, endedWallMs: null };
+}
+
+/** Whether a replica can show that a document works. */
+export function isFit(state: ClusterState, name: MemberName, primary: MemberName): boolean {
+  const isThere = isOnline(state, name) && isHeard(state, name) && !isStoppedByHost(state, name);
+  return isThere && state.durable.members[name]?.replicator === undefined && isReplicating(state, name, primary);
+}
+
+/** Whether the restart or switch that the change has begun is under way. */
+export function isOwnOperation({ durable: { operation } }: ClusterState, { step }: ConfigChange): boolean {
+  return "op" in step && step.op !== null && step.op === operation?.op;
+}
+
+/** Whether the change's document is the current one, so that there is no way back. */
+export function isCommitted(state: ClusterState, { document }: ConfigChange): boolean {
+  return isSameVersion(configOf(state).current, document);
+}
+
+export function commit(ctx: StepContext, change: ConfigChange): void {
+  if (!isCommitted(ctx, change)) setConfig(ctx, { current: change.document, previous: configOf(ctx).current });
+}
+
+/**
+ * Gives a change up. From this step on every member is ordered to hold the former document; the steps that follow only see to it. While
+ * that is done, a fault only ends the turn of its member.
+ * Spec: CONFIG-4
+ */
+export function fail(ctx: StepContext, change: ConfigChange, { code, member, detail }: Fault): void {
+  const { op, step, reached } = change;
+  const { number } = change.failure === null ? change.document : configOf(ctx).current;
+  if (code !== "cancelled") tell(ctx, { kind: "config-failed", op, number, member, code, detail });
+  if (change.failure !== null) return nextMember(ctx, change);
+  if (isCommitted(ctx, change) || code === "coordinator-restored") return end(ctx, { ...change, failure: code });
+  const { plan } = ctx.durable;
+  if (isOwnOperation(ctx, change) && plan?.kind === "switch" && isUndoable(plan.step)) rollBack(ctx, plan, "cancelled");
+  const undoing = { ...change, failure: code, waiting: reached.toReversed() };
+  goTo(ctx, undoing, { kind: "stopping", op: "op" in step ? step.op : null });
+}
+
+/** Begins the turn of the next member, or ends the change. A replica that has dropped out gets the document later. */
+export function nextMember(ctx: StepContext, change: ConfigChange): void {
+  const [member, ...waiting] = change.waiting;
+  if (member === undefined) return end(ctx, change);
+  const [rest, primary] = [{ ...change, waiting }, livingPrimary(ctx)];
+  const step = { kind: "applying", member, isRestarted: false } as const;
+  if (change.failure !== null) return goTo(ctx, rest, step);
+  if (member === primary && change.proved.length === 0)
+    return fail(ctx, change, { code: "config-failed", member: null, detail: "no replica is left to go first" });
+  const isUnheardYet = member in ctx.durable.members && !ctx.live.hosts[member];
+  if (member !== primary && !isUnheardYet && (primary === null || !isFit(ctx, member, primary)))
+    return nextMember(ctx, rest);
+  goTo(ctx, { ...rest, reached: [...change.reached, member] }, step);
+}
+
+function end(ctx: StepContext, change: ConfigChange): void {
+  const { op, failure, reached, proved, restored } = change;
+  const isInForce = isCommitted(ctx, change) && reached.length > 0;
+  const outcome = failure === null ? "completed" : isInForce ? "kept" : reached.length > 0 ? "undone" : "unchanged";
+  const unconfirmed = Object.keys(ctx.durable.members).filter((name) =>
+    isInForce ? !proved.includes(name) : reached.includes(name) && !restored.includes(name),
+  );
+  setConfig(ctx, { change: null });
+  // A coordinator whose state is outdated does not know what the members hold.
+  if (failure !== "coordinator-restored")
+    tell(ctx, { kind: "config-ended", op, number: configOf(ctx).current.number, outcome, unconfirmed });
+  const record: OperationRecord = {
+    ...recordOf(change),
+    state: failure === null ? "succeeded" : "failed",
+    code: failure ?? "",
+    endedWallMs: ctx.live.wallMs,
+    ...(unconfirmed.length > 0 && { unconfirmed }),
+  };
+  ctx.effects.push({ kind: "operation", record });
+}

@@ -1,0 +1,73 @@
+/** Carries out the coordinator's orders about the configuration, one at a time, and reports them. Spec: CONFIG-5 */
+import { withoutPasswords } from "../../domain/secret-text.ts";
+import {
+  type ConfigDocument,
+  type ConfigOrder,
+  type ConfigOutcome,
+  type ConfigReport,
+  MAX_CONFIG,
+} from "../../domain/server-config.ts";
+
+export interface ConfigPort {
+  /** What the host's files hold. */
+  held: () => ConfigDocument;
+  /** Calls `then` once, also after the function that it returns has asked it to end early. */
+  run: (action: "try" | "apply", document: ConfigDocument, then: (outcome: ConfigOutcome) => void) => () => void;
+}
+
+export class ConfigOrders {
+  readonly #port: ConfigPort | undefined;
+  readonly #onEnd: () => void;
+  #order: (ConfigOrder & { outcome?: ConfigOutcome }) | null = null;
+  /** Set until the port has answered, also if the order was withdrawn. */
+  #abort: (() => void) | null = null;
+
+  constructor(port: ConfigPort | undefined, onEnd: () => void) {
+    this.#port = port;
+    this.#onEnd = onEnd;
+  }
+
+  /** Nothing on a host that has never had a document or an order. */
+  get report(): { config?: ConfigReport } {
+    const [document, order] = [this.#port?.held(), this.#order];
+    if (!document || (document.number === 0 && !order)) return {};
+    const run = order && { run: { id: order.id, ...(order.outcome && { outcome: order.outcome }) } };
+    const { number, wallMs } = document;
+    return { config: { number, wallMs, ...run, ...(order?.action === "tell" && { document }) } };
+  }
+
+  /** `order`: that of the newest reply. Another one ends the work under way, and begins after it. */
+  obey(order: ConfigOrder | undefined): void {
+    if (order?.id === this.#order?.id) return;
+    this.#order = order && (order.document || order.action === "tell") ? { ...order } : null;
+    if (this.#abort) this.#abort();
+    else this.#begin();
+  }
+
+  #begin(): void {
+    const order = this.#order;
+    if (!this.#port || !order?.document || order.action === "tell") return;
+    this.#abort = this.#port.run(order.action, order.document, (outcome) => {
+      this.#abort = null;
+      if (order === this.#order) order.outcome = bounded(outcome);
+      else this.#begin();
+      this.#onEnd();
+    });
+  }
+}
+
+/** A poll with a longer text or list would be refused as a whole. */
+function bounded(outcome: ConfigOutcome): ConfigOutcome {
+  const cut = (name: string): string => name.slice(0, MAX_CONFIG.name);
+  if (!outcome.ok) {
+    const detail = withoutPasswords(outcome.detail).slice(0, MAX_CONFIG.detail);
+    return { ok: false, code: outcome.code.slice(0, MAX_CONFIG.code), detail };
+  }
+  return {
+    ok: true,
+    awaitsRestart: outcome.awaitsRestart.slice(0, 2 * MAX_CONFIG.settings).map(cut),
+    overridden: outcome.overridden
+      .slice(0, MAX_CONFIG.named)
+      .map(({ name, by }) => ({ name: cut(name), by: by.slice(0, MAX_CONFIG.by) })),
+  };
+}

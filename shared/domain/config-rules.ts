@@ -1,0 +1,134 @@
+/** Which settings `rex config` accepts, and how an operator's edit becomes the next document. The hosts judge the values. */
+import { settingKind } from "./host-settings.ts";
+import type { EngineName } from "./position.ts";
+import { type ConfigContent, MAX_CONFIG } from "./server-config.ts";
+
+export interface ConfigEdit {
+  /** Null removes a setting. */
+  settings?: Record<string, string | null> | undefined;
+  /** Replaces all lines. */
+  hba?: string[] | undefined;
+}
+
+interface Rules {
+  /** Each member has its own value. */
+  own: RegExp;
+  /** A guarantee or a failover rests on these, and no replica would show that they are wrong. */
+  guarded: RegExp;
+  /** Guarded too, but these values are safe. */
+  only: Record<string, [values: RegExp, text: string]>;
+}
+
+const ON: Rules["only"][string] = [/^(?:on|true|yes|1)$/i, "on"];
+
+const POSTGRES: Rules = {
+  own: /^(?:port|listen_addresses|unix_socket_\w+|data_directory|(?:config|hba|ident|external_pid)_file|cluster_name|recovery_min_apply_delay)$/,
+  guarded:
+    /^(?:include\w*|default_transaction_read_only|data_sync_retry|zero_damaged_pages|ignore_(?:checksum_failure|invalid_pages|system_indexes))$/,
+  only: {
+    fsync: ON,
+    full_page_writes: ON,
+    wal_log_hints: ON,
+    synchronous_commit: [/^(?:on|true|yes|1|remote_apply)$/i, "on or remote_apply"],
+    wal_level: [/^(?:replica|logical)$/i, "replica or logical"],
+    max_replication_slots: [/^[1-9]\d+$/, "10 or more"],
+    wal_sender_timeout: [/^(?:[1-9]\d{3,} ?(?:ms)?|[1-9]\d* ?(?:s|min|h))$/i, "1s or more"],
+  },
+};
+
+const BINLOG: Rules = {
+  own: /^(?:user|\w*port|\w*socket|\w*bind_address|datadir|basedir|pid_file|server_id|server_uuid|report_\w+|relay_log(?:_index)?)$/,
+  guarded: new RegExp(
+    `^(?:${[
+      "(?:loose|skip|disable|enable|maximum|defaults)_(?!name_resolve$|show_database$|external_locking$)\\w+",
+      "log_bin(?:_index|_basename)?|log_(?:slave|replica)_updates|sql_log_bin|binlog_error_action",
+      "gtid_(?:mode|strict_mode|domain_id|ignore_duplicates)|enforce_gtid_consistency",
+      "(?:slave|replica)_(?:exec_mode|skip_errors|preserve_commit_order)|replicate_\\w+|binlog_(?:do|ignore)_db",
+      "relay_log_(?:recovery|purge)|persisted_globals_load|innodb_(?:read_only|force_recovery)|(?:tx|transaction)_read_only|wsrep_\\w+",
+    ].join("|")})$`,
+  ),
+  only: {
+    sync_binlog: [/^1$/, "1"],
+    innodb_flush_log_at_trx_commit: [/^1$/, "1"],
+    binlog_format: [/^row$/i, "ROW"],
+  },
+};
+
+const RULES: Record<EngineName, Rules> = { postgres: POSTGRES, mariadb: BINLOG, mysql: BINLOG };
+const NAME = /^[a-z][a-z0-9_]*(?:\.[a-z_][a-z0-9_]*)*$/;
+/** They could end a line of a file, or hide a part of it from a reader. */
+const CONTROL = /[\p{Cc}\p{Cs}\u2028\u2029\ufeff]/u;
+
+/** What is shown in place of a secret. */
+export const MASK = "***";
+
+/** Why a setting cannot be in a document, as a sentence with its remedy; null if it can. */
+export function whyRefused(engine: EngineName, name: string, value?: string): string | null {
+  if (!NAME.test(name) || name.length > MAX_CONFIG.name)
+    return `${JSON.stringify(name.slice(0, MAX_CONFIG.name))} is not the name of a setting: give letters, digits, _ and .`;
+  const { own, guarded, only } = RULES[engine];
+  const kind = settingKind(engine, name);
+  if (kind === "agent") return `${name} is set by the agent, as the member's role requires: leave it out`;
+  if (kind === "state") return `${name} is no setting of a server's configuration: leave it out`;
+  if (own.test(name)) return `${name} belongs to one host: set it in that host's own files`;
+  if (guarded.test(name)) return `replication or a failover rests on ${name}: leave it out`;
+  if (value === undefined) return null;
+  if (CONTROL.test(value)) return `the value of ${name} has a line break or another control character: remove that`;
+  if (value === MASK) return `${MASK} only stands for the value of ${name}: give the value itself`;
+  const [values, text] = (Object.hasOwn(only, name) && only[name]) || [];
+  return values && !values.test(value) ? `replication or a failover rests on ${name}: it must be ${text}` : null;
+}
+
+/** The next content, or a sentence that says why there is none. */
+export function edited(engine: EngineName, before: ConfigContent, edit: ConfigEdit): ConfigContent | string {
+  const settings = new Map(Object.entries(before.settings));
+  const seen = new Set<string>();
+  for (const [typed, value] of Object.entries(edit.settings ?? {})) {
+    const name = plainName(typed);
+    if (seen.has(name)) return `${name} is given twice: give it once`;
+    seen.add(name);
+    // An extension may have been removed, or a rule added, since the setting was stored.
+    if (value === null && settings.delete(name)) continue;
+    const why = whyRefused(engine, name, value ?? undefined);
+    if (why !== null) return why;
+    if (value === null) return `${name} is not set by \`config\`: \`config\` shows what is`;
+    settings.set(name, withPlainUnit(engine, name, value));
+  }
+  if (engine !== "postgres" && edit.hba?.length) return "only PostgreSQL has a pg_hba.conf: use CREATE USER and GRANT";
+  const hba = edit.hba ?? before.hba;
+  const badLine = hba.map(whyNoRule).find((why) => why !== null);
+  if (badLine) return badLine;
+  const content = { settings: Object.fromEntries([...settings].toSorted(([a], [b]) => (a < b ? -1 : 1))), hba };
+  const isTooLarge = settings.size > MAX_CONFIG.settings || JSON.stringify(content).length > MAX_CONFIG.json;
+  return isTooLarge
+    ? `the configuration would have more than ${MAX_CONFIG.settings} settings or ${MAX_CONFIG.json} characters: keep a part in the hosts' own files`
+    : content;
+}
+
+function whyNoRule(line: string, index: number): string | null {
+  const where = `line ${index + 1} of the rules`;
+  if (CONTROL.test(line.replaceAll("\t", " "))) return `${where} has a control character: save the file as plain text`;
+  return line.includes(`=${MASK}`) ? `${where} has ${MASK} in place of a secret: give the secret itself` : null;
+}
+
+export function plainName(typed: string): string {
+  return typed.trim().toLowerCase().replaceAll("-", "_");
+}
+
+/** The servers know one spelling of each unit. Only settings that hold an amount are touched. */
+function withPlainUnit(engine: EngineName, name: string, value: string): string {
+  const isAmount =
+    /_(?:size|mem|memory|buffers|limit|packet|depth|after|timeout|delay|naptime|interval|age)$|^log_.*duration/;
+  const [, digits, unit] = /^(\d+(?:\.\d+)?) ?([a-z]+)$/i.exec(value) ?? [];
+  if (!unit || name.includes(".") || !isAmount.test(name)) return value;
+  const isTime = /_(?:timeout|delay|naptime|interval|age)$|duration/.test(name);
+  if (isTime) return engine === "postgres" ? `${digits}${unit.toLowerCase()}` : value;
+  const prefix = /^([kmgt])(?:i?b)?$/i.exec(unit)?.[1]?.toUpperCase();
+  if (prefix === undefined) return value;
+  return engine === "postgres" ? `${digits}${prefix === "K" ? "k" : prefix}B` : `${digits}${prefix}`;
+}
+
+/** The settings that one has and the other lacks, or has with another value. */
+export function differingNames({ settings: a }: ConfigContent, { settings: b }: ConfigContent): string[] {
+  return [...new Set([...Object.keys(a), ...Object.keys(b)])].filter((name) => a[name] !== b[name]);
+}

@@ -1,0 +1,297 @@
+/** A change of the servers' configuration, member by member. The simulator attacks it with failures; these are its rules. */
+import { describe, expect, test } from "vitest";
+import { configView } from "#shared/core/cluster/config/view.ts";
+import type { LogEvent } from "#shared/core/cluster/events.ts";
+import { problemsOf } from "#shared/core/cluster/problems.ts";
+import type { OperationRecord, OperatorRequest } from "#shared/core/cluster/state.ts";
+import { step } from "#shared/core/cluster/step.ts";
+import type { ConfigEdit } from "#shared/domain/config-rules.ts";
+import {
+  type ConfigDocument,
+  type ConfigOrder,
+  type ConfigOutcome,
+  KNOWS_CONFIG,
+  NO_CONFIG,
+} from "#shared/domain/server-config.ts";
+import { transcriptOf } from "#shared/protocol/transcript.ts";
+import { ask, MEMBERS, runningCluster, setDurable } from "./builders.ts";
+import { type Fault, killServer, live, restartCoordinator, say } from "./living.ts";
+
+const WELL = { ok: true as const, awaitsRestart: [], overridden: [] };
+const FAILED: ConfigOutcome = { ok: false, code: "login-refused", detail: "nobody can log in" };
+
+/** Agents that carry out each order at once. `shared_buffers` is read only at a start. */
+class Rig {
+  readonly cluster = runningCluster();
+  readonly held: Record<string, ConfigDocument> = {};
+  /** Each document that was applied or tried, and each restart, as `db2 apply 1`. Repetitions are left out. */
+  readonly deeds: string[] = [];
+  readonly events: LogEvent[] = [];
+  answer: (host: string, order: ConfigOrder) => ConfigOutcome | undefined = () => undefined;
+  silent: string[] = [];
+  readonly #started: Record<string, string | undefined> = {};
+  readonly #operations = new Map<number, OperationRecord>();
+  readonly #transcripts = new Map<number, LogEvent[]>();
+
+  constructor() {
+    this.cluster.stepWith = (state, event) => {
+      const result = step(state, event);
+      this.events.push(...result.events);
+      for (const effect of result.effects) {
+        if (effect.kind === "operation") this.#operations.set(effect.record.op, effect.record);
+        else this.#transcripts.set(effect.op, [...(this.#transcripts.get(effect.op) ?? []), effect.entry]);
+      }
+      return result;
+    };
+    for (const host of MEMBERS) say(this.cluster, host, { protocol: KNOWS_CONFIG });
+    this.run(1_000);
+  }
+
+  get change() {
+    return this.cluster.state.durable.config?.change ?? null;
+  }
+
+  get numbers(): number[] {
+    return MEMBERS.map((name) => this.held[name]?.number ?? 0);
+  }
+
+  begin(edit: ConfigEdit, restart = false): number {
+    const { answer } = ask(this.cluster, { kind: "config", ...edit, restart });
+    if (answer.kind !== "accepted") throw new Error(JSON.stringify(answer));
+    return answer.op;
+  }
+
+  refusalOf(request: OperatorRequest) {
+    const { answer } = ask(this.cluster, request);
+    return answer.kind === "refused" ? answer.refusal : null;
+  }
+
+  end(op: number) {
+    this.until(() => this.change === null);
+    const context = { dataservice: "alpha", coordinator: "c", operation: "config" };
+    return { ...this.#operations.get(op), lines: transcriptOf(this.#transcripts.get(op) ?? [], context) };
+  }
+
+  set(settings: ConfigEdit["settings"], restart = false) {
+    return this.end(this.begin({ settings }, restart));
+  }
+
+  until(isSo: () => boolean): void {
+    for (let turns = 0; !isSo(); turns += 1) {
+      if (turns > 4_000) throw new Error(`it never came to that: ${JSON.stringify(this.change)}`);
+      this.run(50);
+    }
+  }
+
+  run(ms: number): void {
+    const obey: Fault["obey"] = (host, { kind }) => {
+      if (kind !== "restart" && kind !== "start") return undefined;
+      this.#started[host] = this.held[host]?.settings["shared_buffers"];
+      this.#note(`${host} ${kind}`);
+      return undefined;
+    };
+    for (let ranMs = 0; ranMs < ms; ranMs += 50) {
+      live(this.cluster, 50, { silent: this.silent, obey });
+      for (const host of MEMBERS) if (!this.silent.includes(host)) this.#obey(host);
+    }
+  }
+
+  #note(deed: string): void {
+    if (this.deeds.at(-1) !== deed) this.deeds.push(deed);
+  }
+
+  #obey(host: string): void {
+    const order = this.cluster.state.live.hosts[host]?.reply?.config;
+    if (order && !order.document && order.action !== "tell") return;
+    const { document } = order ?? {};
+    const pending = document?.settings["shared_buffers"] === this.#started[host] ? [] : ["shared_buffers"];
+    const outcome = order && (this.answer(host, order) ?? { ...WELL, awaitsRestart: pending });
+    if (order && document) this.#note(`${host} ${order.action} ${document.number}`);
+    if (order?.action === "apply" && document && outcome?.ok) this.held[host] = document;
+    const held = this.held[host] ?? NO_CONFIG;
+    const told = order?.action === "tell" && { document: held };
+    const run = order && { run: { id: order.id, outcome } };
+    say(this.cluster, host, { config: { number: held.number, wallMs: held.wallMs, ...run, ...told } });
+  }
+}
+
+const changes = ({ deeds }: Rig): string[] => deeds.filter((deed) => !deed.includes(" try "));
+
+// Spec: CONFIG-2, CONFIG-3
+describe("a change that works", () => {
+  test("is tried by all, and then applied by one after the other, the primary last", () => {
+    const rig = new Rig();
+    const { state, lines } = rig.set({ Work_Mem: "64mb" });
+    expect(rig.deeds.slice(0, 4).toSorted()).toEqual(MEMBERS.map((name) => `${name} try 1`));
+    expect(changes(rig)).toEqual(["db4 apply 1", "db3 apply 1", "db2 apply 1", "db1 apply 1"]);
+    expect([state, lines.at(-1)]).toEqual(["succeeded", "CHANGE TO VERSION 1 WAS SUCCESSFUL"]);
+    expect(configView(rig.cluster.state)).toMatchObject({ number: 1, settings: { work_mem: "64MB" } });
+  });
+
+  test("changes nothing if it needs a restart that the operator has not allowed", () => {
+    const rig = new Rig();
+    expect(rig.set({ shared_buffers: "1GB" })).toMatchObject({ state: "failed", code: "restart-needed" });
+    expect(changes(rig)).toEqual([]);
+  });
+
+  test("restarts every replica before the primary gets it, and the primary by a switch", () => {
+    const rig = new Rig();
+    expect(rig.set({ shared_buffers: "1GB" }, true)).toMatchObject({ state: "succeeded" });
+    const turn = (name: string, how: string) => [`${name} apply 1`, `${name} ${how}`, `${name} apply 1`];
+    expect(changes(rig)).toEqual([
+      ...["db4", "db3", "db2"].flatMap((name) => turn(name, "restart")),
+      ...turn("db1", "start"),
+    ]);
+    expect(rig.cluster.state.durable.epoch).toBe(2);
+  });
+
+  test("keeps its number if nothing differs, and is undone by a version of its own", () => {
+    const rig = new Rig();
+    for (const value of ["1MB", "2MB", "2MB"]) rig.set({ work_mem: value });
+    expect(rig.numbers).toEqual([2, 2, 2, 2]);
+    expect(rig.refusalOf({ kind: "config-undo", restart: false })).toBeNull();
+    rig.until(() => rig.change === null);
+    expect(rig.held["db1"]).toMatchObject({ number: 3, settings: { work_mem: "1MB" } });
+  });
+
+  test("continues after a restart of the coordinator", () => {
+    const rig = new Rig();
+    const op = rig.begin({ settings: { shared_buffers: "1GB" } }, true);
+    for (let serial = 0; rig.change; serial += 1) {
+      restartCoordinator(rig.cluster);
+      rig.until(() => (rig.change?.serial ?? Infinity) > serial);
+    }
+    expect(rig.end(op)).toMatchObject({ state: "succeeded" });
+    expect(rig.numbers).toEqual([1, 1, 1, 1]);
+  });
+});
+
+// Spec: CONFIG-4
+describe("a change that fails", () => {
+  test("in the trial of any host is applied nowhere", () => {
+    const rig = new Rig();
+    rig.answer = (host) => (host === "db1" ? FAILED : undefined);
+    const { code, lines } = rig.set({ work_mem: "1MB" });
+    expect([code, ...lines.slice(1)]).toEqual([
+      "config-rejected",
+      "VERSION 1 FAILED ON 'db1@alpha': nobody can log in",
+      "NOTHING WAS CHANGED",
+    ]);
+    expect(changes(rig)).toEqual([]);
+  });
+
+  test.each([
+    ["refuses logins", FAILED],
+    ["takes the value from elsewhere", { ...WELL, overridden: [{ name: "work_mem", by: "ALTER SYSTEM" }] }],
+  ])("on a replica that %s is taken back from the others, and never reaches the primary", (_, outcome) => {
+    const rig = new Rig();
+    rig.answer = (host, { action, document }) =>
+      host === "db3" && action === "apply" && document?.number === 1 ? outcome : undefined;
+    const { code, unconfirmed, lines } = rig.set({ work_mem: "1MB" });
+    expect([code, unconfirmed, lines.at(-1)]).toEqual([
+      "config-failed",
+      undefined,
+      "THE CHANGE IS UNDONE: VERSION 0 IS IN FORCE",
+    ]);
+    expect(rig.numbers).toEqual([0, 0, 0, 0]);
+    expect(rig.deeds).not.toContain("db1 apply 1");
+  });
+
+  test("by `cancel` restarts the replicas that were restarted for it", () => {
+    const rig = new Rig();
+    const op = rig.begin({ settings: { shared_buffers: "1GB" } }, true);
+    rig.until(() => rig.change?.proved.length === 1);
+    expect(rig.refusalOf({ kind: "switch", to: null })?.detail).toContain("or `cancel` it");
+    expect(rig.refusalOf({ kind: "cancel" })).toBeNull();
+    expect(rig.end(op)).toMatchObject({ code: "cancelled" });
+    expect(changes(rig).slice(-3)).toEqual(["db4 apply 0", "db4 restart", "db4 apply 0"]);
+    expect(rig.numbers).toEqual([0, 0, 0, 0]);
+  });
+
+  test("by a failover holds that up in no way, and the replica on trial does not win among equals", () => {
+    const failOver = (prepare: (rig: Rig) => void) => {
+      const rig = new Rig();
+      prepare(rig);
+      const fromMs = rig.cluster.atMs;
+      killServer(rig.cluster, "db1");
+      rig.until(() => rig.events.some(({ kind }) => kind === "failover-completed"));
+      return { rig, tookMs: rig.cluster.atMs - fromMs, winner: rig.cluster.state.durable.reigns.at(-1)?.member };
+    };
+    const plain = failOver(() => {});
+    const { rig, tookMs, winner } = failOver((each) => {
+      each.begin({ settings: { work_mem: "1MB" } });
+      each.until(() => each.change?.reached.includes("db2") === true);
+    });
+    expect([plain.winner, tookMs]).toEqual(["db2", plain.tookMs]);
+    expect(winner).not.toBe("db2");
+    rig.until(() => rig.change === null);
+    expect(rig.numbers).toEqual([0, 0, 0, 0]);
+  });
+});
+
+// Spec: CONFIG-5
+describe("a member that was away", () => {
+  function withoutDb4(): Rig {
+    const rig = new Rig();
+    rig.silent = ["db4"];
+    rig.run(15_000);
+    expect(rig.set({ work_mem: "1MB" })).toMatchObject({ state: "succeeded", unconfirmed: ["db4"] });
+    rig.silent = [];
+    return rig;
+  }
+
+  test("is named, and gets the version when it returns", () => {
+    const rig = withoutDb4();
+    rig.run(500);
+    expect(rig.numbers).toEqual([1, 1, 1, 1]);
+  });
+
+  test("is a problem while it cannot apply it, and tries again", () => {
+    const rig = withoutDb4();
+    const codes = () => problemsOf(rig.cluster.state).map(({ code }) => code);
+    rig.answer = () => FAILED;
+    rig.run(2_000);
+    expect(codes()).toContain("config-not-applied");
+    rig.answer = () => undefined;
+    rig.until(() => rig.held["db4"]?.number === 1);
+    rig.run(100);
+    expect(codes()).not.toContain("config-not-applied");
+  });
+
+  test("is sent nothing if its agent is of an earlier release, and further changes are refused", () => {
+    const rig = withoutDb4();
+    say(rig.cluster, "db4", { protocol: 3 });
+    rig.run(500);
+    expect(rig.deeds.filter((deed) => deed.startsWith("db4"))).toEqual([]);
+    expect(rig.refusalOf({ kind: "config-undo", restart: false })).toEqual({
+      code: "agent-too-old",
+      detail: "the agent of db4 is of a release that does not know `config`",
+    });
+  });
+});
+
+// Spec: CONFIG-6
+test("a coordinator that has forgotten a version takes it from the primary, and does not take it from the members", () => {
+  const rig = new Rig();
+  rig.set({ work_mem: "1MB" });
+  const { config } = rig.cluster.state.durable;
+  rig.set({ timezone: "UTC" });
+  if (config) setDurable(rig.cluster, { config });
+  restartCoordinator(rig.cluster);
+  rig.run(1_000);
+  expect(rig.numbers).toEqual([2, 2, 2, 2]);
+  expect(configView(rig.cluster.state)).toMatchObject({ number: 2, settings: { timezone: "UTC", work_mem: "1MB" } });
+});
+
+// Spec: CONFIG-1
+test("secrets are in no view and no event", () => {
+  const rig = new Rig();
+  const hba = [
+    'host all all all ldap ldapbindpasswd="open sesame" ldapport=389',
+    "host all all all radius radiussecrets=sesame",
+  ];
+  rig.end(rig.begin({ settings: { "app.key": "sesame" }, hba }));
+  expect(rig.held["db1"]).toMatchObject({ settings: { "app.key": "sesame" }, hba });
+  expect(JSON.stringify([configView(rig.cluster.state), rig.events])).not.toContain("sesame");
+  expect(configView(rig.cluster.state).hba[0]).toBe("host all all all ldap ldapbindpasswd=*** ldapport=389");
+});

@@ -1,0 +1,21 @@
+/** A step at which nothing ever fails in the simulator is not checked there. Spec: CONFIG-4 */
+import { expect, test } from "vitest";
+import { runSeed } from "../../sim/run.ts";
+import { WORLDS } from "../../sim/worlds.ts";
+
+const MAX_SEEDS = 400;
+const TURN = ["applying", "restarting", "streaming", "verifying"];
+const STEPS = ["trying", ...TURN.flatMap((step) => [`${step} of a replica`, `${step} of the primary`])];
+
+test("the primary fails and the coordinator restarts at every step of a change", { timeout: 0 }, () => {
+  const missing = new Set(STEPS.flatMap((step) => [`fails at step ${step}`, `restarts at step ${step}`]));
+  for (let seed = 1; seed <= MAX_SEEDS && missing.size > 0; seed += 1) {
+    const { violation, trace } = runSeed(seed, { scenario: WORLDS["config"] ?? {} });
+    expect(violation && [seed, violation.what]).toBeNull();
+    for (const line of trace) {
+      const [, who, where] = /fault the (primary|coordinator).* at (step .*)$/.exec(line) ?? [];
+      missing.delete(`${who === "primary" ? "fails" : "restarts"} at ${where}`);
+    }
+  }
+  expect([...missing]).toEqual([]);
+});
