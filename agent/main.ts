@@ -4,6 +4,7 @@ import type { LookupFunction } from "node:net";
 import { resolve as resolvePath } from "node:path";
 import { pino, type Logger } from "pino";
 import { begin } from "#shared/core/member/step.ts";
+import type { AgentKeys } from "#shared/domain/successor.ts";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
 import {
   freshDurable,
@@ -45,6 +46,8 @@ import { awaitState, LockError, lockData } from "./state/lock.ts";
 import { formatOptions, LogStream, stderrOut, logEvent, tellOfChange } from "./process/log.ts";
 import { keepUnitTidy } from "./service/control-groups.ts";
 import { ServiceLink } from "./service/link.ts";
+import { keysToPassOn } from "./legacy.ts";
+import { Membership } from "./membership.ts";
 import { startShell } from "./shell.ts";
 import { askSystem, NameService } from "./coordinator/name-service.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
@@ -112,7 +115,8 @@ async function runLogged(config: AgentConfig, configPath: string, log: Logger): 
   const first = begin(durable, live, readClocks());
   if (first.state.durable !== durable) file.write(first.state.durable, first.fsync);
   const check = checkWork({ config, configPath, isAhead });
-  return serve({ config, check, log, file, onKeepFailure, engine, firewall: firewall?.port ?? null, first });
+  const agentKeys = keysToPassOn(configPath);
+  return serve({ config, agentKeys, check, log, file, onKeepFailure, engine, firewall: firewall?.port ?? null, first });
 }
 
 function makeStateDirectory(path: string): void {
@@ -206,6 +210,7 @@ function liveFor(config: AgentConfig, engine: Engine | null, view: ServerView): 
 /** Spec: PEER-3 */
 async function serve(parts: {
   config: AgentConfig;
+  agentKeys: AgentKeys;
   check: Work;
   log: Logger;
   file: StateFile;
@@ -266,6 +271,7 @@ async function serve(parts: {
     : null;
   const service = config.server ? new ServiceLink(config.state_directory, log, pollSoon) : null;
   const tidy = config.server ? keepUnitTidy(config.server, config.state_directory, log) : null;
+  const membership = config.server && engine && new Membership(config.server, engine, log);
   let hasPolled = false;
   let end: (status: number) => void = () => {};
   const ended = new Promise<number>((resolve) => {
@@ -277,6 +283,7 @@ async function serve(parts: {
       rebuilds: config.server ? rebuildsOf(config.server, log) : undefined,
       backups,
       jobs,
+      agentKeys: parts.agentKeys,
       firewall,
       get peers() {
         return peers.channel;
@@ -297,6 +304,7 @@ async function serve(parts: {
       onWarning: (text) => log.warn(text),
       onPollOutcome: (outcome) => {
         tell(outcome);
+        membership?.hear(outcome, shell?.state);
         monitoring?.recordPoll(outcome);
         // What the reply asks for comes first.
         if (!hasPolled) setImmediate(() => staySmall({ hasConnector: connector !== null, hasServer: engine !== null }));

@@ -32,6 +32,7 @@ export interface HostPorts {
   rebuilds?: Rebuilds | undefined;
   backups?: BackupHost | null;
   jobs?: JobRunner;
+  agentKeys?: Poll["agentKeys"];
   /** The server's lease firewall; null on a host without a server. */
   firewall: FirewallPort | null;
   /** The orders of the server's service unit; null on a host without a server. */
@@ -111,6 +112,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         rebuild: ports.rebuilds && { method: ports.rebuilds.method, losses: ports.rebuilds.retention.losses },
         backup: ports.backups?.report,
         jobs: ports.jobs?.report,
+        agentKeys: ports.agentKeys,
         coordinatorsId: ports.coordinatorsId?.(),
       }),
       poll: (poll, isAlone, then) => void sendPoll(poll, isAlone, then),

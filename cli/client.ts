@@ -119,6 +119,7 @@ export interface Client {
   /** The token of the new host's agent is in this answer and nowhere else. */
   addMember(service: string, member: z.input<typeof zMemberToAdd>): Promise<HostAdded>;
   changeMember(service: string, member: string, change: MemberChange): Promise<MemberConfiguration>;
+  replaceMember(service: string, host: string, force: boolean): Promise<HostAdded>;
   removeMember(service: string, member: string, isForced: boolean): Promise<void>;
   changeSite(service: string, change: z.input<typeof zSiteChange>): Promise<void>;
   addRouter(service: string, host: string, site?: string): Promise<HostAdded>;
@@ -188,6 +189,8 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
         zMemberConfiguration,
         await ask({ method: "PATCH", path: `${service(name)}/members/${member}`, body: change }),
       ),
+    replaceMember: async (name, host, force) =>
+      checked(zHostAdded, await post(`${service(name)}/members/${host}/replace`, { force })),
     removeMember: (name, member, isForced) =>
       remove(`${service(name)}/members/${member}${isForced ? "?force=true" : ""}`),
     changeSite: async (name, body) => void (await ask({ method: "PATCH", path: `${service(name)}/sites`, body })),

@@ -63,6 +63,7 @@ export const REMEDIES: Record<ErrorCode, string> = {
   "unsupported-protocol": "upgrade the coordinator first, then the agents",
   "invalid-settings": "settings that depend on each other are changed together: `set NAME VALUE NAME VALUE`",
   unauthorized: "give a valid token: --token-file, REX_TOKEN, or token in the configuration file",
+  "host-replaced": "type `rex agent remove --apply` on the old host",
   forbidden: "use a token of a kind that may do this: viewer reads, operator commands, admin creates",
   "url-not-allowed":
     "give an https address that the internet can reach; on your own coordinator, REX_ALLOW_INSECURE_WEBHOOKS=true allows others",

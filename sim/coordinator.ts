@@ -76,6 +76,8 @@ export class Coordinator {
   #isScrapped = false;
   /** Copies of this coordinator that run beside it, and which hosts poll them. */
   readonly rivals = new Rivals();
+  /** The data incarnations of agents whose tokens are revoked for good. */
+  readonly deadTokens = new Set<string>();
   /** At the first coordinator, if it has a standby. */
   pair: CoordinatorPair | null = null;
 
@@ -232,6 +234,7 @@ export class Coordinator {
     const zombie = this.#zombies[0];
     const incarnation = zombie && this.#ports.random.chance(REACHES_ZOMBIE_P) ? zombie : this.#current;
     if (!incarnation) return;
+    if (this.deadTokens.has(poll.incarnation)) return respond(null);
     const voucher = poll.mac === "" ? null : voucherOfText(poll.mac);
     const installation = poll.installation?.number ?? 0;
     const result = this.#step(incarnation, { kind: "poll", poll, voucher, installation });
@@ -337,7 +340,11 @@ export class Coordinator {
       this.endZombies();
     }
     if (!isCurrent || this.#diesHere()) throw new Unanswered();
-    checkers.persisted(this.stored.durable, step, event.kind === "command");
+    checkers.persisted(
+      this.stored.durable,
+      step,
+      event.kind === "command" || (event.kind === "hosts" && event.change.kind === "replace-member"),
+    );
     checkers.commands.stored(this.#ports.name, { event, before: before.durable, step });
     this.stored = { ...this.stored, durable, lease };
     // Chosen by version, not at random: another draw here would change every run.

@@ -26,6 +26,7 @@ import {
   stickDisk,
 } from "./troubles.ts";
 import { cutFromSites, failProbes, revokeToken } from "./shut-out.ts";
+import { replaceHost } from "./replaced-hosts.ts";
 import { stopService } from "./services.ts";
 import { upgrade } from "./upgrade.ts";
 import type { World } from "./world.ts";
@@ -42,7 +43,7 @@ export interface FaultPorts {
   hosts: Host[];
   scenario: Scenario;
   /** Starts a copy of a machine beside it: of its disk, or with `isLive` of its memory too. */
-  copy: (host: Host, isLive: boolean) => void;
+  copy: (host: Host, isLive: boolean) => Host | null;
 }
 
 /** Injects one fault after the other, from now until the chaos ends. */
@@ -180,7 +181,9 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
     case "data-restored":
       return restoreData(ports, host);
     case "agent-cloned":
-      return ports.copy(host, random.chance(0.5));
+      return void ports.copy(host, random.chance(0.5));
+    case "host-replaced":
+      return replaceHost(ports, host);
     case "coordinator-wall-step":
       return coordinator.clock.step(wallStep(random));
     case "operator-any":

@@ -93,7 +93,10 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
         what: `the connector of ${router.name} sends no readers to ${host.name}`,
         holds: () => !router.agent?.isAlive || !router.agent.connector?.leadsReadersTo(host.name),
         of: [router],
-        isReplaced: ({ members }: DurableState) => typed.request.kind === "remove-member" && host.name in members,
+        isReplaced: ({ members }: DurableState) =>
+          typed.request.kind === "remove-member"
+            ? host.name in members
+            : typed.request.kind === "replace-member" && members[host.name]?.state === "online",
       }));
     }),
   "policy-known": ({ hosts, after, after: { policy, policyVersion } }) =>

@@ -54,7 +54,7 @@ interface Stage {
   hosts: Host[];
   /** Copies of hosts, made during the run. They are no members. */
   copies: Host[];
-  copy: (host: Host, isLive: boolean) => void;
+  copy: (host: Host, isLive: boolean) => Host | null;
   scenario: Scenario;
 }
 
@@ -161,11 +161,13 @@ function setStage(scenario: Scenario, machines: Machines): Stage {
     return new Host(ports, server);
   };
   scenario.members.forEach(({ name }, index) => hosts.push(make(name, index === 0 && scenario.primaryServes)));
-  const copy = (original: Host, isLive: boolean): void => {
+  const copy = (original: Host, isLive: boolean): Host | null => {
     const image = make(`${original.name}-copy${copies.length + 1}`, false);
     image.server.kill();
     copies.push(image);
-    if (!image.becomeImageOf(original, isLive)) copies.pop();
+    if (image.becomeImageOf(original, isLive)) return image;
+    copies.pop();
+    return null;
   };
   for (const host of hosts) {
     if (host !== hosts[0]) host.server.follow(hosts[0]?.server.endpoint ?? null);

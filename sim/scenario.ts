@@ -106,7 +106,11 @@ export const ACCESS_FAULTS = ["token-revoked", "unreached", "cut-from-sites"] as
 /** An operator changes the servers' configuration. This has worlds of its own (`changing-config.ts`). */
 export const CONFIG_FAULTS = ["operator-config"] as const;
 
+/** Hosts are replaced under their names. This has a world of its own (`replaced-hosts.ts`). */
+export const REPLACEMENT_FAULTS = ["host-replaced"] as const;
+
 export type FaultKind =
+  | (typeof REPLACEMENT_FAULTS)[number]
   | (typeof CONFIG_FAULTS)[number]
   | (typeof ACCESS_FAULTS)[number]
   | (typeof COMMAND_FAULTS)[number]

@@ -8,6 +8,7 @@ import { STANDBY_WORLDS } from "./standby.ts";
 import { COPIED_MACHINES } from "./copied-machines.ts";
 import { LIVING_SERVERS } from "./living-servers.ts";
 import { FAIR_WEATHER } from "./network.ts";
+import { REPLACED_HOSTS } from "./replaced-hosts.ts";
 import type { Scenario } from "./scenario.ts";
 import { UNATTENDED } from "./unattended.ts";
 import { SHUT_OUT } from "./shut-out.ts";
@@ -77,6 +78,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     ],
     faultEveryMs: 2_000,
   },
+  "replaced-hosts": REPLACED_HOSTS,
   // Members are rebuilt and restarted, while servers, agents, networks and the coordinator fail.
   "provisions-and-restarts": {
     ...QUIET,

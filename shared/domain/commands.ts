@@ -215,6 +215,7 @@ export const OPERATOR_CHANGES = {
   "add-member": { typed: "member add", ensures: ["recorded"] },
   "set-member": { typed: "member set", ensures: ["recorded"] },
   "remove-member": { typed: "member remove", ensures: ["no-clients"] },
+  "replace-member": { typed: "member replace", ensures: ["no-clients"] },
   "add-router": { typed: "router add", ensures: ["recorded"] },
   "remove-router": { typed: "router remove", ensures: ["recorded"] },
   "order-connector": { typed: "router HOST ORDER", ensures: ["connector-obeys"] },

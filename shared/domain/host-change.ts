@@ -6,6 +6,8 @@ export type HostChange =
   | { kind: "add-member"; name: MemberName; priority: number; neverPrimary: boolean; site?: SiteName | undefined }
   /** `force`: also a former primary that may still accept writes. */
   | { kind: "remove-member"; name: MemberName; force?: boolean | undefined }
+  /** Gives the name of a member or router to a new host. `force`: also of one that is still heard, or may accept writes. */
+  | { kind: "replace-member"; name: HostName; force?: boolean | undefined }
   /** What is left out stays as it is. */
   | { kind: "set-member"; name: MemberName; priority?: number | undefined; neverPrimary?: boolean | undefined }
   | { kind: "add-router"; name: HostName; site?: SiteName | undefined }
@@ -29,6 +31,6 @@ export interface HostsEvent {
 export type HostChanged =
   | { kind: "member-added" | "member-changed"; member: MemberName; priority: number; neverPrimary: boolean; by: string }
   | { kind: "member-removed"; member: MemberName; by: string }
-  | { kind: "router-added" | "router-removed"; host: HostName; by: string }
+  | { kind: "router-added" | "router-removed" | "host-replaced"; host: HostName; by: string }
   | { kind: "site-changed"; hosts: HostName[]; site: SiteName | null; by: string }
   | { kind: "connector-ordered"; host: HostName; order: ConnectorOrder; by: string };

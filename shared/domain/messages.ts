@@ -15,6 +15,7 @@ import type { Errant } from "./errant.ts";
 import type { DataserviceName, HostName, MemberName } from "./names.ts";
 import type { EngineName, Lsn, Position } from "./position.ts";
 import type { Epoch, ProofKind } from "./reign.ts";
+import type { AgentKeys } from "./successor.ts";
 import type { TransactionOrder, Transactions } from "./transactions.ts";
 import type { Reach } from "./reach.ts";
 import type { BackupReport } from "./backup.ts";
@@ -334,6 +335,8 @@ export interface Poll {
   backup?: BackupReport | undefined;
   /** Protocol version 4. */
   jobs?: JobRuns | undefined;
+  /** For a host that replaces this one. Protocol version 4. */
+  agentKeys?: AgentKeys | undefined;
   /** Absent from a host that has never had a document or an order. Protocol version 4. */
   config?: ConfigReport | undefined;
   /** The results of `Reply.reach`; absent from a host that cannot try. Protocol version 4. */

@@ -1,6 +1,6 @@
 /** The HTTP API's forms for the hosts of a dataservice: members, and hosts that carry only a connector. */
 import * as z from "zod";
-import { zName, zEndpoint } from "./wire.ts";
+import { zAgentKeys, zName, zEndpoint } from "./wire.ts";
 
 const zPriority = z.int().min(0).max(1_000);
 
@@ -20,6 +20,12 @@ export const zMemberChange = z
   .refine((change) => Object.values(change).some((value) => value !== undefined), {
     error: "must change something: give priority, neverPrimary or both",
   });
+
+/** `POST /v1/dataservices/{s}/members/{m}/replace` */
+export const zReplacement = z.strictObject({
+  /** Also a host that is still heard, or a former primary that may still accept writes. */
+  force: z.boolean().default(false),
+});
 
 export const zMemberConfiguration = z.strictObject({
   name: zName,
@@ -73,6 +79,8 @@ export const zHostView = z.object({
     .string()
     .regex(/^[0-9a-f]+$/)
     .optional(),
+  /** What the host had that this one replaces; absent once this one has reported. */
+  legacy: z.object({ keys: zAgentKeys, hasTimer: z.boolean() }).optional(),
   members: z.array(
     z.object({
       member: zName,

@@ -5,6 +5,7 @@
  * never compared.
  */
 import * as z from "zod";
+import { MAX_AGENT_KEYS } from "../domain/successor.ts";
 import { MAX_ARCHIVE_REPORT } from "../domain/archive.ts";
 import { MAX_REPORTED } from "../domain/auto-rebuild.ts";
 import { MAX_FORECAST } from "../domain/cut-forecast.ts";
@@ -275,6 +276,16 @@ const zBackupReport = z.strictObject({
 export const zInstallation = z.strictObject({ number: zCount, mac: z.string().max(128) });
 
 /** Spec: TOKEN-3 */
+export const zAgentKeys = z
+  .record(
+    z
+      .string()
+      .max(MAX_AGENT_KEYS.name)
+      .regex(/^[a-z]\w*(?:\.[a-z]\w*)?$/),
+    z.union([z.string().max(MAX_AGENT_KEYS.value), z.number(), z.boolean(), z.null()]),
+  )
+  .refine((keys) => Object.keys(keys).length <= MAX_AGENT_KEYS.count, "has too many keys");
+
 export const zPoll = z.strictObject({
   protocol: z.int().min(0),
   dataservice: zName,
@@ -373,6 +384,8 @@ export const zPoll = z.strictObject({
   backup: zBackupReport.optional(),
   /** The newest job of each kind; protocol version 4. */
   jobs: z.partialRecord(z.enum(JOB_KINDS), zJobRun).optional(),
+  /** For a host that replaces this one; protocol version 4. */
+  agentKeys: zAgentKeys.optional(),
   /** The server's configuration, by which members are compared; protocol version 4. */
   profile: zProfileReport.optional(),
   /** Protocol version 4. */

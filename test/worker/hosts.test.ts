@@ -45,6 +45,18 @@ describe("a member", () => {
     ]);
   });
 
+  // Spec: HOSTS-3
+  it("is replaced: the old token is dead and is told why, and the new host learns what the old one had", async () => {
+    const { members } = await foundedService();
+    const old = members["db3"];
+    const keys = { "monitoring.port": 9187 };
+    expect((await send({ ...old.poll, seq: old.poll.seq + 1, agentKeys: keys }, old.token)).status).toBe(200);
+    expect((await ask(`${ALPHA}/members/db3/replace`, { body: {} })).status).toBe(409);
+    const { token } = await add({ force: true }, "members/db3/replace");
+    expect(await (await send(old.poll, old.token)).json()).toMatchObject({ status: 401, code: "host-replaced" });
+    expect(await (await ask(`${ALPHA}/hosts/db3`, { token })).json()).toMatchObject({ legacy: { keys } });
+  });
+
   it("is configured while it serves", async () => {
     await foundedService();
     const changed = await ask(`${ALPHA}/members/db3`, { method: "PATCH", body: { neverPrimary: true } });

@@ -75,7 +75,15 @@ import {
   requestOf,
   withTransactions,
 } from "./operations.ts";
-import { changeHosts, hostsOf, hostViewOf, revokeLastToken, signedNumber, signedReply } from "./hosts.ts";
+import {
+  changeHosts,
+  explainRefusal,
+  hostsOf,
+  hostViewOf,
+  revokeLastToken,
+  signedNumber,
+  signedReply,
+} from "./hosts.ts";
 import { isSetUp, migrate, MIGRATIONS } from "./migrations.ts";
 import { standbyOf } from "#shared/core/cluster/identity/standby.ts";
 import { productionOf } from "#shared/core/cluster/production.ts";
@@ -225,7 +233,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   /** Answers an agent's poll. */
   poll(caller: Caller, poll: Poll, userAgent = ""): Answer<Reply> {
     const found = this.#find(caller, "poll");
-    if (!found.ok) return found;
+    if (!found.ok) return explainRefusal(found, this.#dataservice?.state, poll);
     const refused = this.#rights.refuseHost(caller, poll.host);
     if (refused) return refused;
     // What a member remembers of the cluster's state counts only if this coordinator has signed it.

@@ -331,6 +331,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
     "operators",
     (e) => `${who(e)} set ${e.member} to priority ${e.priority}, never-primary ${e.neverPrimary ? "on" : "off"}.`,
   ],
+  "host-replaced": ["operators", (e) => `${who(e)} gave the name ${e.host} to a new host.`],
   "member-removed": ["operators", (e) => `${who(e)} removed the member ${e.member}.`],
   "site-changed": [
     "operators",

@@ -1,11 +1,12 @@
 /** What the object does for hosts: adding and removing them, their view of it, and signed replies. */
 import type { HostChange } from "#shared/domain/host-change.ts";
 import type { DurableState, ClusterState, ReplyBody } from "#shared/core/cluster/state.ts";
+import { isOfReplacedHost } from "#shared/core/cluster/identity/replaced-hosts.ts";
 import type { TokenLine } from "#shared/protocol/api.ts";
 import type { Hosts, HostView } from "#shared/protocol/hosts.ts";
 import type { Clock } from "#shared/core/cluster/shell.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
-import { type Answer, type Change, refuse } from "../answer.ts";
+import { type Answer, type Change, refuse, type Refused } from "../answer.ts";
 import { type Macs, equalInConstantTime } from "../auth/mac.ts";
 import { revokeToken, tokenLine } from "../auth/manage-tokens.ts";
 import { newToken } from "../auth/token.ts";
@@ -36,10 +37,18 @@ export function changeHosts(
   let token: string | null = null;
   const done = dataservice.step({ kind: "hosts", change, by }, () => {
     const about = { store, dataservice: dataservice.name, by, wallMs: time.wallMs };
-    if (change.kind === "add-member" || change.kind === "add-router") token = tokenFor(about, change.name, macs);
+    if (change.kind === "replace-member") revokeTokensOf(about, change.name);
+    if (change.kind === "add-member" || change.kind === "replace-member" || change.kind === "add-router")
+      token = tokenFor(about, change.name, macs);
     if (change.kind === "remove-member" || change.kind === "remove-router") revokeTokensOf(about, change.name);
   });
   return done.ok ? { ok: true, value: token } : done;
+}
+
+/** Tells the agent of a replaced host why its token is dead, so that it ends its replication. Spec: HOSTS-3 */
+export function explainRefusal(refused: Refused, state: ClusterState | undefined, poll: Poll): Refused {
+  if (refused.code !== "unauthorized" || !state || !isOfReplacedHost(state, poll)) return refused;
+  return refuse("host-replaced", `another host is '${poll.host}' now: type \`rex agent remove --apply\` on this one`);
 }
 
 /** Revokes the token `id` and bars its host, if it is the last of an agent; null for any other token. Spec: TOKEN-5 */
@@ -84,9 +93,11 @@ export function hostViewOf(
   const isMember = Object.hasOwn(durable.members, host);
   const peerKey = macs.peerKey(durable.dataservice);
   const engine = Object.values(live.hosts).find(({ poll }) => poll.server)?.poll.server?.engine;
+  const { legacy, startCount } = durable.identities[host] ?? {};
   const more = {
     ...("primary" in durable.phase && { primary: durable.phase.primary }),
     ...(engine && { engine }),
+    ...(legacy && startCount === 0 && { legacy }),
     ...(isMember && { replicationPassword: macs.replicationPassword(durable.dataservice) }),
   };
   return { ok: true, value: { host, isMember, wallMs, durability: durable.durability, peerKey, members, ...more } };

@@ -56,7 +56,7 @@ export function awaitedBy(state: ClusterState, request: ClusterRequest): Awaited
   if (request.kind !== "hosts") return null;
   const { change } = request;
   if (change.kind === "set-site") return { kind: "sites" };
-  if (change.kind === "remove-member") return { kind: "routes" };
+  if (change.kind === "remove-member" || change.kind === "replace-member") return { kind: "routes" };
   if (change.kind === "bar-host") return { kind: "bar", host: change.name };
   return change.kind === "order-connector" ? { kind: "connector", host: change.name } : null;
 }

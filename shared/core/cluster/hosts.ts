@@ -5,11 +5,14 @@
  * elected when the primary has confirmed the electorate with it. A removed member is forgotten: its agent is refused, and its
  * server stays read-only.
  */
+import type { Loss } from "../../domain/loss.ts";
 import { isKnownToFirstAgents, type HostName, type MemberName, type SiteName } from "../../domain/names.ts";
-import { emit, member, setIdentity, setMember, type StepContext } from "./context.ts";
+import { emit, member, nextOp, setIdentity, setMember, type StepContext } from "./context.ts";
+import { hasReported, isHeard, isReignChanging, isSilent, livingPrimary } from "./datasources.ts";
 import { refuseFewer } from "./durability/too-few.ts";
 import { bar } from "./identity/barred-hosts.ts";
 import { forgetReports, hasReleased } from "./identity/duplicate-agents.ts";
+import { successorOf } from "./identity/replaced-hosts.ts";
 import { giveWay } from "./operations/rejoin.ts";
 import { KNOWS_ORDERS } from "./reply/orders.ts";
 import { passLossesOn } from "./operations/lost-writes.ts";
@@ -41,6 +44,8 @@ export function changeHosts(ctx: StepContext, { change, by }: Pick<HostsEvent, "
       return addMember(ctx, change, by);
     case "remove-member":
       return removeMember(ctx, change, by);
+    case "replace-member":
+      return refuseReplacement(ctx, change) ?? replaceHost(ctx, change.name, by);
     case "set-member":
       return changeMember(ctx, change, by);
     case "add-router":
@@ -104,17 +109,7 @@ function addMember(
   if (Object.keys(members).length >= MAX_MEMBERS) {
     return refused("wrong-state", `'${ctx.durable.dataservice}' has ${MAX_MEMBERS} members, and cannot have more`);
   }
-  const record: MemberRecord = {
-    name,
-    priority,
-    neverPrimary,
-    drain: null,
-    role: "replica",
-    state: "offline",
-    reason: { kind: "none" },
-    sinceWallMs: ctx.live.wallMs,
-    endpoint: null,
-  };
+  const record = newMember(ctx, { name, priority, neverPrimary });
   ctx.durable = { ...ctx.durable, members: { ...members, [name]: record } };
   addIdentity(ctx, name);
   // Before the first epoch the electorate is everybody who founds the dataservice.
@@ -131,10 +126,10 @@ function addMember(
  * The system identifier is that of the other members, so that no server of another cluster can join.
  */
 function addIdentity(ctx: StepContext, name: HostName): void {
-  const { identities, reigns } = ctx.durable;
-  const own = reigns.filter((reign) => reign.member === name).map(({ epoch }) => epoch);
+  const { identities } = ctx.durable;
+  const assumedEpoch = lastEpochOf(ctx, name);
   const systemId = Object.values(identities).find((known) => known.systemId !== null)?.systemId ?? null;
-  const identity = { ...NEW_IDENTITY, systemId, assumedEpoch: Math.max(0, ...own), isUnproven: own.length > 0 };
+  const identity = { ...NEW_IDENTITY, systemId, assumedEpoch, isUnproven: assumedEpoch > 0 };
   ctx.durable = { ...ctx.durable, identities: { ...identities, [name]: identity } };
 }
 
@@ -153,23 +148,14 @@ function removeMember(
   }
   const waiting = refuseFewer(ctx, name);
   if (waiting) return waiting;
-  if (!force && mayStillWrite(ctx, name)) {
-    return refused(
-      "needs-force",
-      `'${name}@${dataservice}' was the primary until an operator vouched that it is dead, and has not reported since. Its agent ends its writes only if it may report: start it first, or vouch once more with \`--force\``,
-    );
-  }
+  if (!force && mayStillWrite(ctx, name)) return refusedAsWriting(ctx, name);
   removeFromElectorate(ctx, name);
   passLossesOn(ctx, name, subject);
-  const { [name]: _, ...others } = ctx.durable.members;
-  const { [name]: __, ...commands } = ctx.durable.commands;
-  const { [name]: ___, ...syncTold } = ctx.durable.syncTold;
+  forgetOrders(ctx, name);
   const isWelcomed = phase.kind === "vacant" && phase.welcomed === name;
   ctx.durable = {
     ...ctx.durable,
-    members: others,
-    commands,
-    syncTold,
+    members: without(ctx.durable.members, name),
     phase: isWelcomed ? { ...phase, welcomed: null } : phase,
   };
   forgetHost(ctx, name);
@@ -177,10 +163,92 @@ function removeMember(
   return DONE;
 }
 
+/** Spec: HOSTS-3 */
+function refuseReplacement(
+  ctx: StepContext,
+  { name, force = false }: Extract<HostChange, { kind: "replace-member" }>,
+): Answer | null {
+  const { dataservice, identities, members, phase } = ctx.durable;
+  if (!Object.hasOwn(identities, name)) return unknownMember(ctx, name);
+  const isMember = Object.hasOwn(members, name);
+  if ("primary" in phase && phase.primary === name) {
+    const remedy =
+      phase.kind === "founding"
+        ? "`failover to MEMBER` names another first primary"
+        : "`switch` first. If its host is lost, wait for the failover, or type `failover`";
+    return refused("primary-is-live", `'${name}@${dataservice}' is the primary: ${remedy}`);
+  }
+  // Until a later reign has opened, the old host may hold a lease, or the only copy of a commit.
+  if (isMember && phase.kind !== "founding" && (livingPrimary(ctx) === null || isReignChanging(ctx))) {
+    return refused(
+      "no-active-primary",
+      `'${dataservice}' has no primary to copy, and '${name}' may still be needed for one: \`ls\` says what to do first`,
+    );
+  }
+  // A coordinator that has just started has heard nobody yet.
+  const isAlive = ctx.live.hosts[name] ? isHeard(ctx, name) : hasReported(ctx, name) && !isSilent(ctx, name);
+  const waiting = isAlive && isMember && members[name]?.state === "online" ? refuseFewer(ctx, name) : null;
+  if (waiting || force) return waiting;
+  if (mayStillWrite(ctx, name)) return refusedAsWriting(ctx, name);
+  if (!isAlive) return null;
+  return refused(
+    "needs-force",
+    `'${name}@${dataservice}' is not known to be lost: its agent has reported within the last seconds. Shut that host down first, or add \`--force\``,
+  );
+}
+
+/** The name keeps its priority, its site and its losses. All else is as for a host that was just added. Spec: HOSTS-3 */
+function replaceHost(ctx: StepContext, name: HostName, by: string): Answer {
+  const { identities, members, phase } = ctx.durable;
+  const successor = successorOf(identities[name] ?? NEW_IDENTITY, lastEpochOf(ctx, name));
+  if (Object.hasOwn(members, name)) {
+    const { priority, neverPrimary, lostWrites } = member(ctx, name);
+    const losses = lostWrites && { lostWrites: lostWrites.map(asUnsaved) };
+    const record = { ...newMember(ctx, { name, priority, neverPrimary }), ...losses };
+    if (phase.kind !== "founding") removeFromElectorate(ctx, name);
+    // As an operator's request, this ends a shun.
+    nextOp(ctx);
+    forgetOrders(ctx, name);
+    ctx.durable = { ...ctx.durable, members: { ...members, [name]: record } };
+  }
+  forgetHost(ctx, name);
+  ctx.durable = { ...ctx.durable, identities: { ...identities, [name]: successor } };
+  emit(ctx, { kind: "host-replaced", host: name, by });
+  return DONE;
+}
+
+/** No rebuild saves it any more. */
+function asUnsaved(loss: Loss): Loss {
+  return { ...loss, foundBy: "operator" };
+}
+
+function newMember(ctx: StepContext, given: Pick<MemberRecord, "name" | "priority" | "neverPrimary">): MemberRecord {
+  return {
+    ...given,
+    drain: null,
+    role: "replica",
+    state: "offline",
+    reason: { kind: "none" },
+    sinceWallMs: ctx.live.wallMs,
+    endpoint: null,
+  };
+}
+
+function lastEpochOf({ durable }: StepContext, name: HostName): number {
+  return durable.reigns.findLast((reign) => reign.member === name)?.epoch ?? 0;
+}
+
+function refusedAsWriting({ durable: { dataservice } }: StepContext, name: MemberName): Answer {
+  return refused(
+    "needs-force",
+    `'${name}@${dataservice}' was the primary until an operator vouched that it is dead, and has not reported since. Its agent ends its writes only if it may report: start it first, or vouch once more with \`--force\``,
+  );
+}
+
 /** Whether only an operator's assertion ended the member's last reign. In MAINTENANCE its lease has no end. */
 function mayStillWrite(ctx: StepContext, name: MemberName): boolean {
   const { reigns } = ctx.durable;
-  const epoch = Math.max(0, ...reigns.filter((reign) => reign.member === name).map((reign) => reign.epoch));
+  const epoch = lastEpochOf(ctx, name);
   const next = reigns.find((reign) => reign.epoch === epoch + 1);
   return epoch > 0 && next?.proof === "asserted" && !hasReleased(ctx, { epoch, primary: name });
 }
@@ -276,11 +344,27 @@ function refuseTaken({ durable: { dataservice, identities } }: StepContext, name
   );
 }
 
+function without<T>(byHost: Readonly<Record<HostName, T>>, name: HostName): Record<HostName, T> {
+  const { [name]: _, ...others } = byHost;
+  return others;
+}
+
+function forgetOrders(ctx: StepContext, name: MemberName): void {
+  const { commands, syncTold } = ctx.durable;
+  ctx.durable = { ...ctx.durable, commands: without(commands, name), syncTold: without(syncTold, name) };
+}
+
 function forgetHost(ctx: StepContext, name: HostName): void {
   forgetReports(ctx, name);
-  const { [name]: _, ...identities } = ctx.durable.identities;
-  const { [name]: __, ...refusals } = ctx.live.refused;
-  ctx.durable = { ...ctx.durable, identities };
-  ctx.live = { ...ctx.live, refused: refusals };
+  const { durable, live } = ctx;
+  ctx.durable = { ...durable, identities: without(durable.identities, name) };
+  ctx.live = {
+    ...live,
+    refused: without(live.refused, name),
+    checks: without(live.checks, name),
+    restarts: without(live.restarts, name),
+    rejoins: without(live.rejoins, name),
+    switchesBeforeStop: without(live.switchesBeforeStop, name),
+  };
   bar(ctx, name);
 }

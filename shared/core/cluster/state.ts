@@ -16,6 +16,7 @@ import type { EngineName, LogAmount, Position } from "../../domain/position.ts";
 import type { Epoch, ProofKind, Reign } from "../../domain/reign.ts";
 import type { Settings } from "../../domain/settings.ts";
 import type { Pair, Standing } from "../../domain/standby.ts";
+import type { Legacy } from "../../domain/successor.ts";
 import type { Voucher } from "../../domain/voucher.ts";
 import type { AbortCode, FailoverCause, LogEvent, SwitchFailure } from "./events.ts";
 import type { HostsEvent } from "../../domain/host-change.ts";
@@ -239,6 +240,10 @@ export interface Identity {
   /** The last repair of its agent that was logged; absent before the first. */
   repaired?: { startCount: number; seq: number };
   site?: SiteName | undefined;
+  /** What a host that replaces this one takes over; absent with agents of earlier versions. */
+  legacy?: Legacy;
+  /** The data incarnation of the host that had this name before. */
+  replaced?: string;
 }
 
 export interface SyncPolicy {

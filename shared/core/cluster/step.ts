@@ -43,6 +43,7 @@ import { replyTo } from "./reply/reply.ts";
 import { noteVoucher, restoreFromMembers } from "./failover/restored-coordinator.ts";
 import { promisedBefore } from "./lease/promises.ts";
 import { liftBar } from "./identity/barred-hosts.ts";
+import { isFreshCopy, noteLegacy } from "./identity/replaced-hosts.ts";
 import { noteRefused } from "./identity/refused-polls.ts";
 import { isRestoring, voucherOf } from "./voucher.ts";
 import type { DuplicateEvidence } from "./events.ts";
@@ -292,6 +293,7 @@ function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void
   ctx.live = { ...ctx.live, hosts: { ...ctx.live.hosts, [name]: heard } };
   updateIdentity(ctx, poll);
   liftBar(ctx, name);
+  noteLegacy(ctx, poll);
   if (identity(ctx, name).protocol !== poll.protocol) setIdentity(ctx, name, { protocol: poll.protocol });
   // The reply tells it the present poll interval.
   if (identity(ctx, name).slowPollMs > 0) setIdentity(ctx, name, { slowPollMs: 0 });
@@ -327,8 +329,8 @@ function updateIdentity(ctx: StepContext, poll: Poll): void {
   const systemId = poll.server?.systemId ?? null;
   if (before.systemId === null && systemId !== null) setIdentity(ctx, poll.host, { systemId });
   if (poll.incarnation !== identity(ctx, poll.host).incarnation) {
-    // A rebuilt data directory holds no writes of its own. Of a member's first one that is not known.
-    const isRebuilt = identity(ctx, poll.host).incarnation !== null;
+    // A rebuilt data directory holds no writes of its own. Of a member's first one that is known only if setup has just copied it.
+    const isRebuilt = identity(ctx, poll.host).incarnation !== null || isFreshCopy(poll);
     setIdentity(ctx, poll.host, {
       incarnation: poll.incarnation,
       rebuildOp: 0,

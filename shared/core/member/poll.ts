@@ -19,7 +19,7 @@ import type { MemberState } from "./state.ts";
 import { isDataInDoubt, isUseless } from "./context.ts";
 import { isSynced } from "./sync.ts";
 
-interface Sending extends Pick<Poll, "unansweredMs" | "coordinatorsId" | "backup" | "jobs" | "profile"> {
+interface Sending extends Pick<Poll, "unansweredMs" | "coordinatorsId" | "backup" | "jobs" | "agentKeys" | "profile"> {
   seq: number;
   clocks: Clocks;
   connector: ConnectorReport | null;
@@ -75,7 +75,7 @@ export function pollOf(state: MemberState, sending: Sending): Poll {
 
 function headOf(
   { durable, live }: Pick<MemberState, "durable" | "live">,
-  { seq, clocks, connector, peer, unansweredMs, coordinatorsId, jobs }: Sending,
+  { seq, clocks, connector, peer, unansweredMs, coordinatorsId, jobs, agentKeys }: Sending,
 ): Omit<Poll, "hasLeaseDoor" | "leaseRemainingMs" | "server" | "results"> {
   return {
     protocol: PROTOCOL_VERSION,
@@ -105,6 +105,7 @@ function headOf(
     promises: promisesOf(durable, { bootId: live.bootId, clocks }),
     ...(unansweredMs !== undefined && { unansweredMs }),
     ...(coordinatorsId !== undefined && { coordinatorsId }),
+    ...(agentKeys && { agentKeys }),
     ...(jobs && { jobs: unansweredMs === undefined ? jobs : withoutCheck(jobs) }),
     ...(durable.installation && { installation: { ...durable.installation, electorate: durable.electorate.members } }),
   };

@@ -55,7 +55,10 @@ export interface ShellPorts {
   setFirewall: (rule: FirewallRule, then: (outcome: Outcome) => void) => void;
 
   /** What a poll reports besides the member's state. */
-  aboutHost: () => Pick<Poll, "connector" | "peer" | "hostOrder" | "coordinatorsId" | "backup" | "jobs" | "profile"> & {
+  aboutHost: () => Pick<
+    Poll,
+    "connector" | "peer" | "hostOrder" | "coordinatorsId" | "backup" | "jobs" | "agentKeys" | "profile"
+  > & {
     rebuild?: Omit<RebuildReport, "hasData"> | undefined;
   };
   /**

@@ -8,6 +8,7 @@ import {
   zMemberChange,
   zMemberConfiguration,
   zMemberToAdd,
+  zReplacement,
   zRouterToAdd,
   zSiteChange,
 } from "#shared/protocol/hosts.ts";
@@ -69,6 +70,17 @@ const removeMember = createRoute({
     }),
   },
   responses: { 200: json(zHostRemoved, "Removed"), ...refused },
+});
+
+const replaceMember = createRoute({
+  operationId: "replaceMember",
+  method: "post",
+  path: `${members}/{m}/replace`,
+  summary: "Give the name of a member or router to a new host",
+  description: `Revokes the tokens of the old host, and answers that of the new one, this once. ${WAITS_FOR_HOSTS}`,
+  security: SECURITY,
+  request: { headers: zRepeatable, params: zPathWithMember, body: body(zReplacement) },
+  responses: { 201: json(zHostAdded, "Replaced"), ...refused },
 });
 
 const addRouter = createRoute({
@@ -172,6 +184,13 @@ export function serveHosts(app: OpenAPIHono<App>): void {
       await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, { kind: "remove-member", name, force }),
     );
     return c.json({ removed: name }, 200);
+  });
+
+  app.openapi(replaceMember, async (c) => {
+    const { s, m: host } = c.req.valid("param");
+    const change = { kind: "replace-member", name: host, force: c.req.valid("json").force } as const;
+    const token = valueOf(await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, change));
+    return c.json({ host, token: tokenIn(token) }, 201);
   });
 
   app.openapi(addRouter, async (c) => {

@@ -1,0 +1,105 @@
+/** A new host takes the name of a lost one. Spec: HOSTS-3 */
+import { expect, test } from "vitest";
+import { isOfReplacedHost } from "#shared/core/cluster/identity/replaced-hosts.ts";
+import { acknowledgerOf } from "#shared/core/cluster/identity/duplicate-agents.ts";
+import type { ClusterStep } from "#shared/core/cluster/state.ts";
+import { step } from "#shared/core/cluster/step.ts";
+import type { Poll } from "#shared/domain/messages.ts";
+import { incarnationOfCopy } from "#shared/domain/successor.ts";
+import { ask, healthyPoll, runningCluster, type Cluster } from "../builders.ts";
+import { killServer, live, liveUntil, restartCoordinator, say } from "../living.ts";
+
+function replace(cluster: Cluster, name: string, force = false): ClusterStep["answer"] {
+  const change = { kind: "replace-member", name, force } as const;
+  const result = step(cluster.state, { kind: "hosts", at: cluster.atMs, wallMs: cluster.atMs, change, by: "operator" });
+  cluster.state = result.state;
+  return result.answer;
+}
+
+function healthy(): Cluster {
+  const cluster = runningCluster();
+  live(cluster, 2_000);
+  return cluster;
+}
+
+function lose(cluster: Cluster, name: string): Poll {
+  const last = cluster.polls[name] as Poll;
+  delete cluster.polls[name];
+  live(cluster, 15_000);
+  return last;
+}
+
+/** db1 was the primary, and its host is lost. */
+function failedOver(): Cluster {
+  const cluster = healthy();
+  killServer(cluster, "db1");
+  liveUntil(cluster, () => cluster.state.durable.members["db1"]?.reason.kind === "failed-over-to");
+  lose(cluster, "db1");
+  return cluster;
+}
+
+function reportCopy(cluster: Cluster, incarnation: string): void {
+  const fresh = healthyPoll("db1");
+  const position = cluster.state.live.hosts["db2"]?.poll.server?.position ?? null;
+  const server = fresh.server && { ...fresh.server, position: position && { ...position, timeline: 2 } };
+  const poll = { ...fresh, server, incarnation, epochSeen: 0, attempted: 0, ownEpoch: 0, released: 0 };
+  cluster.state = step(cluster.state, { kind: "poll", at: cluster.atMs, wallMs: cluster.atMs, poll }).state;
+}
+
+test("a fresh copy under a former primary's name holds nothing of its own", () => {
+  const cluster = failedOver();
+  expect(replace(cluster, "db1")).toEqual({ kind: "none" });
+  expect(cluster.state.durable.members["db1"]).toMatchObject({ role: "replica", state: "offline", endpoint: null });
+  reportCopy(cluster, incarnationOfCopy("new"));
+  expect(cluster.state.durable.identities["db1"]).toMatchObject({ startCount: 1, isStray: false, assumedEpoch: 0 });
+});
+
+test("other data under that name may be the former primary's", () => {
+  const cluster = failedOver();
+  replace(cluster, "db1");
+  reportCopy(cluster, "unknown");
+  expect(cluster.state.durable.identities["db1"]).toMatchObject({ startCount: 1, assumedEpoch: 1 });
+});
+
+test("the primary is not replaced, not even by force", () => {
+  expect(replace(healthy(), "db1", true)).toMatchObject({ refusal: { code: "primary-is-live" } });
+});
+
+test("nobody is replaced while there is no primary", () => {
+  const cluster = healthy();
+  ask(cluster, { kind: "set-policy", policy: "manual" });
+  live(cluster, 2_000);
+  killServer(cluster, "db1");
+  live(cluster, 5_000);
+  for (const name of ["db1", "db2"])
+    expect(replace(cluster, name, true)).toMatchObject({ refusal: { code: "no-active-primary" } });
+});
+
+test("a host that reports needs force, also where the coordinator has only just started", () => {
+  const cluster = healthy();
+  expect(replace(cluster, "db3")).toMatchObject({ refusal: { code: "needs-force" } });
+  restartCoordinator(cluster);
+  expect(replace(cluster, "db3")).toMatchObject({ refusal: { code: "needs-force" } });
+  expect(replace(cluster, "db3", true)).toEqual({ kind: "none" });
+});
+
+test("the name keeps how its host was set up, and loses its shun, its vote and its acknowledgements", () => {
+  const cluster = healthy();
+  const agentKeys = { "monitoring.port": 9187 };
+  say(cluster, "db3", { agentKeys });
+  live(cluster, 2_000);
+  const acknowledger = acknowledgerOf(cluster.state.durable, "db3");
+  ask(cluster, { kind: "datasource-shun", member: "db3" });
+  const old = lose(cluster, "db3");
+  // The first line was lost.
+  for (const _ of [1, 2]) expect(replace(cluster, "db3")).toEqual({ kind: "none" });
+  const { members, identities, electorate } = cluster.state.durable;
+  expect(members["db3"]).toMatchObject({ state: "offline", reason: { kind: "none" } });
+  expect(identities["db3"]?.legacy).toEqual({ keys: agentKeys, hasTimer: false });
+  expect(electorate.members).not.toContain("db3");
+  expect([old, healthyPoll("db2")].map((poll) => isOfReplacedHost(cluster.state, poll))).toEqual([true, false]);
+  // The operator gives the new line to the old host.
+  cluster.polls["db3"] = old;
+  live(cluster, 2_000);
+  expect(acknowledgerOf(cluster.state.durable, "db3")).toBe(`${acknowledger}#2`);
+});
