@@ -114,7 +114,7 @@ export const zServer = z.strictObject({
     .preprocess((value) => (Array.isArray(value) ? value.join(", ") : value), z.string())
     .optional()
     .describe(
-      "the settings that run code or name paths, and methods such as `hba:trust`, that `rex config` may set here, with commas between",
+      "the settings that run code or name paths, and methods such as `hba:trust`, that [`rex config`](../operate/configuration.md#what-a-host-refuses) may set here, with commas between",
     ),
   member_slots: choice("on", "off")
     .default("on")

@@ -18,6 +18,7 @@ import type { Lsn } from "#shared/domain/position.ts";
 import type { TransactionOrder, Transactions } from "#shared/domain/transactions.ts";
 import type { Restore } from "./backup-driver.ts";
 import type { OrdersNow } from "./conditions.ts";
+import type { ConfigDriver } from "./config-driver.ts";
 import type { ServerProblemCode } from "#shared/domain/problems/servers.ts";
 import type { Declared, Verdict } from "./requirements.ts";
 
@@ -171,6 +172,7 @@ export const UNWATCHED: Copying = { onProgress: () => {}, mayReplace: always };
 export interface Engine {
   /** Where clients and replicas reach this server. */
   readonly endpoint: Endpoint;
+  readonly config?: ConfigDriver;
   /**
    * Looks at the server. Answers within the probe timeout: a server that does not is `unresponsive`. One probe at a
    * time. `mayRestart`: whether a standby that does not replay because its settings are too low may be restarted with

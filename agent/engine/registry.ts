@@ -118,6 +118,7 @@ function commonOptionsOf(server: ServerConfig, host: string, log: Logger): Omit<
     applicationName: host,
     runAs: server.run_as === undefined ? accountOfRoot() : accountOf(server.run_as),
     probeTimeoutMs: server.probe_timeout_ms,
+    configAllow: server.config_allow?.toLowerCase().match(/[^\s,]+/g) ?? [],
     logFile: server.log_file ?? join(server.state_directory ?? server.data_directory, `${server.engine}.log`),
     log,
   };

@@ -1,6 +1,7 @@
 /**
  * Keeps the document of `rex config` in the state directory, and the server's files equal to it. The files are derived, so whatever a
  * crash, a copy or a rewind leaves of them is corrected before the next start, or within seconds on a running server.
+ * Spec: APPLY-1
  */
 import { join } from "node:path";
 import {

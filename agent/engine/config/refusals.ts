@@ -1,6 +1,8 @@
 /**
  * What a host refuses of a document, whatever the coordinator has accepted: an operator's token must give no shell (decision 0065).
+ * Spec: APPLY-2
  */
+import { whyRefused } from "#shared/domain/config-rules.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { Refusal } from "../refusal.ts";
 import { changedNames, type ConfigTask } from "./configurer.ts";
@@ -50,7 +52,8 @@ export function assertAllowed(engine: EngineName, task: Omit<ConfigTask, "signal
   for (const name of changedNames(task)) {
     const value = settings[name];
     if (value === undefined) continue;
-    if (CONTROL.test(name + value)) throw new Refusal("refused", `${name} has a control character`);
+    const why = whyRefused(engine, name, value);
+    if (why !== null) throw new Refusal("refused", why);
     if ((engine === "postgres" ? POSTGRES : BINLOG).never.test(name))
       throw new Refusal("refused", `${name} cannot be set by \`rex config\`: it belongs in the host's own files`);
     const risk = whyRisky(engine, name, value);

@@ -1,5 +1,6 @@
 /**
  * Tries a document on a scratch server that has the host's own options too. Sizes and paths are left to the first replica.
+ * Spec: APPLY-3
  */
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -150,7 +151,10 @@ function failure(code: string, what: string): (error: Error) => never {
 
 /** By the requirements of `rex agent --check`, but for what the real server fails already. */
 async function assertWithinLimits(scratch: ConnectionTarget, { own, replicator }: Candidate): Promise<void> {
-  const known = new Set(["skip_networking", ...(await limitChecks({ own, replicator })).map(({ name }) => name)]);
+  const known = new Set([
+    "skip_networking",
+    ...(await limitChecks({ own, replicator })).flatMap(({ name, ok }) => (ok ? [] : name)),
+  ]);
   const broken = (await limitChecks({ own: scratch, replicator })).find(({ name, ok }) => !ok && !known.has(name));
   if (broken) throw new Refusal("harmful-value", `${broken.name}: ${foundBy(broken)}`);
 }

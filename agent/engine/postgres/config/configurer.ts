@@ -15,7 +15,7 @@ import { assertWithinLimits } from "./limits.ts";
 import { assertLetIn, loginsAt, rulesAt } from "./logins.ts";
 import { assertRulesAllowed, assertSocketStaysClosed } from "./rules.ts";
 import { withTrial } from "./trial.ts";
-import { ANSWER_MS, isAltered, isSameValue, type Line, overriddenAmong, type Settings, settingsAt } from "./values.ts";
+import { ANSWER_MS, isAltered, isSameValue, overriddenAmong, type Settings, settingsAt } from "./values.ts";
 
 const POLL_EVERY_MS = 50;
 /** A login may overtake the reload. */
@@ -45,6 +45,7 @@ export class PostgresConfigurer implements Configurer {
     return this.#withSession((connection) =>
       withTrial(this.host, task, async (trial) => {
         const now = await this.#settings();
+        assertReadable(now, pathsOf(this.host).managed);
         await assertWithinLimits(task, { ...this.host, shown: now.shown, connection }, trial);
         const scratch = await trial.start();
         if (changesRules(task)) {
@@ -78,14 +79,15 @@ export class PostgresConfigurer implements Configurer {
       write();
       // The views read the files as they are now, so the server gets nothing that it would refuse.
       if (before && logins) assertLetIn(logins, { before, after: await rulesAt(connection) }, task);
-      now = await this.#reload(task, now.loadedAt);
       const { managed } = pathsOf(this.host);
+      assertReadable(await this.#settings(), managed);
+      now = await this.#reload(task, now.loadedAt);
       const awaitsRestart = task.names.filter((name) => this.#isPending(name, task, now));
       const overridden = this.#overridden(task, now);
       for (const name of Object.keys(task.content.settings)) {
         const line = now.lines.findLast((each) => each.name === name);
         if (line?.applied !== true && !awaitsRestart.includes(name) && !overridden.some((each) => each.name === name))
-          throw new Refusal("not-in-force", whyNotApplied(name, now.lines, managed));
+          throw new Refusal("not-in-force", `the server does not take ${name} from ${managed}`);
         const [shown, value = ""] = [now.shown.get(name), task.content.settings[name]];
         // The server has its own spelling of some values, such as DateStyle.
         if (shown?.source !== "configuration file" || shown.sourcefile === line?.sourcefile || shown.pending_restart)
@@ -166,12 +168,18 @@ function withdrawnIn({ content, held }: ConfigTask, { shown }: Settings): Record
   return rows.length === 0 ? null : Object.fromEntries(rows.map(({ name, setting }) => [name, setting]));
 }
 
-/** One error in any file can keep the server from applying all others. */
-function whyNotApplied(name: string, lines: readonly Line[], managed: string): string {
-  const own = lines.findLast((each) => each.name === name);
-  if (own?.error) return `the server refuses the value of ${name}: ${own.error}`;
-  const bad = lines.find(({ error }) => error !== null && !/could not be applied|without restarting/.test(error));
-  return bad
-    ? `the server applies no file while line ${bad.sourceline} of ${bad.sourcefile} is wrong: ${bad.error}`
-    : `the server does not read ${name} from ${managed}`;
+/** A syntax error or an unknown name in any file keeps the server from applying all of them. */
+function assertReadable({ lines, shown }: Settings, managed: string): void {
+  for (const { name, error, sourcefile, sourceline } of lines) {
+    if (error === null) continue;
+    const isOwn = sourcefile === managed && name !== null;
+    const isFatal = !/could not be applied|without restarting/.test(error);
+    if (isOwn && (isFatal || shown.get(name)?.context !== "postmaster"))
+      throw new Refusal("invalid-setting", `the server refuses ${name}: ${error}`);
+    if (isFatal)
+      throw new Refusal(
+        "not-in-force",
+        `the server reloads nothing while line ${sourceline} of ${sourcefile} is wrong: ${error}`,
+      );
+  }
 }

@@ -23,6 +23,8 @@ const USE_SQL = `SELECT (SELECT count(*) FROM pg_stat_activity WHERE backend_typ
   (SELECT count(*) FROM pg_replication_slots)::int AS slots,
   (SELECT string_agg(slot_name, ', ') FROM pg_replication_slots WHERE slot_type = 'logical') AS logical,
   (SELECT min(version) FROM pg_stat_ssl WHERE ssl) AS tls,
+  current_setting('archive_mode') <> 'off' AS is_archiving,
+  EXISTS (SELECT FROM pg_settings WHERE name IN ('archive_command', 'archive_library') AND reset_val <> '') AS has_archiver,
   (SELECT json_agg(spcname) FROM pg_tablespace) AS tablespaces`;
 
 type Judge = (
@@ -64,6 +66,10 @@ const JUDGES = new Map(
     ssl: (value, { tls }) => value === "off" && tls !== null && "clients or replicas are connected with TLS",
     ssl_min_protocol_version: (value, { tls }) =>
       typeof tls === "string" && tls < value && `clients are connected with ${tls}`,
+    archive_mode: (value, { is_archiving, has_archiver }) =>
+      value === "off"
+        ? is_archiving === true && has_archiver === true && "the server archives its WAL, and its backups need that"
+        : has_archiver !== true && "the server has no archive_command, and would keep its WAL until the disk is full",
     default_tablespace: hasTablespaces,
     temp_tablespaces: hasTablespaces,
   }),
@@ -76,6 +82,7 @@ export async function assertWithinLimits(
   trial: Trial,
 ): Promise<void> {
   const [use = {}] = await server.connection.askWithin(USE_SQL, ANSWER_MS);
+  use["has_archiver"] ||= ["archive_command", "archive_library"].some((name) => !!task.content.settings[name]);
   const required = new Map(Object.entries(requiredSettings(server.dataDirectory) ?? {}));
   for (const name of changedNames(task)) {
     if (!MEMORY.test(name) && ![TIMEOUTS, JUDGES, required].some((table) => table.has(name))) continue;

@@ -1,4 +1,4 @@
-/** Finds the logins that the server has now, and that new rules of `pg_hba.conf` would turn away. */
+/** Finds the logins that the server has now, and that new rules of `pg_hba.conf` would turn away. Spec: APPLY-4 */
 import { isIP } from "node:net";
 import { networkInterfaces } from "node:os";
 import { type ConfigTask, rulesOf } from "../../config/configurer.ts";

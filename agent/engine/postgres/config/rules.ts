@@ -1,4 +1,4 @@
-/** Judges the lines that `rex config` is to write into `pg_hba.conf`, by their text. */
+/** Judges the lines that `rex config` is to write into `pg_hba.conf`, by their text. Spec: APPLY-2 */
 import { readFileSync } from "node:fs";
 import { withBlock, withoutBlock } from "../../../setup/blocks.ts";
 import { BLOCK_TITLE, type ConfigTask, rulesOf } from "../../config/configurer.ts";
@@ -27,6 +27,8 @@ export function assertRulesAllowed(
     if (rulesOf({ ...content, hba: [line] }).length === 0 || held.hba.includes(line)) continue;
     const where = `line ${index + 1} of the rules`;
     const refuse = (why: string) => new Refusal("refused", `${where} ${why}`);
+    if (line.includes("# Interrex:"))
+      throw refuse("has a comment that would pass for a marker of the agent's: remove it");
     if (/\\\s*$/.test(line)) throw refuse("ends with a backslash: write each rule on one line");
     if (!/^(?:[^#"]|"[^"]*")*(?:#|$)/.test(line)) throw refuse("has a quote that is not closed");
     const fields = fieldsOf(line);

@@ -1,5 +1,6 @@
 /**
  * Tries a document on a scratch cluster that has the host's own settings too. Sizes and paths are left to the first replica.
+ * Spec: APPLY-3
  */
 import { chmodSync, mkdirSync, readdirSync, symlinkSync } from "node:fs";
 import { freemem } from "node:os";

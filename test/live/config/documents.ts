@@ -1,0 +1,29 @@
+/** What the tests of `rex config` on a host have in common. */
+import type { ConfigDocument, ConfigOutcome } from "#shared/domain/server-config.ts";
+import type { Orders } from "../../../agent/engine/conditions.ts";
+import type { Engine } from "../../../agent/engine/engine.ts";
+
+export const STEP_MS = 120_000;
+export const FENCE = { fastMs: 5_000, killMs: 10_000, deadlineMs: 20_000 };
+export const IN_FORCE: ConfigOutcome = { ok: true, awaitsRestart: [], overridden: [] };
+
+let number = 0;
+
+export function documentOf(settings: Record<string, string>, hba: string[] = []): ConfigDocument {
+  number += 1;
+  return { number, wallMs: number, settings, hba };
+}
+
+export function tryOn({ config }: Engine, document: ConfigDocument): Promise<ConfigOutcome> | undefined {
+  return config?.try(document, new AbortController().signal);
+}
+
+export function applyOn({ config }: Engine, document: ConfigDocument): Promise<ConfigOutcome> | undefined {
+  return config?.apply(document, new AbortController().signal);
+}
+
+/** As an agent does between its tasks. */
+export async function watch(engine: Engine, role: Orders["role"]): Promise<void> {
+  const orders = () => ({ role, isFrozen: false, upstream: null, sync: null, isMaintenance: false });
+  await engine.observe({ mayRestart: false, orders });
+}
