@@ -62,11 +62,11 @@ for (const [engine, { page, packages, tune, session, expected, lacking, remedy }
       const before = await app1.type(session("10.77.0.11", "direct"));
       expect(before).toMatch(expected);
       await company.startWriting();
-      await company.rex("validate");
       for (const { name } of [db2, db3]) {
         await company.losesNothing(`switch to ${name}`, () => company.rex(`switch to ${name}`));
         expect(await app1.type(session("127.0.0.1", "connector"))).toBe(before);
         await company.settled();
       }
+      await company.rex("validate");
     }, 900_000);
   });

@@ -1,14 +1,14 @@
 /** Reads the configuration of this host's server for a host that joins. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import type { Host } from "../../setup/host.ts";
 import { hostFacts, LOGIN, withPackages, type Configuration, type ConfigurationSource } from "../configuration.ts";
 import { withSession } from "./backup.ts";
+import { MANAGED_OPTIONS } from "./config/files.ts";
 import { textOf, type ServerConnection } from "./connection/connection.ts";
 import { passwordOf, type Option } from "./connection/option-file.ts";
 import type { Dialect } from "./dialect.ts";
 import type { BinlogOptions } from "./options.ts";
-import { MANAGED_OPTIONS, seriesOf, serverOptions, variableOf, withoutOptions } from "./server/option-files.ts";
+import { seriesOf, serverOptions, variableOf, withoutOptions } from "./server/option-files.ts";
 import { OwnOptions } from "./setup/own-options.ts";
 
 const QUESTION_MS = 10_000;
@@ -58,7 +58,7 @@ async function read(
   for (const sql of SQL[engine].libraries) libraries.push(...(await names(sql)));
   const files = libraries.map((name) => [name, join(running["plugin_dir"] ?? "", name)] as const);
   const series = seriesOf(running["version"] ?? "");
-  const { settings } = new OwnOptions({ root: "" } as Host, configFile, MANAGED_OPTIONS);
+  const { settings } = new OwnOptions({ root: "" }, configFile, MANAGED_OPTIONS);
   const [filed, managed] = withoutOptions(serverOptions(engine, series, configFile), settings);
   const isManaged = (name: string) => managed.some(([other]) => variableOf(other) === name);
   const given = (await names(SQL[engine].given)).map(optionOf).filter((name) => name in running && !isManaged(name));

@@ -41,6 +41,3 @@ export function withoutOptions(all: readonly Option[], lines: readonly string[])
   }
   return [others, these];
 }
-
-/** The options of `rex config`. */
-export const MANAGED_OPTIONS = { file: "zzz-interrex-config.cnf", title: "rex config" };

@@ -8,8 +8,9 @@ import { putFile, SetupError, textOf, type Task } from "../../../setup/changes.t
 import type { Host } from "../../../setup/host.ts";
 import type { FoundServer } from "../../../setup/server.ts";
 import { hostFacts } from "../../configuration.ts";
+import { MANAGED_OPTIONS } from "../config/files.ts";
 import type { Option } from "../connection/option-file.ts";
-import { isList, MANAGED_OPTIONS, serverOptions, variableOf, withoutOptions } from "../server/option-files.ts";
+import { isList, serverOptions, variableOf, withoutOptions } from "../server/option-files.ts";
 import { variablesOf } from "./administrator.ts";
 import type { SetupDialect } from "./dialect.ts";
 import { OwnOptions } from "./own-options.ts";
