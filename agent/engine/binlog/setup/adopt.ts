@@ -43,7 +43,7 @@ export async function adopt(
   // An interrupted setup may have written the file.
   const [filed] = withoutOptions(read(), textOf(path)?.split("\n") ?? []);
   const own = valuesOf(filed);
-  const agents = new Set(Object.keys({ ...dialect.live, ...dialect.startSettings }).map(variableOf));
+  const agents = new Set(Object.keys(dialect.startSettings).map(variableOf));
   const isAdopted = ([option, value]: Option): boolean => {
     const name = variableOf(option);
     const isPath = /(?:^|[=;])\//.test(value ?? "") && !name.startsWith("init_");
