@@ -7,7 +7,7 @@ export interface CheckResult {
   name: string;
   /** The other member, the slot or the setting that it is about. */
   subject?: string | undefined;
-  /** The codes under which the same may be known already, of the subject or else of this host. */
+  /** The codes under which the same may be known already, of the subject if that is a member, or else of this host. */
   sameAs?: string[] | undefined;
   /** `fail` stops a failover or the agent, `warning` hurts one. */
   level: "fail" | "warning";

@@ -208,7 +208,10 @@ describe("readiness", () => {
     }));
     const { findings } = it.validate({
       db1: [{ ...FSYNC, code: "streaming-from", subject: "db2", sameAs: ["fsync-off"] }],
-      db2: [{ ...FSYNC, name: "renamed" }],
+      db2: [
+        { ...FSYNC, name: "renamed" },
+        { ...FSYNC, code: "limit", subject: "a setting", sameAs: ["fsync-off"] },
+      ],
       db3: [FSYNC],
     });
     expect(findings.map(({ member, code }) => `${member} ${code}`)).toEqual(["db2 fsync-off", "db3 host-check"]);

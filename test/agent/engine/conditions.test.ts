@@ -21,7 +21,8 @@ const THEIRS: Condition<Values, unknown> = {
   code: "theirs",
   guarantees: ["G2"],
   must: "theirs is on",
-  judge: ({ theirs }) => (theirs === "on" ? null : { found: `theirs is ${theirs}`, remedy: "set theirs" }),
+  judge: ({ theirs }) =>
+    theirs === "on" ? null : { found: `theirs is ${theirs}`, remedy: "set theirs", isLatent: theirs === "later" },
 };
 const PRIMARY: Orders = { ...UNFOUNDED, role: "primary" };
 const RUNNING = { report: { state: "running" }, health: NOTHING_SAID } as Observation;
@@ -108,4 +109,14 @@ test("--check fails for what breaks G2 only where commits wait", () => {
     checksOf([OWN, THEIRS], { own: "off", theirs: "off" }, orders).map(({ level }) => level);
   expect(levels(UNFOUNDED)).toEqual(["ok", "warning"]);
   expect(levels({ ...PRIMARY, sync: { version: 1, k: 1, members: ["db2"] } })).toEqual(["fail", "fail"]);
+});
+
+test("what would hurt only in another role is a warning of --check, and no problem", async () => {
+  const { values, survey, after } = watched();
+  values.theirs = "later";
+  await after(1_000);
+  expect(survey).toHaveBeenCalledOnce();
+  expect(await after(100)).toEqual(NOTHING_SAID);
+  const orders = { ...PRIMARY, sync: { version: 1, k: 1, members: ["db2"] } };
+  expect(checksOf([THEIRS], values, orders)).toMatchObject([{ level: "warning", remedy: "set theirs" }]);
 });

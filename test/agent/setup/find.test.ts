@@ -4,7 +4,7 @@ import { findAddresses, networkOf, ownAddresses, parseLinks } from "../../../age
 import { SetupError } from "../../../agent/setup/changes.ts";
 import { chooseServer, findServers, softwareOf } from "../../../agent/setup/software.ts";
 import { parseClusters } from "../../../agent/engine/postgres/setup/find.ts";
-import { replicationTasks } from "../../../agent/engine/postgres/setup/software.ts";
+import { replicationTasks } from "../../../agent/engine/postgres/setup/requirements.ts";
 import type { FoundServer, ServerFacts } from "../../../agent/setup/server.ts";
 import { fileHost, layOutRedHat, type FileHost } from "./fixtures.ts";
 

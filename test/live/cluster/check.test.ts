@@ -35,7 +35,15 @@ test("a host without a server is checked for what it has; the keys of the JSON s
   const told = JSON.parse(stdout) as { ok: boolean; checks: Record<string, unknown>[] };
   expect(told.ok).toBe(true);
   expect(told.checks.length).toBeGreaterThan(3);
-  for (const line of told.checks) expect(Object.keys(line)).toEqual(expect.arrayContaining(["name", "ok", "detail"]));
+  for (const line of told.checks)
+    expect(Object.keys(line)).toEqual(expect.arrayContaining(["code", "name", "ok", "detail"]));
+});
+
+test("the JSON has a line under each name that was released", async () => {
+  const { checks } = JSON.parse((await check("db1", "--json")).stdout) as { checks: { code: string; name: string }[] };
+  const namesOf = (wanted: string) => checks.filter(({ code }) => code === wanted).map(({ name }) => name);
+  expect(namesOf("fsync-off")).toEqual(["fsync", "fsync-off"]);
+  expect(namesOf("recovery-target-set")).toEqual(["recovery target", "recovery-target-set"]);
 });
 
 // Spec: FOUND-5

@@ -132,7 +132,7 @@ test.each([
   await type(primary, statements);
   const trouble = await problemReport(primary, PRIMARY, code);
   expect(trouble).toMatchObject({ detail: expect.stringContaining(words), breaks: expect.arrayContaining(["G2"]) });
-  expect((await primary.engine.check()).find(({ name }) => name === code)).toMatchObject({ remedy: trouble?.remedy });
+  expect((await primary.engine.check()).find((line) => line.code === code)).toMatchObject({ remedy: trouble?.remedy });
   await type(primary, trouble?.remedy ?? "");
   await untilWell(primary, PRIMARY);
 });
@@ -175,7 +175,7 @@ test("a subscription with the defaults is named; after the remedy its publisher 
   const code = "subscriptions-do-not-wait";
   const trouble = await problemReport(primary, PRIMARY, code);
   expect(trouble).toMatchObject({ detail: expect.stringContaining('off for subscription "Feed"'), breaks: ["G2"] });
-  expect((await primary.engine.check()).find(({ name }) => name === code)).toMatchObject({ remedy: trouble?.remedy });
+  expect((await primary.engine.check()).find((line) => line.code === code)).toMatchObject({ remedy: trouble?.remedy });
 
   // As DROP SUBSCRIPTION does while its publisher is out of reach. A new probe asks at once.
   const locking = await connect(primary.member);

@@ -109,7 +109,3 @@ function unitThatStarts(service: string, directory: string): string | null {
 function namesIn(directory: string): string[] {
   return existsSync(directory) ? readdirSync(directory) : [];
 }
-
-export function findsManager({ ok, setup }: { ok: boolean; setup?: string }): boolean {
-  return !ok && setup === "stops";
-}

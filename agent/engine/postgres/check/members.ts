@@ -71,6 +71,7 @@ export const MEMBERS: Requirement<Server>[] = [
     code: "standby-limits",
     line: "* among members",
     must: `no other member has more of ${NOT_LOWER_ON_STANDBYS.map((name) => `\`${name}\``).join(", ")}`,
+    sameAs: ["members-differ"],
     async judge({ answers, settings, isInRecovery }) {
       const { met } = await answers;
       const lower = NOT_LOWER_ON_STANDBYS.flatMap((name) => {

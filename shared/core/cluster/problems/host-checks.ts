@@ -25,7 +25,7 @@ type Result = CheckResult & { host: HostName };
 export function checkedOf(state: ClusterState, checks: HostChecks, problems: readonly Problem[]): CheckedView {
   const hosts = Object.keys(state.durable.identities);
   const all = hosts.flatMap((host) => (checks[host]?.last?.results ?? []).map((result) => onHost(host, result)));
-  const news = all.filter((result) => !isKnown(result, problems, all));
+  const news = all.filter((result) => !isKnown(result, hosts, problems, all));
   const gaps = hosts.flatMap((host) => gapOf(state, host, checks[host]));
   const ofLevel = (level: Result["level"]): CheckedProblem[] => [
     ...merged(news.filter((result) => result.level === level).map(lineOf)),
@@ -114,10 +114,11 @@ function ageText(ms: number): string {
 }
 
 /** Whether a problem is the same finding, or the member at the other end of a connection has failed at the same thing. */
-function isKnown(result: Result, problems: readonly Problem[], all: readonly Result[]): boolean {
+function isKnown(result: Result, hosts: HostName[], problems: readonly Problem[], all: readonly Result[]): boolean {
   const { host, subject = host, code, sameAs = [] } = result;
+  const member = hosts.includes(subject) ? subject : host;
   return (
-    problems.some((each) => each.member === subject && (each.code === code || sameAs.includes(each.code))) ||
+    problems.some((each) => each.member === member && (each.code === code || sameAs.includes(each.code))) ||
     all.some(
       (each) => each.level === "fail" && each.host === subject && each.subject === host && sameAs.includes(each.code),
     )
