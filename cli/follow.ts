@@ -56,6 +56,9 @@ async function untilEnded(
         deadlineMs = performance.now() + session.settings().followMs;
       }
       const fresh = current.transcript.slice(seen);
+      // So is a change of the configuration, which takes longer with each member.
+      if (fresh.length > 0 && current.command?.startsWith("config"))
+        deadlineMs = performance.now() + session.settings().followMs;
       if (fresh.length > 0) {
         progress.clear();
         onLines(fresh);

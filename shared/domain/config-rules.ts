@@ -37,7 +37,7 @@ const POSTGRES: Rules = {
 };
 
 const BINLOG: Rules = {
-  own: /^(?:user|\w*port|\w*socket|\w*bind_address|datadir|basedir|pid_file|server_id|server_uuid|report_\w+|relay_log(?:_index)?)$/,
+  own: /^(?:user|(?:\w+_)?port|\w*socket|\w*bind_address|datadir|basedir|pid_file|server_id|server_uuid|report_\w+|relay_log(?:_index)?)$/,
   guarded: new RegExp(
     `^(?:${[
       "(?:loose|skip|disable|enable|maximum|defaults)_(?!name_resolve$|show_database$|external_locking$)\\w+",

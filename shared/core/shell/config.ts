@@ -15,15 +15,26 @@ export interface ConfigPort {
   run: (action: "try" | "apply", document: ConfigDocument, then: (outcome: ConfigOutcome) => void) => () => void;
 }
 
+interface Ports {
+  config?: ConfigPort | undefined;
+  after: (ms: number, then: () => void) => unknown;
+}
+
+/** Work that has given way to a task of the engine says nothing about the document. It is repeated while it is ordered. */
+const GAVE_WAY: ReadonlySet<string> = new Set(["busy", "called-off"]);
+const AGAIN_AFTER_MS = 250;
+
 export class ConfigOrders {
   readonly #port: ConfigPort | undefined;
+  readonly #after: Ports["after"];
   readonly #onEnd: () => void;
   #order: (ConfigOrder & { outcome?: ConfigOutcome }) | null = null;
   /** Set until the port has answered, also if the order was withdrawn. */
   #abort: (() => void) | null = null;
 
-  constructor(port: ConfigPort | undefined, onEnd: () => void) {
-    this.#port = port;
+  constructor({ config, after }: Ports, onEnd: () => void) {
+    this.#port = config;
+    this.#after = after;
     this.#onEnd = onEnd;
   }
 
@@ -49,8 +60,9 @@ export class ConfigOrders {
     if (!this.#port || !order?.document || order.action === "tell") return;
     this.#abort = this.#port.run(order.action, order.document, (outcome) => {
       this.#abort = null;
-      if (order === this.#order) order.outcome = bounded(outcome);
-      else this.#begin();
+      if (order !== this.#order) this.#begin();
+      else if (outcome.ok || !GAVE_WAY.has(outcome.code)) order.outcome = bounded(outcome);
+      else return void this.#after(AGAIN_AFTER_MS, () => order === this.#order && this.#begin());
       this.#onEnd();
     });
   }

@@ -53,7 +53,7 @@ export class Polls {
     this.#observations = parts.observations;
     this.#firewallRequests = parts.firewallRequests;
     this.#reach = new ReachProbes(ports, () => this.pollSoon());
-    this.#config = new ConfigOrders(ports.config, () => this.pollSoon());
+    this.#config = new ConfigOrders(ports, () => this.pollSoon());
   }
 
   stop(): void {

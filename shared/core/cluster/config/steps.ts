@@ -17,7 +17,7 @@ export interface Fault {
 
 /** For a restart it is the time until it can begin. Once begun, it has the limits of its own operation. */
 export const STEP_TIMEOUTS_MS: Record<ConfigStep["kind"], number> = {
-  trying: 150_000,
+  trying: 180_000,
   applying: 60_000,
   restarting: 30_000,
   streaming: 30_000,
