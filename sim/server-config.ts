@@ -63,7 +63,11 @@ export function configPort(config: ServerConfig, around: Surroundings): ConfigPo
         act(() => {
           // An abort can come too late.
           const fails = isAborted ? random.chance(0.5) : world.chaos && random.chance(taskFailureP);
-          then(fails ? { ok: false, code: random.pick(["called-off", "not-written"]), detail: "" } : config.outcomeOf(action, document, isRunning()));
+          then(
+            fails
+              ? { ok: false, code: random.pick(["called-off", "not-written"]), detail: "" }
+              : config.outcomeOf(action, document, isRunning()),
+          );
         }),
       );
       return () => void (isAborted = true);

@@ -1,9 +1,9 @@
 /** The directory and the programs of a trial. Nothing in it listens on a port, or outlives the agent. */
 import { createHash } from "node:crypto";
-import { chmodSync, chownSync, mkdirSync, mkdtempSync, readdirSync, writeFileSync } from "node:fs";
+import { chmodSync, chownSync, mkdirSync, mkdtempSync, readdirSync, statSync, writeFileSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { totalmem } from "node:os";
-import { join } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { type RunAs, SETPRIV } from "../../os/account.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { type Command, type ProgramEnd, run } from "../../os/programs.ts";
@@ -34,8 +34,7 @@ export class Scratch {
 
   /** Removes the directory afterwards, and those of agents that were killed. */
   static async with<T>(place: Place, signal: AbortSignal, use: (scratch: Scratch) => Promise<T>): Promise<T> {
-    // /tmp is often in memory.
-    const parent = process.env["TMPDIR"] ?? "/var/tmp";
+    const parent = parentFor(place);
     const prefix = `interrex-trial-${createHash("sha256").update(place.dataDirectory).digest("hex").slice(0, 8)}-`;
     const remove = (path: string) => rm(path, { recursive: true, force: true, maxRetries: 5 }).catch(() => {});
     for (const name of readdirSync(parent)) if (name.startsWith(prefix)) await remove(join(parent, name));
@@ -106,6 +105,17 @@ export class Scratch {
     const { runAs } = this.#place;
     if (runAs !== null) chownSync(path, runAs.uid, runAs.gid);
   }
+}
+
+/** /tmp is often in memory. The agent's TMPDIR may be closed to the server's account. */
+function parentFor({ runAs }: Place): string {
+  const wanted = process.env["TMPDIR"];
+  return wanted && (runAs === null || isOpenToAll(resolve(wanted))) ? wanted : "/var/tmp";
+}
+
+function isOpenToAll(directory: string): boolean {
+  const mode = statSync(directory, { throwIfNoEntry: false })?.mode ?? 0;
+  return (mode & 0o001) !== 0 && (directory === "/" || isOpenToAll(dirname(directory)));
 }
 
 /** A scratch server is started with small sizes, so these are judged by this alone. */
