@@ -42,8 +42,8 @@ export function problemListOf(
     return { listed: present, found: present, unlisted: { problems: [], unchecked: [] } };
   const risks = [...forecastsOf(state), ...risksOf(state), ...placementOf(state, coordinatorSite).findings];
   const news = present.some(isOutage) ? [] : risks.filter((risk) => !isExplained(state, risk, present));
-  const failed = checkedOf(state, confirmedIn(checks), [...present, ...risks]).failures.map(withoutCheck);
   const differing = differenceProblems(state).failures;
+  const failed = checkedOf(state, confirmedIn(checks), [...present, ...risks, ...differing]).failures.map(withoutCheck);
   // What is measured comes and goes with every switch, restart and burst of writes.
   const lasting = news.filter((risk) => isOfConfiguration(state, risk) || isRaised(raised, risk));
   return {

@@ -50,9 +50,10 @@ export function readinessOf(
   const forecasts = forecastsOf(state).filter((forecast) => !problems.some(({ code }) => code === forecast.code));
   const known = [...problems, ...forecasts, ...risksOf(state)];
   const harmless = listed.filter((problem) => !hurtsFailover(problem));
-  const { failures: failed, ...checked } = checkedOf(state, state.live.checks, [...known, ...harmless]);
-  const placement = placementOf(state, coordinatorSite);
   const differing = differenceProblems(state);
+  const said = [...known, ...harmless, ...differing.failures];
+  const { failures: failed, ...checked } = checkedOf(state, state.live.checks, said);
+  const placement = placementOf(state, coordinatorSite);
   const findings = [...known, ...placement.findings, ...differing.failures, ...failed];
   const standby = standbyOf(state);
   return {
