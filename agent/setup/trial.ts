@@ -12,9 +12,6 @@ import { SetupError, taskLines, type Task } from "./changes.ts";
 import { renderConfig, type ConfigValues } from "./config-text.ts";
 import { agentFile, type Host } from "./host.ts";
 
-/** The names of checks that setup itself satisfies, when it is time. */
-const OWN_BUSINESS = new Set(["start by hand", "interrex.service"]);
-
 /** Throws a SetupError if the agent would not even start. */
 export function tryOut(host: Host, values: ConfigValues, token: string): Promise<EngineCheck[]> {
   return withTrialFile(host, values, token, host.check);
@@ -65,9 +62,7 @@ export async function withTrialFile<T>(
 }
 
 export function tasksOf(checks: readonly EngineCheck[]): Task[] {
-  return checks
-    .filter((each) => each.level !== "ok" && each.setup !== "meets" && !OWN_BUSINESS.has(each.name))
-    .map(taskOf);
+  return checks.filter((each) => each.level !== "ok" && each.setup !== "meets").map(taskOf);
 }
 
 function taskOf(check: EngineCheck): Task {

@@ -3,6 +3,12 @@ import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { withCode } from "#shared/protocol/released-checks.ts";
 import { HOST_REQUIREMENTS } from "../../agent/check/check.ts";
+import { ANSWERS, EMPTY, FIRST, type OwnChecks, RUNNING } from "../../agent/engine/binlog/check.ts";
+import { limitRows } from "../../agent/engine/binlog/limits.ts";
+import { BACKUP_PROGRAM } from "../../agent/engine/mariadb/backup-driver.ts";
+import { MARIADB_CHECKS } from "../../agent/engine/mariadb/check.ts";
+import { CLONE_LOADED } from "../../agent/engine/mysql/backup-driver.ts";
+import { MYSQL_CHECKS } from "../../agent/engine/mysql/check.ts";
 import { MARIADB_CONDITIONS } from "../../agent/engine/mariadb/conditions.ts";
 import { MYSQL_CONDITIONS } from "../../agent/engine/mysql/conditions.ts";
 import { PGBACKREST } from "../../agent/engine/postgres/backup/check.ts";
@@ -17,6 +23,14 @@ function watched({ everyProbe, periodic }: Record<"everyProbe" | "periodic", Row
   return { "The conditions, which the agent also watches": [...everyProbe, ...periodic] };
 }
 
+function checked(engine: "mariadb" | "mysql", { empty, running }: OwnChecks): Record<string, Rows> {
+  return {
+    "The running server": [ANSWERS, ...FIRST, ...running, ...RUNNING],
+    "Its variables": limitRows(engine),
+    "A host without data": [EMPTY, ...empty],
+  };
+}
+
 /** By their headings. */
 const TABLES: Record<string, Record<string, Rows>> = {
   "Every host": HOST_REQUIREMENTS,
@@ -26,8 +40,8 @@ const TABLES: Record<string, Record<string, Rows>> = {
     pgBackRest: PGBACKREST,
     "Setup, where the check cannot judge yet": AT_SETUP,
   },
-  MariaDB: { ...watched(MARIADB_CONDITIONS) },
-  MySQL: { ...watched(MYSQL_CONDITIONS) },
+  MariaDB: { ...checked("mariadb", MARIADB_CHECKS), ...watched(MARIADB_CONDITIONS), Backups: [BACKUP_PROGRAM] },
+  MySQL: { ...checked("mysql", MYSQL_CHECKS), ...watched(MYSQL_CONDITIONS), Backups: [CLONE_LOADED] },
 };
 const GROUPS = Object.values(TABLES).flatMap((table) => Object.values(table));
 const REFERENCE = new URL("../../docs/reference/", import.meta.url).pathname;

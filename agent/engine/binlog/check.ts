@@ -1,15 +1,17 @@
 /** The server's part of `rex agent --check`, as far as MariaDB and MySQL share it. Changes nothing. */
+import { NO_DATA, UNANSWERED } from "#shared/domain/host-check.ts";
 import { Deadline } from "../../os/deadline.ts";
 import type { EngineCheck } from "../engine.ts";
-import { failing, warning, well } from "../check-result.ts";
+import { failing, judge, lineOf, messageOf, type Requirement, type Verdict, warning, well } from "../requirements.ts";
 import type { Ask } from "./conditions/table.ts";
 import { checkConditions } from "./conditions/watch.ts";
-import { codeOf, type ConnectionTarget, type Row, ServerConnection, textOf } from "./connection/connection.ts";
+import { codeOf, type Row, ServerConnection, textOf } from "./connection/connection.ts";
 import { optionsOf } from "./connection/option-file.ts";
 import { tlsIn } from "./connection/tls.ts";
 import type { CheckTargets, Dialect } from "./dialect.ts";
+import { ANSWER_MS, limitChecks } from "./limits.ts";
 import type { BinlogOptions } from "./options.ts";
-import { checkFilesOutside } from "./rebuild/outside.ts";
+import { DATA_FILES } from "./rebuild/outside.ts";
 import { emptiedTables, MAY_BE_EMPTY, named } from "./rebuild/tables.ts";
 import { checkConnections } from "./replication/named-connections.ts";
 import { replicaStatus } from "./replication/status.ts";
@@ -17,7 +19,6 @@ import { linesOfReplica } from "./replication/tls-clause.ts";
 import { readDefaults } from "./server/defaults.ts";
 import { isWithoutTables } from "./server/metadata.ts";
 
-export const ANSWER_MS = 3_000;
 /** With many tables the server takes long to say what they are like, and the whole check must not time out for that. */
 const TABLES_MS = 4_000;
 const NO_SUCH_TABLE = 1_146;
@@ -26,9 +27,9 @@ const NO_SUCH_DATABASE = 1_049;
 const REFUSED_BY_SETTING = new Set<unknown>([3_032, 3_159]);
 const MAX_NAMED = 5;
 
-/** What an engine checks in its own way. */
+/** What an engine requires in its own way. */
 export interface OwnChecks {
-  version: (version: string) => EngineCheck;
+  version: (version: string) => Verdict;
   /** The rights that the agent uses. */
   rights: readonly string[];
   /** The rights that the account of replicas needs for a copy, beside `REPLICATION SLAVE`. */
@@ -36,19 +37,105 @@ export interface OwnChecks {
   /** The statements that create `interrex.service`. */
   serviceTable: readonly string[];
   /** For a data directory that is empty. */
-  empty: (options: BinlogOptions, defaults: ReadonlyMap<string, string>) => EngineCheck[];
-  running: (server: Checked) => Promise<EngineCheck[]>;
+  empty: readonly Requirement<Files>[];
+  running: readonly Requirement<Checked>[];
 }
 
-export interface Checked {
-  ask: Ask;
+export interface Files {
   options: BinlogOptions;
-  targets: CheckTargets;
   /** What the option files say. */
   defaults: ReadonlyMap<string, string>;
+}
+
+export interface Checked extends Files {
+  ask: (sql: string, ms?: number) => Promise<Row[]>;
+  engine: Dialect["engine"];
+  own: OwnChecks;
+  targets: CheckTargets;
+  version: string;
   /** The state of its replication; undefined if it has no upstream. */
   replica: Row | undefined;
 }
+
+export const ANSWERS = {
+  code: "server-answers",
+  line: "server",
+  must: "The server answers the agent.",
+  setup: "stops",
+  sameAs: UNANSWERED,
+} as const;
+
+/** The other queries need these. */
+export const FIRST: readonly Requirement<Pick<Checked, "ask" | "own" | "version">>[] = [
+  { code: "version", must: "Interrex was tried with this version.", judge: ({ own, version }) => own.version(version) },
+  {
+    code: "rights-of-the-agent",
+    line: "rights of the agent",
+    must: "`server.user` has the privileges that the agent uses.",
+    setup: "stops",
+    judge: async ({ ask, own }) => {
+      const missing = await lacking(ask, own.rights);
+      if (missing.length === 0) return well("all that it needs");
+      return failing(`it lacks ${missing.join(", ")}`, await grant(ask, missing));
+    },
+  },
+];
+
+export const EMPTY: Requirement<Files> = {
+  code: "data-directory",
+  line: "data directory",
+  must: "The data directory is not empty.",
+  sameAs: NO_DATA,
+  judge: ({ options: { applicationName, dataDirectory } }) =>
+    failing(
+      `${dataDirectory} is empty, and is filled by a copy of another member`,
+      `when the agent runs: rex datasource ${applicationName} provision`,
+    ),
+};
+
+export const WILL_LOG = {
+  code: "log-bin",
+  line: "log_bin",
+  must: "The option files have the server log what it replicates.",
+  sameAs: ["log-incomplete"],
+};
+
+export const RUNNING: readonly Requirement<Checked>[] = [
+  DATA_FILES,
+  {
+    code: "interrex-service",
+    line: "interrex.service",
+    must: "The table `interrex.service` names the dataservice.",
+    setup: "meets",
+    judge: checkServiceTable,
+  },
+  {
+    code: "upstreams",
+    must: "The server has one replication connection at most, and that has no name.",
+    setup: "stops",
+    judge: ({ ask, engine }) => checkConnections(ask, engine),
+  },
+  {
+    code: "tls-between-the-servers",
+    line: "TLS between the servers",
+    must: "If the server replicates with TLS, `server.password_file` says so.",
+    judge: checkTls,
+  },
+  {
+    code: "replication-account",
+    line: "replication account",
+    must: "`server.replication_user` can log in at the server's port, replicate and copy.",
+    judge: checkReplicator,
+  },
+  {
+    code: "tables-without-transactions",
+    line: "tables without transactions",
+    // It only warns, because a dataservice that has them must continue. A new one need not begin with them.
+    must: "All tables use InnoDB.",
+    setup: "stops",
+    judge: (server) => checkTables(server).catch((error: unknown) => warning(`not known: ${messageOf(error)}`)),
+  },
+];
 
 /** Spec: FOUND-5 */
 export async function checkServer(
@@ -57,64 +144,38 @@ export async function checkServer(
   { dialect, own }: { dialect: Dialect; own: OwnChecks },
 ): Promise<EngineCheck[]> {
   const read = () => readDefaults(options, new Deadline(ANSWER_MS), dialect.program.name);
-  if (isWithoutTables(options.dataDirectory)) return checkEmpty(options, await read(), own);
+  if (isWithoutTables(options.dataDirectory))
+    return judge([EMPTY, ...own.empty, DATA_FILES], { options, defaults: await read() }, failing);
+  const limits = await limitChecks(targets);
   const connection = new ServerConnection(targets.own);
-  const first: EngineCheck[] = [];
+  const ask = (sql: string, ms = ANSWER_MS) => connection.ask(sql, ms);
+  let first: EngineCheck[] = [];
   try {
-    const ask = (sql: string) => connection.ask(sql, ANSWER_MS);
     const version = textOf((await connection.askOne("SELECT @@version AS value", ANSWER_MS))["value"]);
-    first.push(own.version(version));
-    first.push(await checkRights(ask, own.rights));
+    first = await judge(FIRST, { ask, own, version }, failing);
     const [defaults, replica] = [await read(), await replicaStatus(ask)];
-    return [
-      ...first,
-      ...(await own.running({ ask, options, targets, defaults, replica })),
-      ...checkFilesOutside(options, defaults),
-      await checkServiceTable(ask, own.serviceTable),
-      await checkConnections(ask, dialect.engine),
-      ...(await checkConditions(ask, dialect, options)),
-      checkTls(replica, version, options),
-      await checkReplicator(targets.replicator, own.copyRights),
-      await checkTables((sql) => connection.ask(sql, TABLES_MS), dialect.engine).catch(tablesUnknown),
-    ];
+    const server = { ask, engine: dialect.engine, own, options, targets, version, defaults, replica };
+    const lines = [...first, ...limits, ...(await checkConditions(ask, dialect, options))];
+    // One at a time, since they share the connection and each question has its own deadline.
+    for (const row of [...own.running, ...RUNNING]) lines.push(...(await judge([row], server, failing)));
+    return lines;
   } catch (error) {
-    // The other queries need that version, and these rights.
-    const cause = first.find(({ ok }) => !ok);
-    if (cause) return [cause];
     const found = `${options.user} cannot ask the server: ${messageOf(error)}`;
-    return [failing("server", found, "start the server, or correct server.user and server.password_file")];
+    const remedy = "start the server, or correct server.user and server.password_file";
+    return [...limits, first.find(({ ok }) => !ok) ?? lineOf(ANSWERS, failing(found, remedy))];
   } finally {
     connection.discard();
   }
 }
 
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
-}
-
-/** A server that gets its data from another member. */
-function checkEmpty(options: BinlogOptions, defaults: ReadonlyMap<string, string>, own: OwnChecks): EngineCheck[] {
-  const { applicationName, dataDirectory } = options;
-  const remedy = `when the agent runs: rex datasource ${applicationName} provision`;
-  const isEmpty = `${dataDirectory} is empty, and is filled by a copy of another member`;
-  return [
-    failing("data directory", isEmpty, remedy),
-    ...own.empty(options, defaults),
-    ...checkFilesOutside(options, defaults),
-  ];
-}
-
-async function checkServiceTable(ask: Ask, statements: readonly string[]): Promise<EngineCheck> {
-  const name = "interrex.service";
-  const remedy = `run this on the primary: ${statements.join("; ")}`;
+async function checkServiceTable({ ask, own }: Checked): Promise<Verdict> {
+  const remedy = `run this on the primary: ${own.serviceTable.join("; ")}`;
   try {
     const rows = await ask("SELECT id FROM interrex.service");
-    return rows.length === 1
-      ? well(name, `dataservice ${String(rows[0]?.["id"])}`)
-      : failing(name, "it has no row", remedy);
+    return rows.length === 1 ? well(`dataservice ${String(rows[0]?.["id"])}`) : failing("it has no row", remedy);
   } catch (error) {
     if (codeOf(error) !== NO_SUCH_TABLE && codeOf(error) !== NO_SUCH_DATABASE) throw error;
-    return failing(name, "it is not there, and names the dataservice", remedy);
+    return failing("it is not there, and names the dataservice", remedy);
   }
 }
 
@@ -138,68 +199,51 @@ export async function grant(ask: Ask, rights: readonly string[], on = "*.*"): Pr
   return `on the primary: GRANT ${rights.join(", ")} ON ${on} TO ${String(row["account"])}`;
 }
 
-async function checkRights(ask: Ask, rights: readonly string[]): Promise<EngineCheck> {
-  const missing = await lacking(ask, rights);
-  if (missing.length === 0) return well("rights of the agent", "all that it needs");
-  return failing("rights of the agent", `it lacks ${missing.join(", ")}`, await grant(ask, missing));
-}
-
 /**
  * MEMORY tables are among them. A replica that has restarted lacks their rows, and logs that under a GTID of its own when
  * somebody reads such a table. If the agent opened them first without logging that, the next DELETE of a lost row would
  * still end replication.
  */
-async function checkTables(ask: Ask, engine: Dialect["engine"]): Promise<EngineCheck> {
-  const name = "tables without transactions";
+async function checkTables({ ask: askWithin, engine }: Checked): Promise<Verdict> {
+  const ask = (sql: string) => askWithin(sql, TABLES_MS);
   const rows = await ask(
     `SELECT CONCAT(table_schema, '.', table_name) AS name FROM information_schema.tables
      WHERE table_type IN ('BASE TABLE', 'SYSTEM VERSIONED') AND engine <> 'InnoDB'
        AND table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema') LIMIT ${MAX_NAMED}`,
   );
-  if (rows.length === 0) return well(name, "none");
+  if (rows.length === 0) return well("none");
   const names = rows.map((row) => String(row["name"]));
   const found = `after a crash, and MEMORY tables after each restart, they can differ on each member: ${names.join(", ")}`;
   const emptied = await emptiedTables(ask, engine, true);
   const refused = `. Backups and copies are refused, as they would lack the rows of ${named(emptied)}, unless a table's comment says '${MAY_BE_EMPTY}'`;
-  return warning(name, emptied.length === 0 ? found : found + refused, "ALTER TABLE ... ENGINE=InnoDB");
-}
-
-function tablesUnknown(error: unknown): EngineCheck {
-  return warning("tables without transactions", `not known: ${messageOf(error)}`);
+  return warning(emptied.length === 0 ? found : found + refused, "ALTER TABLE ... ENGINE=InnoDB");
 }
 
 /** A primary forgets how it logged in as a replica, so the file must say that. */
-function checkTls(
-  replica: Row | undefined,
-  version: string,
-  { passwordFile, replicationUser }: BinlogOptions,
-): EngineCheck {
-  const name = "TLS between the servers";
+function checkTls({ replica, version, options: { passwordFile, replicationUser } }: Checked): Verdict {
   const lines = linesOfReplica(replica, version);
   const isWritten = tlsIn(optionsOf(passwordFile, replicationUser)) !== null;
-  if (isWritten || lines.length === 0) return well(name, isWritten ? "as server.password_file says" : "none");
+  if (isWritten || lines.length === 0) return well(isWritten ? "as server.password_file says" : "none");
   const remedy = `write to the group [${replicationUser}] of server.password_file, a line each: ${lines.join(", ")}`;
-  return failing(name, "this replica uses it, and would not after a failover", remedy);
+  return failing("this replica uses it, and would not after a failover", remedy);
 }
 
 const REPLICATES = "REPLICATION SLAVE";
 
-async function checkReplicator(target: ConnectionTarget, copyRights: readonly string[]): Promise<EngineCheck> {
-  const name = "replication account";
+async function checkReplicator({ targets: { replicator: target }, own }: Checked): Promise<Verdict> {
   const connection = new ServerConnection(target);
   const ask = (sql: string) => connection.ask(sql, ANSWER_MS);
   try {
-    const missing = await lacking(ask, [REPLICATES, ...copyRights]);
-    if (missing.length === 0) return well(name, target.user);
+    const missing = await lacking(ask, [REPLICATES, ...own.copyRights]);
+    if (missing.length === 0) return well(target.user);
     const remedy = await grant(ask, missing);
     return missing.includes(REPLICATES)
-      ? failing(name, `${target.user} may not replicate`, remedy)
-      : warning(name, `${target.user} may not copy this server, so no other member can be rebuilt from it`, remedy);
+      ? failing(`${target.user} may not replicate`, remedy)
+      : warning(`${target.user} may not copy this server, so no other member can be rebuilt from it`, remedy);
   } catch (error) {
     const found = `${target.user} cannot log in at the server's port: ${messageOf(error)}`;
-    if (REFUSED_BY_SETTING.has(codeOf(error))) return failing(name, found);
+    if (REFUSED_BY_SETTING.has(codeOf(error))) return failing(found);
     return failing(
-      name,
       found,
       `write its password to the group [${target.user}] of server.password_file, in quotes; if there is no such account, create it on the primary`,
     );

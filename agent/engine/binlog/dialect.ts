@@ -24,7 +24,7 @@ export interface Dialect {
   persisted?: (dataDirectory: string) => Record<string, string>;
   /**
    * Columns of a SELECT: `logs_all`, whether the binary log has all that the server writes and applies, and what
-   * `conditions.often` needs.
+   * `conditions.everyProbe` needs.
    */
   columns: string;
   conditions: Table;

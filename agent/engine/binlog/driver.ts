@@ -33,7 +33,6 @@ import type { Dialect } from "./dialect.ts";
 import { type Comparing, findErrant } from "./errant/find.ts";
 import { repair } from "./errant/repair.ts";
 import { ErrantWatch } from "./errant/watch.ts";
-import { limitChecks } from "./limits.ts";
 import { assertOptions, type BinlogOptions, socketPathOf } from "./options.ts";
 import { BinlogConfigurer } from "./config/configurer.ts";
 import { PendingSettings } from "./probe/pending-settings.ts";
@@ -509,9 +508,9 @@ class BinlogDriver implements Driver {
     return this.#apart((connection) => readProfile(connection, this.#dialect.engine, ms));
   }
 
-  async check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]> {
+  check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]> {
     const targets = { own: this.#local(), replicator: this.#remote(this.endpoint), among };
-    return [...(await limitChecks(targets)), ...(await this.#dialect.check(this.#options, targets))];
+    return this.#dialect.check(this.#options, targets);
   }
 
   async close(): Promise<void> {

@@ -1,11 +1,9 @@
 /** Finds the accounts that a read-only MariaDB server does not refuse. What they write on a replica ends its replication. */
-import type { EngineCheck } from "../engine.ts";
-import { warning, well } from "../check-result.ts";
+import { type Verdict, warning, well } from "../requirements.ts";
 import { grant } from "../binlog/check.ts";
 import type { Ask } from "../binlog/conditions/table.ts";
 import { isServerRefusal, quoted, textOf } from "../binlog/connection/connection.ts";
 
-const NAME = "accounts that write on replicas";
 const MAX_NAMED = 5;
 const ADMINISTRATORS = new Set(["root", "mariadb.sys", "mysql"]);
 
@@ -24,7 +22,7 @@ interface Grantee {
   host: string;
 }
 
-export async function checkWriters(ask: Ask, agent: string): Promise<EngineCheck> {
+export async function checkWriters(ask: Ask, agent: string): Promise<Verdict> {
   const read = async (sql: string) =>
     (await ask(sql)).map((row) => ({
       user: textOf(row["user"]),
@@ -37,20 +35,19 @@ export async function checkWriters(ask: Ask, agent: string): Promise<EngineCheck
     const found = holders
       .map((holder) => ({ holder, accounts: accountsWith(holder, grants).filter(isForeign) }))
       .filter(({ accounts }) => accounts.length > 0);
-    if (found.length === 0) return well(NAME, "none but administrators");
+    if (found.length === 0) return well("none but administrators");
     const named = found.flatMap(({ holder, accounts }) =>
       accounts.map((each) => (each === holder ? nameOf(each) : `${nameOf(each)} through the role ${nameOf(holder)}`)),
     );
     const revoke = `REVOKE READ_ONLY ADMIN ON *.* FROM ${found.map(({ holder }) => nameOf(holder)).join(", ")}`;
     const more = named.length > MAX_NAMED ? ` and ${named.length - MAX_NAMED} more` : "";
     return warning(
-      NAME,
       named.slice(0, MAX_NAMED).join(", ") + more,
       `if applications use them, run \`${revoke}\` on the primary`,
     );
   } catch (error) {
     if (!isServerRefusal(error)) throw error;
-    return warning(NAME, "the agent may not read who has which rights", await grant(ask, ["SELECT"], "mysql.*"));
+    return warning("the agent may not read who has which rights", await grant(ask, ["SELECT"], "mysql.*"));
   }
 }
 

@@ -2,13 +2,23 @@
 import type { BackupDriver, Job } from "../backup-driver.ts";
 import { assertCopiesAll, binlogBackups } from "../binlog/backup.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
-import { warning, well } from "../check-result.ts";
+import { judge, messageOf, type Requirement, warning, well } from "../requirements.ts";
 import { Refusal } from "../refusal.ts";
 import { assertComplete, forgetSecrets, prepareCall } from "./backup-files.ts";
 import { runTool } from "./backup-output.ts";
 import { backupCall, backupProgram, loginsOf } from "./copy-source.ts";
 
-const NAME = "mariadb-backup";
+export const BACKUP_PROGRAM: Requirement<BinlogOptions> = {
+  code: "mariadb-backup",
+  must: "`mariadb-backup` is installed.",
+  judge: (options) => {
+    try {
+      return well(backupProgram(options, "mariadb-backup"));
+    } catch (error) {
+      return warning(messageOf(error));
+    }
+  },
+};
 
 export function mariadbBackups(options: BinlogOptions): BackupDriver {
   return {
@@ -24,13 +34,7 @@ export function mariadbBackups(options: BinlogOptions): BackupDriver {
         await forgetSecrets(job, directory);
         await assertComplete(job, directory, options.dataDirectory);
       },
-      check: async () => {
-        try {
-          return [well(NAME, backupProgram(options, NAME))];
-        } catch (error) {
-          return [warning(NAME, (error as Error).message)];
-        }
-      },
+      check: () => judge([BACKUP_PROGRAM], options),
     },
   };
 }

@@ -8,18 +8,10 @@ import { textOf } from "../binlog/connection/connection.ts";
 import { syncConditions } from "../binlog/conditions/sync.ts";
 import { MARIADB_SEMI_SYNC } from "./semi-sync.ts";
 import { hasApplied } from "./relay-log.ts";
-import {
-  type Seldom,
-  type Table,
-  atRestart,
-  COMMON_VARIABLES,
-  DURABLE_LOG,
-  LOG_ON_DISK,
-  NO_FILTERS,
-  setting,
-} from "../binlog/conditions/table.ts";
+import { type Seldom, type Table, LOG_ON_DISK, NO_FILTERS, watchedSettings } from "../binlog/conditions/table.ts";
 
 const SYNC = syncConditions(MARIADB_SEMI_SYNC, hasApplied);
+const SETTINGS = watchedSettings("mariadb");
 
 /** The first write under another domain stops all failovers. */
 const ONE_DOMAIN: Seldom = {
@@ -41,24 +33,12 @@ const FILTERS = ["do_db", "ignore_db", "do_table", "ignore_table", "wild_do_tabl
 
 export const MARIADB_CONDITIONS: Table = {
   everyProbe: SYNC.everyProbe,
-  periodic: [
-    ...SYNC.periodic,
-    ...DURABLE_LOG,
-    setting("gtid_strict_mode", "1", ["G5"]),
-    ONE_DOMAIN,
-    setting("slave_exec_mode", "STRICT", ["G5"]),
-    setting("slave_skip_errors", "OFF", ["G5"], atRestart("slave_skip_errors")),
-    NO_FILTERS,
-    LOG_ON_DISK,
-  ],
+  periodic: [...SYNC.periodic, ...SETTINGS.rows, ONE_DOMAIN, NO_FILTERS, LOG_ON_DISK],
   variables: [
-    ...COMMON_VARIABLES,
+    ...SETTINGS.variables,
     ...FILTERS.map((filter) => `replicate_${filter}`),
     "replicate_events_marked_for_skip",
-    "gtid_strict_mode",
     "gtid_domain_id",
     "gtid_binlog_pos",
-    "slave_exec_mode",
-    "slave_skip_errors",
   ],
 };

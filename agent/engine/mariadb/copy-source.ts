@@ -15,8 +15,8 @@ import { type BinlogOptions, socketPathOf } from "../binlog/options.ts";
 import { sizeOf } from "../../os/files.ts";
 import { FAILED } from "../binlog/rebuild/rebuild.ts";
 import { NOT_COPIED } from "../backup-driver.ts";
-import { warning, well } from "../check-result.ts";
-import type { CopySource, EngineCheck } from "../engine.ts";
+import { type Requirement, warning, well } from "../requirements.ts";
+import type { CopySource } from "../engine.ts";
 import { Refusal } from "../refusal.ts";
 import { damageIn, failureOf, warningsOf } from "./backup-output.ts";
 
@@ -51,17 +51,17 @@ export function backupProgram(place: Place, name: (typeof PROGRAMS)[number]): st
   return path;
 }
 
-/** Whether this host can give and take a copy. Says nothing where a command of the operator's makes them. */
-export function checkCopies(options: BinlogOptions): EngineCheck[] {
-  const { provision, passwordFile, replicationUser } = options;
-  if (provision?.command !== "") return [];
-  const name = "copies";
-  const missing = PROGRAMS.find((program) => find(options, program) === undefined);
-  if (missing) return [warning(name, `${missing} is missing, so this host can neither give nor take a copy`, INSTALL)];
-  if (passwordOf(passwordFile, replicationUser) === "")
-    return [warning(name, `${replicationUser} ${NO_PASSWORD.found}`, NO_PASSWORD.remedy)];
-  return [well(name, "by mariadb-backup, over the peer channel")];
-}
+export const COPIES: Requirement<{ options: BinlogOptions }> = {
+  code: "copies",
+  must: "Without a `clone_command`, the host has `mariadb-backup` and the password of the replication account.",
+  judge: ({ options, options: { provision, passwordFile, replicationUser } }) => {
+    if (provision?.command !== "") return [];
+    const missing = PROGRAMS.find((program) => find(options, program) === undefined);
+    if (missing) return warning(`${missing} is missing, so this host can neither give nor take a copy`, INSTALL);
+    if (passwordOf(passwordFile, replicationUser) !== "") return well("by mariadb-backup, over the peer channel");
+    return warning(`${replicationUser} ${NO_PASSWORD.found}`, NO_PASSWORD.remedy);
+  },
+};
 
 /** Spec: PEER-5 */
 export function mariadbCopySource(options: BinlogOptions): CopySource {

@@ -1,6 +1,7 @@
 import { readBefore, walkLog } from "./binlog.ts";
 import { lastOf } from "./gtid.ts";
 import { checkServer } from "../binlog/check.ts";
+import { logsAllSql } from "../binlog/settings.ts";
 import { MARIADB_CHECKS } from "./check.ts";
 import { MARIADB_CONDITIONS } from "./conditions.ts";
 import type { Dialect } from "../binlog/dialect.ts";
@@ -27,7 +28,7 @@ export function mariadbEngine(options: BinlogOptions): Engine {
 export const MARIADB: Dialect = {
   engine: "mariadb",
   program: MARIADBD,
-  columns: "@@global.log_bin AND @@global.log_slave_updates AS logs_all",
+  columns: logsAllSql("mariadb"),
   conditions: MARIADB_CONDITIONS,
   logStatus: () => "SHOW MASTER STATUS",
   committing:

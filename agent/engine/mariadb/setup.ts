@@ -23,9 +23,7 @@ export const MARIADB: Software = softwareFor({
   units: ["mariadb.service"],
   checks: MARIADB_CHECKS,
   accounts: { table: "mysql.global_priv", needsTls: "JSON_VALUE(priv, '$.ssl_type') > 0" },
-  live: { binlog_format: "'ROW'", gtid_strict_mode: "1", sync_binlog: "1", innodb_flush_log_at_trx_commit: "1" },
   notWhileApplying: [],
-  logsUpdates: "log_slave_updates",
   replicationFile: "90-interrex-replication.cnf",
   startSettings: Object.fromEntries(Object.entries(REQUIRED_SETTINGS).filter(([name]) => name !== OPERATORS)),
   otherCluster: (variables) =>

@@ -5,6 +5,7 @@ import type { BinlogOptions } from "../binlog/options.ts";
 import { readDefaults } from "../binlog/server/defaults.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
 import { argumentsOf, type Program } from "../binlog/server/start.ts";
+import { givenAtStart } from "../binlog/settings.ts";
 
 /**
  * What every start needs, by the agent or by hand. The last word wins, so an option file of these lines must be read
@@ -14,15 +15,9 @@ import { argumentsOf, type Program } from "../binlog/server/start.ts";
 export const REQUIRED_SETTINGS: Readonly<Record<string, string>> = {
   "read-only": "1",
   "skip-slave-start": "1",
-  "gtid-strict-mode": "1",
-  "log-slave-updates": "1",
-  "binlog-format": "ROW",
-  "sync-binlog": "1",
-  "innodb-flush-log-at-trx-commit": "1",
+  ...givenAtStart("mariadb"),
   // A promotion starts it again: see `events.ts`.
   "event-scheduler": "OFF",
-  // It would discard what a replica has received and not applied yet.
-  "relay-log-recovery": "0",
   // As a replica the server would cut off transactions at the end of its binary log that the storage engine had only
   // prepared. Clients may have seen them acknowledged.
   "loose-init-rpl-role": "MASTER",

@@ -4,7 +4,7 @@ import { assertCopiesAll, binlogBackups, copyObstacle, withSession } from "../bi
 import { quoted, textOf } from "../binlog/connection/connection.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
 import { TABLES_TIMEOUT_MS } from "../binlog/rebuild/tables.ts";
-import { warning, well } from "../check-result.ts";
+import { judge, type Requirement, warning, well } from "../requirements.ts";
 import type { CopySource } from "../engine.ts";
 import { Refusal } from "../refusal.ts";
 import { ENDLESS_MS, PLUGIN_SQL } from "./clone.ts";
@@ -23,8 +23,22 @@ export function mysqlCopySource(options: BinlogOptions): CopySource {
   return { obstacle: () => copyObstacle(options, "mysql"), password: refuse, prepare: refuse, write: refuse };
 }
 
+const restartOf = ({ applicationName }: BinlogOptions): string => `rex datasource ${applicationName} restart`;
+
+export const CLONE_LOADED: Requirement<BinlogOptions> = {
+  code: "clone-plugin",
+  line: NAME,
+  must: "The clone plugin is loaded.",
+  judge: (options) =>
+    withSession(options, (connection) => connection.ask(PLUGIN_SQL)).then(
+      (rows) => (rows.length > 0 ? well("loaded") : warning("not loaded, so backups fail", restartOf(options))),
+      // Another check names a server that does not answer.
+      () => [],
+    ),
+};
+
 export function mysqlBackups(options: BinlogOptions): BackupDriver {
-  const remedy = `rex datasource ${options.applicationName} restart`;
+  const remedy = restartOf(options);
   return {
     ...binlogBackups(options, "mysql", `info LIKE '${CLONE}%'`),
     tool: {
@@ -45,12 +59,7 @@ export function mysqlBackups(options: BinlogOptions): BackupDriver {
           if ((await ask(ENCRYPTED_SQL)).length > 0)
             job.warn(`${NEEDS_KEYRING} of '${options.applicationName}': keep a copy of that`);
         }),
-      check: () =>
-        withSession(options, (connection) => connection.ask(PLUGIN_SQL)).then(
-          (rows) => [rows.length > 0 ? well(NAME, "loaded") : warning(NAME, "not loaded, so backups fail", remedy)],
-          // Another check names a server that does not answer.
-          () => [],
-        ),
+      check: () => judge([CLONE_LOADED], options),
     },
   };
 }

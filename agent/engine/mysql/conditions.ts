@@ -7,12 +7,9 @@ import {
   type Often,
   type Seldom,
   type Table,
-  atRestart,
-  COMMON_VARIABLES,
-  DURABLE_LOG,
   LOG_ON_DISK,
   NO_FILTERS,
-  setting,
+  watchedSettings,
 } from "../binlog/conditions/table.ts";
 import { ask, mustBeReadOnly } from "../binlog/control.ts";
 import { ALREADY_PRIMARY } from "../binlog/replication/receiver.ts";
@@ -79,41 +76,12 @@ const NEXT_START: Seldom = {
 };
 
 const SYNC = syncConditions(MYSQL_SEMI_SYNC, hasApplied);
+const SETTINGS = watchedSettings("mysql");
 
 export const MYSQL_CONDITIONS: Table = {
   everyProbe: [REFUSES_ADMINISTRATORS, ...SYNC.everyProbe],
-  periodic: [
-    ...SYNC.periodic,
-    NEXT_START,
-    setting("persisted_globals_load", "1", ["G6"], atRestart("persisted_globals_load")),
-    ...DURABLE_LOG,
-    setting("binlog_error_action", "ABORT_SERVER", ["G2", "G5"]),
-    setting(
-      "gtid_mode",
-      "ON",
-      ["G2", "G5"],
-      "Raise gtid_mode there one step at a time, up to `SET GLOBAL gtid_mode = ON`.",
-    ),
-    setting(
-      "replica_preserve_commit_order",
-      "1",
-      ["G2", "G5"],
-      "Run `STOP REPLICA SQL_THREAD; SET GLOBAL replica_preserve_commit_order = 1; START REPLICA SQL_THREAD` there.",
-    ),
-    setting("replica_exec_mode", "STRICT", ["G5"]),
-    setting("replica_skip_errors", "OFF", ["G5"], atRestart("replica_skip_errors")),
-    NO_FILTERS,
-    LOG_ON_DISK,
-  ],
-  variables: [
-    ...COMMON_VARIABLES,
-    "persisted_globals_load",
-    "binlog_error_action",
-    "gtid_mode",
-    "replica_preserve_commit_order",
-    "replica_exec_mode",
-    "replica_skip_errors",
-  ],
+  periodic: [...SYNC.periodic, NEXT_START, ...SETTINGS.rows, NO_FILTERS, LOG_ON_DISK],
+  variables: SETTINGS.variables,
 };
 
 /**

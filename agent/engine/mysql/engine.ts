@@ -4,6 +4,7 @@ import type { Dialect } from "../binlog/dialect.ts";
 import { rebuild } from "../binlog/rebuild/rebuild.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
 import { checkServer } from "../binlog/check.ts";
+import { logsAllSql } from "../binlog/settings.ts";
 import { MYSQL_CHECKS } from "./check.ts";
 import { CLONE_PLUGIN } from "./clone.ts";
 import { MYSQL_CONDITIONS } from "./conditions.ts";
@@ -28,7 +29,7 @@ export const MYSQL: Dialect = {
   engine: "mysql",
   program: MYSQLD,
   persisted: persistedIn,
-  columns: "@@global.log_bin AND @@global.log_replica_updates AS logs_all, @@global.super_read_only AS super_read_only",
+  columns: `${logsAllSql("mysql")}, @@global.super_read_only AS super_read_only`,
   conditions: MYSQL_CONDITIONS,
   logStatus: logStatusSql,
   // Those behind one that waits for a replica are in this state too.

@@ -29,14 +29,7 @@ export const MYSQL: Software = softwareFor({
   units: ["mysql.service", "mysqld.service"],
   checks: MYSQL_CHECKS,
   accounts: { table: "mysql.user", needsTls: "ssl_type <> ''" },
-  live: {
-    binlog_format: "'ROW'",
-    sync_binlog: "1",
-    innodb_flush_log_at_trx_commit: "1",
-    binlog_error_action: "'ABORT_SERVER'",
-  },
   notWhileApplying: ["binlog_format"],
-  logsUpdates: "log_replica_updates",
   // The packages' file is called mysqld.cnf.
   replicationFile: "z-interrex-replication.cnf",
   startSettings: Object.fromEntries(Object.entries(START_SETTINGS).filter(([name]) => !AGENTS_OWN.test(name))),

@@ -2,8 +2,6 @@
 import type { Ask } from "../binlog/conditions/table.ts";
 import { textOf } from "../binlog/connection/connection.ts";
 import { named } from "../binlog/rebuild/tables.ts";
-import { warning } from "../check-result.ts";
-import type { EngineCheck } from "../engine.ts";
 
 export const MOVE_INSIDE =
   "on the primary run ALTER TABLE ... TABLESPACE = innodb_system and then TABLESPACE = innodb_file_per_table for each table there, and DROP TABLESPACE for a general one";
@@ -21,10 +19,4 @@ export async function tablespacesOutside(ask: Ask): Promise<string | null> {
   return names.length === 0
     ? null
     : `the clone plugin cannot copy ${named(names)}, outside the data directory, on a host that has these files`;
-}
-
-/** No line where there is none, or where the server has too many tables to say so in time. */
-export async function checkTablespaces(ask: Ask): Promise<EngineCheck[]> {
-  const found = await tablespacesOutside(ask).catch(() => null);
-  return found === null ? [] : [warning("tablespaces", `backups and rebuilds are refused: ${found}`, MOVE_INSIDE)];
 }

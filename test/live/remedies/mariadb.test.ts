@@ -177,7 +177,7 @@ test("the limits, with one restart for all", async () => {
   // Such a server serves one session at a time, so no engine may hold one.
   await engine.close();
   const own = { at: { socketPath: socketPathOf(member) }, user: AGENT, password: () => "" };
-  const check = () => limitChecks({ own, replicator: own });
+  const check = async () => (await limitChecks({ own, replicator: own })).filter(({ ok }) => !ok);
   write(...Object.entries(broken).map((pair) => pair.join(" = ")));
   await restart();
   await sql("SET GLOBAL sql_select_limit = 0, GLOBAL tx_read_only = ON");

@@ -76,6 +76,7 @@ const PHRASES: Phrase[] = [
   [/write (\w+ = \S+) to (?:the server's|an) option file/, write],
   [/remove (.+) from the server's option file/, remove],
   [/restart it/, restart],
+  [/run `(RESET PERSIST [\w ]+)`/, sql],
   [/(?:run this )?on the primary: (.*)/, sql],
   [/run `(SET PERSIST server_id = )N`/, (statement) => sql(`${statement}7`)],
   [
@@ -102,7 +103,7 @@ async function lineOf(name: string): Promise<EngineCheck | undefined> {
 const CASES: [string, string, () => unknown][] = [
   ["server_id", "db2 has 1 too", () => {}],
   ["server_id", "it is 0", () => sql("SET GLOBAL server_id = 0")],
-  ["log_replica_updates", "it is 0", () => {}],
+  ["log_replica_updates", "it is OFF", () => {}],
   ["server_uuid", "db2 has 11111111-", () => {}],
   ["start by hand", "relay_log_recovery", () => write("relay-log-recovery = ON")],
   [

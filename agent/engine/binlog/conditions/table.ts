@@ -1,9 +1,10 @@
 /** What the conditions of MariaDB and MySQL are judged from, and what restores them. */
-import type { Endpoint, Guarantee } from "#shared/domain/messages.ts";
+import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Condition, ConditionTable } from "../../conditions.ts";
 import { hasValue, type Row, textOf } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
 import type { BinlogOptions } from "../options.ts";
+import { type BinlogEngine, settingsOf } from "../settings.ts";
 import type { Status, Variables } from "../replication/semi-sync.ts";
 
 export type Ask = (sql: string) => Promise<Row[]>;
@@ -55,13 +56,14 @@ export interface Table extends ConditionTable<Look, Survey, Means> {
   variables: readonly string[];
 }
 
-/** A global variable that an operator may have changed on purpose, so the agent only reports it. */
-export function setting(name: string, wanted: string, guarantees: Guarantee[], remedy?: string): Seldom {
-  return {
+/** The rows of `settings.ts` that are conditions, and the variables that they and the synchronous ones need. */
+export function watchedSettings(engine: BinlogEngine): { rows: Seldom[]; variables: string[] } {
+  const watched = settingsOf(engine).filter(({ guarantees }) => guarantees);
+  const rows = watched.map(({ name, wanted, harm, guarantees = [], remedy }): Seldom => ({
     code: name.replaceAll("_", "-"),
     line: name,
     guarantees,
-    must: `\`${name}\` is ${wanted}.`,
+    must: `\`${name}\` is ${wanted}. Otherwise ${harm}.`,
     judge: ({ settings }) =>
       hasValue(settings[name], wanted)
         ? null
@@ -69,22 +71,9 @@ export function setting(name: string, wanted: string, guarantees: Guarantee[], r
             found: `${name} is ${String(settings[name])}, not ${wanted}`,
             remedy: remedy ?? `Run \`SET GLOBAL ${name} = ${wanted}\` there.`,
           },
-  };
+  }));
+  return { rows, variables: [...watched.map(({ name }) => name), "sync_relay_log"] };
 }
-
-/** For a variable that cannot be set while the server runs. */
-export function atRestart(name: string): string {
-  return `Remove ${name} from the server's option files, and restart it.`;
-}
-
-export const COMMON_VARIABLES = ["sync_binlog", "innodb_flush_log_at_trx_commit", "binlog_format", "sync_relay_log"];
-
-/** After a crash of the host, tables and binary log could differ, or lack what the server has acknowledged. */
-export const DURABLE_LOG = [
-  setting("sync_binlog", "1", ["G2", "G5"]),
-  setting("innodb_flush_log_at_trx_commit", "1", ["G2", "G5"]),
-  setting("binlog_format", "ROW", ["G5"]),
-];
 
 export const LOG_ON_DISK: Seldom = {
   code: "log-in-memory",
@@ -115,6 +104,8 @@ export const NO_FILTERS: Seldom = {
     return {
       found: `a failover loses what its filters leave out (${[...new Set(all)].join(", ")})`,
       remedy: "Remove them from the server and from its option files, and provision the members that lack data.",
+      // Some filters are meant, and none prevents a failover.
+      isWarning: true,
     };
   },
 };

@@ -8,7 +8,7 @@ import type { BinlogOptions } from "../options.ts";
 import type { Probe } from "../probe/probe.ts";
 import { replicaStatus } from "../replication/status.ts";
 import { readMetadata } from "../server/metadata.ts";
-import { type Ask, type Look, type Means, type Survey, NO_FILTERS } from "./table.ts";
+import type { Ask, Look, Means, Survey } from "./table.ts";
 import { lookAtSemiSync, strangersOf } from "./semi-sync.ts";
 import { readVariables } from "../replication/semi-sync.ts";
 import { isEnabled, textOf } from "../connection/connection.ts";
@@ -58,12 +58,7 @@ export async function checkConditions(ask: Ask, dialect: Dialect, options: Binlo
   };
   const orders = keptOrders(options.dataDirectory, isReadOnly);
   const { everyProbe, periodic } = dialect.conditions;
-  return [...checksOf(everyProbe, look, orders), ...checksOf(periodic, survey, orders)].map(softened);
-}
-
-/** Some filters are meant, and none prevents a failover. */
-function softened(line: EngineCheck): EngineCheck {
-  return line.name === NO_FILTERS.line && !line.ok ? { ...line, ok: true, level: "warning" } : line;
+  return [...checksOf(everyProbe, look, orders), ...checksOf(periodic, survey, orders)];
 }
 
 /** What the agent has noted beside the data of its orders. */

@@ -2,8 +2,7 @@
 import { existsSync, readFileSync, realpathSync, statSync, constants } from "node:fs";
 import { rm, chown, copyFile, link, readFile, stat, statfs, writeFile } from "node:fs/promises";
 import { dirname, join, resolve, basename, relative } from "node:path";
-import type { EngineCheck } from "../../engine.ts";
-import { warning, well } from "../../check-result.ts";
+import { type Requirement, warning, well } from "../../requirements.ts";
 import type { BinlogOptions } from "../options.ts";
 import { makeDirectory } from "../../../os/files.ts";
 import { logFiles } from "../log/files.ts";
@@ -60,12 +59,16 @@ function isMountPoint(directory: string): boolean {
 }
 
 /** `provision` needs no permission, so what prevents it is named on every host. */
-export function checkFilesOutside(options: BinlogOptions, defaults: Defaults): EngineCheck[] {
-  const name = "data files";
-  const outside = filesOutside(options, defaults);
-  if (outside === null) return options.rebuild === null ? [] : [well(name, "a copy replaces them all")];
-  return [warning(name, `provision and rebuilds are refused, because ${outside.found}`, outside.remedy)];
-}
+export const DATA_FILES: Requirement<{ options: BinlogOptions; defaults: Defaults }> = {
+  code: "data-files",
+  line: "data files",
+  must: "A copy can replace all data files: they are in the data directory, which is no mount point.",
+  judge: ({ options, defaults }) => {
+    const outside = filesOutside(options, defaults);
+    if (outside === null) return options.rebuild === null ? [] : well("a copy replaces them all");
+    return warning(`provision and rebuilds are refused, because ${outside.found}`, outside.remedy);
+  },
+};
 
 /** The options that put data files elsewhere, as `name = value`. */
 export function optionsOutside(defaults: Defaults, dataDirectory: string): string[] {

@@ -3,8 +3,8 @@
  * where there are several. The agent never removes one, because it may be all that is left of its login.
  */
 import { type Endpoint, MAX_TROUBLES, type ProblemReport } from "#shared/domain/messages.ts";
-import { type EngineCheck, problemReport } from "../../engine.ts";
-import { failing, well } from "../../check-result.ts";
+import { problemReport } from "../../engine.ts";
+import { failing, type Verdict, well } from "../../requirements.ts";
 import { Refusal } from "../../refusal.ts";
 import { quoted, type Row, textOf } from "../connection/connection.ts";
 import { ask, type Control } from "../control.ts";
@@ -78,21 +78,19 @@ export function outsideTroubles({ steered }: Connections): ProblemReport[] {
 }
 
 /** For `--check`, and so for setup. */
-export async function checkConnections(say: Ask, engine: Engine): Promise<EngineCheck> {
-  const name = "upstreams";
+export async function checkConnections(say: Ask, engine: Engine): Promise<Verdict> {
   const connections = await connectionsOf(say, engine);
   const { steered, named } = connections;
   const [only] = named;
-  if (only === undefined) return well(name, "one at most");
+  if (only === undefined) return well("one at most");
   const found = described(connections);
   if (steered !== undefined || named.length > 1)
     return failing(
-      name,
       found,
       `remove all but the one to the primary, by their statements: ${removal(connections).join("; ")}`,
     );
   const statements = [...removal(connections), unnamed(only, engine), "START REPLICA"];
-  return failing(name, found, `run this on it, with the account's password: ${statements.join("; ")}`);
+  return failing(found, `run this on it, with the account's password: ${statements.join("; ")}`);
 }
 
 /** The same connection without its name. */

@@ -5,6 +5,7 @@ import { commandAs } from "../../../os/account.ts";
 import { Refusal } from "../../refusal.ts";
 import { lastOutput, run } from "../../../os/programs.ts";
 import type { BinlogOptions } from "../options.ts";
+import { loggingSettings } from "../settings.ts";
 
 /** Where packages put the server's program, and its data. */
 export const PROGRAM_DIRECTORIES = ["/usr/sbin", "/usr/libexec", "/usr/bin"];
@@ -48,9 +49,11 @@ export function startsReadOnly(defaults: ReadonlyMap<string, string>): boolean {
 
 /** Why a server without data could not begin to replicate, and what to write; null if it could. */
 export function logsNothing(defaults: ReadonlyMap<string, string>): { found: string; remedy: string } | null {
-  const isOff = !defaults.has("log-bin") || isOn(defaults.get("skip-log-bin"));
-  if (!isOff && isOn(defaults.get("log-slave-updates"))) return null;
-  const remedy = "write log_bin = binlog and log_slave_updates = 1 to the server's option file";
+  const needed = loggingSettings("mariadb");
+  const isWritten = (name: string, value = defaults.get(name.replaceAll("_", "-"))) =>
+    name === "log_bin" ? value !== undefined && !isOn(defaults.get("skip-log-bin")) : isOn(value);
+  if (needed.every(({ name }) => isWritten(name))) return null;
+  const remedy = `write ${needed.map(({ name, wanted }) => `${name} = ${wanted}`).join(" and ")} to the server's option file`;
   return { found: "the server would not log what it replicates, and could not take over", remedy };
 }
 

@@ -8,10 +8,11 @@ import { isEmptyDirectory } from "../../../setup/unit-files.ts";
 import { isEnabled } from "../connection/connection.ts";
 import { followerIdOf } from "../replication/server-id.ts";
 import { replicaStatus } from "../replication/status.ts";
+import { loggingSettings } from "../settings.ts";
 import { ask, variablesOf } from "./administrator.ts";
 import type { SetupDialect, Variables } from "./dialect.ts";
 import { OwnOptions } from "./own-options.ts";
-import { isUnreachable, liveChanges, MANY_ERRORS, unsupported } from "./requirements.ts";
+import { isUnreachable, liveChanges, liveSettings, unsupported } from "./requirements.ts";
 
 /** The accounts that the servers and their packages make. */
 const PACKAGED =
@@ -56,17 +57,14 @@ export async function arrange(
   const variables = use === null ? null : await variablesOf(facts);
   mustBeArrangeable(dialect, variables, isCopied);
   const own = await dialect.arrange(host, { facts, variables }, wanted);
-  const isLogging = isEnabled(variables?.["log_bin"]);
+  const missing = loggingSettings(dialect.engine).filter(({ name }) => !isEnabled(variables?.[name]));
   const lines = [
-    ...(isLogging ? [] : ["log_bin = binlog"]),
-    ...(isCopied || !isLogging ? [`server_id = ${followerIdOf(1, member)}`] : []),
-    ...(isEnabled(variables?.[dialect.logsUpdates]) ? [] : [`${dialect.logsUpdates} = 1`]),
+    ...missing.map(({ name, wanted: value }) => `${name} = ${value}`),
+    ...(isCopied || !isEnabled(variables?.["log_bin"]) ? [`server_id = ${followerIdOf(1, member)}`] : []),
     ...(isUnreachable(facts) ? ["bind-address = 0.0.0.0"] : []),
     ...own.afterRestart,
   ];
-  const live = Object.entries({ ...dialect.live, max_connect_errors: String(MANY_ERRORS) }).map(
-    ([name, value]) => `${name} = ${value}`,
-  );
+  const live = liveSettings(dialect).map(({ line }) => line);
   const file = new OwnOptions(host, facts.configFile, { file: dialect.replicationFile, title: "replication" });
   // What an interrupted setup has written may be in force by now.
   const settings = [...new Set([...file.settings, ...lines, ...live, ...own.others])];

@@ -18,12 +18,9 @@ export interface SetupDialect {
   checks: Pick<OwnChecks, "version" | "serviceTable" | "copyRights">;
   /** The table of accounts, and the condition for those that may log in with TLS alone. */
   accounts: { table: string; needsTls: string };
-  /** What a running server can be told, as a statement says it. */
-  live: Readonly<Record<string, string>>;
-  /** Those of them that a replica refuses while its SQL thread runs. */
+  live?: Readonly<Record<string, string>>;
+  /** The variables that a replica refuses while its SQL thread runs. */
   notWhileApplying: readonly string[];
-  /** The variable that has a replica log what it applies. */
-  logsUpdates: string;
   /** The option file of `--join`. Its name comes after those of the package's files, and before `zz-`. */
   replicationFile: string;
   /** What every start needs, whoever starts the server. */

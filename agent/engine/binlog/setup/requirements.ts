@@ -1,8 +1,9 @@
 /** Why a MariaDB or MySQL server cannot be taken over as it is, with the lines that change that. */
 import { ENGINES } from "#shared/domain/engines.ts";
 import { passwordOf } from "../connection/option-file.ts";
-import { hasValue, isEnabled, type Row } from "../connection/connection.ts";
+import { isEnabled, type Row } from "../connection/connection.ts";
 import type { EngineCheck } from "../../engine.ts";
+import { loggingSettings, settingsOf } from "../settings.ts";
 import { linesOfReplica } from "../replication/tls-clause.ts";
 import { isInner } from "../../../setup/address.ts";
 import { SetupError, taskLines, type Task } from "../../../setup/changes.ts";
@@ -12,13 +13,10 @@ import { isEmptyDirectory } from "../../../setup/unit-files.ts";
 import { commandFor } from "./administrator.ts";
 import type { SetupDialect, Variables } from "./dialect.ts";
 
-/** The most that MariaDB takes. */
-export const MANY_ERRORS = 4_294_967_295;
-
 /** Why no setting makes this server fit; null if one may. */
 export function unsupported(dialect: SetupDialect, variables: Variables): Task | null {
   const version = dialect.checks.version(variables["version"] ?? "");
-  const why = version.ok ? dialect.otherCluster(variables) : `version: ${version.detail}`;
+  const why = version.level === "ok" ? dialect.otherCluster(variables) : `version: ${version.found}: ${version.remedy}`;
   return why === null ? null : { why, lines: [] };
 }
 
@@ -38,20 +36,23 @@ export function unfitness(
   return [...tasks, ...dialect.unfit({ variables, replica: receiving }, typed)];
 }
 
+/** What a running server can be told, as statements and option files say it. */
+export function liveSettings({ engine }: SetupDialect, unlike?: Variables): { name: string; line: string }[] {
+  return settingsOf(engine)
+    .filter(({ name, setup, isBroken }) => setup === "live" && (!unlike || isBroken(unlike[name] ?? "", unlike)))
+    .map(({ name, wanted }) => ({ name, line: `${name} = ${/^\d/.test(wanted) ? wanted : `'${wanted}'`}` }));
+}
+
 /** The settings that the running server lacks and can be told, and the statements that tell it. */
 export function liveChanges(
-  { live, notWhileApplying }: SetupDialect,
+  dialect: SetupDialect,
   { variables, replica }: { variables: Variables; replica: Row | undefined },
 ): { names: string[]; statements: string[] } {
-  const others = Object.entries(live).filter(
-    ([name, wanted]) => !hasValue(variables[name], wanted.replaceAll("'", "")),
-  );
-  // A connector that gives up an attempt counts as an error, and the server then refuses its whole host.
-  const isStrict = !isEnabled(variables["skip_name_resolve"]) && Number(variables["max_connect_errors"]) < MANY_ERRORS;
-  if (isStrict) others.push(["max_connect_errors", String(MANY_ERRORS)]);
-  const names = others.map(([name]) => name);
-  const set = `SET GLOBAL ${others.map(([name, wanted]) => `${name} = ${wanted}`).join(", ")}`;
-  const mustPause = replica?.["Slave_SQL_Running"] === "Yes" && names.some((name) => notWhileApplying.includes(name));
+  const others = liveSettings(dialect, variables);
+  const names = others.map(({ name }) => name);
+  const set = `SET GLOBAL ${others.map(({ line }) => line).join(", ")}`;
+  const mustPause =
+    replica?.["Slave_SQL_Running"] === "Yes" && names.some((name) => dialect.notWhileApplying.includes(name));
   const statements = mustPause ? ["STOP REPLICA SQL_THREAD", set, "START REPLICA SQL_THREAD"] : [set];
   return { names, statements: names.length === 0 ? [] : statements };
 }
@@ -68,32 +69,17 @@ function withoutRestart(
   return [{ why, lines: [typed(statements.join("; "))] }];
 }
 
-function withRestart({ program, logsUpdates }: SetupDialect, variables: Variables): Task[] {
-  const wanted = Object.entries({ log_bin: "binlog", [logsUpdates]: "1" });
-  const missing = wanted.filter(([name]) => !isEnabled(variables[name]));
+function withRestart({ engine, program }: SetupDialect, variables: Variables): Task[] {
+  const missing = loggingSettings(engine).filter(({ name }) => !isEnabled(variables[name]));
   if (missing.length === 0) return [];
-  const why = `${missing.map(([name]) => name).join(" and ")} must be on. Write this to an option file, then restart the server`;
-  return [{ why, lines: [`[${program}]`, ...missing.map(([name, value]) => `${name} = ${value}`)] }];
+  const why = `${missing.map(({ name }) => name).join(" and ")} must be on. Write this to an option file, then restart the server`;
+  return [{ why, lines: [`[${program}]`, ...missing.map(({ name, wanted }) => `${name} = ${wanted}`)] }];
 }
 
 /** Whether it listens for its own host alone. */
 export function isUnreachable({ listenAddresses }: ServerFacts): boolean {
   return listenAddresses.split(",").every((address) => isInner(address.trim()));
 }
-
-/** The agent's checks that a server must pass before it is taken over. The settings among them are named above. */
-const NEEDED = new Set([
-  "server",
-  "encrypt_binlog",
-  "GTID domains",
-  "upstreams",
-  "server_id",
-  "server_uuid",
-  "relay_log",
-  "rights of the agent",
-]);
-/** The agent only warns of these, because a dataservice that has them must continue. A new one need not begin with them. */
-const NOT_TO_BEGIN_WITH = "tables without transactions";
 
 /** `isRequired`: whether the account of replicas may log in with TLS alone. */
 export function withoutTls(
@@ -137,11 +123,9 @@ function locked(host: Host, { trouble }: ServerFacts): Task {
 
 function obstacles(dialect: SetupDialect, host: Host, found: FoundServer, checks: readonly EngineCheck[]): Task[] {
   const { facts } = found;
-  const failed = checks.filter(
-    ({ ok, name, level }) => (!ok && NEEDED.has(name)) || (name === NOT_TO_BEGIN_WITH && level !== "ok"),
-  );
+  const failed = checks.filter(({ setup, level }) => setup === "stops" && level !== "ok");
   // The server was asked over its own socket. If the agent does not reach it, one of these is the cause.
-  const others = facts.unfit.length > 0 ? failed.filter(({ name }) => name !== "server") : failed;
+  const others = facts.unfit.length > 0 ? failed.filter(({ code }) => code !== "server-answers") : failed;
   return [
     ...facts.unfit,
     ...others.map(({ name, detail }) => ({ why: `${name}: ${detail}`, lines: [] })),
@@ -151,7 +135,7 @@ function obstacles(dialect: SetupDialect, host: Host, found: FoundServer, checks
 
 /** After a failover this server's replicas must get in here, and this one must get in elsewhere. */
 function login(dialect: SetupDialect, host: Host, { facts }: FoundServer, checks: readonly EngineCheck[]): Task[] {
-  const check = checks.find(({ name }) => name === "replication account");
+  const check = checks.find(({ code }) => code === "replication-account");
   if (check === undefined || check.ok) return [];
   const user = facts.replicationUser?.name;
   if (user === undefined) {

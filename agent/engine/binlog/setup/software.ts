@@ -7,6 +7,7 @@ import { on, type Host } from "../../../setup/host.ts";
 import type { Software, ServerFacts } from "../../../setup/server.ts";
 import type { EngineCheck } from "../../engine.ts";
 import { passwordOf } from "../connection/option-file.ts";
+import { MANY_ERRORS } from "../settings.ts";
 import { ADMINISTRATOR, ask, commandFor } from "./administrator.ts";
 import { adopt } from "./adopt.ts";
 import { arrange, isUnused, useOf } from "./arrange.ts";
@@ -14,7 +15,7 @@ import type { SetupDialect } from "./dialect.ts";
 import { factsOf } from "./facts.ts";
 import { packagedServers, serverAt } from "./find.ts";
 import { OwnOptions } from "./own-options.ts";
-import { mustBeFit, MANY_ERRORS } from "./requirements.ts";
+import { mustBeFit } from "./requirements.ts";
 import { closeSocket, hasOwnDirectory, openSocket } from "./socket.ts";
 
 /** What its agent keeps in the data directory. */
@@ -73,7 +74,7 @@ export function softwareFor(dialect: SetupDialect): Software {
 
 /** `checks`: what the agent's own checks found. */
 function makeServiceTable(dialect: SetupDialect, facts: ServerFacts, checks: readonly EngineCheck[]): Change[] {
-  const isMissing = checks.some(({ name, ok }) => name === "interrex.service" && !ok);
+  const isMissing = checks.some(({ code, ok }) => code === "interrex-service" && !ok);
   if (facts.role !== "primary" || !isMissing) return [];
   const apply = async (): Promise<void> => void (await ask(facts, ...dialect.checks.serviceTable));
   return [{ what: "create the table interrex.service, by which members know their dataservice", details: [], apply }];

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { checkFilesOutside, optionsOutside } from "../../../../agent/engine/binlog/rebuild/outside.ts";
+import { DATA_FILES, optionsOutside } from "../../../../agent/engine/binlog/rebuild/outside.ts";
 import type { BinlogOptions } from "../../../../agent/engine/binlog/options.ts";
 import { parseDefaults } from "../../../../agent/engine/binlog/server/defaults.ts";
 
@@ -32,9 +32,7 @@ test.each([
 // Spec: PROVISION-1
 test("the check names a data directory that is a mount point, also where only `provision` could copy", () => {
   const check = (dataDirectory: string) =>
-    checkFilesOutside({ dataDirectory, rebuild: null } as BinlogOptions, new Map());
-  expect(check("/proc")).toMatchObject([
-    { level: "warning", detail: expect.stringContaining("mount point") as string },
-  ]);
+    DATA_FILES.judge({ options: { dataDirectory, rebuild: null } as BinlogOptions, defaults: new Map() });
+  expect(check("/proc")).toMatchObject({ level: "warning", found: expect.stringContaining("mount point") as string });
   expect(check("/proc/self/fd")).toEqual([]);
 });

@@ -30,5 +30,5 @@ test.each([
   ["12.0.2-MariaDB", false],
   ["8.4.2", false],
 ])("only a MariaDB that was tried passes the check: %s, %s", (version, ok) => {
-  expect(checkVersion(version)).toMatchObject({ ok });
+  expect(checkVersion(version).level).toBe(ok ? "ok" : "fail");
 });

@@ -24,6 +24,6 @@ test.each([
   ["--relay-log-index=mine", "db1-relay-bin.000002", "write relay_log = db1-relay-bin to the server's option file"],
 ])("with options %j, and applying %j, the remedy is %j", (options, applied, remedy) => {
   const replica = applied === undefined ? undefined : { Relay_Log_File: applied };
-  expect(checkRelayLog(parseDefaults(options), replica)).toMatchObject({ name: "relay_log", ok: remedy === undefined });
-  expect(checkRelayLog(parseDefaults(options), replica).remedy).toBe(remedy);
+  const verdict = checkRelayLog({ defaults: parseDefaults(options), replica });
+  expect([verdict.level, verdict.remedy]).toEqual([remedy === undefined ? "ok" : "fail", remedy]);
 });

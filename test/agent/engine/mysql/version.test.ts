@@ -15,7 +15,7 @@ test.each([
   ["10.0.0", false],
   ["10.11.6-MariaDB", false],
 ])("%s passes the check: %s", (version, ok) => {
-  expect(checkVersion(version)).toMatchObject({ ok });
+  expect(checkVersion(version).level).toBe(ok ? "ok" : "fail");
 });
 
 test("each version is asked for its log in its own words", () => {
