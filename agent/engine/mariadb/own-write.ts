@@ -33,12 +33,15 @@ export function ownWriteOf({ member, facts, replica, noted }: Server): Gtid | nu
   const isOwnId = followerIdOf(Number(facts["server_id"]), member) === followerIdOf(last.server, member);
   const reign = lastOf(written.filter((gtid) => timelineOf(gtid) !== null));
   if (last.sequence <= applied) return null;
+  // The SQL thread logs a transaction before it notes it as applied.
+  const isApplying = replica?.["Slave_SQL_Running"] === "Yes";
+  const received = isApplying ? parseGtids(textOf(replica["Gtid_IO_Pos"])) : [];
+  // The upstream may write under the id that this server had, as packages give all servers the same.
+  if (received.some(({ server, sequence }) => server === last.server && sequence >= last.sequence)) return null;
   if (reign === null) return replica && isOwnId ? last : null;
   // What the reign has written did not come by replication: this server is its primary.
   if (reign.sequence > applied) return null;
-  // The SQL thread logs a transaction before it notes it as applied.
-  const isBeingApplied =
-    replica?.["Slave_SQL_Running"] === "Yes" && last.sequence <= sequenceIn(replica["Gtid_IO_Pos"]);
+  const isBeingApplied = isApplying && last.sequence <= sequenceIn(replica["Gtid_IO_Pos"]);
   return isOwnId || !isBeingApplied ? last : null;
 }
 

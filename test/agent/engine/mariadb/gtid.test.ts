@@ -69,6 +69,7 @@ describe("a write that somebody made on a replica", () => {
     ["before the first reign", "0-1-10,0-3-11", "0-1-10", applying, "", true],
     ["not what it has replicated", `0-${R2}-10,0-7-11`, "0-7-11", applying, "", false],
     ["not what it is replicating", `0-${R2}-10,0-7-11`, `0-${R2}-10`, applying, "", false],
+    ["nor if the first primary has its id", "0-3-11", "0-3-10", { ...applying, Gtid_IO_Pos: "0-3-12" }, "", false],
     ["not on the primary", `0-${R2}-10,0-7-11`, "0-1-5", undefined, "", false],
     ["not on an adopted primary", "0-1-10,0-3-11", "", undefined, "", false],
   ])("is found: %s", (_, written, replicated, replica, noted, isOwn) => {
