@@ -3,20 +3,19 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { hostFacts, LOGIN, withPackages, type Configuration, type ConfigurationSource } from "../configuration.ts";
 import { withSession } from "./backup.ts";
-import { MANAGED_OPTIONS } from "./config/files.ts";
+import { managedFile, optionOf } from "./config/files.ts";
 import { textOf, type ServerConnection } from "./connection/connection.ts";
 import { passwordOf, type Option } from "./connection/option-file.ts";
 import type { Dialect } from "./dialect.ts";
 import type { BinlogOptions } from "./options.ts";
-import { seriesOf, serverOptions, variableOf, withoutOptions } from "./server/option-files.ts";
-import { OwnOptions } from "./setup/own-options.ts";
+import { seriesOf, optionsInFiles, variableOf, withoutOptions } from "./server/option-files.ts";
 
 const QUESTION_MS = 10_000;
 
 const LIBRARIES_SQL = `SELECT plugin_library AS name FROM information_schema.plugins WHERE plugin_library IS NOT NULL
   UNION SELECT CONVERT(dl USING utf8mb4) COLLATE utf8mb4_bin FROM mysql.func`;
 
-/** `given`: the variables whose value is in no option file. */
+/** `given`: the variables whose value is in no option file. MySQL also names those that a session has set for itself. */
 const SQL = {
   mariadb: {
     given: `SELECT LOWER(variable_name) AS name FROM information_schema.system_variables WHERE global_value_origin = 'SQL'`,
@@ -26,13 +25,6 @@ const SQL = {
     given: `SELECT variable_name AS name FROM performance_schema.variables_info WHERE variable_source = 'DYNAMIC'`,
     libraries: [LIBRARIES_SQL, "SELECT CONCAT(SUBSTRING(component_urn, 8), '.so') AS name FROM mysql.component"],
   },
-};
-
-/** The variables whose option has another name. */
-const OPTION_NAMES: Readonly<Record<string, string>> = {
-  time_zone: "default_time_zone",
-  tx_isolation: "transaction_isolation",
-  tx_read_only: "transaction_read_only",
 };
 
 type Engine = Pick<Dialect, "engine" | "persisted">;
@@ -51,15 +43,14 @@ async function read(
   connection: ServerConnection,
 ): Promise<Configuration> {
   const names = async (sql: string) => (await connection.ask(sql, QUESTION_MS)).map(({ name }) => textOf(name));
-  const optionOf = (variable: string) => OPTION_NAMES[variable] ?? variable;
   const rows = await connection.ask("SHOW GLOBAL VARIABLES", QUESTION_MS);
   const running = Object.fromEntries(rows.map((row) => [optionOf(textOf(row["Variable_name"])), textOf(row["Value"])]));
   const libraries: string[] = [];
   for (const sql of SQL[engine].libraries) libraries.push(...(await names(sql)));
   const files = libraries.map((name) => [name, join(running["plugin_dir"] ?? "", name)] as const);
   const series = seriesOf(running["version"] ?? "");
-  const { settings } = new OwnOptions({ root: "" }, configFile, MANAGED_OPTIONS);
-  const [filed, managed] = withoutOptions(serverOptions(engine, series, configFile), settings);
+  const { settings } = managedFile(configFile);
+  const [filed, managed] = withoutOptions(optionsInFiles(engine, series, configFile), settings);
   const isManaged = (name: string) => managed.some(([other]) => variableOf(other) === name);
   const given = (await names(SQL[engine].given)).map(optionOf).filter((name) => name in running && !isManaged(name));
   const stored = Object.entries(persisted?.(dataDirectory) ?? {}).map(([name, value]): Option => [

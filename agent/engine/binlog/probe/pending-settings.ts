@@ -11,14 +11,12 @@ import { readIfThere, writeDurably } from "../../../os/files.ts";
 import { problemReport } from "../../engine.ts";
 import type { Ask } from "../conditions/table.ts";
 import { isServerRefusal } from "../connection/connection.ts";
-import { readGroup } from "../connection/option-file.ts";
 import type { Dialect } from "../dialect.ts";
 import { type BinlogOptions, socketPathOf } from "../options.ts";
+import { isList, optionsInFiles, seriesOf, variableOf } from "../server/option-files.ts";
 
 const LOOK_EVERY_MS = 3_000;
 const FILE = "server-options.json";
-const USUAL_FILES = ["/etc/my.cnf", "/etc/mysql/my.cnf"];
-const GROUPS = { mariadb: ["mariadb", "mariadbd", "client-server", "galera"], mysql: [] };
 /** The agent gives these at each start, beside the arguments of the program. */
 const PLACE = ["datadir", "socket", "pid_file", "port"];
 const MAX_NAMED = 8;
@@ -107,9 +105,7 @@ export class PendingSettings {
     const { engine, persisted } = this.#dialect;
     const settings: Settings = {};
     for (const [name, value] of serverOptions({ engine, version, configFile })) {
-      // Each line of these adds to the lines before it.
-      const isList = /^(?:plugin_load_add|replicate_\w+_(?:db|table)|binlog_(?:do|ignore)_db)$/.test(name);
-      settings[name] = [...(isList && name in settings ? [settings[name]] : []), value].join();
+      settings[name] = [...(isList(name) && name in settings ? [settings[name]] : []), value].join();
     }
     return { ...settings, ...persisted?.(dataDirectory) };
   }
@@ -129,17 +125,7 @@ export function serverOptions(server: {
   configFile: string | null;
 }): [name: string, value: string][] {
   const { engine, version, configFile } = server;
-  const series = version.split(".").slice(0, 2).join(".");
-  const groups = ["mysqld", "server", ...GROUPS[engine]].flatMap((group) => [group, `${group}-${series}`]);
-  const files = configFile === null ? USUAL_FILES.filter((path) => readIfThere(path) !== null) : [configFile];
-  return files.flatMap((path) => readGroup(path, groups)).map(([name, value]) => [variableOf(name), value ?? "1"]);
-}
-
-function variableOf(option: string): string {
-  return option
-    .toLowerCase()
-    .replaceAll("-", "_")
-    .replace(/^loose_/, "");
+  return optionsInFiles(engine, seriesOf(version), configFile).map(([name, value]) => [variableOf(name), value ?? "1"]);
 }
 
 function digestsOf(settings: Settings): Settings {

@@ -11,7 +11,7 @@ export function seriesOf(version: string): string {
 }
 
 /** In their order, with repetitions. `configFile`: the file that the server reads alone, if there is one. */
-export function serverOptions(engine: keyof typeof GROUPS, series: string, configFile: string | null): Option[] {
+export function optionsInFiles(engine: keyof typeof GROUPS, series: string, configFile: string | null): Option[] {
   const groups = ["mysqld", "server", ...GROUPS[engine]].flatMap((group) => [group, `${group}-${series}`]);
   const files = configFile === null ? USUAL_FILES.filter((path) => existsSync(path)) : [configFile];
   return files.flatMap((path) => readGroup(path, groups));

@@ -8,11 +8,11 @@ import { putFile, SetupError, textOf, type Task } from "../../../setup/changes.t
 import type { Host } from "../../../setup/host.ts";
 import type { FoundServer } from "../../../setup/server.ts";
 import { hostFacts } from "../../configuration.ts";
-import { MANAGED_OPTIONS } from "../config/files.ts";
+import { managedChanges } from "../config/files.ts";
 import type { Option } from "../connection/option-file.ts";
-import { isList, serverOptions, variableOf, withoutOptions } from "../server/option-files.ts";
+import { isList, optionsInFiles, variableOf, withoutOptions } from "../server/option-files.ts";
 import { variablesOf } from "./administrator.ts";
-import type { SetupDialect } from "./dialect.ts";
+import type { SetupDialect, Variables } from "./dialect.ts";
 import { OwnOptions } from "./own-options.ts";
 
 /** It is read after the package's files and an operator's usual ones, and before the agent's. */
@@ -25,6 +25,9 @@ const HEAD = [
 /** Options of a host that are no variables, and what setup or the agent sets beside the dialect's. */
 const NOT_ADOPTED =
   /^(?:user|chroot|(?:skip_|disable_)?log_bin|log_basename|skip_networking|skip_grant_tables|max_connect_errors|gtid_domain_id|slave_connections_needed_for_purge|(?:plugin_)?(?:wsrep|mysqlx|group_replication).*|log_slave_updates|slave_preserve_commit_order)$/;
+/** Variables for which there is no option. */
+const NO_OPTION =
+  /^(?:(?:foreign_key|unique)_checks|tx_read_only|sql_(?:auto_is_null|big_selects|buffer_result|notes|quote_show_create|safe_updates|select_limit|warnings)|(?:character_set|collation)_(?:client|connection|results|database))$/;
 const KEY_FILES = /^(?:ssl_(?:ca|capath|cert|key|crl|crlpath)|file_key_management_file(?:name|key)|keyring_\w+_data)$/;
 /** A server opens no data that was made with other values. With their defaults. */
 const OF_THE_DATA = { lower_case_table_names: "0", innodb_page_size: "16384" };
@@ -39,7 +42,7 @@ export async function adopt(
   const { configFile, account } = found.facts;
   const place = new OwnOptions(host, configFile, ADOPTED);
   const path = join(dirname(place.path), ADOPTED.file);
-  const read = (): Option[] => serverOptions(dialect.engine, primary.series, configFile);
+  const read = (): Option[] => optionsInFiles(dialect.engine, primary.series, configFile);
   // An interrupted setup may have written the file.
   const [filed] = withoutOptions(read(), textOf(path)?.split("\n") ?? []);
   const own = valuesOf(filed);
@@ -48,25 +51,36 @@ export async function adopt(
     const name = variableOf(option);
     const isPath = /(?:^|[=;])\//.test(value ?? "") && !name.startsWith("init_");
     return (
-      isCommonSetting(dialect.engine, name) && !NOT_ADOPTED.test(name) && !agents.has(name) && !keeps(name) && !isPath
+      isCommonSetting(dialect.engine, name) &&
+      !NOT_ADOPTED.test(name) &&
+      !NO_OPTION.test(name) &&
+      !agents.has(name) &&
+      !keeps(name) &&
+      !isPath
     );
   };
   const theirs = valuesOf(primary.options);
   const keys = keysOf(adopting, theirs, own);
+  const running: Variables = found.facts.role === "down" ? {} : await variablesOf(found.facts);
+  // This host's unused server has it without any option.
+  const isDefault = ([name, value]: Option): boolean =>
+    !own.has(name) &&
+    running[name] === value &&
+    !primary.options.some(([other, was]) => variableOf(other) === name && was !== value);
   const options = differences(
     [
       // What only this host's files set gets the value that the primary runs with.
       ...[...own.keys()].flatMap((name): Option[] =>
         theirs.has(name) || !(name in primary.running) ? [] : [[name, primary.running[name] ?? ""]],
       ),
-      ...primary.options,
+      ...primary.options.filter((option) => !isDefault(option)),
     ]
       .filter(isAdopted)
       .concat(keys.taken),
     filed,
   );
   const managed = primary.managed.filter(isAdopted);
-  const plugins = await pluginDirectory(found, own, adopting);
+  const plugins = own.get("plugin_dir") ?? running["plugin_dir"] ?? primary.running["plugin_dir"] ?? "";
   const libraries = missingLibraries(adopting, (name) => existsSync(join(plugins, name)));
   const { stdout } = await host.run(join(found.server.binDirectory ?? "", dialect.program), [
     "--no-defaults",
@@ -76,11 +90,10 @@ export async function adopt(
     const content = [...HEAD, `[${dialect.program}]`, ...options.map(lineOf), ""].join("\n");
     // It may hold passwords.
     putFile({ path, content, mode: 0o640, owner: { uid: 0, gid: account.gid } });
-    const said = { what: "", details: [] };
-    const lines = ["[mysqld]", ...managed.map(lineOf)];
+    const settings = Object.fromEntries(managed.map(([name, value]) => [name, value ?? "1"]));
     const changes = [
-      ...(path === place.path ? [] : place.put([`!include ${path}`], said)),
-      ...(managed.length === 0 ? [] : new OwnOptions(host, configFile, MANAGED_OPTIONS).put(lines, said)),
+      ...(path === place.path ? [] : place.put([`!include ${path}`], { what: "", details: [] })),
+      ...managedChanges(configFile, { settings, hba: [] }),
     ];
     for (const change of changes) await change.apply();
     mustBeInForce([...options, ...managed], valuesOf(read()), path);
@@ -144,15 +157,6 @@ function keysOf(
   const paths = named.map(([name, value]) => [name, pathIn(value)] as const);
   const found = keyFiles(adopting, paths, (name) => pathIn(own.get(name)));
   return { ...found, taken: found.taken.map(([name]) => [name, theirs.get(name) ?? ""]) };
-}
-
-async function pluginDirectory(
-  { facts }: FoundServer,
-  own: ReadonlyMap<string, string | null>,
-  { primary }: Adopting,
-): Promise<string> {
-  const running = facts.role === "down" ? null : (await variablesOf(facts))["plugin_dir"];
-  return own.get("plugin_dir") ?? running ?? primary.running["plugin_dir"] ?? "";
 }
 
 function otherDataFormat(

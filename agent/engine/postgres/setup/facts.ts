@@ -3,6 +3,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { ServerConnection, type Row } from "../connection/connection.ts";
 import { parseWords } from "../connection/conninfo-words.ts";
+import { sessionOptions } from "../connection/session-settings.ts";
 import { livingPostmaster, lockFileSocket } from "../host/postmaster.ts";
 import { settingIn, settingsFiles, type SettingsFile } from "../files/setting-files.ts";
 import { accountOf, accountOfReplicas } from "../../../setup/accounts.ts";
@@ -43,6 +44,7 @@ export function connectionTo({
     passwordFile: null,
     applicationName: "rex agent setup",
     account: process.getuid?.() === account.uid ? null : { uid: account.uid, isWanted: false },
+    options: () => sessionOptions(null),
   });
 }
 
