@@ -28,7 +28,7 @@ const NO_FIREWALL: EngineOutcome = { ok: false, code: "no-door", detail: "this h
 
 /** What this host gives the shell. `engine` is null on a host that has only a connector. */
 export interface HostPorts {
-  engine: (Engine & { readonly config?: ConfigDriver }) | null;
+  engine: Engine | null;
   rebuilds?: Rebuilds | undefined;
   backups?: BackupHost | null;
   jobs?: JobRunner;

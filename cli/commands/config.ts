@@ -57,6 +57,8 @@ const VERBS: Record<string, ConfigVerb> = {
     run: async (call, session) => {
       const [path, extra] = call.operands;
       if (extra !== undefined) throw misused("hba", `'${extra}' is not understood`);
+      // A command is run again once the dataservice is known, and a pipe can be read only once.
+      serviceOf(session);
       if (path !== undefined) return change(call, session, { hba: await readRules(path) });
       const { hba } = await fetchConfig(session);
       return session.json ? writeJson(session, { hba }) : session.screen.write(renderRules(hba));

@@ -38,7 +38,7 @@ test.each<[EngineName, ConfigEdit, string]>([
   ["postgres", { hba: ["host all all all ldap ldapbindpasswd=***"] }, "in place of a secret"],
   ["mariadb", { hba: ["host all all all md5"] }, "only PostgreSQL"],
   ["mariadb", { settings: { "skip-log-bin": "1" } }, "rests on skip_log_bin"],
-  ["mysql", { settings: { loose_sync_binlog: "0" } }, "rests on loose_sync_binlog"],
+  ["mysql", { settings: { loose_log_bin: "0" } }, "rests on loose_log_bin"],
   ["mysql", { settings: { "read-only": "0" } }, "is set by the agent"],
 ])("%s refuses %j", (engine, edit, why) => {
   expect(edited(engine, NO_CONFIG, edit)).toEqual(expect.stringContaining(why));
