@@ -70,6 +70,9 @@ export function testConfig({ binDirectory, create, engineOf, bad, hasDirectory, 
     mkdirSync(included);
     const own = [
       "lock-wait-timeout = 77",
+      "loose-expire_logs_days = 10",
+      "general_log_file = /nowhere/general.log",
+      "pid-file = /nowhere/pid",
       "optimizer_switch = mrr=off",
       ...(hasDirectory ? [`!includedir ${included}`] : []),
     ];

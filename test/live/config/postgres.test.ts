@@ -1,7 +1,7 @@
 /** `rex config` on the hosts of PostgreSQL: the trial, the files, and what is read back. Spec: APPLY-1, APPLY-3, APPLY-4 */
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { NO_CONFIG } from "#shared/domain/server-config.ts";
 import { leaveManagedAsPlain } from "../../../agent/engine/postgres/config/files.ts";
 import { CLONE_COMMAND } from "../../../agent/engine/postgres/rebuild/clone-command.ts";
@@ -26,13 +26,13 @@ import { applyOn, documentOf, FENCE, IN_FORCE, STEP_MS, tryOn, watch } from "./d
 const BAD: [name: string, value: string, code: string, said: string][] = [
   ["wrok_mem", "4MB", "invalid-setting", 'unrecognized configuration parameter "wrok_mem"'],
   ["timezone", "Europe/Berlim", "invalid-setting", "Europe/Berlim"],
-  // ALTER SYSTEM and `postgres -C` let these pass.
+  ["temp_file_limit", "-2", "invalid-setting", "range"],
+  // `postgres -C` lets the others pass.
   ["shared_preload_libraries", "pg_stat_statments", "does-not-start", "pg_stat_statments"],
   ["ssl", "on", "does-not-start", "server.crt"],
   ["max_locks_per_transaction", "100000000", "does-not-start", "memory"],
   ["session_preload_libraries", "missing", "login-fails", "missing"],
   ["default_table_access_method", "hepa", "session-fails", "hepa"],
-  ["temp_file_limit", "-2", "invalid-setting", "range"],
   ["default_transaction_read_only", "on", "refused", "rests on"],
   ["default_transaction_isolation", "serializable", "harmful-value", "a replica then refuses every query"],
   ["statement_timeout", "30", "harmful-value", "such as 30s"],
@@ -123,6 +123,18 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
     const later = { name: "deadlock_timeout", by: expect.stringMatching(/^line \d+ of .*postgresql.conf/) };
     expect(await applyOn(primary.engine, document)).toEqual({ ...IN_FORCE, overridden: [altered, later] });
     expect(await applyOn(primary.engine, NO_CONFIG)).toEqual(IN_FORCE);
+  });
+
+  test("a standby whose own default is serializable is read back too", { timeout: STEP_MS }, async () => {
+    const session = await connect(replica.member, {
+      options: String.raw`-c default_transaction_isolation=read\ committed`,
+    });
+    await session.query("ALTER SYSTEM SET default_transaction_isolation = 'serializable'");
+    expect(await applyOn(replica.engine, documentOf({ work_mem: "6MB" }))).toEqual(IN_FORCE);
+    await expect(query(replica.member, "SELECT 1")).rejects.toThrow("serializable");
+    await session.query("ALTER SYSTEM RESET default_transaction_isolation");
+    await session.end();
+    expect(await applyOn(replica.engine, NO_CONFIG)).toEqual(IN_FORCE);
   });
 
   test("a value that had no trial is taken out again if the server refuses it", async () => {
@@ -219,11 +231,12 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
   );
 
   test("a fence ends a trial, and nothing of it is left", async () => {
-    const parent = process.env["TMPDIR"] ?? "/var/tmp";
-    const before = new Set(readdirSync(parent));
+    const parent = dirname(dirname(replica.member.dataDirectory));
+    vi.stubEnv("TMPDIR", parent);
+    onTestFinished(() => void vi.unstubAllEnvs());
     const outcome = tryOn(replica.engine, documentOf({ work_mem: "15MB" }));
     const isOwn = (name: string) =>
-      name.startsWith("interrex-trial-") && !before.has(name) && existsSync(join(parent, name, "postgresql.conf"));
+      name.startsWith("interrex-trial-") && existsSync(join(parent, name, "postgresql.conf"));
     const scratch = await eventually("the scratch cluster", () => readdirSync(parent).find(isOwn) ?? null);
     await mustSucceed(replica.engine.fence(FENCE));
     expect(await outcome).toMatchObject({ code: "called-off" });

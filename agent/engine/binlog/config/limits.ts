@@ -29,8 +29,14 @@ const CLIENTS = "FROM information_schema.processlist WHERE user NOT IN ('system 
 /** Says what harm the value does, or false. */
 type Judge = (value: string, askOne: (sql: string) => Promise<Row>) => Promise<string | false>;
 
+const isWithoutTransactions: Judge = async (value) =>
+  /^(?:(?:mrg_)?myisam|aria|memory|heap|csv|archive|blackhole)$/i.test(value) &&
+  "after a crash its tables would differ from the binary log";
+
 const JUDGES = new Map(
   Object.entries<Judge>({
+    default_storage_engine: isWithoutTransactions,
+    enforce_storage_engine: isWithoutTransactions,
     async max_connections(value, askOne) {
       const { n } = await askOne(`SELECT COUNT(*) AS n ${CLIENTS}`);
       return (

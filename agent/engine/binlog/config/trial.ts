@@ -2,6 +2,7 @@
  * Tries a document on a scratch server that has the host's own options too. Sizes and paths are left to the first replica.
  * Spec: APPLY-3
  */
+import { randomBytes } from "node:crypto";
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { createConnection } from "mysql2/promise";
@@ -22,7 +23,6 @@ import { ANSWER_MS, optionFile, programOf, type Server, type Values, variablesAt
 
 /** ER_INCORRECT_GLOBAL_LOCAL_VAR */
 export const READ_ONLY_VARIABLE = 1_238;
-const PASSWORD = "aA1-tried-and-thrown-away";
 
 /** The server still checks the values that its option file has for these. */
 export const SMALL = {
@@ -115,7 +115,7 @@ export async function withTrial<T>(
     );
     const variables = await variablesAt(connection);
     await assertWithinLimits(own, candidate);
-    await workAsApplication(connection, socketPath, variables);
+    await workAsApplication(connection, socketPath);
     await streamAsReplica(own);
     const isDynamic = (name: string) =>
       connection.ask(`SET GLOBAL ${variableSql(name)} = @@global.${variableSql(name)}`, ANSWER_MS).then(
@@ -159,19 +159,17 @@ async function assertWithinLimits(scratch: ConnectionTarget, { own, replicator }
   if (broken) throw new Refusal("harmful-value", `${broken.name}: ${foundBy(broken)}`);
 }
 
-async function workAsApplication(
-  administrator: ServerConnection,
-  socketPath: string,
-  variables: Values,
-): Promise<void> {
+async function workAsApplication(administrator: ServerConnection, socketPath: string): Promise<void> {
+  // With what any password policy asks for.
+  const password = `aA1-${randomBytes(24).toString("hex")}`;
   const account = [
     "CREATE DATABASE tried",
-    `CREATE USER tried@localhost IDENTIFIED BY '${PASSWORD}'`,
+    `CREATE USER tried@localhost IDENTIFIED BY '${password}'`,
     "GRANT ALL ON tried.* TO tried@localhost",
   ];
   for (const sql of account)
     await administrator.ask(sql, ANSWER_MS).catch(failure("session-fails", "no account can be made"));
-  const login = { socketPath, user: "tried", password: PASSWORD, database: "tried", connectTimeout: ANSWER_MS };
+  const login = { socketPath, user: "tried", password, database: "tried", connectTimeout: ANSWER_MS };
   const session = await createConnection(login).catch(failure("login-fails", "an application cannot log in"));
   session.on("error", () => {});
   try {
@@ -182,14 +180,6 @@ async function workAsApplication(
   } finally {
     session.destroy();
   }
-  const { kind } = await administrator.askOne(
-    "SELECT engine AS kind FROM information_schema.tables WHERE table_name = 'tried'",
-  );
-  if (kind !== "InnoDB" && variables.get("default_storage_engine") === kind)
-    throw new Refusal(
-      "harmful-value",
-      `new tables would be of the engine ${String(kind)}, which loses rows in a crash`,
-    );
 }
 
 async function streamAsReplica(target: ConnectionTarget): Promise<void> {

@@ -55,8 +55,9 @@ export function hostsOptions(
   return { before: all.slice(0, at), after: all.slice(at + own.length) };
 }
 
-/** A scratch server has no keys, no time zones and no tables of its own, and the agent's arguments say how it logs. */
-const NOT_FOR_SCRATCH = /encrypt|time_zone$|^(?:skip|disable)_(?!name_resolve)|^(?:log_bin|user|innodb_ft_\w+_table)$/;
+/** A scratch server has no keys, time zones, tables or installed engines, and the agent's arguments say how it logs. */
+const NOT_FOR_SCRATCH =
+  /encrypt|time_zone$|storage_engine$|^(?:skip|disable)_(?!name_resolve)|^(?:log_bin|user|innodb_ft_\w+_table)$/;
 const PLACES = /^(?:basedir|plugin-dir|plugin-maturity|plugin-load-add|lc-messages-dir|character-sets-dir)$/;
 
 /** Where the server finds its parts, and the plugins that keep to themselves. */
