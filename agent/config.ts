@@ -12,6 +12,7 @@ import { certificatesIn } from "#shared/net/certificates.ts";
 import { backupComplaints } from "./backup/config.ts";
 import type { Fault } from "./engine/engine.ts";
 import { parseToml, TABLES, zConfig, type zConnector, type zServer } from "./config-keys.ts";
+import { inForce, type Configured, type Rotated, rotatedIn } from "./secrets/file.ts";
 
 export type ServerConfig = z.infer<typeof zServer> & {
   user: string;
@@ -40,9 +41,11 @@ export const CONNECTOR_PATHS = ["password_file", "server_ca_file", "tls_cert_fil
 /** The keys of `[server]` that only PostgreSQL has. */
 const POSTGRES_ONLY = ["database", "member_slots", "foreign_slots"] as const;
 export type AgentConfig = Omit<z.infer<typeof zConfig>, "token" | "token_file" | "server"> & {
+  /** As they are in force: a rotation replaces the configured ones. */
   token: string;
-  /** What `ca_file` holds. */
   ca?: string;
+  configured: Configured;
+  rotated: Rotated;
   server?: ServerConfig;
   /** Problems in the file that do not stop the agent. */
   warnings: Fault[];
@@ -77,13 +80,23 @@ export function readConfig(path: string): AgentConfig {
   const connector = config.connector && placeConnector(speaking(config.connector, server?.engine), base);
   const token = readToken(path, base, inline, token_file);
   const state_directory = within(base, config.state_directory);
+  const configured = {
+    token,
+    ...(token_file !== undefined && { tokenFile: within(base, token_file) }),
+    ...(config.ca_file !== undefined && {
+      ca: readCa(path, base, config.ca_file),
+      caFile: within(base, config.ca_file),
+    }),
+  };
+  const { rotated, faults } = rotatedIn(state_directory);
   return {
     ...config,
     ...(connector && { connector }),
     ...(hooks && { hooks: { ...hooks, on_role_change: within(base, hooks.on_role_change) } }),
-    ...(config.ca_file !== undefined && { ca: readCa(path, base, config.ca_file) }),
-    token,
-    warnings: [...(inline === undefined ? [] : exposedToken(path)), ...doubtfulNumbers(path, text)],
+    ...inForce(rotated, configured),
+    configured,
+    rotated,
+    warnings: [...(inline === undefined ? [] : exposedToken(path)), ...doubtfulNumbers(path, text), ...faults],
     state_directory,
     ...(server && { server: placeServer(server, { path, base, state_directory }) }),
   };

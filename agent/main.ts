@@ -38,7 +38,13 @@ import { POSTGRES_PROTOCOL } from "./connector/protocol/postgres.ts";
 import { configuredFor } from "./coordinator/addresses.ts";
 import { CoordinatorClients } from "./coordinator/coordinators.ts";
 import type { CopySource, Engine } from "./engine/engine.ts";
-import { makeConfigurationSource, makeCopySource, makeEngine, rebuildsOf } from "./engine/registry.ts";
+import {
+  makeConfigurationSource,
+  makeCopySource,
+  makeEngine,
+  makeReplicationLogin,
+  rebuildsOf,
+} from "./engine/registry.ts";
 import { GuardianLink } from "./guardian/link.ts";
 import { RoleHook } from "./hooks.ts";
 import { JobRunner, type Work } from "./jobs/runner.ts";
@@ -63,6 +69,7 @@ import { staySmall } from "./process/memory.ts";
 import { StateFile, StateFileError } from "./state/state-file.ts";
 import { makeDirectory } from "./os/files.ts";
 import { undoExchange } from "./engine/exchange.ts";
+import { Secrets } from "./secrets/secrets.ts";
 
 const ENDING = ["SIGTERM", "SIGINT"] as const;
 const DIAL_TIMEOUT_MS = 1_000;
@@ -233,6 +240,16 @@ async function serve(parts: {
   const certificate = endsTls(config) ? new ConnectorCertificate({ config, certify, ...waiting }) : undefined;
   const connector = await startConnector(config, waiting, { pollSoon, lookup, certificate });
   const backups = await BackupHost.open(config, log);
+  const secrets = new Secrets({
+    config,
+    login:
+      config.server && engine ? await makeReplicationLogin(config.server, engine, { host: config.host, log }) : null,
+    renewCertificate: certificate ? () => certificate.renewNow() : null,
+    onCredentials: () => client.addresses.renew(),
+    onNews: pollSoon,
+    ending: ending.signal,
+    log,
+  });
   const jobs = new JobRunner(
     { check, ...backups?.works },
     { stateDirectory: config.state_directory, log, onEnd: pollSoon },
@@ -294,7 +311,8 @@ async function serve(parts: {
         guardian?.tell(state);
         tidy?.(state.live.view.report.state);
       },
-      poll: (poll, isAlone) => client.poll(poll, isAlone || client.isDetoured ? peers.channel?.detours() : []),
+      poll: (poll, isAlone) =>
+        client.poll(secrets.reportIn(poll), isAlone || client.isDetoured ? peers.channel?.detours() : []),
       coordinatorsId: () => client.addresses.id,
       keep: (durable, fsync) => file.write(durable, fsync),
       connectorReport,
@@ -304,6 +322,7 @@ async function serve(parts: {
       onWarning: (text) => log.warn(text),
       onPollOutcome: (outcome) => {
         tell(outcome);
+        if (outcome.kind === "reply") secrets.hear(outcome.reply);
         membership?.hear(outcome, shell?.state);
         monitoring?.recordPoll(outcome);
         // What the reply asks for comes first.
@@ -446,6 +465,7 @@ async function openPeerChannel(
       const options = { self: config.host, host, port, onFailure, book, ...heard };
       peers.channel = await PeerChannel.open({
         ...options,
+        otherKeys: () => config.rotated.peerKeys,
         staysConnectedTo: config.server ? "all" : "primary",
       });
     },

@@ -32,6 +32,7 @@ import { serveTokens } from "./http/routes/tokens.ts";
 import { serveWebhooks } from "./http/routes/webhooks.ts";
 import { serveBackups } from "./http/routes/backups.ts";
 import { serveDifferences } from "./http/routes/differences.ts";
+import { serveRotation } from "./http/routes/rotation.ts";
 
 export { Coordinator } from "./object/coordinator.ts";
 export { Registry } from "./object/registry.ts";
@@ -89,6 +90,7 @@ serveHosts(app);
 serveCertificates(app);
 serveBackups(app);
 serveTokens(app);
+serveRotation(app);
 serveWebhooks(app);
 serveCopies(app);
 serveHealth(app);

@@ -37,9 +37,9 @@ async function checksOfBoth(running: AgentConfig, path: string): Promise<EngineC
   return [...next, lineOf(CONFIGURATION, failing(still, RESTART))];
 }
 
-/** Warnings are about the file, and end without a restart. */
+/** Warnings are about the file, and end without a restart. A rotation needs none either. */
 function textOf(config: AgentConfig): string {
-  return JSON.stringify({ ...config, warnings: [] });
+  return JSON.stringify({ ...config, warnings: [], token: "", ca: "", rotated: null });
 }
 
 function checksOf(config: AgentConfig): Promise<EngineCheck[]> {

@@ -9,6 +9,7 @@ import { addressOf, mayFollow } from "#shared/net/way.ts";
 import { zAddress, zCoordinators } from "#shared/protocol/wire.ts";
 import type { AgentConfig } from "../config.ts";
 import { readIfThere, writeDurably } from "../os/files.ts";
+import { renewedCa } from "#shared/net/certificates.ts";
 
 const zKnown = z.strictObject({
   format: z.literal(1),
@@ -20,11 +21,13 @@ const zKnown = z.strictObject({
 });
 type Known = z.infer<typeof zKnown>;
 
-export type AddressesConfig = Pick<AgentConfig, "coordinator" | "ca" | "state_directory">;
+export type AddressesConfig = Pick<AgentConfig, "coordinator" | "ca" | "state_directory"> &
+  Partial<Pick<AgentConfig, "rotated">>;
 
 export class Addresses {
   readonly #path: string;
-  readonly #configured: Address;
+  readonly #config: AddressesConfig;
+  readonly #configuredUrl: string;
   readonly #onTrouble: (complaint: string) => void;
   #known: Known;
   #stored: Known;
@@ -34,11 +37,21 @@ export class Addresses {
 
   constructor(config: AddressesConfig, onTrouble: (complaint: string) => void = () => {}) {
     this.#path = join(config.state_directory, "coordinators.json");
-    this.#configured = { url: addressOf(new URL(config.coordinator)), ca: config.ca ?? null };
+    this.#config = config;
+    this.#configuredUrl = addressOf(new URL(config.coordinator));
     this.#onTrouble = onTrouble;
     const [stored, configured] = [this.#read(), this.#configured.url];
     const first = { format: 1, configured, current: this.#configured, named: null } as const;
     this.#known = this.#stored = stored?.configured === configured ? stored : first;
+  }
+
+  get #configured(): Address {
+    return { url: this.#configuredUrl, ca: this.#config.ca ?? null };
+  }
+
+  /** A rotation has changed the configuration. */
+  renew(): void {
+    this.#all = null;
   }
 
   get current(): Address {
@@ -86,13 +99,20 @@ export class Addresses {
   }
 
   #list(): Address[] {
-    const all = [this.current, ...this.pair, this.#configured, ...(this.#referred ? [this.#referred] : [])];
+    const all = [
+      this.current,
+      ...this.pair,
+      this.#configured,
+      ...(this.#referred ? [this.#trusted(this.#referred)] : []),
+    ];
     return all.filter(({ url }, index) => all.findIndex((other) => other.url === url) === index);
   }
 
   /** For the configured address `ca_file` counts. */
   #trusted(address: Address): Address {
-    return address.url === this.#configured.url ? this.#configured : address;
+    if (address.url === this.#configuredUrl) return this.#configured;
+    const trust = this.#config.rotated?.trust;
+    return trust && address.ca !== null ? { ...address, ca: renewedCa(address.ca, trust) } : address;
   }
 
   #isAllowed({ url }: Address): boolean {

@@ -11,12 +11,14 @@ import { CoordinatorClient, type PollOutcome, Ways } from "./client.ts";
 
 interface Reached {
   address: Address;
+  token: string;
   client: CoordinatorClient;
 }
 
 export class CoordinatorClients {
   readonly addresses: Addresses;
-  readonly #config: AgentConfig & { lookup: LookupFunction };
+  readonly #config: AgentConfig;
+  readonly #lookup: LookupFunction;
   readonly #log: Logger;
   readonly #ways = new Ways();
   #open: readonly Reached[] = [];
@@ -26,7 +28,8 @@ export class CoordinatorClients {
   constructor(config: AgentConfig, lookup: LookupFunction, log: Logger) {
     const warn = tellOfChange((complaint) => log.warn(complaint));
     this.addresses = new Addresses(config, warn);
-    this.#config = { ...config, lookup };
+    this.#config = config;
+    this.#lookup = lookup;
     this.#log = log;
   }
 
@@ -66,8 +69,10 @@ export class CoordinatorClients {
     this.#listed = all;
     this.#open = all.map(
       (address) =>
-        before.find((each) => each.address.url === address.url && each.address.ca === address.ca) ??
-        this.#reach(address),
+        before.find(
+          (each) =>
+            each.address.url === address.url && each.address.ca === address.ca && each.token === this.#config.token,
+        ) ?? this.#reach(address),
     );
     for (const each of before) if (!this.#open.includes(each)) each.client.close();
     return this.#open;
@@ -75,6 +80,6 @@ export class CoordinatorClients {
 
   #reach(address: Address): Reached {
     const options = { ...configuredFor(this.#config, address), timeoutMs: this.#config.poll_timeout_ms };
-    return { address, client: new CoordinatorClient(options) };
+    return { address, token: options.token, client: new CoordinatorClient({ ...options, lookup: this.#lookup }) };
   }
 }

@@ -8,3 +8,4 @@ export { mariadbRecovery } from "./mariadb/recovery.ts";
 export { mysqlRecovery } from "./mysql/recovery.ts";
 export { binlogConfiguration } from "./binlog/configuration-source.ts";
 export { persistedIn } from "./mysql/start.ts";
+export { binlogLogin } from "./binlog/replication/login-password.ts";

@@ -256,6 +256,8 @@ export interface Engine {
    * which then fails with `superseded`.
    */
   sync(set: SyncSet, deadlineMs: number): Promise<EngineOutcome>;
+  /** Gives the accounts that acknowledge commits the present password of the replicas' login. PostgreSQL has none. */
+  copyAccounts?(): Promise<EngineOutcome>;
   /** Makes the server keep the log that the other members need, and no more. Runs beside other tasks. Never throws. */
   keepLog(needs: readonly LogNeed[]): void;
   /** The log in a dead server's files; shorter where it ends. Rejects when it cannot be read. */

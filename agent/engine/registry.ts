@@ -19,6 +19,8 @@ import { partsOfOld } from "./postgres/rebuild/parts.ts";
 import type { Rebuilds } from "./carry-out.ts";
 import { Retention } from "./retention.ts";
 import type { EngineName } from "#shared/domain/position.ts";
+import { postgresLogin } from "./postgres/replication/login-password.ts";
+import type { ReplicationLogin } from "./replication-login.ts";
 
 type Factory = (server: ServerConfig, host: string, log: Logger) => Promise<Engine>;
 
@@ -63,6 +65,15 @@ export async function makeBackupDriver(server: ServerConfig, host: string, log: 
     configFile,
     fullEveryMs: server.backup_full_every_ms,
   });
+}
+
+export async function makeReplicationLogin(
+  server: ServerConfig,
+  engine: Engine,
+  { host, log }: { host: string; log: Logger },
+): Promise<ReplicationLogin> {
+  if (server.engine === "postgres") return postgresLogin(optionsOf(server, host, log));
+  return (await binlogEngines()).binlogLogin(binlogOptionsOf(server, host, log), engine, server.engine === "mysql");
 }
 
 export function rebuildsOf(server: ServerConfig, log: Logger): Rebuilds {

@@ -55,6 +55,8 @@ export interface PeerChannelOptions {
   staysConnectedTo?: "all" | "primary";
   /** This agent's coordinator, to which it carries the polls of peers; without it, it carries none. */
   coordinator?: () => Destination;
+  /** Accepted beside the key of the newest reply, while that is being replaced. */
+  otherKeys?: () => readonly string[];
   /** Stores what was learnt for the next start; without it a start knows no peers. */
   book?: AddressBookPort;
   /** Resolves the name of a peer or of the coordinator; the system's resolver by default. */
@@ -127,9 +129,10 @@ export class PeerChannel {
     const carrier = coordinator ? new Carrier(coordinator, lookup) : null;
     const carry = (asker: Socket, head: Buffer): void => (carrier ? carrier.carry(asker, head) : void asker.destroy());
     const copies = new CopyGiver(options.copySource ?? null);
+    const keys = () => (learnt.key === null ? [] : [learnt.key, ...(options.otherKeys?.() ?? [])]);
     const listening = {
       self,
-      key: () => learnt.key,
+      keys,
       nowWallMs,
       handlers,
       copies,

@@ -19,8 +19,8 @@ const CHECK_EVERY_MS = 1_000;
 export interface PeerServerOptions {
   /** This host's name: requests for other hosts are refused. */
   self: string;
-  /** The key of the newest reply; null before the first. */
-  key: () => string | null;
+  /** That of the newest reply comes first. Empty before the first reply. */
+  keys: () => readonly string[];
   nowWallMs: () => number;
   handlers: PeerHandlers;
   copies: CopyGiver;
@@ -92,16 +92,14 @@ function receive(request: IncomingMessage, response: ServerResponse, options: Pe
 
 function tunnel(
   { request, socket, head }: { request: IncomingMessage; socket: Socket; head: Buffer },
-  { self, key, nowWallMs, carry }: PeerServerOptions,
+  { self, keys, nowWallMs, carry }: PeerServerOptions,
 ): void {
   socket.on("error", () => socket.destroy());
   const claim = readClaim(request.headers[SIGNATURE_HEADER]);
-  const held = key();
   const isAuthentic =
     claim !== null &&
-    held !== null &&
     isTimely(claim, self, nowWallMs()) &&
-    isSigned(held, claim, { method: request.method ?? "", path: request.url ?? "", body: "" });
+    keys().some((key) => isSigned(key, claim, { method: request.method ?? "", path: request.url ?? "", body: "" }));
   if (!isAuthentic || request.url !== TUNNEL.path) return refuseTunnel(socket, "401 refused");
   carry(socket, head);
 }
@@ -113,11 +111,11 @@ async function answer(
     claim,
     body,
   }: { request: IncomingMessage; response: ServerResponse; claim: Claim; body: string },
-  { key, handlers, copies, configuration }: PeerServerOptions,
+  { keys, handlers, copies, configuration }: PeerServerOptions,
 ): Promise<void> {
   const { method = "", url: path = "" } = request;
-  const held = key();
-  if (held === null || !isSigned(held, claim, { method, path, body })) return refuse(request, response, 401);
+  const held = keys().find((key) => isSigned(key, claim, { method, path, body }));
+  if (held === undefined) return refuse(request, response, 401);
   if (method === COPY.method && path === COPY.path) return copies.give({ from: claim.from, body }, response);
   if (method === COPY_QUESTION.method && path === COPY_QUESTION.path) return copies.answer(response);
   if (method === CONFIGURATION.method && path === CONFIGURATION.path)

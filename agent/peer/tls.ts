@@ -9,7 +9,6 @@ import { connect, createSecureContext, createServer, type SecureContext, type TL
 
 /** OpenSSL takes a pre-shared key only for a cipher with SHA-256. With one curve on both sides no handshake needs a second try. */
 const PROTOCOL = { minVersion: "TLSv1.3", ciphers: "TLS_AES_128_GCM_SHA256", ecdhCurve: "prime256v1" } as const;
-const IDENTITY = "interrex";
 /** The first byte of a TLS handshake. No HTTP request begins with it. */
 const HANDSHAKE = 0x16;
 
@@ -21,6 +20,11 @@ function sharedKey(peerKey: string, listener: string): Buffer {
     .digest();
 }
 
+/** Says which of two keys a connection uses. Agents of earlier versions neither send nor read that. */
+function identityOf(peerKey: string): string {
+  return `interrex ${createHmac("sha256", peerKey).update("interrex-peer-identity-1").digest("hex").slice(0, 16)}`;
+}
+
 /** Rejects, and closes the connection, unless the other end has proved that it holds the key for `to`. */
 export function secure(socket: Socket, { to, key }: { to: string; key: string }): Promise<TLSSocket> {
   // No authority is trusted: a certificate must not take the key's place.
@@ -29,7 +33,7 @@ export function secure(socket: Socket, { to, key }: { to: string; key: string })
     socket,
     secureContext: clientContext,
     rejectUnauthorized: true,
-    pskCallback: () => ({ identity: IDENTITY, psk: sharedKey(key, to) }),
+    pskCallback: () => ({ identity: identityOf(key), psk: sharedKey(key, to) }),
     checkServerIdentity: (_, { raw }) => (raw ? new Error("a certificate instead of the peer key") : undefined),
   });
   return new Promise((resolve, reject) => {
@@ -44,7 +48,8 @@ export function secure(socket: Socket, { to, key }: { to: string; key: string })
 
 export interface Accepting {
   self: string;
-  key: () => string | null;
+  /** The key in use comes first. */
+  keys: () => readonly string[];
   /** For the first byte and the whole handshake, however slowly they trickle in. */
   timeoutMs: number;
   /** Takes a connection on which HTTP follows, encrypted or not. */
@@ -52,10 +57,10 @@ export interface Accepting {
 }
 
 /** Returns the listener for new connections. It tells TLS from the plain HTTP of older agents by the first byte. */
-export function acceptBoth({ self, key, timeoutMs, serve }: Accepting): (socket: Socket) => void {
-  const pskCallback = (): Buffer | null => {
-    const held = key();
-    return held === null ? null : sharedKey(held, self);
+export function acceptBoth({ self, keys, timeoutMs, serve }: Accepting): (socket: Socket) => void {
+  const pskCallback = (_: TLSSocket, identity: string): Buffer | null => {
+    const held = keys().find((key) => identityOf(key) === identity) ?? keys()[0];
+    return held === undefined ? null : sharedKey(held, self);
   };
   const handshakes = createServer({ ...PROTOCOL, pskCallback }, (secured) => {
     clearTimeout(timers.get(addressOf(secured)));

@@ -29,6 +29,7 @@ import { WATCH } from "./watch.ts";
 import { WEBHOOK } from "./webhook.ts";
 import { BACKUP, BACKUPS } from "./backups.ts";
 import { SITE } from "./site.ts";
+import { ROTATE } from "./rotate.ts";
 
 /** In the order of the help text. */
 export const COMMANDS: readonly CommandSpec[] = [
@@ -64,6 +65,7 @@ export const COMMANDS: readonly CommandSpec[] = [
   TAKEOVER,
   CREATE,
   TOKEN,
+  ROTATE,
   WEBHOOK,
   EXPERT,
   AGENT,

@@ -1,65 +1,114 @@
 /**
- * The coordinator's own CA. It is kept in the data folder, so a backup or a move carries it. The server's certificate and key are
- * only in memory: each start and each renewal makes new ones, for the names that the host has then.
+ * The coordinator's own CA, and the server's certificate that it signs. Both are kept in the data folder. A backup or a move
+ * carries the CA.
  */
 import { createPrivateKey, X509Certificate, type KeyObject } from "node:crypto";
 import { existsSync, readFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { join } from "node:path";
+import { certificatesIn } from "#shared/net/certificates.ts";
 import { ownAddresses, ownNames } from "#shared/net/own-names.ts";
 import { AUTHORITY_FILE } from "#shared/net/seed.ts";
-import { CA_FILE, type Identity } from "#shared/net/served.ts";
-import { issueAuthority, issuerOf, issueServer, newKey, pemOf, publicPartOf } from "#shared/x509/issue.ts";
+import { CA_FILE, type Identity, isValidNow } from "#shared/net/served.ts";
+import type { OwnSecretsChange } from "#shared/protocol/rotation.ts";
+import { AUTHORITY_TITLE, newAuthority } from "#shared/x509/authority.ts";
+import { issuerOf, issueServer, newKey, pemOf, publicPartOf } from "#shared/x509/issue.ts";
 import { CannotStart, textOf } from "./config.ts";
 import { writeWhole } from "./whole-file.ts";
 
 const DAY_MS = 86_400_000;
-const AUTHORITY_MS = 30 * 365 * DAY_MS;
-const SERVER_MS = 365 * DAY_MS;
-/** Hosts whose clocks are behind must accept the certificates too. */
-const BACKDATED_MS = 30 * DAY_MS;
+/** Hosts whose clocks are behind must accept it too. Apple's systems accept at most 825 days in all. */
+const SERVER_MS = { backdated: 365 * DAY_MS, ahead: 365 * DAY_MS, renewedBefore: 90 * DAY_MS };
+/** The server's key and certificate. */
+const SERVER_FILE = "server.pem";
 
-const TITLE = "Interrex CA";
-
-export interface Authority {
+interface Keyed {
   key: KeyObject;
   certificate: X509Certificate;
 }
 
+function keyedIn(text: string): Keyed {
+  return { key: createPrivateKey(text), certificate: new X509Certificate(text) };
+}
+
 /** Reads the CA of `folder`, or creates it. Throws `CannotStart`. */
-export function authorityOf(folder: string): Authority {
+function authorityOf(folder: string): Keyed {
   // One file holds key and certificate, so a crash leaves both or neither.
   const [secret, published] = [join(folder, AUTHORITY_FILE), join(folder, CA_FILE)];
   const remedy = `restore it from a copy. For a new CA, which no agent trusts yet, delete ca-key.pem and ${CA_FILE}`;
   if (!existsSync(secret)) {
     if (existsSync(published)) throw new CannotStart(`${secret} is missing: ${remedy}`);
-    const key = newKey();
-    const certificate = issueAuthority(issuerOf(key, TITLE), {
-      fromMs: Date.now() - BACKDATED_MS,
-      untilMs: Date.now() + AUTHORITY_MS,
-    });
-    writeWhole(secret, pemOf(key) + certificate, { isNew: true });
+    writeWhole(secret, newAuthority(Date.now()), { isNew: true });
   }
-  let authority: Authority;
+  let authority: Keyed;
   try {
-    const text = readFileSync(secret, "utf8");
-    authority = { key: createPrivateKey(text), certificate: new X509Certificate(text) };
+    authority = keyedIn(readFileSync(secret, "utf8"));
   } catch (error) {
     throw new CannotStart(`${secret} cannot be read (${(error as NodeJS.ErrnoException).code}): ${remedy}`);
   }
+  // During a rotation the file has two.
   const pem = authority.certificate.toString();
-  if (textOf(published) !== pem.trim()) writeWhole(published, pem, { isNew: false });
+  if (!textOf(published).includes(pem.trim())) writeWhole(published, pem, { isNew: false });
   return authority;
 }
 
-/** A new certificate for this host and for `more` names. The CA's is sent along, for hosts that join. */
-export function issueIdentity(authority: Authority, more: readonly string[]): Identity {
-  const validity = { fromMs: Date.parse(authority.certificate.validFrom), untilMs: Date.now() + SERVER_MS };
+/** Returns the former CA, if it was replaced. Throws, and changes nothing, unless ca.pem would have the CA that signs. */
+export function replaceAuthority(folder: string, { trusted, authority }: OwnSecretsChange): string | null {
+  const [secret, published] = [join(folder, AUTHORITY_FILE), join(folder, CA_FILE)];
+  const former = textOf(secret);
+  const { key, certificate } = keyedIn(authority ?? former);
+  if (!certificate.ca || !certificate.checkPrivateKey(key) || key.asymmetricKeyDetails?.namedCurve !== "prime256v1")
+    throw new Error("authority: this is not the key and the certificate of a CA: `rex rotate ca` makes one");
+  const certificates = certificatesIn(trusted ?? textOf(published));
+  if (!certificates.some(({ raw }) => raw.equals(certificate.raw)))
+    throw new Error("trusted: the CA that signs is not among them: type `rex rotate ca` again");
+  if (trusted !== undefined) writeWhole(published, certificates.join(""), { isNew: false });
+  if (authority === undefined || authority.trim() === former) return null;
+  writeWhole(secret, authority, { isNew: false });
+  return former;
+}
+
+/**
+ * A certificate for this host and for `more` names. The CA's is sent along, for hosts that join. It stays the same as long as it
+ * can, because a browser's exception is for one certificate. Its key changes only with the CA. Throws `CannotStart`.
+ */
+export function issueIdentity(folder: string, more: readonly string[]): Identity {
+  const authority = authorityOf(folder);
   const all = [...more, ...ownNames(), ...ownAddresses()].map((name) => name.toLowerCase());
   const names = all.filter((name) => !["0.0.0.0", "::"].includes(name) && (isIP(name) > 0 || /^[\w*.-]+$/.test(name)));
-  const key = newKey();
-  const server = { name: "Interrex coordinator", publicKey: publicPartOf(key) };
-  const certificate = issueServer(issuerOf(authority.key, TITLE), server, [...new Set(names)], validity);
-  const chain = [new X509Certificate(certificate), authority.certificate];
+  const kept = keptServer(folder, authority);
+  const key = kept?.key ?? newKey();
+  const fromMs = Math.max(Date.parse(authority.certificate.validFrom), Date.now() - SERVER_MS.backdated);
+  const fresh = new X509Certificate(
+    issueServer(
+      issuerOf(authority.key, AUTHORITY_TITLE),
+      { name: "Interrex coordinator", publicKey: publicPartOf(key) },
+      [...new Set(names)],
+      { fromMs, untilMs: Date.now() + SERVER_MS.ahead },
+    ),
+  );
+  const certificate = kept && isAsGood(kept.certificate, fresh) ? kept.certificate : fresh;
+  try {
+    if (certificate === fresh) writeWhole(join(folder, SERVER_FILE), pemOf(key) + fresh.toString(), { isNew: false });
+  } catch {
+    // On a full disk it is served from memory.
+  }
+  const chain = [certificate, authority.certificate];
   return { cert: chain.join(""), key: pemOf(key), chain };
+}
+
+function keptServer(folder: string, authority: Keyed): Keyed | null {
+  try {
+    const kept = keyedIn(textOf(join(folder, SERVER_FILE)));
+    const isSound =
+      kept.certificate.verify(authority.certificate.publicKey) && kept.certificate.checkPrivateKey(kept.key);
+    return isSound ? kept : null;
+  } catch {
+    return null;
+  }
+}
+
+function isAsGood(kept: X509Certificate, fresh: X509Certificate): boolean {
+  const lasts = Date.parse(kept.validTo) - Date.now() > SERVER_MS.renewedBefore;
+  return kept.subjectAltName === fresh.subjectAltName && isValidNow(kept) && lasts;
 }

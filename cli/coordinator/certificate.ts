@@ -1,7 +1,7 @@
 /** The certificate that the coordinator shows, and its renewal. Open connections are not affected by one. */
 import { createSecureContext, type SecureContext } from "node:tls";
 import { isValidNow, readIdentity, type Identity, type TlsOptions } from "#shared/net/served.ts";
-import { authorityOf, issueIdentity } from "./authority.ts";
+import { issueIdentity } from "./authority.ts";
 import { CannotStart } from "./config.ts";
 import type { Log } from "./log.ts";
 
@@ -12,7 +12,7 @@ const ISSUE_EVERY_MS = 3_600_000;
 export class ServedCertificate {
   readonly #load: () => Identity;
   readonly #log: Log;
-  readonly #isOwn: boolean;
+  readonly isOwn: boolean;
   #identity: Identity;
   #complaint = "";
   context: SecureContext;
@@ -20,16 +20,16 @@ export class ServedCertificate {
   /** Throws `CannotStart`. */
   constructor(folder: string, { files, names }: TlsOptions, log: Log) {
     if (files) this.#load = () => readIdentity(files);
-    else this.#load = issueIdentity.bind(null, authorityOf(folder), names);
+    else this.#load = () => issueIdentity(folder, names);
     this.#log = log;
-    this.#isOwn = files === null;
+    this.isOwn = files === null;
     try {
       this.#identity = this.#load();
     } catch (error) {
       throw new CannotStart((error as Error).message);
     }
     this.context = createSecureContext(this.#identity);
-    setInterval(() => this.renew(false), this.#isOwn ? ISSUE_EVERY_MS : READ_FILES_EVERY_MS).unref();
+    setInterval(() => this.renew(false), this.isOwn ? ISSUE_EVERY_MS : READ_FILES_EVERY_MS).unref();
   }
 
   /** The root of its chain, as PEM; null if that is left to the public CAs. */
@@ -41,7 +41,7 @@ export class ServedCertificate {
   renew(isAsked: boolean): void {
     try {
       const next = this.#load();
-      const isNews = isAsked || (!this.#isOwn && next.cert !== this.#identity.cert);
+      const isNews = isAsked || (!this.isOwn && next.cert !== this.#identity.cert);
       if (!isValid(next) && isValid(this.#identity)) {
         throw new Error(`the new one is valid only from ${next.chain[0]?.validFrom} to ${next.chain[0]?.validTo}`);
       }

@@ -17,6 +17,8 @@ export interface ServeOptions {
   logFormat?: LogFormat;
   /** A name, and so safe in the configuration. */
   site?: string;
+  /** Where the process that owns the folder listens, on loopback. */
+  keeperPort?: number;
 }
 
 /** Neither limits how much the coordinator can hold. */
@@ -45,9 +47,14 @@ export function capnpConfig({
   allowInsecureWebhooks,
   logFormat,
   site = "",
+  keeperPort,
 }: ServeOptions): string {
   const reachable = allowInsecureWebhooks ? '["public", "private"]' : '["public"]';
   const address = hostAndPort(host, port);
+  const keeper = keeperPort && {
+    service: `(name = "keeper", external = (address = "127.0.0.1:${keeperPort}", http = ())),`,
+    bindings: '(name = "KEEPER", service = "keeper"), (name = "KEEPER_KEY", fromEnvironment = "COORDINATOR_KEEPER"),',
+  };
   return `using Workerd = import "/workerd/workerd.capnp";
 
 const config :Workerd.Config = (
@@ -55,6 +62,7 @@ const config :Workerd.Config = (
     (name = "main", worker = .main),
     (name = "internet", network = (allow = ${reachable}, tlsOptions = (trustBrowserCas = true))),
     (name = "objects", disk = (path = ${JSON.stringify(objects)}, writable = true)),
+    ${keeper ? keeper.service : ""}
   ],
   sockets = [(name = "http", address = ${JSON.stringify(address)}, http = (), service = "main")],
   v8Flags = ${JSON.stringify(V8_FLAGS)},
@@ -72,6 +80,8 @@ const main :Workerd.Worker = (
     (name = "SITE", text = "${site}"),
     (name = "LOG_FORMAT", text = "${logFormat ?? "off"}"),
     (name = "ADMIN_TOKEN", fromEnvironment = "REX_ADMIN_TOKEN"),
+    (name = "OTHER_ADMIN_TOKEN", fromEnvironment = "COORDINATOR_OTHER_TOKEN"),
+    ${keeper ? keeper.bindings : ""}
     (name = "AUTHORITY", fromEnvironment = "COORDINATOR_CA"),
     (name = "SECRET", fromEnvironment = "REX_SECRET"),
   ],

@@ -6,6 +6,7 @@
  *   DIR/coordinator.json  the process that serves the folder, or did last
  *   DIR/objects/          the dataservices' databases
  *   DIR/ca.pem            with --tls: the certificate of its own CA, and in ca-key.pem its key
+ *   DIR/server.pem        with that CA: the server's key and certificate
  *   DIR/standby.json      with --standby: the addresses of both coordinators
  *
  * If this process is killed with SIGKILL, workerd continues serving, because the primary's lease must not depend on a
@@ -36,6 +37,7 @@ import { StandbyLink } from "./standby.ts";
 import { makeFolder, makeLock, writeWhole } from "./whole-file.ts";
 import { goAhead, isLocked, serve, stop, type Serving } from "./workerd.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
+import { type Keeper, openKeeper } from "./keeper.ts";
 
 const START_MS = 15_000;
 const BUILD_MS = 120_000;
@@ -57,6 +59,14 @@ export interface CoordinatorOptions {
   seed?: Seed | undefined;
 }
 
+interface Place {
+  host: string;
+  port: number;
+  logFormat: LogFormat;
+  site: string;
+  keeper: Keeper;
+}
+
 /** Opens the public port in front of workerd's. */
 type OpenFront = (innerPort: number) => Promise<Front>;
 
@@ -70,7 +80,6 @@ export async function coordinatorMain(options: CoordinatorOptions): Promise<numb
   let certificate: ServedCertificate | null = null;
   if (options.tls) process.on("SIGHUP", () => certificate?.renew(true));
   const ending = new AbortController();
-  setMaxListeners(0, ending.signal);
   try {
     const secrets = await prepare(folder, options);
     const logFormat = formatFor(options.logFormat ?? "text");
@@ -79,15 +88,27 @@ export async function coordinatorMain(options: CoordinatorOptions): Promise<numb
     const served = (certificate = options.tls ? new ServedCertificate(folder, tls, logIn(logFormat)) : null);
     const onHttp = servesHttp ? noteHttpClients(folder) : null;
     const open = served && ((innerPort: number) => openFront({ host, port, innerPort, certificate: served, onHttp }));
-    const pair = readPair(folder, served?.ca ?? null);
+    // A damaged file is refused before workerd starts.
+    readPair(folder, null);
+    let relink = (): void => {};
+    const log = logIn(logFormat);
+    const keeper = await openKeeper({ folder, secrets, certificate: served, onChange: () => relink(), log });
     const { child, front, innerUrl } = await start(
       folder,
-      { host, port, logFormat, site: options.site ?? "", open },
+      { host, port, logFormat, site: options.site ?? "", open, keeper },
       secrets,
     );
     staySmall();
-    const { adminToken } = secrets;
-    if (pair) void new StandbyLink({ pair, innerUrl, adminToken, log: logIn(logFormat), signal: ending.signal }).run();
+    let link = new AbortController();
+    relink = () => {
+      link.abort();
+      link = new AbortController();
+      setMaxListeners(0, link.signal);
+      const [pair, { adminToken }] = [readPair(folder, served?.ca ?? null), secrets];
+      if (pair) void new StandbyLink({ pair, innerUrl, adminToken, log, signal: link.signal }).run();
+    };
+    relink();
+    ending.signal.addEventListener("abort", () => link.abort());
     void signal.asked.then(() => ending.abort());
     return await untilEnd(child, folder, signal.asked).finally(front?.close);
   } catch (error) {
@@ -120,17 +141,11 @@ async function prepare(folder: string, { host, port, tls, seed }: CoordinatorOpt
 /** Spec: ID-8 */
 async function start(
   folder: string,
-  {
-    host,
-    port,
-    logFormat,
-    site,
-    open,
-  }: { site: string; host: string; port: number; logFormat: LogFormat; open: OpenFront | null },
+  { host, port, open, ...more }: Place & { open: OpenFront | null },
   secrets: Secrets,
 ): Promise<{ child: ChildProcess; front: Front | undefined; innerUrl: string }> {
   const inner = open ? { host: "127.0.0.1", port: 0 } : { host, port };
-  const { child, port: innerPort } = await serveFromScratch(folder, { ...inner, logFormat, site }, secrets);
+  const { child, port: innerPort } = await serveFromScratch(folder, { ...inner, ...more }, secrets);
   const innerUrl = `http://${hostAndPort(inner.host, innerPort)}`;
   let url = innerUrl;
   let front: Front | undefined;
@@ -165,21 +180,19 @@ async function mustAnswer(url: string): Promise<void> {
 }
 
 /** Starts workerd with its configuration and the bundle in a temporary folder: it reads both only at its start. */
-async function serveFromScratch(
-  folder: string,
-  at: { host: string; port: number; logFormat: LogFormat; site: string },
-  secrets: Secrets,
-): Promise<Serving> {
+async function serveFromScratch(folder: string, { keeper, ...at }: Place, secrets: Secrets): Promise<Serving> {
   const scratch = mkdtempSync(join(tmpdir(), "rex-coordinator-"));
   try {
     copyFileSync(BUNDLE, join(scratch, "worker.js"));
     const allowInsecureWebhooks = process.env[ALLOW_INSECURE_WEBHOOKS] === "true";
     const objects = join(folder, "objects");
-    const options = { ...at, objects, place: placeOf(objects), allowInsecureWebhooks };
+    const options = { ...at, objects, place: placeOf(objects), allowInsecureWebhooks, keeperPort: keeper.port };
     writeFileSync(join(scratch, "config.capnp"), capnpConfig(options));
     return await serve(join(scratch, "config.capnp"), join(folder, "lock"), {
       secrets: {
         REX_ADMIN_TOKEN: secrets.adminToken,
+        COORDINATOR_OTHER_TOKEN: secrets.otherAdminToken ?? "",
+        COORDINATOR_KEEPER: keeper.key,
         REX_SECRET: secrets.secret,
         COORDINATOR_CA: textOf(join(folder, AUTHORITY_FILE)),
       },

@@ -18,6 +18,8 @@ const MIN_LENGTH = 16;
 
 export interface Secrets {
   adminToken: string;
+  /** Also accepted, during a rotation. */
+  otherAdminToken?: string | undefined;
   secret: string;
   /** Where an operator finds the administrator's token. */
   adminTokenIn: string;
@@ -26,8 +28,11 @@ export interface Secrets {
 interface StoredSecrets {
   /** Missing if the environment provides it. */
   adminToken?: string;
+  otherAdminToken?: string | undefined;
   secret?: string;
   secretFingerprint: string;
+  /** The fingerprints of former tokens and CAs, which an old backup must not bring back. */
+  retired?: string[];
 }
 
 type Given = Partial<Record<"REX_ADMIN_TOKEN" | "REX_SECRET", string | undefined>>;
@@ -67,7 +72,29 @@ export function secretsOf(folder: string, given: Given): Secrets {
       `REX_ADMIN_TOKEN is not set and ${path} keeps none, because it was given at the first start: give one`,
     );
   }
-  return { adminToken, secret, adminTokenIn: given.REX_ADMIN_TOKEN === undefined ? path : "REX_ADMIN_TOKEN" };
+  if (given.REX_ADMIN_TOKEN !== undefined) return { adminToken, secret, adminTokenIn: "REX_ADMIN_TOKEN" };
+  return {
+    adminToken,
+    secret,
+    adminTokenIn: path,
+    ...(kept.otherAdminToken && { otherAdminToken: kept.otherAdminToken }),
+  };
+}
+
+/** Stores the tokens that are accepted from now on, and changes `secrets`. Throws `CannotStart`. */
+export function replaceAdminTokens(folder: string, secrets: Secrets, tokens: string[]): void {
+  const [adminToken = secrets.adminToken, otherAdminToken] = tokens;
+  const former = [secrets.adminToken, secrets.otherAdminToken ?? []].flat().filter((token) => !tokens.includes(token));
+  retire(folder, former, { adminToken, otherAdminToken });
+  Object.assign(secrets, { adminToken, otherAdminToken });
+}
+
+/** Throws `CannotStart`. */
+export function retire(folder: string, former: string[], change: Partial<StoredSecrets> = {}): void {
+  const path = join(folder, SECRETS_FILE);
+  const kept = read(path);
+  const retired = [...(kept.retired ?? []), ...former.map(secretFingerprint)];
+  writeWhole(path, `${JSON.stringify({ ...kept, ...change, retired }, null, 2)}\n`, { isNew: false });
 }
 
 function create(path: string, given: Given): StoredSecrets {

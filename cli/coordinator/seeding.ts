@@ -1,11 +1,13 @@
-/** What `--from` and `--standby` write into the data folder. Both functions throw `CannotStart`. */
+/** What `--from` and `--standby` write into the data folder. The functions throw `CannotStart`. */
+import { rmSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
 import type { Pair } from "#shared/domain/standby.ts";
-import { type Seed, seedFiles, STANDBY_FILE, type StandbyFile, whyNoPair } from "#shared/net/seed.ts";
+import { isRetired, type Seed, seedFiles, STANDBY_FILE, type StandbyFile, whyNoPair } from "#shared/net/seed.ts";
 import { zAddress } from "#shared/protocol/wire.ts";
 import { CannotStart, textOf } from "./config.ts";
 import { writeWhole } from "./whole-file.ts";
+import { certificatesIn, fingerprintOf, renewedCa } from "#shared/net/certificates.ts";
 
 const zStandbyFile = z.object({
   id: z.int(),
@@ -17,7 +19,10 @@ const zStandbyFile = z.object({
 export function seedFolder(folder: string, seed: Seed, url: string): void {
   const obstacle = seed.standby && whyNoPair(url, seed.standby.other);
   if (obstacle) throw new CannotStart(obstacle);
-  const files = seedFiles(seed, (name) => textOf(join(folder, name)) || null);
+  const read = (name: string): string | null => textOf(join(folder, name)) || null;
+  // The same command line at the next start must not undo a rotation.
+  if (isRetired(seed.adminToken, read)) return;
+  const files = seedFiles(seed, read);
   if (!files)
     throw new CannotStart(`${folder} belongs to a coordinator with another secret: give --data an empty folder`);
   // The same command line at the next start must not undo `remove-standby`.
@@ -38,4 +43,17 @@ export function readPair(folder: string, ca: string | null): Pair | null {
   } catch {
     throw new CannotStart(`${path} is damaged: delete it, and set the standby up again`);
   }
+}
+
+export function forgetPair(folder: string): void {
+  rmSync(join(folder, STANDBY_FILE), { force: true });
+}
+
+/** The other coordinator has the same CA, so `trusted` takes the place of what was in ca.pem `before`. */
+export function retrustPair(folder: string, { before, trusted }: { before: string; trusted: string }): void {
+  const pair = readPair(folder, null);
+  if (!pair?.other.ca) return;
+  const ca = renewedCa(pair.other.ca, { ca: trusted, replaces: certificatesIn(before).map(fingerprintOf) });
+  const file: StandbyFile = { id: pair.id, url: pair.own.url, other: { ...pair.other, ca } };
+  writeWhole(join(folder, STANDBY_FILE), JSON.stringify(file), { isNew: false });
 }

@@ -50,8 +50,9 @@ export function renderOperationWhole(operation: OperationStatus): string {
 }
 
 /** `k1 agent db1 2025-01-27 13:51:23.042 UTC`: an agent's token with its host, a person's with its label. */
-export function renderToken({ id, kind, host, label, createdWallMs }: TokenLine): string {
-  return [plain(id), kind, plain(host ?? label ?? "-"), logTime(createdWallMs)].join(" ");
+export function renderToken({ id, kind, host, label, createdWallMs, expiresWallMs }: TokenLine): string {
+  const expiry = expiresWallMs === undefined ? [] : ["expires", logTime(expiresWallMs)];
+  return [plain(id), kind, plain(host ?? label ?? "-"), logTime(createdWallMs), ...expiry].join(" ");
 }
 
 /** `w1 https://example.com/hook all 2025-01-27 13:51:23.042 UTC`: the third word is the kinds of events, or the template. */

@@ -22,6 +22,7 @@ import type { BackupReport } from "./backup.ts";
 import type { JobOrders, JobRuns } from "./jobs.ts";
 import type { ConfigOrder, ConfigReport } from "./server-config.ts";
 import type { ProfileOrder, ProfileReport } from "./server-profile.ts";
+import type { SecretsOrder, SecretsReport } from "./secrets.ts";
 
 /** Where clients and replicas reach a server. */
 export interface Endpoint {
@@ -327,6 +328,8 @@ export interface Poll {
   unansweredMs?: number | undefined;
   /** The `id` of the coordinators' addresses that this host has stored; protocol version 3. */
   coordinatorsId?: number | undefined;
+  /** What it has made of `Reply.secrets`; protocol version 4. */
+  secrets?: SecretsReport | undefined;
   /** `stop` stands until the next start or boot, `start` until the server runs. Protocol version 3. */
   hostOrder?: HostOrder | undefined;
   /** Protocol version 3. */
@@ -547,6 +550,8 @@ export interface Reply {
   /** The other agents that can be reached, and the key that all of them share. */
   peers: Peer[];
   peerKey: string;
+  /** The secrets that the host is to hold, until it has confirmed them; protocol version 4. */
+  secrets?: SecretsOrder | undefined;
   /**
    * Absent from a coordinator that never took over; protocol version 3. One that does not decide yet gives no lease, no
    * command and no route, and what it says of policy and version does not count.

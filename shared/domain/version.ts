@@ -31,6 +31,7 @@
  *   A reply asks for the server's configuration (`ProfileOrder`), and a poll has its digest, or all of it (`ProfileReport`).
  *   A reply orders a trial or a change of the server's configuration (`ConfigOrder`), and a poll names its version (`ConfigReport`).
  *   A poll says what a host that replaces its own takes over (`AgentKeys`).
+ *   A reply gives a host new secrets (`SecretsOrder`), and a poll confirms them (`SecretsReport`).
  */
 export const PROTOCOL_VERSION = 4;
 export const OLDEST_PROTOCOL_VERSION = 1;

@@ -2,6 +2,7 @@
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import type { DetailedPeerCertificate } from "node:tls";
+import type { Trust } from "../domain/secrets.ts";
 import { dial } from "./dial.ts";
 import { secure, type Way } from "./way.ts";
 
@@ -18,6 +19,14 @@ export function certificatesIn(pem: string): X509Certificate[] {
 /** SHA-256 of a certificate, as 64 hexadecimal digits. */
 export function fingerprintOf({ fingerprint256 }: X509Certificate): string {
   return fingerprint256.replaceAll(":", "").toLowerCase();
+}
+
+/** What to trust in place of the certificates in `ca`, after a rotation. Those of other CAs stay. */
+export function renewedCa(ca: string, trust: Trust | undefined): string {
+  if (!trust) return ca;
+  const all = certificatesIn(ca);
+  const others = all.filter((each) => !trust.replaces.includes(fingerprintOf(each)));
+  return others.length === all.length ? ca : others.join("") + trust.ca;
 }
 
 export interface Handshake {

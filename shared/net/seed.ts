@@ -27,15 +27,23 @@ export function secretFingerprint(secret: string): string {
 
 /** The files that the folder needs, by name; null if it belongs to another coordinator. `read` gives null for a missing file. */
 export function seedFiles(
-  { secret, adminToken, authority }: Seed,
+  { secret, adminToken, authority, standby }: Seed,
   read: (name: string) => string | null,
 ): Record<string, string> | null {
   const fingerprint = secretFingerprint(secret);
   if (read(SECRETS_FILE)?.includes(fingerprint) === false) return null;
-  return {
-    [SECRETS_FILE]: `${JSON.stringify({ adminToken, secret, secretFingerprint: fingerprint }, null, 2)}\n`,
-    ...(authority !== null && read(AUTHORITY_FILE) === null && { [AUTHORITY_FILE]: authority }),
-  };
+  const secrets = `${JSON.stringify({ adminToken, secret, secretFingerprint: fingerprint }, null, 2)}\n`;
+  const isTokenKept =
+    isRetired(adminToken, read) ||
+    [secret, adminToken].every((text) => read(SECRETS_FILE)?.includes(JSON.stringify(text)));
+  // A standby that was away in a rotation has the old CA.
+  const isCaTaken = authority !== null && (read(AUTHORITY_FILE) === null || (standby && !isRetired(authority, read)));
+  return { ...(!isTokenKept && { [SECRETS_FILE]: secrets }), ...(isCaTaken && { [AUTHORITY_FILE]: authority }) };
+}
+
+/** Whether a rotation in this folder has replaced this token or CA. */
+export function isRetired(text: string, read: (name: string) => string | null): boolean {
+  return read(SECRETS_FILE)?.includes(secretFingerprint(text.trim())) === true;
 }
 
 /** Why agents could not use these two addresses; null if they can. */

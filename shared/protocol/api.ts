@@ -453,6 +453,8 @@ export const zToken = z.strictObject({
   host: zName.nullable(),
   label: z.string().nullable(),
   createdWallMs: z.number(),
+  /** Of a join line that no agent has used yet. */
+  expiresWallMs: z.number().optional(),
 });
 export const zTokens = z.strictObject({ tokens: z.array(zToken) });
 /** The answer to the creation of a token. Its text is shown only here. */

@@ -30,6 +30,7 @@ import { MAX_CHECK } from "../domain/host-check.ts";
 import { JOB_KINDS, MAX_JOB_TEXT } from "../domain/jobs.ts";
 import { zConfigOrder, zConfigReport } from "./config.ts";
 import { zProfileOrder, zProfileReport } from "./server-profile.ts";
+import { zSecretsOrder, zSecretsReport } from "./rotation.ts";
 
 export const zName = z.string().regex(NAME_PATTERN, { error: `must be ${NAME_RULE}` });
 const zCount = z.int().min(0);
@@ -378,6 +379,7 @@ export const zPoll = z.strictObject({
   unansweredMs: zCount.optional(),
   /** The `id` of the coordinators' addresses that this host has stored; protocol version 3. */
   coordinatorsId: zCount.optional(),
+  secrets: zSecretsReport.optional(),
   /** What the host's service manager is doing with the server; protocol version 3. */
   hostOrder: z.enum(["stop", "start"]).optional(),
   rebuild: zRebuildReport.optional(),
@@ -562,6 +564,8 @@ export const zReply = z.strictObject({
   call: z.array(zName).max(200),
   peers: z.array(z.strictObject({ host: zName, endpoint: zEndpoint })).max(200),
   peerKey: z.string().max(128),
+  /** The secrets that the host is to hold; protocol version 4. */
+  secrets: zSecretsOrder.optional(),
   /** Absent from a coordinator that never took over; protocol version 3. */
   installation: zInstallation.extend({ decides: z.boolean() }).optional(),
   coordinators: zCoordinators.optional(),

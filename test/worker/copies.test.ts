@@ -125,7 +125,8 @@ describe("a backup", () => {
     await foundedService();
     await pair();
     const whole = await give();
-    const { answered_requests: _answers, deliveries: _deliveries, problems: _problems, ...tables } = whole.tables;
+    const { answered_requests: _answers, deliveries: _deliveries, problems: _problems, ...rest } = whole.tables;
+    const { keyring: _keyring, tokens: _tokens, ...tables } = rest;
     await forget();
     expect(await (await take({ ...whole, migration: 4, tables }, "restore")).json()).toMatchObject({
       role: "taking-over",

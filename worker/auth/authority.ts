@@ -1,10 +1,11 @@
-/** The CA of a dataservice, which signs the certificates of its connectors. Nothing of it is stored (decision 0082). */
+/** The CA of a dataservice, which signs the certificates of its connectors. Its key is not stored (decision 0082). */
 import { createHash, createPublicKey } from "node:crypto";
 import type { AuthorityCertificate, CertificateRequest } from "#shared/protocol/certificates.ts";
 import { derivedCertificate, derivedIssuer } from "#shared/x509/derived.ts";
 import { issueServer } from "#shared/x509/issue.ts";
 import { refuse, type Answer } from "../answer.ts";
 import type { Macs } from "./mac.ts";
+import { type Keyring, seedOf } from "./keyring.ts";
 
 const TITLE = "Interrex dataservice CA";
 const DAY_MS = 86_400_000;
@@ -15,16 +16,22 @@ const BACKDATED_MS = 7 * DAY_MS;
 /** The SubjectPublicKeyInfo of a P-256 key: the algorithm, and an uncompressed point. */
 const P256_KEY = /^3059301306072a8648ce3d020106082a8648ce3d03010703420004[0-9a-f]{128}$/;
 
-export function authorityCertificate(macs: Macs, dataservice: string): AuthorityCertificate {
-  const certificate = derivedCertificate(macs.authoritySeed(dataservice), TITLE);
+/** The next CA follows the present one, as soon as it is announced. */
+export function authorityCertificate(macs: Macs, dataservice: string, keyring: Keyring): AuthorityCertificate {
+  const seeds = new Set([
+    keyring.seeds["connector-ca"],
+    ...(keyring.announcedSeed === null ? [] : [keyring.announcedSeed]),
+  ]);
+  const all = [...seeds].map((seed) => derivedCertificate(macs.authoritySeed(dataservice, seed), TITLE));
+  const [certificate = ""] = all;
   const encoded = Buffer.from(certificate.replaceAll(/-----[A-Z ]+-----|\n/g, ""), "base64");
-  return { certificate, fingerprint: createHash("sha256").update(encoded).digest("hex") };
+  return { certificate: all.join(""), fingerprint: createHash("sha256").update(encoded).digest("hex") };
 }
 
 /** As PEM. */
 export function connectorCertificate(
   macs: Macs,
-  { dataservice, host, wallMs }: { dataservice: string; host: string; wallMs: number },
+  { dataservice, host, wallMs, keyring }: { dataservice: string; host: string; wallMs: number; keyring: Keyring },
   request: CertificateRequest,
 ): Answer<string> {
   const publicKey = Buffer.from(request.publicKey, "base64");
@@ -34,7 +41,7 @@ export function connectorCertificate(
       "publicKey: this is no P-256 key: send its SubjectPublicKeyInfo as DER, in base64",
     );
   }
-  const issuer = derivedIssuer(macs.authoritySeed(dataservice), TITLE);
+  const issuer = derivedIssuer(macs.authoritySeed(dataservice, seedOf(keyring, "connector-ca")), TITLE);
   // With its space the common name is no host's name, for clients that compare it.
   const connector = { name: `connector ${host}`, publicKey };
   const validity = { fromMs: wallMs - BACKDATED_MS, untilMs: wallMs + VALID_MS };

@@ -17,8 +17,10 @@ type Purpose =
   | "installation"
   | "replication"
   | "copy"
-  | "connector-ca";
+  | "connector-ca"
+  | "label";
 
+/** A `seed` is what a rotation has added to a key. */
 export interface Macs {
   /** The MAC of a token's public part: the last 24 digits of its text. */
   token(publicPart: string): string;
@@ -33,11 +35,13 @@ export interface Macs {
   /** Shows that a copy comes from a coordinator with this secret. */
   copy(dataservice: string): string;
   /** The key with which the agents of a dataservice authenticate each other, 64 hexadecimal digits. */
-  peerKey(dataservice: string): string;
+  peerKey(dataservice: string, seed?: string): string;
   /** The password of the login that `rex agent setup --join` makes for replicas, 32 hexadecimal digits. */
-  replicationPassword(dataservice: string): string;
+  replicationPassword(dataservice: string, seed?: string): string;
   /** What the key of the CA that signs the connectors' certificates is made of, 64 hexadecimal digits. */
-  authoritySeed(dataservice: string): string;
+  authoritySeed(dataservice: string, seed?: string): string;
+  /** 64 hexadecimal digits that stand for a seed, and do not reveal it. */
+  label(seed: string): string;
 }
 
 export function macsOf(secret: string): Macs {
@@ -50,10 +54,14 @@ export function macsOf(secret: string): Macs {
     copy: keyOf(secret, "copy"),
     replication: keyOf(secret, "replication"),
     "connector-ca": keyOf(secret, "connector-ca"),
+    label: keyOf(secret, "label"),
   };
   const mac = (purpose: Purpose, parts: (string | number)[]): string =>
     createHmac("sha256", keys[purpose]).update(parts.join("\n")).digest("hex");
+  const seeded = (purpose: Purpose, dataservice: string, seed: string | undefined): string =>
+    mac(purpose, seed === undefined ? [dataservice] : [dataservice, seed]);
   return {
+    label: (seed) => mac("label", [seed]),
     token: (publicPart) => mac("token", [publicPart]).slice(0, 24),
     voucher: (dataservice, voucher) => {
       const text = voucherText(voucher);
@@ -65,12 +73,12 @@ export function macsOf(secret: string): Macs {
       return isOurs ? voucherOfText(text) : null;
     },
     // MySQL takes no longer one for a replica.
-    replicationPassword: (dataservice) => mac("replication", [dataservice]).slice(0, 32),
-    authoritySeed: (dataservice) => mac("connector-ca", [dataservice]),
+    replicationPassword: (dataservice, seed) => seeded("replication", dataservice, seed).slice(0, 32),
+    authoritySeed: (dataservice, seed) => seeded("connector-ca", dataservice, seed),
     leaseEnded: (dataservice, epoch) => mac("lease-ended", [dataservice, epoch]),
     installation: (dataservice, number) => mac("installation", [dataservice, number]),
     copy: (dataservice) => mac("copy", [dataservice]),
-    peerKey: (dataservice) => mac("peer-channel", [dataservice]),
+    peerKey: (dataservice, seed) => seeded("peer-channel", dataservice, seed),
   };
 }
 

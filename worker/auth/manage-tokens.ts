@@ -4,13 +4,18 @@ import { refuse, type Answer, type Refused, type Change } from "../answer.ts";
 import { type TokenEvent, newToken } from "./token.ts";
 import type { Macs } from "./mac.ts";
 import type { StoredToken, TokenTable } from "./token-table.ts";
+import { type KeyringTable, withRotation } from "./keyring.ts";
 
 /** The token in use, and the one that replaces it. */
 const MAX_OF_A_HOST = 2;
 /** The limit for operators' and viewers' tokens together. */
 const MAX_OF_PEOPLE = 100;
 
-type TokenChange = Change<{ tokens: TokenTable; appendEvent: (event: TokenEvent, wallMs: number) => void }>;
+type TokenChange = Change<{
+  tokens: TokenTable;
+  keyring: KeyringTable;
+  appendEvent: (event: TokenEvent, wallMs: number) => void;
+}>;
 
 /** Creates a token; only the answer holds its text. `hosts` are those that an agent may speak for. Spec: TOKEN-1 */
 export function createToken(
@@ -18,8 +23,16 @@ export function createToken(
   spec: TokenSpec,
   { macs, hosts }: { macs: Macs; hosts: readonly string[] },
 ): Answer<TokenCreated> {
-  const refused = refuseToken(spec, store.tokens.list(), { dataservice, hosts });
+  const isExpired = ({ host, expiresWallMs = Infinity }: StoredToken): boolean =>
+    spec.kind === "agent" && host === spec.host && expiresWallMs <= wallMs;
+  const all = store.tokens.list();
+  const refused = refuseToken(
+    spec,
+    all.filter((each) => !isExpired(each)),
+    { dataservice, hosts },
+  );
   if (refused) return refused;
+  for (const { id } of all.filter(isExpired)) store.tokens.remove(id);
   const { text, token } = newToken(macs, spec.kind, dataservice);
   const owner = spec.kind === "agent" ? { host: spec.host, label: null } : { host: null, label: spec.label ?? null };
   store.tokens.add(token, owner, wallMs);
@@ -27,18 +40,33 @@ export function createToken(
   return { ok: true, value: { id: token.id, kind: spec.kind, ...owner, createdWallMs: wallMs, token: text } };
 }
 
+/** Makes an agent's token that of a join line: void after this time, unless an agent has polled with it. Spec: TOKEN-8 */
+export function expireToken({ store, dataservice, wallMs }: TokenChange, id: string, inMs: number): Answer<TokenLine> {
+  const token = store.tokens.find(id);
+  if (token?.kind !== "agent")
+    return refuse("unknown-token", `token: '${id}' is no live token of an agent of '${dataservice}'`);
+  const expiresWallMs = Math.floor(wallMs) + inMs;
+  store.tokens.setExpiry(id, expiresWallMs);
+  return { ok: true, value: tokenLine({ ...token, expiresWallMs }) };
+}
+
+/** Whoever held an agent's token knows the peer key, so that is replaced. Spec: TOKEN-7 */
 export function revokeToken({ store, dataservice, by, wallMs }: TokenChange, id: string): Answer<TokenLine> {
   const token = store.tokens.find(id);
   if (!token) return refuse("unknown-token", `token: '${id}' is no live token of '${dataservice}': list the tokens`);
   const { kind: tokenKind, host, label } = token;
   store.tokens.remove(id);
+  if (tokenKind === "agent") {
+    const keyring = store.keyring.read();
+    store.keyring.write(withRotation(keyring, { secrets: ["peer-key"], by }, store.tokens.idsOfAgents()));
+  }
   store.appendEvent({ kind: "token-revoked", token: id, tokenKind, host, label, by }, wallMs);
   return { ok: true, value: tokenLine(token) };
 }
 
 /** What may be shown of a token. */
-export function tokenLine({ id, kind, host, label, createdWallMs }: StoredToken): TokenLine {
-  return { id, kind, host, label, createdWallMs };
+export function tokenLine({ id, kind, host, label, createdWallMs, expiresWallMs }: StoredToken): TokenLine {
+  return { id, kind, host, label, createdWallMs, ...(expiresWallMs !== undefined && { expiresWallMs }) };
 }
 
 function refuseToken(

@@ -37,10 +37,15 @@ export class Rights {
     if (caller.kind === "admin") return null;
     const stored = this.#options.tokens.find(caller.token.id);
     if (!stored || stored.kind !== caller.token.kind || !isSameToken(stored.sha256, caller.token)) {
+      const more = caller.token.kind === "agent" ? ", or is that of a join line that was used" : "";
       return refuse(
         "unauthorized",
-        `token ${caller.token.id} is not valid here: it was revoked, or is of another creation`,
+        `token ${caller.token.id} is not valid here: it was revoked, or is of another creation${more}`,
       );
+    }
+    if (stored.expiresWallMs !== undefined && stored.expiresWallMs <= this.#options.wallMs()) {
+      const remedy = `\`rex token create agent --host ${stored.host} --join\` prints a new one`;
+      return refuse("unauthorized", `the join line with token ${stored.id} has expired: ${remedy}`);
     }
     if (hasRight(stored.kind, right)) return null;
     this.#record(stored, right);

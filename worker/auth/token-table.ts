@@ -10,6 +10,10 @@ export interface StoredToken {
   label: string | null;
   sha256: string;
   createdWallMs: number;
+  /** Of a join line's token, until an agent has polled with it. */
+  expiresWallMs?: number;
+  /** Until it has replaced the token `id`. It is made again from `seed` for each offer. */
+  successorOf?: { id: string; seed: string };
 }
 
 interface TokenRow extends Record<string, SqlStorageValue> {
@@ -19,6 +23,9 @@ interface TokenRow extends Record<string, SqlStorageValue> {
   label: string | null;
   sha256: string;
   created_wall_ms: number;
+  expires_wall_ms: number | null;
+  replaces: string | null;
+  seed: string | null;
 }
 
 export class TokenTable {
@@ -28,20 +35,45 @@ export class TokenTable {
     this.#sql = sql;
   }
 
-  add(token: PresentedToken, owner: { host: string | null; label: string | null }, wallMs: number): void {
+  add(token: PresentedToken, owner: Pick<StoredToken, "host" | "label" | "successorOf">, wallMs: number): void {
     this.#sql.exec(
-      "INSERT INTO tokens (id, kind, host, label, sha256, created_wall_ms) VALUES (?, ?, ?, ?, ?, ?)",
+      "INSERT INTO tokens (id, kind, host, label, sha256, created_wall_ms, replaces, seed) VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
       token.id,
       token.kind,
       owner.host,
       owner.label,
       token.sha256,
       wallMs,
+      owner.successorOf?.id ?? null,
+      owner.successorOf?.seed ?? null,
     );
   }
 
+  /** Its successor ends with it: whoever held the token may have been given that. */
   remove(id: string): void {
-    this.#sql.exec("DELETE FROM tokens WHERE id = ?", id);
+    this.#sql.exec("DELETE FROM tokens WHERE id = ? OR replaces = ?", id, id);
+  }
+
+  /** A successor becomes a token of its own. */
+  confirm(id: string): void {
+    this.#sql.exec("UPDATE tokens SET replaces = NULL, seed = NULL WHERE id = ?", id);
+  }
+
+  setExpiry(id: string, wallMs: number | null): void {
+    this.#sql.exec("UPDATE tokens SET expires_wall_ms = ? WHERE id = ?", wallMs, id);
+  }
+
+  successorOf(id: string): StoredToken | null {
+    const [row] = this.#sql.exec<TokenRow>("SELECT * FROM tokens WHERE replaces = ?", id);
+    return row ? tokenOf(row) : null;
+  }
+
+  /** Also those of successors. */
+  idsOfAgents(): string[] {
+    return this.#sql
+      .exec<TokenRow>("SELECT id FROM tokens WHERE kind = 'agent'")
+      .toArray()
+      .map(({ id }) => id);
   }
 
   find(id: string): StoredToken | null {
@@ -49,12 +81,25 @@ export class TokenTable {
     return row ? tokenOf(row) : null;
   }
 
-  /** All of them, oldest first. */
+  /** Oldest first. A successor counts as the token that it replaces. */
   list(): StoredToken[] {
-    return this.#sql.exec<TokenRow>("SELECT * FROM tokens ORDER BY created_wall_ms, id").toArray().map(tokenOf);
+    return this.#sql
+      .exec<TokenRow>("SELECT * FROM tokens WHERE replaces IS NULL ORDER BY created_wall_ms, id")
+      .toArray()
+      .map(tokenOf);
   }
 }
 
-function tokenOf({ id, kind, host, label, sha256, created_wall_ms }: TokenRow): StoredToken {
-  return { id, kind: kind as TokenKind, host, label, sha256, createdWallMs: created_wall_ms };
+function tokenOf(row: TokenRow): StoredToken {
+  const { id, kind, host, label, sha256, created_wall_ms, expires_wall_ms, replaces, seed } = row;
+  return {
+    id,
+    kind: kind as TokenKind,
+    host,
+    label,
+    sha256,
+    createdWallMs: created_wall_ms,
+    ...(expires_wall_ms !== null && { expiresWallMs: expires_wall_ms }),
+    ...(replaces !== null && seed !== null && { successorOf: { id: replaces, seed } }),
+  };
 }

@@ -27,10 +27,16 @@ export type Caller = ({ kind: "admin" } | { kind: "token"; token: PresentedToken
   wantsDeciding?: true;
 };
 
-/** Makes a token. Its text is returned once and stored nowhere. Spec: TOKEN-1 */
-export function newToken(macs: Macs, kind: TokenKind, dataservice: string): { text: string; token: PresentedToken } {
-  const id = randomBytes(6).toString("hex");
-  const publicPart = `rex_${kind}_${dataservice}_${id}_${randomBytes(20).toString("hex")}`;
+/** Makes a token. Its text is stored nowhere. With a `seed` it can be made again, for a reply that was lost. Spec: TOKEN-1 */
+export function newToken(
+  macs: Macs,
+  kind: TokenKind,
+  dataservice: string,
+  seed?: string,
+): { text: string; token: PresentedToken } {
+  const digits = seed === undefined ? randomBytes(32).toString("hex") : macs.label(seed);
+  const id = digits.slice(0, 12);
+  const publicPart = `rex_${kind}_${dataservice}_${id}_${digits.slice(-40)}`;
   const text = publicPart + macs.token(publicPart);
   return { text, token: { kind, dataservice, id, sha256: sha256(text) } };
 }
@@ -41,11 +47,11 @@ export function bearerOf(header: string | undefined): string | null {
 }
 
 /** The caller that an `Authorization` header identifies; null if it holds no token of this Worker. Spec: ID-1 */
-export function callerOf(header: string | undefined, adminToken: string, macs: Macs): Caller | null {
+export function callerOf(header: string | undefined, adminTokens: readonly string[], macs: Macs): Caller | null {
   const text = bearerOf(header);
   if (text === null) return null;
   // Both sides are hashed first, so that the time taken does not even show the length of the administrator's token.
-  if (equalInConstantTime(sha256(text), sha256(adminToken))) return { kind: "admin" };
+  if (adminTokens.some((each) => equalInConstantTime(sha256(text), sha256(each)))) return { kind: "admin" };
   const token = presentedToken(text, macs);
   return token && { kind: "token", token };
 }
@@ -92,4 +98,12 @@ interface TokenChanged extends AboutToken {
   by: string;
 }
 
-export type TokenEvent = TokenChanged | ForbiddenEvent;
+/** `stage`: `asked`, a stage that begins, or `ended`. */
+export interface RotationEvent {
+  kind: "rotation";
+  stage: string;
+  secrets: string[];
+  by: string;
+}
+
+export type TokenEvent = TokenChanged | ForbiddenEvent | RotationEvent;

@@ -8,6 +8,7 @@ import { macsOf, type Macs } from "../auth/mac.ts";
 import { callerOf, type Caller } from "../auth/token.ts";
 import { missingSecret, type App } from "./env.ts";
 import { Refusal } from "./problems.ts";
+import { adminTokensOf } from "./own-secrets.ts";
 
 /** Any valid token will do: the route itself looks to the scope. */
 export const identified: MiddlewareHandler<App> = async (c, next) => {
@@ -26,7 +27,7 @@ export const authenticated: MiddlewareHandler<App> = async (c, next) => {
 function identify(c: Context<App>): Caller {
   const missing = missingSecret(c.env);
   if (missing !== null) throw new Refusal("coordinator-unavailable", missing);
-  const caller = callerOf(c.req.header("Authorization"), c.env.ADMIN_TOKEN, macsFor(c.env.SECRET));
+  const caller = callerOf(c.req.header("Authorization"), adminTokensOf(c.env), macsFor(c.env.SECRET));
   if (!caller) {
     throw new Refusal("unauthorized", "Authorization: no valid token: send 'Bearer' and a token of this coordinator");
   }

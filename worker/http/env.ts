@@ -13,6 +13,11 @@ export interface Env extends CoordinatorEnv {
   ADMIN_TOKEN: string;
   /** For backups: the key and certificate of a self-hosted coordinator's own CA. */
   AUTHORITY?: string;
+  /** Self-hosted: also accepted, after a rotation was interrupted. */
+  OTHER_ADMIN_TOKEN?: string;
+  /** Self-hosted: the process that changes its token and its CA, and the key that it asks for. */
+  KEEPER?: Fetcher;
+  KEEPER_KEY?: string;
 }
 
 /** What Hono knows of a request's context: `authenticated` sets the caller. */

@@ -45,7 +45,7 @@ import { Clock } from "#shared/core/cluster/shell.ts";
 import { pageOf, refuse, type Answer, type PageRequest, type Change } from "../answer.ts";
 import { authorityCertificate, connectorCertificate } from "../auth/authority.ts";
 import { macsOf, type Macs, sealOf } from "../auth/mac.ts";
-import { createToken, revokeToken, tokenLine } from "../auth/manage-tokens.ts";
+import { createToken, expireToken, revokeToken, tokenLine } from "../auth/manage-tokens.ts";
 import { mayManage, Rights, type Right } from "../auth/rights.ts";
 import { RequestRate } from "../auth/request-rate.ts";
 import { newToken, type Caller } from "../auth/token.ts";
@@ -103,6 +103,8 @@ import type { Config } from "#shared/protocol/config.ts";
 import { isRunning } from "#shared/core/cluster/confirmations.ts";
 import { differencesView } from "#shared/core/cluster/problems/differences.ts";
 import type { Differences } from "#shared/protocol/differences.ts";
+import type { Rotation, RotationRequest } from "#shared/protocol/rotation.ts";
+import { Rotations } from "./rotation.ts";
 
 export interface CoordinatorEnv {
   /** Every key of the coordinator is derived from it. It is never stored in an object. */
@@ -156,6 +158,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   readonly #rate = new RequestRate();
   readonly #answered: AnsweredRequests;
   readonly #copies: Copies;
+  readonly #rotations: Rotations;
   /** Null until the dataservice is created, and after it is deleted. */
   #dataservice: Dataservice | null = null;
 
@@ -182,6 +185,12 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
       place: env.PLACE ?? null,
       wallMs: () => this.#clock.read().wallMs,
       load: (write) => this.#load(write),
+    });
+    this.#rotations = new Rotations({
+      store: this.#store,
+      macs: this.#macs,
+      wallMs: () => this.#clock.read().wallMs,
+      copiedEvent: () => this.#copies.copiedEvent,
     });
     // A request for a dataservice that does not exist must store nothing.
     if (isSetUp(ctx.storage.sql)) this.#load(() => {});
@@ -246,7 +255,11 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const { state } = done.value;
     this.#observe(state);
     this.#versions.note(poll, userAgent);
-    return { ok: true, value: inItsProtocol(signedReply(this.#macs, poll.dataservice, answer.reply)) };
+    const secrets = this.#rotations.hear(found.value, caller, poll);
+    return {
+      ok: true,
+      value: inItsProtocol({ ...signedReply(this.#macs, poll.dataservice, answer.reply), ...secrets }),
+    };
   }
 
   /** For the charts of the status page. No poll may fail because of them. */
@@ -264,14 +277,21 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (!found.ok) return found;
     const refused = this.#rights.refuseHost(caller, host);
     return (
-      refused ?? found.value.referral ?? hostViewOf(found.value.state, host, this.#clock.read().wallMs, this.#macs)
+      refused ??
+      found.value.referral ??
+      hostViewOf(found.value.state, host, this.#clock.read().wallMs, {
+        macs: this.#macs,
+        keyring: this.#store.keyring.read(),
+      })
     );
   }
 
   /** The certificate of the CA that signs the connectors' certificates. */
   authority(caller: Caller): Answer<AuthorityCertificate> {
     const found = this.#find(caller, "read");
-    return found.ok ? { ok: true, value: authorityCertificate(this.#macs, found.value.name) } : found;
+    return found.ok
+      ? { ok: true, value: authorityCertificate(this.#macs, found.value.name, this.#store.keyring.read()) }
+      : found;
   }
 
   /** Issues a certificate for a host's connector, to whoever may speak for that host. Spec: TOKEN-6 */
@@ -280,7 +300,12 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (!known.ok) return known;
     const found = this.#find(caller, "poll");
     if (!found.ok) return found;
-    const about = { dataservice: found.value.name, host, wallMs: known.value.wallMs };
+    const about = {
+      dataservice: found.value.name,
+      host,
+      wallMs: known.value.wallMs,
+      keyring: this.#store.keyring.read(),
+    };
     // An instance that was replaced may not know that the token is revoked.
     const done = found.value.write(() => connectorCertificate(this.#macs, about, request));
     return done.ok ? done.value : done;
@@ -496,6 +521,20 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const by = this.#rights.nameOf(caller);
     const options = { dataservice: found.value, store: this.#store, macs: this.#macs, clock: this.#clock, by };
     return revokeLastToken(options, id) ?? this.#manage(caller, (change) => revokeToken(change, id));
+  }
+
+  expireToken(caller: Caller, id: string, inMs: number): Answer<TokenLine> {
+    return this.#manage(caller, (change) => expireToken(change, id, inMs));
+  }
+
+  /** How far a rotation is. With `request` one begins first. Whom the agents trust is the administrator's to say. */
+  rotation(caller: Caller, request: RotationRequest | null): Answer<Rotation> {
+    const found = this.#find(caller, request?.trust ? "administer" : "read");
+    if (!found.ok) return found;
+    const asked = request && this.#manage(caller, ({ by }) => this.#rotations.request(request, by));
+    if (asked?.ok === false) return asked;
+    const done = found.value.referral ?? found.value.step({ kind: "tick" });
+    return done.ok ? { ok: true, value: this.#rotations.view(done.value.state) } : done;
   }
 
   webhooks(caller: Caller): Answer<WebhookLine[]> {

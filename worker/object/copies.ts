@@ -5,7 +5,7 @@ import type { DurableState } from "#shared/core/cluster/state.ts";
 import type { Copy, Pairing, Side } from "#shared/protocol/copies.ts";
 import { type Answer, refuse, type Refused } from "../answer.ts";
 import type { Macs } from "../auth/mac.ts";
-import { cursorOf, NEWEST_MIGRATION, readTables, writeTables } from "./copy-tables.ts";
+import { cursorOf, eventIn, NEWEST_MIGRATION, readTables, writeTables } from "./copy-tables.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Store } from "./store.ts";
 
@@ -26,6 +26,8 @@ export class Copies {
   readonly #options: CopiesOptions;
   /** The last copy that was taken, and the installation that it was of. */
   #held = { cursor: "", number: 0 };
+  /** The last event in the copy that the standby has said it holds. */
+  copiedEvent = 0;
 
   constructor(options: CopiesOptions) {
     this.#options = options;
@@ -50,7 +52,9 @@ export class Copies {
   /** Settles when there is something newer than `since` that must not wait, or after `ms`. */
   async untilChanged(dataservice: Dataservice, since: string, ms: number): Promise<void> {
     const { storage, store } = this.#options;
-    if (cursorOf(storage.sql, dataservice.state) !== since) return;
+    const cursor = cursorOf(storage.sql, dataservice.state);
+    this.copiedEvent = eventIn(since, cursor) ?? this.copiedEvent;
+    if (cursor !== since) return;
     const [{ durable }, event] = [dataservice.state, store.lastEvent()];
     await dataservice.until(() => dataservice.state.durable !== durable || store.lastEvent() !== event, ms);
   }
@@ -79,6 +83,7 @@ export class Copies {
         `the copy of '${copy.dataservice}' cannot be stored (${why}): nothing was changed`,
       );
     }
+    this.copiedEvent = 0;
     const cursor = copy.migration === NEWEST_MIGRATION ? copy.cursor : "";
     this.#held = { cursor, number: taken.state.durable.installation.number };
     if (purpose !== "follow") {

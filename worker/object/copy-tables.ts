@@ -18,6 +18,7 @@ const TABLES: Record<string, { key: string; changed: string; by: (keyof Marks)[]
   lease: null,
   reigns: null,
   tokens: null,
+  keyring: null,
   webhooks: null,
   problems: null,
   events: { key: "id", changed: "id > ?", by: ["event"] },
@@ -46,6 +47,15 @@ export function cursorOf(sql: SqlStorage, { durable, lease }: ClusterState): str
   return MARKS.map((name) => marks[name]).join("_");
 }
 
+function isSameHistory(asked: string, cursor: string): boolean {
+  return asked.startsWith(`${cursor.split("_", 3).join("_")}_`);
+}
+
+/** The last event in the copy with the cursor `asked`; null if that is of another history than `cursor`. */
+export function eventIn(asked: string, cursor: string): number | null {
+  return isSameHistory(asked, cursor) ? Number(asked.split("_")[MARKS.indexOf("event")]) : null;
+}
+
 /** What has changed since the copy with the cursor `asked`. Everything, if that is of another history. */
 export function readTables(
   sql: SqlStorage,
@@ -53,7 +63,7 @@ export function readTables(
   asked: string,
 ): Pick<Copy, "since" | "cursor" | "tables"> {
   const cursor = cursorOf(sql, state);
-  const since = asked.startsWith(`${cursor.split("_", 3).join("_")}_`) ? asked : "";
+  const since = isSameHistory(asked, cursor) ? asked : "";
   const mark = (name: keyof Marks): number => Number(since.split("_")[MARKS.indexOf(name)]);
   const tables: Copy["tables"] = {};
   for (const [name, growing] of since === cursor ? [] : Object.entries(TABLES)) {

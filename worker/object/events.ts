@@ -349,6 +349,13 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
     "operators",
     (e) => `${who(e)} revoked the ${e.tokenKind} token of ${e.label ?? e.host ?? e.token}.`,
   ],
+  rotation: [
+    "operators",
+    (e) =>
+      e.stage === "asked"
+        ? `${who(e)} asked for new secrets: ${listed(e.secrets)}.`
+        : `The rotation of ${listed(e.secrets)} has ${e.stage === "ended" ? "ended" : `reached the stage '${e.stage}'`}.`,
+  ],
   forbidden: ["operators", (e) => `The ${e.tokenKind} token ${e.token} was refused: it lacks the right '${e.right}'.`],
   "webhook-created": ["operators", (e) => `${who(e)} created a webhook to ${e.origin}.`],
   "webhook-deleted": ["operators", (e) => `${who(e)} deleted the webhook to ${e.origin}.`],

@@ -12,6 +12,7 @@ import { revokeToken, tokenLine } from "../auth/manage-tokens.ts";
 import { newToken } from "../auth/token.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Store } from "./store.ts";
+import { type Keyring, seedOf } from "../auth/keyring.ts";
 
 export function hostsOf({ identities, members }: DurableState): Hosts {
   return {
@@ -79,7 +80,7 @@ export function hostViewOf(
   { durable, live }: ClusterState,
   host: string,
   wallMs: number,
-  macs: Macs,
+  { macs, keyring }: { macs: Macs; keyring: Keyring },
 ): Answer<HostView> {
   if (!Object.hasOwn(durable.identities, host)) {
     return refuse("unknown-member", `host: '${host}' is no host of '${durable.dataservice}'`);
@@ -91,24 +92,26 @@ export function hostViewOf(
     agent: live.hosts[name]?.poll.peer ?? null,
   }));
   const isMember = Object.hasOwn(durable.members, host);
-  const peerKey = macs.peerKey(durable.dataservice);
+  const peerKey = macs.peerKey(durable.dataservice, seedOf(keyring, "peer-key"));
   const engine = Object.values(live.hosts).find(({ poll }) => poll.server)?.poll.server?.engine;
   const { legacy, startCount } = durable.identities[host] ?? {};
   const more = {
     ...("primary" in durable.phase && { primary: durable.phase.primary }),
     ...(engine && { engine }),
     ...(legacy && startCount === 0 && { legacy }),
-    ...(isMember && { replicationPassword: macs.replicationPassword(durable.dataservice) }),
+    ...(isMember && {
+      replicationPassword: macs.replicationPassword(durable.dataservice, seedOf(keyring, "replication")),
+    }),
   };
   return { ok: true, value: { host, isMember, wallMs, durability: durable.durability, peerKey, members, ...more } };
 }
 
-export function signedReply(macs: Macs, dataservice: string, body: ReplyBody): Reply {
+export function signedReply(macs: Macs, dataservice: string, body: ReplyBody): Omit<Reply, "peerKey"> {
   const { leaseEndedEpoch: epoch, voucher, installation, ...reply } = body;
   const mac = macs.voucher(dataservice, voucher);
   const leaseEnded = epoch === null ? null : { epoch, mac: macs.leaseEnded(dataservice, epoch) };
   const signed = installation && { ...installation, mac: macs.installation(dataservice, installation.number) };
-  return { ...reply, mac, leaseEnded, peerKey: macs.peerKey(dataservice), ...(signed && { installation: signed }) };
+  return { ...reply, mac, leaseEnded, ...(signed && { installation: signed }) };
 }
 
 /** The number of the installation that a poll names; 0 if it was not signed with this secret. Spec: ONE-2 */

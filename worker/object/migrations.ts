@@ -78,8 +78,14 @@ export const MIGRATIONS: readonly Migration[] = [
   // Version 0.3.0 would ignore what later versions add to the state, so it must refuse this storage.
   {
     id: 8,
-    name: "the state of version 0.4.0, and the problems that are raised",
-    statements: ["CREATE TABLE problems (id INTEGER PRIMARY KEY CHECK (id = 1), body TEXT NOT NULL)"],
+    name: "the state of version 0.4.0, the problems that are raised, and rotations",
+    statements: [
+      "CREATE TABLE problems (id INTEGER PRIMARY KEY CHECK (id = 1), body TEXT NOT NULL)",
+      "CREATE TABLE keyring (id INTEGER PRIMARY KEY CHECK (id = 1), body TEXT NOT NULL)",
+      "ALTER TABLE tokens ADD COLUMN expires_wall_ms INTEGER",
+      "ALTER TABLE tokens ADD COLUMN replaces TEXT",
+      "ALTER TABLE tokens ADD COLUMN seed TEXT",
+    ],
   },
 ];
 

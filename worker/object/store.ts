@@ -11,6 +11,7 @@ import { Outbox } from "../webhooks/outbox.ts";
 import { WebhookTable } from "../webhooks/webhook-table.ts";
 import type { LoggedEvent, StoredEvent } from "./events.ts";
 import { upgraded, upgradedLease, type StoredState } from "./upgrade.ts";
+import { KeyringTable } from "../auth/keyring.ts";
 
 /** How many events are kept. Older ones are deleted in batches. */
 export const EVENTS_KEPT = 10_000;
@@ -46,6 +47,7 @@ export class Store {
   readonly #sql: SqlStorage;
   readonly #onEvent: () => void;
   readonly tokens: TokenTable;
+  readonly keyring: KeyringTable;
   readonly webhooks: WebhookTable;
   readonly outbox: Outbox;
 
@@ -54,6 +56,7 @@ export class Store {
     this.#sql = sql;
     this.#onEvent = onEvent;
     this.tokens = new TokenTable(sql);
+    this.keyring = new KeyringTable(sql);
     this.webhooks = new WebhookTable(sql);
     this.outbox = new Outbox(sql, this.webhooks);
   }

@@ -53,6 +53,12 @@ export class ConnectorCertificate {
     return this.#identity;
   }
 
+  /** After a change of the dataservice's CA. Rejects with the reason. */
+  async renewNow(): Promise<void> {
+    this.#issued = null;
+    if (!this.#files) await this.#renew();
+  }
+
   #first(files: CertificateFiles): ConnectorIdentity | null {
     try {
       return operatorIdentity(files);

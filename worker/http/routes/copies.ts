@@ -5,6 +5,7 @@ import type { App } from "../env.ts";
 import { coordinator, registry } from "../objects.ts";
 import { Refusal, valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, zPath } from "./parts.ts";
+import { authorityOf } from "../own-secrets.ts";
 
 const ADMINISTRATOR = "Needs the administrator's token.";
 
@@ -81,7 +82,7 @@ const tellSide = createRoute({
 
 export function serveCopies(app: OpenAPIHono<App>): void {
   app.openapi(showSecrets, (c) =>
-    c.json({ secret: c.env.SECRET, authority: c.env.AUTHORITY || null }, 200, { "Cache-Control": "no-store" }),
+    c.json({ secret: c.env.SECRET, authority: authorityOf(c.env) }, 200, { "Cache-Control": "no-store" }),
   );
 
   app.openapi(giveCopy, async (c) => {

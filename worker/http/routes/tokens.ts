@@ -7,6 +7,7 @@ import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, WAITS_FOR_HOSTS, zPath, zPathWithId, zRepeatable } from "./parts.ts";
+import { zTokenExpiry } from "#shared/protocol/rotation.ts";
 
 const showHost = createRoute({
   operationId: "showHost",
@@ -53,7 +54,24 @@ const revokeToken = createRoute({
   responses: { 200: json(zToken, "Revoked"), ...refused },
 });
 
+const expireToken = createRoute({
+  operationId: "expireToken",
+  method: "patch",
+  path: "/v1/dataservices/{s}/tokens/{id}",
+  summary: "Make an agent's token good for one join",
+  description:
+    "It is void after this time, unless an agent has polled with it. The first agent that does gets a token of its own in exchange.",
+  security: SECURITY,
+  request: { params: zPathWithId, body: body(zTokenExpiry) },
+  responses: { 200: json(zToken, "Changed"), ...refused },
+});
+
 export function serveTokens(app: OpenAPIHono<App>): void {
+  app.openapi(expireToken, async (c) => {
+    const [{ s, id }, { expiresInMs }] = [c.req.valid("param"), c.req.valid("json")];
+    return c.json(valueOf(await coordinator(c, s).expireToken(c.var.caller, id, expiresInMs)), 200);
+  });
+
   app.openapi(showHost, async (c) => {
     const { s, host } = c.req.valid("param");
     const view = valueOf(await coordinator(c, s).host(c.var.caller, host));

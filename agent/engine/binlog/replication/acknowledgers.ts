@@ -72,6 +72,12 @@ export async function admit(accounts: Accounts, members: readonly string[]): Pro
   await unlogged(accounts, statements);
 }
 
+/** Gives the members' accounts that there are the present password of the common one. */
+export async function admitAgain(accounts: Accounts): Promise<void> {
+  const { length } = prefixOf(accounts.options.replicationUser);
+  await admit(accounts, [...new Set((await admitted(accounts)).map((name) => name.slice(length)))]);
+}
+
 /** The names of the members' own accounts that the server has. */
 export async function admitted(accounts: Accounts): Promise<string[]> {
   return (await accountsOf(accounts))

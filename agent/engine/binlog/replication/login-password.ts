@@ -1,0 +1,107 @@
+/** The password of the account with which replicas stream, in this host's password file and in its server. */
+import { createHash } from "node:crypto";
+import { readIfThere } from "../../../os/files.ts";
+import { serverProcesses } from "../../../os/processes.ts";
+import { blockIn, putBlock } from "../../../setup/blocks.ts";
+import type { Engine } from "../../engine.ts";
+import { LOGIN } from "../../configuration.ts";
+import { LOGIN_BLOCK, type ReplicationLogin } from "../../replication-login.ts";
+import { isEnabled, quoted, ServerConnection, textOf } from "../connection/connection.ts";
+import { literalPasswordOf, optionsOf, passwordOf } from "../connection/option-file.ts";
+import { tlsIn } from "../connection/tls.ts";
+import { type BinlogOptions, socketPathOf } from "../options.ts";
+import { endSession } from "../server/sessions.ts";
+import { isAcknowledgerSql } from "./acknowledgers.ts";
+import { tryLogins } from "./login.ts";
+
+const TIMEOUT_MS = 5_000;
+
+/** A replica takes a password of 32 characters at most, and `validate_password` wants all kinds of them. */
+const ALL_KINDS = "Aa1_";
+const MAX_PASSWORD_CHARS = 32;
+
+export function mysqlPassword(given: string): string {
+  return given.slice(0, MAX_PASSWORD_CHARS - ALL_KINDS.length) + ALL_KINDS;
+}
+
+/** As MariaDB stores it, so that no log of the server gets the password itself. MySQL hides it by itself. */
+export function nativeHash(password: string): string {
+  const once = createHash("sha1").update(password).digest();
+  return `*${createHash("sha1").update(once).digest("hex").toUpperCase()}`;
+}
+
+export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boolean): ReplicationLogin {
+  const { dataDirectory, user, passwordFile } = options;
+  const asUsed = isMysql ? mysqlPassword : (given: string) => given;
+  const at = { socketPath: socketPathOf(options) };
+  const own = {
+    password: () => passwordOf(passwordFile, user),
+    otherPassword: () => literalPasswordOf(passwordFile, user),
+  };
+  const connected = async <T>(use: (connection: ServerConnection) => Promise<T>): Promise<T> => {
+    const connection = new ServerConnection({ at, user, ...own, takesKey: isMysql });
+    return use(connection).finally(() => connection.discard());
+  };
+  const ask = (sql: string) => connected((connection) => connection.ask(sql, TIMEOUT_MS));
+  const accounts = () =>
+    ask(
+      `SELECT host AS host, ${isMysql ? "''" : "authentication_string"} AS hash FROM mysql.user WHERE user = '${LOGIN}'`,
+    );
+  const isAccepted = async (
+    target: Pick<ConstructorParameters<typeof ServerConnection>[0], "at" | "tls">,
+    given: string,
+  ) => {
+    const { trial } = await tryLogins(
+      [{ ...target, user: LOGIN, password: () => asUsed(given), takesKey: isMysql }],
+      TIMEOUT_MS,
+    );
+    return trial === "unknown" ? null : trial === "accepted";
+  };
+  return {
+    isFromSetup: () => passwordFile !== null && blockIn(readIfThere(passwordFile) ?? "", LOGIN_BLOCK).length > 0,
+    isStored: (given) => passwordOf(passwordFile, LOGIN) === asUsed(given),
+    store: async (given) => {
+      const block = {
+        title: LOGIN_BLOCK,
+        lines: [`[${LOGIN}]`, `password = ${asUsed(given)}`],
+        place: "last",
+      } as const;
+      for (const change of putBlock(passwordFile ?? "", block)) await change.apply();
+      if (passwordOf(passwordFile, LOGIN) !== asUsed(given))
+        throw new Error(`${passwordFile} has another line for [${LOGIN}] below setup's: remove that`);
+    },
+    isAcceptedAt: (server, given) =>
+      isAccepted({ at: server, tls: () => tlsIn(optionsOf(passwordFile, LOGIN)) }, given),
+    look: async (given) => {
+      if (serverProcesses(dataDirectory).length === 0) return null;
+      const [[row], found] = [await ask("SELECT @@global.read_only AS value"), await accounts()];
+      const isWritable = !isEnabled(row?.["value"]);
+      if (found.length === 0) return { isWritable, hasPassword: null };
+      if (!isMysql) return { isWritable, hasPassword: found.every(({ hash }) => textOf(hash) === nativeHash(given)) };
+      const hasPassword = await isAccepted({ at }, given);
+      if (hasPassword === null) throw new Error(`the server does not let ${LOGIN} try its password`);
+      return { isWritable, hasPassword };
+    },
+    change: async (given) => {
+      const identified = isMysql ? `BY ${quoted(asUsed(given))}` : `BY PASSWORD '${nativeHash(given)}'`;
+      const changes = (await accounts()).map(({ host }) => `${LOGIN}@${quoted(textOf(host))} IDENTIFIED ${identified}`);
+      await connected(async (connection) => {
+        const { value } = await connection.askOne("SELECT @@global.read_only AS value", TIMEOUT_MS);
+        // A server that was restarted meanwhile is a replica, and must log nothing.
+        if (!isEnabled(value) && connection.id !== null)
+          await connection.ask(`ALTER USER ${changes.join(", ")}`, TIMEOUT_MS);
+      });
+    },
+    passOn: async () => {
+      const outcome = await engine.copyAccounts?.();
+      if (outcome?.ok === false) throw new Error(outcome.detail);
+    },
+    sessions: async () => {
+      const rows = await ask(
+        `SELECT id AS id, command AS command FROM information_schema.processlist WHERE user = '${LOGIN}' OR ${isAcknowledgerSql("user", LOGIN)}`,
+      );
+      return rows.map(({ id, command }) => ({ id: Number(id), isStream: textOf(command).startsWith("Binlog Dump") }));
+    },
+    terminate: (id) => connected((connection) => endSession({ connection }, id, TIMEOUT_MS)),
+  };
+}

@@ -1,0 +1,11 @@
+/** A password as `pg_authid` stores it (RFC 5802), so that no log of the server gets the password itself. */
+import { createHash, createHmac, pbkdf2Sync } from "node:crypto";
+
+/** The same for the same password. */
+export function verifierOf(password: string): string {
+  const salt = createHash("sha256").update(`salt ${password}`).digest().subarray(0, 16);
+  const salted = pbkdf2Sync(password, salt, 4_096, 32, "sha256");
+  const key = (name: string): Buffer => createHmac("sha256", salted).update(name).digest();
+  const stored = createHash("sha256").update(key("Client Key")).digest("base64");
+  return `SCRAM-SHA-256$4096:${salt.toString("base64")}$${stored}:${key("Server Key").toString("base64")}`;
+}

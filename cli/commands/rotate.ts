@@ -1,0 +1,196 @@
+import { listed } from "#shared/domain/problems/declare.ts";
+import { DATASERVICE_SECRETS, type DataserviceSecret } from "#shared/domain/secrets.ts";
+import { Failure, failure } from "../failure.ts";
+import { confirmExpert } from "../order.ts";
+import { awaitHosts } from "../rotation/confirmation.ts";
+import { Coordinators, type Reached } from "../rotation/coordinators.ts";
+import { fileWith, rotateAdminToken, rotateCa } from "../rotation/own-secrets.ts";
+import { mustBeDispensable, removeOther, revokeTokensOf } from "../rotation/shut-out.ts";
+import { serviceOf, type Session, writeJson } from "../session.ts";
+import { type Call, type CommandSpec, ORDINARY } from "./command.ts";
+import { optionText, parseName } from "./operands.ts";
+
+/** In the order of their rotation: whoever has an earlier one could learn the later ones. */
+const SECRETS = ["admin-token", "ca", ...DATASERVICE_SECRETS] as const;
+type Secret = (typeof SECRETS)[number];
+
+const NEWS: Record<DataserviceSecret, string> = {
+  tokens: "Every agent has a new token.",
+  "peer-key": "The agents have a new peer key.",
+  replication: "The replicas' login has a new password, and its earlier sessions are terminated.",
+  "connector-ca": "The connectors have certificates of the new CA. Give clients what `rex router ca` prints now.",
+};
+
+export const ROTATE: CommandSpec = {
+  ...ORDINARY,
+  name: "rotate",
+  operands: "[SECRET...]",
+  summary: "replace every secret, or the named ones, while clients write",
+  details: [
+    "admin-token   the administrator's token, on the coordinator and its standby",
+    "ca            the coordinator's own CA. This and admin-token need root on the coordinator's host",
+    "tokens        those of the agents, also on routers. Join lines that were not used become void",
+    "peer-key      the key with which agents speak to each other",
+    "replication   the password of the login that setup has made for replicas",
+    "connector-ca  the CA of the connectors' certificates. Only if it is named: clients must get the new one first",
+    "Every host that has a token gets the new secrets, so name a stolen one by --without.",
+    "An old secret is valid until all hosts have the new one. After an interruption, type the same again.",
+  ],
+  example: "rotate --without db3",
+  options: [
+    { flags: "--without <hosts>", summary: "shut these stolen or lost hosts out first; names between commas" },
+    { flags: "--standby <keep|remove>", summary: "whether the standby coordinator may get the new secrets" },
+    { flags: "--clients-ready", summary: "with connector-ca: all clients that verify have the next CA" },
+  ],
+  isExpert: true,
+  next: (before) => SECRETS.filter((secret) => !before.includes(secret)),
+  run: rotate,
+};
+
+interface Outcome {
+  rotated: Secret[];
+  /** What is not rotated, and what to do about it. */
+  left: { secret: string; remedy: string }[];
+}
+
+interface Rotating {
+  session: Session;
+  coordinators: Coordinators;
+  service: string;
+  outcome: Outcome;
+  say: (sentence: string) => void;
+}
+
+async function rotate(call: Call, session: Session): Promise<void> {
+  const isAll = call.operands.length === 0;
+  const secrets = isAll ? SECRETS.filter((secret) => secret !== "connector-ca") : call.operands.map(parseSecret);
+  const hosts = (optionText(call, "without")?.split(",") ?? []).map((host) => parseName(host.trim(), "--without"));
+  const standby = optionText(call, "standby");
+  const isReady = call.options["clientsReady"] === true;
+  if (standby !== undefined && !["keep", "remove"].includes(standby))
+    throw failure("usage", `--standby is '${standby}'`, "give keep or remove");
+  if (isReady && !secrets.includes("connector-ca"))
+    throw failure("usage", "--clients-ready belongs to `rotate connector-ca`", "name that, or leave it out");
+  const [service, coordinators] = [serviceOf(session), new Coordinators(session)];
+  const say = (sentence: string): void => (session.json ? undefined : session.screen.write(`${sentence}\n`));
+  const rotating: Rotating = { session, coordinators, service, outcome: { rotated: [], left: [] }, say };
+  await coordinators.rotation(service);
+  await mustBeDispensable(coordinators, { service, hosts, standby });
+  await confirmExpert(session, "rotate");
+  for (const url of standby === "remove" ? await removeOther(session) : []) say(`${url} is no standby any more.`);
+  await revokeTokensOf(coordinators, service, hosts);
+  for (const host of hosts)
+    say(`${host} is shut out. \`rex token create agent --host ${host} --join\` lets it join again.`);
+  await rotateOwn(rotating, secrets, isAll);
+  await rotateHosts(rotating, secrets, isReady);
+  if (isAll) await noteLeft(rotating, hosts.length > 0 || standby === "remove");
+  report(rotating, hosts);
+}
+
+function parseSecret(word: string): Secret {
+  const secret = SECRETS.find((each) => each === word.toLowerCase());
+  if (secret) return secret;
+  throw failure("usage", `'${word}' is no secret`, `give some of ${SECRETS.join(", ")}. Hosts are named by --without`);
+}
+
+/** Of all secrets, those are left that this console cannot change. Named ones must be changed. */
+async function rotateOwn(rotating: Rotating, secrets: Secret[], isAll: boolean): Promise<void> {
+  const { session, coordinators, outcome, say } = rotating;
+  const own = (["admin-token", "ca"] as const).filter((secret) => secrets.includes(secret));
+  if (own.length === 0) return;
+  const leave = (secret: Secret, remedy: string): void => {
+    if (!isAll) throw failure("operation-failed", `${secret} cannot be rotated here`, remedy);
+    outcome.left.push({ secret, remedy });
+  };
+  const all = await coordinators.all().catch((error: unknown): Reached[] => {
+    if (!(error instanceof Failure)) throw error;
+    const { code, detail, retryable } = error.parts;
+    if (code === "not-supported") leave(own[0] ?? "ca", detail);
+    else if (code === "forbidden") for (const secret of own) leave(secret, onItsHost(secret));
+    else if (!retryable) throw error;
+    else
+      throw new Failure({
+        ...error.parts,
+        remedy: "start it. If it is a standby that is lost, add `--standby remove`",
+      });
+    return [];
+  });
+  if (all.length === 0) return;
+  if (own.includes("admin-token")) {
+    const files = all.map(({ tokenFile }) => tokenFile);
+    const file = fileWith(coordinators.token, files);
+    if (files.includes(null))
+      leave("admin-token", "REX_ADMIN_TOKEN gives it: change that, and restart the coordinator");
+    else if (file === undefined) leave("admin-token", onItsHost("admin-token"));
+    else {
+      await rotateAdminToken(coordinators, all);
+      outcome.rotated.push("admin-token");
+      say(`The administrator has a new token, in ${file}.`);
+    }
+  }
+  if (!own.includes("ca")) return;
+  const signing = all.filter(({ caFile }) => caFile !== null);
+  const [file] = signing.flatMap(({ ca, caFile }) => fileWith(ca, [caFile]) ?? []);
+  if (signing.length === 0)
+    return leave("ca", "the coordinator has no CA of its own. A certificate of yours is yours to replace");
+  if (file === undefined) return leave("ca", onItsHost("ca"));
+  await rotateCa(session, coordinators, signing);
+  outcome.rotated.push("ca");
+  say(`The coordinator has a new CA, and the agents trust no other. Give ${file} to other consoles and to Prometheus.`);
+}
+
+function onItsHost(secret: Secret): string {
+  return `type \`rex rotate ${secret}\` as root on the coordinator's host`;
+}
+
+async function rotateHosts(rotating: Rotating, named: Secret[], isReady: boolean): Promise<void> {
+  const { session, coordinators, service, outcome, say } = rotating;
+  const announceConnectorCa = named.includes("connector-ca") && !isReady;
+  const secrets = DATASERVICE_SECRETS.filter((each) => named.includes(each) && (each !== "connector-ca" || isReady));
+  if (secrets.length === 0 && !announceConnectorCa) return;
+  await coordinators.rotation(service, { secrets, announceConnectorCa });
+  if (announceConnectorCa) {
+    const remedy =
+      "`rex router ca` prints the next one too now. Give that to all clients that verify, then type `rex rotate connector-ca --clients-ready`";
+    outcome.left.push({ secret: "connector-ca", remedy });
+  }
+  if (secrets.length === 0) return;
+  const isAboutHosts = secrets.some((secret) => secret !== "peer-key");
+  const { ownLogins } = await awaitHosts(session, coordinators, { service, isAboutHosts });
+  const { members } = await coordinators.client.hosts(service);
+  const valid = new Set((await coordinators.client.tokens(service)).map(({ host }) => host));
+  const isAllOwn = members.every(({ name }) => ownLogins.includes(name) || !valid.has(name));
+  for (const secret of secrets.filter((each) => each !== "replication" || !isAllOwn)) {
+    outcome.rotated.push(secret);
+    say(NEWS[secret]);
+  }
+  if (secrets.includes("replication") && ownLogins.length > 0) {
+    const remedy = `the login of ${listed(ownLogins)} is your own: change its password in the database, and in each password_file`;
+    outcome.left.push({ secret: "replication", remedy });
+  }
+}
+
+async function noteLeft({ coordinators, service, outcome }: Rotating, isAfterTheft: boolean): Promise<void> {
+  const people = (await coordinators.client.tokens(service)).filter(({ kind }) => kind === "operator");
+  if (people.length > 0) {
+    const names = people.map(({ id, label }) => (label === null ? id : `${id} (${label})`));
+    const remedy = `if one of ${names.join(", ")} was stolen, type \`rex token revoke ID\`, and rotate again`;
+    outcome.left.push({ secret: "operator-tokens", remedy });
+  }
+  if (!isAfterTheft) return;
+  outcome.left.push(
+    {
+      secret: "connector-ca",
+      remedy: "if clients verify connectors by `rex router ca`, type `rex rotate connector-ca`",
+    },
+    { secret: "your-own", remedy: "change the applications' passwords and the backups' keys that the host held" },
+  );
+}
+
+function report({ session, outcome, say }: Rotating, shutOut: string[]): void {
+  if (session.json) return writeJson(session, { ...outcome, shutOut });
+  for (const { secret, remedy } of outcome.left) say(`Not rotated: ${secret}: ${remedy}.`);
+  if (outcome.rotated.length === 0) return;
+  say("Earlier backups of the coordinator would lock the hosts out: make a new one by `rex coordinator backup FILE`.");
+  say("The old secrets are refused.");
+}

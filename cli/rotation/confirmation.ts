@@ -1,0 +1,59 @@
+/** Waits until the hosts of a dataservice have confirmed their secrets, and says what to do about those that cannot. */
+import { listed } from "#shared/domain/problems/declare.ts";
+import type { Rotation } from "#shared/protocol/rotation.ts";
+import { waitFor } from "../copies/waiting.ts";
+import { Failure, failure } from "../failure.ts";
+import type { Session } from "../session.ts";
+import type { Coordinators } from "./coordinators.ts";
+
+/** With `isAboutHosts: false` only the end of the rotation counts. */
+export async function awaitHosts(
+  session: Session,
+  coordinators: Coordinators,
+  { service, isAboutHosts = true }: { service: string; isAboutHosts?: boolean },
+): Promise<Rotation> {
+  const last: { seen?: Rotation } = {};
+  const lacking = async (): Promise<string | null> => {
+    try {
+      last.seen = await coordinators.rotation(service);
+    } catch (error) {
+      // A coordinator may be restarting, or its standby taking over.
+      if (error instanceof Failure && error.parts.retryable) return error.message;
+      throw error;
+    }
+    const { stage, secrets, waitsFor, waitsForStandby } = last.seen;
+    if (stage === null && !isAboutHosts) return null;
+    if (isAboutHosts || secrets.some((secret) => secret !== "peer-key")) refuseHopeless(service, last.seen);
+    const hosts = waitsFor.map(({ host, detail }) => (detail === undefined ? host : `${host} (${detail})`));
+    if (hosts.length > 0) return `waiting for ${listed(hosts)}`;
+    if (waitsForStandby !== null) return `waiting for the copy of the standby at ${waitsForStandby}`;
+    return stage === null ? null : "waiting for the next report of a host";
+  };
+  const missing = await waitFor(session, lacking, session.settings().followMs);
+  if (missing === null && last.seen) return last.seen;
+  const remedy = last.seen?.waitsForStandby
+    ? "start the standby, or type this again with `--standby remove`"
+    : "see `rex ls`, and type this again";
+  throw failure("not-in-time", `the rotation in ${service} has not ended: ${missing}`, `${remedy}. ${MEANWHILE}`);
+}
+
+const MEANWHILE = "Old secrets stay valid meanwhile";
+
+function refuseHopeless(service: string, { waitsFor }: Rotation): void {
+  const hostsThat = (why: string) => waitsFor.filter((each) => each.why === why).map(({ host }) => host);
+  const [away, old] = [hostsThat("away"), hostsThat("old-agent")];
+  if (away.length + old.length === 0) return;
+  const found = [
+    ...away.map((host) => `${host} does not report`),
+    ...old.map((host) => `the agent of ${host} is of a version that takes no new secrets`),
+  ];
+  const remedies = [
+    ...(away.length > 0 ? [`on ${listed(away)}, type \`systemctl start interrex-agent\``] : []),
+    ...(old.length > 0 ? [`on ${listed(old)}, install the new package \`interrex\``] : []),
+  ];
+  throw failure(
+    "operation-failed",
+    `the rotation in ${service} waits: ${listed(found)}`,
+    `${remedies.join("; ")}; then type this again. ${MEANWHILE}. To shut out what is lost or stolen: \`rex rotate --service ${service} --without ${[...away, ...old].join(",")}\``,
+  );
+}

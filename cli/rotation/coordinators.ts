@@ -1,0 +1,87 @@
+/** The coordinator and its standby, as a rotation reaches them while their token and their CA change. */
+import { isInForce } from "#shared/domain/standby.ts";
+import { addressOf } from "#shared/net/way.ts";
+import {
+  type OwnSecrets,
+  type OwnSecretsChange,
+  type Rotation,
+  type RotationRequest,
+  zOwnSecrets,
+  zRotation,
+} from "#shared/protocol/rotation.ts";
+import { type Access, askJson, checked, type Client, createClient, wayOf } from "../client.ts";
+import { CopyClient } from "../copies/client.ts";
+import { Failure, failure } from "../failure.ts";
+import type { Session } from "../session.ts";
+
+export interface Reached extends OwnSecrets {
+  url: string;
+}
+
+export class Coordinators {
+  readonly #signal: AbortSignal;
+  #access: Access;
+
+  constructor(session: Session) {
+    this.#signal = session.signal;
+    this.#access = session.settings();
+  }
+
+  get token(): string {
+    return this.#access.token ?? "";
+  }
+
+  /** For whichever decides. */
+  get client(): Client {
+    return createClient(this.#access, this.#signal);
+  }
+
+  get copies(): CopyClient {
+    return new CopyClient(this.#access, this.#signal);
+  }
+
+  use(token: string): void {
+    this.#access = { ...this.#access, token };
+  }
+
+  /** Beside those that it trusts already. */
+  trust(ca: string): void {
+    if (this.#access.ca !== undefined) this.#access = { ...this.#access, ca: this.#access.ca + ca };
+  }
+
+  async rotation(service: string, body?: Partial<RotationRequest>): Promise<Rotation> {
+    const request = { method: body ? "POST" : "GET", path: `/v1/dataservices/${service}/rotation`, body } as const;
+    try {
+      return checked(zRotation, await askJson(this.#access, this.#signal, request));
+    } catch (error) {
+      if (!(error instanceof Failure) || error.parts.code !== "not-found") throw error;
+      throw failure("not-carried", "the coordinator is of a version that rotates nothing", "upgrade it");
+    }
+  }
+
+  /** The coordinator that this console names, or both of each pair. Throws if one does not answer. */
+  async all(): Promise<Reached[]> {
+    const sides = await Promise.all((await this.client.dataservices()).map((name) => this.copies.side(name)));
+    const addresses = sides.flatMap((side) => (isInForce(side?.pair) ? [side.pair.own, side.pair.other] : []));
+    for (const { ca } of addresses) this.trust(ca ?? "");
+    const urls = addresses.length > 0 ? addresses.map(({ url }) => url) : [addressOf(wayOf(this.#access).url)];
+    return Promise.all([...new Set(urls)].map(async (url) => Object.assign(await this.change(url, {}), { url })));
+  }
+
+  async change(url: string, body: OwnSecretsChange): Promise<OwnSecrets> {
+    const access = { ...this.#access, url: new URL(url), isPinned: true } as const;
+    return checked(zOwnSecrets, await askJson(access, this.#signal, { method: "PATCH", path: "/v1/secrets", body }));
+  }
+
+  /** Whether this very coordinator refuses `token`. */
+  async refuses(url: string, token: string): Promise<boolean> {
+    const access = { ...this.#access, url: new URL(url), token, isPinned: true } as const;
+    try {
+      await createClient(access, this.#signal).dataservices();
+      return false;
+    } catch (error) {
+      if (error instanceof Failure && error.parts.code === "unauthorized") return true;
+      throw error;
+    }
+  }
+}

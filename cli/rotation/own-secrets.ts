@@ -1,0 +1,91 @@
+/**
+ * Replaces the administrator's token and the CA of a self-hosted coordinator, and of its standby. After each request everybody
+ * still trusts everybody else, so it can be interrupted anywhere. It is then begun again, with newer ones.
+ * Spec: TOKEN-9
+ */
+import { randomBytes } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { isInForce, type Address } from "#shared/domain/standby.ts";
+import { certificatesIn, fingerprintOf, handshake, renewedCa } from "#shared/net/certificates.ts";
+import { wayTo } from "#shared/net/way.ts";
+import type { OwnSecretsChange } from "#shared/protocol/rotation.ts";
+import { newAuthority } from "#shared/x509/authority.ts";
+import { nextPairId } from "../copies/exchange.ts";
+import { failure } from "../failure.ts";
+import type { Session } from "../session.ts";
+import { awaitHosts } from "./confirmation.ts";
+import type { Coordinators, Reached } from "./coordinators.ts";
+
+/** The one of these files that is on this host, and holds `text`. Elsewhere the console would lock itself out. */
+export function fileWith(text: string | null, paths: (string | null)[]): string | undefined {
+  const has = (path: string): boolean => {
+    try {
+      return text !== null && readFileSync(path, "utf8").includes(text.trim());
+    } catch {
+      return false;
+    }
+  };
+  return paths.filter((path) => path !== null).find(has);
+}
+
+async function changeAll(coordinators: Coordinators, all: Reached[], change: OwnSecretsChange): Promise<void> {
+  for (const { url } of all) await coordinators.change(url, change);
+}
+
+export async function rotateAdminToken(coordinators: Coordinators, all: Reached[]): Promise<void> {
+  const [old, next] = [coordinators.token, randomBytes(24).toString("hex")];
+  // A former standby must not be shown the new one.
+  await changeAll(coordinators, all, { adminTokens: [old, next], ...(all.length === 1 && { isAlone: true }) });
+  coordinators.use(next);
+  await changeAll(coordinators, all, { adminTokens: [next, old] });
+  await changeAll(coordinators, all, { adminTokens: [next] });
+  for (const { url } of all) {
+    if (!(await coordinators.refuses(url, old)))
+      throw failure("operation-failed", `${url} still accepts the old token`, "type this again");
+  }
+}
+
+/** `all`: the coordinators that have a CA of their own. It signs for all their dataservices. */
+export async function rotateCa(session: Session, coordinators: Coordinators, all: Reached[]): Promise<void> {
+  const services = await coordinators.client.dataservices();
+  for (const service of services) await awaitHosts(session, coordinators, { service });
+  const authority = newAuthority(Date.now());
+  const next = certificatesIn(authority).join("");
+  const both = [...new Set(all.map(({ ca }) => ca ?? "")), next].join("");
+  const replaces = certificatesIn(both).map(fingerprintOf);
+  const haveTrusted = async (ca: string): Promise<void> => {
+    const trust = { ca, replaces };
+    const renewed = (address: Address): Address => ({ ...address, ca: address.ca && renewedCa(address.ca, trust) });
+    await changeAll(coordinators, all, { trusted: ca });
+    for (const service of services) {
+      const side = await coordinators.copies.side(service);
+      if (isInForce(side?.pair)) {
+        const pair = {
+          ...side.pair,
+          id: nextPairId(side),
+          own: renewed(side.pair.own),
+          other: renewed(side.pair.other),
+        };
+        await coordinators.copies.tell(service, { pair, other: null });
+      }
+      await coordinators.rotation(service, { trust });
+    }
+    for (const service of services) await awaitHosts(session, coordinators, { service });
+  };
+  coordinators.trust(next);
+  await haveTrusted(both);
+  await changeAll(coordinators, all, { authority });
+  for (const { url } of all) {
+    const signal = AbortSignal.timeout(session.settings().requestTimeoutMs);
+    const seen = await handshake(wayTo(url, { ca: next }), signal).catch((error: Error) => ({
+      distrust: error.message,
+    }));
+    if (seen.distrust !== null)
+      throw failure(
+        "operation-failed",
+        `${url} shows no certificate of the new CA (${seen.distrust})`,
+        "type this again",
+      );
+  }
+  await haveTrusted(next);
+}

@@ -1,0 +1,64 @@
+/** Before a rotation: stolen hosts are shut out, so that they learn none of the new secrets. */
+import { isInForce } from "#shared/domain/standby.ts";
+import { CopyClient } from "../copies/client.ts";
+import { nextPairId } from "../copies/exchange.ts";
+import { failure } from "../failure.ts";
+import type { Session } from "../session.ts";
+import type { Coordinators } from "./coordinators.ts";
+
+/** Changes nothing. `standby`: what the operator has said of it. */
+export async function mustBeDispensable(
+  { client }: Coordinators,
+  { service, hosts, standby }: { service: string; hosts: string[]; standby: string | undefined },
+): Promise<void> {
+  if (hosts.length === 0) return;
+  const [{ members, routers }, status] = [await client.hosts(service), await client.status(service)];
+  const known = [...members.map(({ name }) => name), ...routers];
+  const unknown = hosts.find((host) => !known.includes(host));
+  if (unknown !== undefined) {
+    const remedy = `name one of ${known.join(", ")}. A host that was removed need not be named`;
+    throw failure("usage", `--without: '${unknown}' is no host of ${service}`, remedy);
+  }
+  const primary = status.datasources.find(({ role, state }) => role === "primary" && state === "online")?.member;
+  if (primary !== undefined && hosts.includes(primary)) {
+    throw failure(
+      "operation-failed",
+      `--without: ${primary} is the primary. Nothing was changed`,
+      "type `rex switch` first. If it does not cooperate, revoke its tokens by `rex token revoke`, and let a failover replace it",
+    );
+  }
+  if (status.coordinator.standby && standby === undefined) {
+    throw failure(
+      "usage",
+      `the standby at ${status.coordinator.standby.url} would get the new secrets`,
+      "add `--standby keep`, or `--standby remove` if its host is lost or stolen too",
+    );
+  }
+}
+
+export async function revokeTokensOf({ client }: Coordinators, service: string, hosts: string[]): Promise<void> {
+  const theirs = async () => (await client.tokens(service)).filter(({ host }) => host !== null && hosts.includes(host));
+  // An agent may be exchanging its token for another just now.
+  for (let [token] = await theirs(); token; [token] = await theirs()) await client.revokeToken(service, token.id);
+}
+
+/** Ends the pairs at the very coordinator that the console names first: the other may be the stolen one. Returns the other's addresses. */
+export async function removeOther(session: Session): Promise<string[]> {
+  const client = new CopyClient({ ...session.settings(), isPinned: true }, session.signal);
+  const names = (await client.list()).dataservices.map(({ name }) => name);
+  const paired = (await Promise.all(names.map(async (name) => ({ name, side: await client.side(name) })))).flatMap(
+    ({ name, side }) => (isInForce(side?.pair) ? [{ name, side, pair: side.pair }] : []),
+  );
+  const following = paired.find(({ side }) => side.role !== "deciding");
+  if (following) {
+    const remedy = `type \`rex takeover --service ${following.name}\` here first`;
+    throw failure(
+      "operation-failed",
+      `this coordinator does not decide for ${following.name}. Nothing was changed`,
+      remedy,
+    );
+  }
+  for (const { name, side, pair } of paired)
+    await client.tell(name, { pair: { ...pair, id: nextPairId(side), isEnded: true }, other: null });
+  return [...new Set(paired.map(({ pair }) => pair.other.url))];
+}

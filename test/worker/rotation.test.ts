@@ -1,0 +1,210 @@
+/** Rotations and join lines, with scripted agents that store and confirm what they are told. */
+import { evictDurableObject } from "cloudflare:test";
+import { describe, expect } from "vitest";
+import { zCopy } from "#shared/protocol/copies.ts";
+import { zHostView } from "#shared/protocol/hosts.ts";
+import { zRotation } from "#shared/protocol/rotation.ts";
+import { zTokenCreated, zTokens } from "#shared/protocol/api.ts";
+import { it } from "./fixtures.ts";
+import type { ScriptedMember } from "./members.ts";
+import { ask, createService, pass, refusedWith, send, type Service, stored, stub } from "./service.ts";
+
+const ALPHA = "/v1/dataservices/alpha";
+const ALL = { secrets: ["tokens", "peer-key", "replication"] };
+
+class Agent {
+  readonly member: ScriptedMember;
+  token: string;
+  /** The keys that it accepts from peers, the one that it uses first. */
+  peerKeys: string[] = [];
+  /** Everything that it was ever told. */
+  heard = "";
+
+  constructor(member: ScriptedMember) {
+    this.member = member;
+    this.token = member.token;
+    member.poll = { ...member.poll, protocol: 4 };
+  }
+
+  async speak({ isReplyLost = false } = {}): Promise<Response> {
+    const response = await this.member.speak((poll) => send(poll, this.token));
+    const { reply } = this.member;
+    if (!response.ok || !reply || isReplyLost) return response;
+    this.heard += JSON.stringify(reply);
+    this.token = reply.secrets?.token ?? this.token;
+    this.peerKeys = [reply.peerKey, ...(reply.secrets?.peerKeys ?? this.peerKeys.slice(1))];
+    if (reply.secrets) this.member.poll = { ...this.member.poll, secrets: { revision: reply.secrets.revision } };
+    return response;
+  }
+}
+
+async function agentsOf({ members }: Service): Promise<[Agent, Agent, Agent]> {
+  await ask(`${ALPHA}/routers/app1`, { method: "DELETE" });
+  const agents = [members.db1, members.db2, members.db3].map((member) => new Agent(member)) as [Agent, Agent, Agent];
+  await finish(agents);
+  return agents;
+}
+
+const rotation = async (body?: unknown) => zRotation.parse(await (await ask(`${ALPHA}/rotation`, { body })).json());
+const tokens = async () => zTokens.parse(await (await ask(`${ALPHA}/tokens`)).json()).tokens;
+const view = (host: string, token: string) => ask(`${ALPHA}/hosts/${host}`, { token });
+const keysOf = async ({ member, token }: Agent) => zHostView.parse(await (await view(member.name, token)).json());
+const revoke = (token: string) => ask(`${ALPHA}/tokens/${token.split("_")[3]}`, { method: "DELETE" });
+
+/** After each poll every agent must accept the key that every other uses. */
+async function rounds(agents: Agent[], count: number): Promise<void> {
+  for (let round = 0; round < count; round += 1) {
+    pass(1_000);
+    for (const agent of agents) {
+      expect((await agent.speak()).status).toBe(200);
+      const known = agents.filter(({ peerKeys }) => peerKeys.length > 0);
+      for (const from of known) for (const to of known) expect(to.peerKeys).toContain(from.peerKeys[0]);
+    }
+  }
+}
+
+async function finish(agents: Agent[]): Promise<void> {
+  for (let round = 0; round < 60 && (await rotation()).stage !== null; round += 1) await rounds(agents, 1);
+  expect(await rotation()).toMatchObject({ stage: null });
+}
+
+async function reach(stage: string, agents: Agent[]): Promise<void> {
+  for (let round = 0; round < 30 && (await rotation()).stage !== stage; round += 1) await rounds(agents, 1);
+  expect(await rotation()).toMatchObject({ stage });
+}
+
+// Spec: TOKEN-7
+describe("a rotation", () => {
+  it("replaces tokens and keys across a restart, and a spare token never sees the new ones", async ({ service }) => {
+    const agents = await agentsOf(service);
+    const [db1] = agents;
+    const [before, old] = [await keysOf(db1), db1.token];
+    const spare = zTokenCreated.parse(
+      await (await ask(`${ALPHA}/tokens`, { body: { kind: "agent", host: "db1" } })).json(),
+    );
+    await rotation(ALL);
+    await reach("offered", agents);
+    await refusedWith(await view("db1", spare.token), "unauthorized");
+    await db1.speak({ isReplyLost: true });
+    await evictDurableObject(stub());
+    await finish(agents);
+    const after = await keysOf(db1);
+    await refusedWith(await view("db1", old), "unauthorized");
+    expect(after.peerKey).not.toBe(before.peerKey);
+    expect(after.replicationPassword).not.toBe(before.replicationPassword);
+    expect(db1.peerKeys).toEqual([after.peerKey]);
+    expect(db1.heard).toContain(after.replicationPassword);
+    expect((await tokens()).map(({ host }) => String(host)).toSorted()).toEqual(["db1", "db2", "db3"]);
+    const storage = JSON.stringify(await stored());
+    for (const secret of [db1.token, after.peerKey, after.replicationPassword]) expect(storage).not.toContain(secret);
+  });
+
+  it("names a host that is away or of a released version, and ends no old secret meanwhile", async ({ service }) => {
+    const [db1, db2, db3] = await agentsOf(service);
+    const { secrets: _, ...released } = db2.member.poll;
+    db2.member.poll = { ...released, protocol: 3 };
+    db2.heard = "";
+    await rotation(ALL);
+    await rounds([db1, db2], 15);
+    const waitsFor = [
+      { host: "db2", why: "old-agent" },
+      { host: "db3", why: "away" },
+    ];
+    expect(await rotation()).toMatchObject({ stage: "begun", waitsFor });
+    expect(db2.heard).not.toContain("secrets");
+    expect((await db3.speak()).status).toBe(200);
+  });
+
+  it("is made again without a host that was shut out after it had heard the new secrets", async ({ service }) => {
+    const [db1, db2, db3] = await agentsOf(service);
+    const listed = db3.token;
+    await rotation(ALL);
+    await reach("offered", [db1, db2, db3]);
+    await db3.speak();
+    expect(db3.token).not.toBe(listed);
+    await revoke(listed);
+    await refusedWith(await db3.speak(), "unauthorized");
+    await rotation(ALL);
+    await finish([db1, db2]);
+    const { peerKey, replicationPassword } = await keysOf(db1);
+    for (const secret of [peerKey, replicationPassword]) expect(db3.heard).not.toContain(secret);
+  });
+
+  it("gives the others a new peer key when a host is removed, also if one is away", async ({ service }) => {
+    const [db1, db2, db3] = await agentsOf(service);
+    await ask(`${ALPHA}/routers`, { body: { name: "app2" } });
+    await revoke(db3.token);
+    await finish([db1, db2]);
+    expect([...db1.peerKeys, ...db2.peerKeys]).not.toContain(db3.peerKeys[0]);
+  });
+
+  it("offers no token that the standby would refuse", async ({ service }) => {
+    const agents = await agentsOf(service);
+    const pair = {
+      id: 1,
+      own: { url: "https://mon1", ca: null },
+      other: { url: "https://mon2", ca: null },
+      isEnded: false,
+    };
+    await ask("/v1/copies/alpha/pair", { method: "PUT", body: { pair, other: null } });
+    await rotation(ALL);
+    await rounds(agents, 4);
+    expect(await rotation()).toMatchObject({ stage: "begun", waitsFor: [], waitsForStandby: "https://mon2" });
+    expect(agents[0].token).toBe(agents[0].member.token);
+    for (let copies = 0; copies < 2; copies += 1) {
+      const { cursor } = zCopy.parse(await (await ask("/v1/copies/alpha")).json());
+      await ask(`/v1/copies/alpha?since=${cursor}`);
+      await rounds(agents, 1);
+    }
+    expect(agents[0].token).not.toBe(agents[0].member.token);
+  });
+
+  it("is not a viewer's to begin, and whom the agents trust is not an operator's to say", async () => {
+    await createService();
+    const made = async (kind: string) =>
+      zTokenCreated.parse(await (await ask(`${ALPHA}/tokens`, { body: { kind } })).json());
+    const [viewer, operator] = [await made("viewer"), await made("operator")];
+    await refusedWith(await ask(`${ALPHA}/rotation`, { token: viewer.token, body: ALL }), "forbidden");
+    const body = { trust: { ca: "x", replaces: [] } };
+    await refusedWith(await ask(`${ALPHA}/rotation`, { token: operator.token, body }), "forbidden");
+    await refusedWith(await ask("/v1/secrets", { method: "PATCH", token: operator.token, body: {} }), "forbidden");
+    await refusedWith(await ask("/v1/secrets", { method: "PATCH", body: {} }), "not-supported");
+  });
+
+  it("shows the connectors' next CA before it signs", async ({ service }) => {
+    const agents = await agentsOf(service);
+    const ca = async () => (await (await ask(`${ALPHA}/ca`)).json<{ certificate: string }>()).certificate;
+    const first = await ca();
+    await refusedWith(await ask(`${ALPHA}/rotation`, { body: { secrets: ["connector-ca"] } }), "wrong-state");
+    await rotation({ announceConnectorCa: true });
+    const both = await ca();
+    await rotation({ secrets: ["connector-ca"] });
+    await finish(agents);
+    expect(both).toBe(first + (await ca()));
+  });
+});
+
+// Spec: TOKEN-8
+describe("a join line's token", () => {
+  const expire = (token: string) =>
+    ask(`${ALPHA}/tokens/${token.split("_")[3]}`, { method: "PATCH", body: { expiresInMs: 60_000 } });
+
+  it("is void after its time, and makes room for another", async ({ unfounded: { members } }) => {
+    await expire(members.db2.token);
+    expect((await view("db2", members.db2.token)).status).toBe(200);
+    pass(60_000);
+    expect(await refusedWith(await view("db2", members.db2.token), "unauthorized")).toContain("has expired");
+    for (const _ of [1, 2])
+      expect((await ask(`${ALPHA}/tokens`, { body: { kind: "agent", host: "db2" } })).status).toBe(201);
+  });
+
+  it("is exchanged by the first agent, and a released one keeps it for good", async ({ unfounded: { members } }) => {
+    for (const { token } of [members.db1, members.db2]) await expire(token);
+    const db1 = new Agent(members.db1);
+    await members.db2.speak(send);
+    await rounds([db1], 8);
+    await refusedWith(await view("db1", members.db1.token), "unauthorized");
+    pass(3_600_000);
+    expect([(await db1.speak()).status, (await members.db2.speak(send)).status]).toEqual([200, 200]);
+  });
+});

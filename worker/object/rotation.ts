@@ -1,0 +1,232 @@
+/**
+ * Replaces the secrets of a dataservice's hosts. For each the old and the new one are valid until every host has confirmed the new
+ * one, and the standby has its copy. Polls drive it, so it needs no console, and outlasts failovers and restarts. The cluster's
+ * machine takes no part: no decision rests on it.
+ * Spec: TOKEN-7
+ */
+import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
+import { silentSince } from "#shared/core/cluster/silence.ts";
+import type { ClusterState } from "#shared/core/cluster/state.ts";
+import type { Poll } from "#shared/domain/messages.ts";
+import { KNOWS_SECRETS, type PasswordOrder, ROTATION_STAGES, type SecretsOrder } from "#shared/domain/secrets.ts";
+import { isInForce } from "#shared/domain/standby.ts";
+import { MAX_REPLACED_CAS, type Rotation, type RotationRequest } from "#shared/protocol/rotation.ts";
+import { type Answer, refuse } from "../answer.ts";
+import { type Keyring, newSeed, seedOf, withRotation } from "../auth/keyring.ts";
+import type { Macs } from "../auth/mac.ts";
+import type { StoredToken } from "../auth/token-table.ts";
+import { type Caller, newToken, type RotationEvent } from "../auth/token.ts";
+import type { Dataservice } from "./dataservice.ts";
+import type { Store } from "./store.ts";
+
+/** A host that restarts its agent is not away. */
+const MIN_AWAY_MS = 10_000;
+/** A check or a setup on the host may have read the old token just before its agent replaced it. */
+const TOKEN_GRACE_MS = 5_000;
+const BY = "rotation";
+
+interface RotationsOptions {
+  store: Store;
+  macs: Macs;
+  wallMs: () => number;
+  /** The last event that the standby is known to have. */
+  copiedEvent: () => number;
+}
+
+export class Rotations {
+  readonly #options: RotationsOptions;
+  /** When each successor was first used, by its id. */
+  readonly #usedMs = new Map<string, number>();
+
+  constructor(options: RotationsOptions) {
+    this.#options = options;
+  }
+
+  /** To be called in a transaction. */
+  request({ secrets, trust, announceConnectorCa }: RotationRequest, by: string): Answer<null> {
+    const { store } = this.#options;
+    let keyring = store.keyring.read();
+    if (secrets.includes("connector-ca") && keyring.announcedSeed === null) {
+      const detail = "secrets: clients cannot know the connectors' next CA yet: type `rex rotate connector-ca` first";
+      return refuse("wrong-state", detail);
+    }
+    if (announceConnectorCa) keyring = { ...keyring, announcedSeed: keyring.announcedSeed ?? newSeed() };
+    if (trust) {
+      const replaces = [...new Set([...(keyring.trust?.replaces ?? []), ...trust.replaces])].slice(-MAX_REPLACED_CAS);
+      keyring = { ...keyring, revision: newSeed(), trust: { ca: trust.ca, replaces } };
+    }
+    if (secrets.length > 0) keyring = withRotation(keyring, { secrets, by }, store.tokens.idsOfAgents());
+    const named = [...secrets, ...(trust ? ["ca"] : []), ...(announceConnectorCa ? ["connector-ca"] : [])];
+    if (named.length > 0) this.#save(keyring, { stage: "asked", secrets: named, by });
+    return { ok: true, value: null };
+  }
+
+  view(state: ClusterState): Rotation {
+    const keyring = this.#options.store.keyring.read();
+    const { rotation, next } = keyring;
+    const { pair, members } = state.durable;
+    return {
+      stage: rotation?.stage ?? null,
+      secrets: [...new Set([...(rotation?.secrets ?? []), ...(next?.secrets ?? [])])],
+      waitsFor: this.#waits(state, keyring),
+      waitsForStandby: pair && !this.#isCopied(state, keyring) ? pair.other.url : null,
+      ownLogins: Object.keys(members).filter((name) => state.live.hosts[name]?.poll.secrets?.hasOwnLogin === true),
+      isConnectorCaAnnounced: keyring.announcedSeed !== null,
+    };
+  }
+
+  /** Takes in a poll that was admitted. A write that fails is tried again at the next one. */
+  hear(dataservice: Dataservice, caller: Caller, poll: Poll): { peerKey: string; secrets?: SecretsOrder } {
+    const { store, macs } = this.#options;
+    const { state, name } = dataservice;
+    if (isDeciding(state)) {
+      const token = caller.kind === "token" ? store.tokens.find(caller.token.id) : null;
+      if (token) this.#reviewToken(dataservice, token, poll);
+      this.#advance(dataservice);
+    }
+    const keyring = store.keyring.read();
+    const peerKey = macs.peerKey(name, seedOf(keyring, "peer-key"));
+    if (poll.protocol < KNOWS_SECRETS) return { peerKey };
+    const token = caller.kind === "token" ? this.#offerFor(state, keyring, caller.token.id) : undefined;
+    const isKnown = keyring.rotation === null && (poll.secrets?.revision ?? "") === keyring.revision;
+    if (token === undefined && isKnown) return { peerKey };
+    const order = orderOf(keyring, macs, state.durable, poll.host);
+    return { peerKey, secrets: { ...order, ...(token !== undefined && { token }) } };
+  }
+
+  /** A token gets a successor in a rotation, and when it is that of a join line. Spec: TOKEN-8 */
+  #reviewToken(dataservice: Dataservice, token: StoredToken, { host, protocol }: Poll): void {
+    const { store, macs } = this.#options;
+    if (token.successorOf) this.#finishExchange(dataservice, token.id, token.successorOf.id);
+    const keyring = store.keyring.read();
+    const old = keyring.rotation?.secrets.includes("tokens") ? keyring.rotation.tokens : [];
+    const isJoining = token.expiresWallMs !== undefined;
+    if (!isJoining && old.length === 0) return;
+    // An agent that is exchanging its token may poll with either.
+    const other = token.successorOf?.id ?? store.tokens.successorOf(token.id)?.id;
+    const unused = old.filter((id) => id !== token.id && id !== other && store.tokens.find(id)?.host === host);
+    const isDue = protocol >= KNOWS_SECRETS && (isJoining || old.includes(token.id)) && other === undefined;
+    if (!isJoining && !isDue && unused.length === 0) return;
+    dataservice.write(() => {
+      if (isJoining) store.tokens.setExpiry(token.id, null);
+      for (const id of unused) this.#revoke(id);
+      if (!isDue) return;
+      const [seed, wallMs] = [newSeed(), this.#options.wallMs()];
+      const made = newToken(macs, "agent", dataservice.name, seed).token;
+      store.tokens.add(made, { host, label: null, successorOf: { id: token.id, seed } }, wallMs);
+      store.appendEvent(
+        { kind: "token-created", token: made.id, tokenKind: "agent", host, label: null, by: BY },
+        wallMs,
+      );
+      store.keyring.write({ ...keyring, event: store.lastEvent() });
+    });
+  }
+
+  #finishExchange(dataservice: Dataservice, id: string, former: string): void {
+    const wallMs = this.#options.wallMs();
+    if (!this.#usedMs.has(id)) this.#usedMs.set(id, wallMs);
+    // The difference is negative after the clock was set back.
+    if (Math.abs(wallMs - (this.#usedMs.get(id) ?? 0)) < TOKEN_GRACE_MS) return;
+    const done = dataservice.write(() => {
+      this.#options.store.tokens.confirm(id);
+      this.#revoke(former);
+    });
+    if (done.ok) this.#usedMs.delete(id);
+  }
+
+  #revoke(id: string): void {
+    const { store, wallMs } = this.#options;
+    const host = store.tokens.find(id)?.host;
+    if (host === undefined) return;
+    store.tokens.remove(id);
+    store.appendEvent({ kind: "token-revoked", token: id, tokenKind: "agent", host, label: null, by: BY }, wallMs());
+  }
+
+  /** An agent keeps only its newest token, so a standby that may take over must know that first. */
+  #offerFor(state: ClusterState, keyring: Keyring, id: string): string | undefined {
+    const { store, macs } = this.#options;
+    const seed = store.tokens.successorOf(id)?.successorOf?.seed;
+    const { rotation } = keyring;
+    const isEarly = rotation?.stage === "begun" && rotation.secrets.includes("tokens");
+    if (seed === undefined || isEarly || !this.#isCopied(state, keyring)) return undefined;
+    return newToken(macs, "agent", state.durable.dataservice, seed).text;
+  }
+
+  #advance(dataservice: Dataservice): void {
+    const { store } = this.#options;
+    const { state } = dataservice;
+    const keyring = store.keyring.read();
+    const { rotation, next } = keyring;
+    if (!rotation) return;
+    const { secrets, by } = rotation;
+    // The peer key comes with every reply, so nobody is locked out who misses its change.
+    const isPatient = secrets.some((secret) => secret !== "peer-key");
+    if (this.#waits(state, keyring).some(({ why }) => isPatient || why === "working")) return;
+    if (isPatient && !this.#isCopied(state, keyring)) return;
+    const stage = ROTATION_STAGES[ROTATION_STAGES.indexOf(rotation.stage) + 1];
+    const seeds = { ...keyring.seeds, ...rotation.seeds };
+    const announcedSeed = keyring.announcedSeed === seeds["connector-ca"] ? null : keyring.announcedSeed;
+    const ended = { ...keyring, seeds, announcedSeed, rotation: null, next: null };
+    dataservice.write(() => {
+      const after = stage ? { ...keyring, rotation: { ...rotation, stage } } : ended;
+      const following = !stage && next ? withRotation(after, next, store.tokens.idsOfAgents()) : after;
+      this.#save({ ...following, revision: newSeed() }, { stage: stage ?? "ended", secrets, by });
+    });
+  }
+
+  #save(keyring: Keyring, event: Omit<RotationEvent, "kind">): void {
+    const { store, wallMs } = this.#options;
+    store.appendEvent({ kind: "rotation", ...event }, wallMs());
+    store.keyring.write({ ...keyring, event: store.lastEvent() });
+  }
+
+  #isCopied({ durable }: ClusterState, { event }: Keyring): boolean {
+    return !isInForce(durable.pair) || this.#options.copiedEvent() >= event;
+  }
+
+  /** A host without a token is told nothing, so it is not waited for. */
+  #waits(state: ClusterState, { revision, rotation }: Keyring): Rotation["waitsFor"] {
+    const { store } = this.#options;
+    const tokens = store.tokens.list();
+    const old = rotation?.secrets.includes("tokens") ? rotation.tokens : [];
+    const awayMs = Math.max(MIN_AWAY_MS, state.durable.settings.silentMs);
+    return Object.keys(state.durable.identities).flatMap((host): Rotation["waitsFor"] => {
+      const own = tokens.filter((token) => token.host === host);
+      const poll = state.live.hosts[host]?.poll;
+      if (own.length === 0) return [];
+      if (state.live.at - silentSince(state, host) > awayMs) return [{ host, why: "away" }];
+      if (poll && poll.protocol < KNOWS_SECRETS) return [{ host, why: "old-agent" }];
+      const detail = poll?.secrets?.waits;
+      const hasOldToken = rotation?.stage !== "begun" && old.some((id) => store.tokens.find(id)?.host === host);
+      const isDone = poll && (poll.secrets?.revision ?? "") === revision && detail === undefined && !hasOldToken;
+      return isDone ? [] : [{ host, why: "working", ...(detail !== undefined && { detail }) }];
+    });
+  }
+}
+
+function orderOf(keyring: Keyring, macs: Macs, durable: ClusterState["durable"], host: string): SecretsOrder {
+  const { dataservice: name, members, phase } = durable;
+  const primary = "primary" in phase ? members[phase.primary]?.endpoint : null;
+  const { revision, rotation, seeds, trust } = keyring;
+  const isBetween = rotation?.secrets.includes("peer-key") && ["offered", "used"].includes(rotation.stage);
+  const peerSeeds = isBetween ? [seeds["peer-key"], rotation?.seeds["peer-key"]] : [];
+  const password = Object.hasOwn(members, host) ? passwordOrderOf(keyring, macs, name) : null;
+  const connectorSeed = seedOf(keyring, "connector-ca");
+  return {
+    revision,
+    peerKeys: peerSeeds.map((seed) => macs.peerKey(name, seed)),
+    ...(trust && { trust }),
+    ...(password && { password: { ...password, ...(primary && { primary }) } }),
+    ...(connectorSeed !== undefined && { connectorCa: macs.label(connectorSeed) }),
+  };
+}
+
+/** It is also given after a rotation, for a member that has missed that. */
+function passwordOrderOf(keyring: Keyring, macs: Macs, name: string): PasswordOrder | null {
+  const [seed, former] = [seedOf(keyring, "replication"), keyring.seeds.replication];
+  if (seed === undefined) return null;
+  const wanted = macs.replicationPassword(name, seed);
+  if (seed === former) return { wanted };
+  const isLast = keyring.rotation?.stage === "retired";
+  return { wanted, former: macs.replicationPassword(name, former), ...(isLast && { endsSessions: true }) };
+}
