@@ -22,6 +22,7 @@ import type { PeerPort } from "./peer/port.ts";
 import { Routes } from "./coordinator/routes.ts";
 import type { ServiceLink } from "./service/link.ts";
 import { StateFileError } from "./state/state-file.ts";
+import { ProfileWatch } from "./profile.ts";
 
 const NO_SERVER: EngineOutcome = { ok: false, code: "no-server", detail: "this host carries no server" };
 const NO_FIREWALL: EngineOutcome = { ok: false, code: "no-door", detail: "this host has no lease firewall" };
@@ -66,6 +67,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
   let starts = 0;
   let diverged: Reply["diverged"];
   const orders = () => ordersOf(shell.state);
+  const profile = engine && new ProfileWatch(engine, () => shell.pollSoon());
   const shell: AgentShell = new AgentShell(
     {
       machine: { step, nextDeadlineMs },
@@ -112,6 +114,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         rebuild: ports.rebuilds && { method: ports.rebuilds.method, losses: ports.rebuilds.retention.losses },
         backup: ports.backups?.report,
         jobs: ports.jobs?.report,
+        profile: profile?.report(),
         agentKeys: ports.agentKeys,
         coordinatorsId: ports.coordinatorsId?.(),
       }),
@@ -146,6 +149,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     if (!reply.routes.some((route) => route.service === "read-write")) void routes.askPeers();
     then(reply);
     if (reply.installation?.decides !== false) ports.jobs?.obey(reply.jobs);
+    profile?.hear(reply);
     // Before the bootstrap a server belongs to its owner.
     if (reply.logNeeds && shell.state.durable.founded) engine?.keepLog(reply.logNeeds);
   };

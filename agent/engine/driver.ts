@@ -38,7 +38,16 @@ export interface OpenTransactions {
   terminate: (session: number) => Promise<void>;
 }
 
-type Direct = "endpoint" | "observe" | "fence" | "askUpstream" | "keepLog" | "readTail" | "check" | "close";
+type Direct =
+  | "endpoint"
+  | "observe"
+  | "fence"
+  | "askUpstream"
+  | "keepLog"
+  | "readTail"
+  | "readProfile"
+  | "check"
+  | "close";
 
 export interface Driver extends Pick<Engine, Direct> {
   // One at a time, in the order of their requests.

@@ -21,6 +21,7 @@ import type { OrdersNow } from "./conditions.ts";
 import type { ConfigDriver } from "./config-driver.ts";
 import type { ServerProblemCode } from "#shared/domain/problems/servers.ts";
 import type { Declared, Verdict } from "./requirements.ts";
+import type { Reading } from "./reading.ts";
 
 /** What the engine sees of its server at one moment. The member's state machine takes it in as it is. */
 export type Observation = ServerView;
@@ -270,6 +271,8 @@ export interface Engine {
   takeTail(until: LogPoint, fetch: (range: TailRange) => Promise<Buffer>, deadlineMs: number): Promise<EngineOutcome>;
   /** Looks at the server and its configuration without changing anything. `among`: the other members, if known. */
   check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]>;
+  /** Asks the running server for its configuration. Runs beside other tasks. Rejects if it does not answer. */
+  readProfile(deadlineMs: number): Promise<Reading>;
   /** Closes connections, watches and timers. The server continues. */
   close(): Promise<void>;
 }

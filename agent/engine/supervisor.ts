@@ -22,6 +22,7 @@ import {
 import { prepareSwitch } from "./prepare-switch.ts";
 import { assertNotCancelled, Refusal } from "./refusal.ts";
 import { until } from "../os/wait.ts";
+import type { Reading } from "./reading.ts";
 
 /** How long, and how often, the agent checks for the exit of a server whose connection was lost. */
 const EXIT_TIMEOUT_MS = 10_000;
@@ -187,6 +188,10 @@ export class Supervisor implements Engine, Supervision {
 
   readTail(range: Omit<TailRange, "withinMs">): Promise<Buffer> {
     return this.#driver.readTail(range);
+  }
+
+  readProfile(deadlineMs: number): Promise<Reading> {
+    return this.#driver.readProfile(deadlineMs);
   }
 
   check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]> {

@@ -49,7 +49,7 @@ const BINLOG: Lists = {
     *ssl_cert *ssl_key *ssl_crl *ssl_crlpath keyring_file_data keyring_encrypted_file_* file_key_management_filekey`),
   agent:
     named(`read_only super_read_only offline_mode event_scheduler rpl_semi_sync_* sync_relay_log skip_slave_start skip_replica_start
-    innodb_fast_shutdown clone_valid_donor_list gtid_strict_mode gtid_mode enforce_gtid_consistency log_slave_updates log_replica_updates
+    innodb_fast_shutdown slave_connections_needed_for_purge clone_valid_donor_list gtid_strict_mode gtid_mode enforce_gtid_consistency log_slave_updates log_replica_updates
     binlog_format binlog_error_action sync_binlog innodb_flush_log_at_trx_commit relay_log_recovery *_preserve_commit_order mysqlx*`),
   state:
     named(`version* innodb_version build_id license have_* gtid_executed gtid_owned gtid_purged gtid_*_pos gtid_binlog_state
