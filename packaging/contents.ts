@@ -106,11 +106,12 @@ export function stageCoordinator(prefix: string): Staged {
   };
 }
 
-/** What a package runs after it is installed or upgraded, and before it is removed. */
-export function scriptsOf(name: Name): { installed: string; removing: string } {
+/** What a package runs after it is installed or upgraded, before it is removed, and when it is purged. */
+export function scriptsOf(name: Name): { installed: string; removing: string; purged: string | null } {
   return {
     installed: textOf(`packaging/files/${name}.installed`),
     removing: textOf(`packaging/files/${name}.removing`),
+    purged: name === "interrex" ? null : textOf(`packaging/files/${name}.purged`),
   };
 }
 

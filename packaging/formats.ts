@@ -42,7 +42,7 @@ function deb({ name, summary, description, prefix, glibc }: Staged, { work, isFa
       ? [`Depends: interrex (= ${VERSION}), libc6`, "Suggests: ca-certificates"]
       : // The package `rex`, a deployment tool, has a /usr/bin/rex too.
         [`Depends: libc6 (>= ${glibc}), libstdc++6`, "Recommends: nftables", "Suggests: zstd", "Conflicts: rex"];
-  const { installed, removing } = scriptsOf(name);
+  const { installed, removing, purged } = scriptsOf(name);
   const control = {
     control: lines([
       `Package: ${name}`,
@@ -59,6 +59,7 @@ function deb({ name, summary, description, prefix, glibc }: Staged, { work, isFa
     md5sums: lines(files.map((path) => `${md5Of(join(usr, path))}  usr/${path}`)),
     postinst: lines(["#!/bin/sh", '[ "$1" = configure ] || exit 0', installed, "exit 0"]),
     prerm: lines(["#!/bin/sh", '[ "$1" = remove ] || exit 0', removing, "exit 0"]),
+    ...(purged !== null && { postrm: lines(["#!/bin/sh", '[ "$1" = purge ] || exit 0', purged, "exit 0"]) }),
   };
   mkdirSync(join(root, "DEBIAN"));
   for (const [file, text] of Object.entries(control))

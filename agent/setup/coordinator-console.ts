@@ -11,13 +11,17 @@ import type { Plan } from "./setup.ts";
 
 const HEAD = "# Written by `rex coordinator setup`. Delete this line to keep changes of your own.";
 
+export function isOwnConsoleFile(text: string): boolean {
+  return text.startsWith(HEAD);
+}
+
 /** The file holds no secret. The token's file is root's. */
 export function consoleFile(host: Host, url: string, tls: TlsOptions): Pick<Plan, "changes" | "tasks"> {
   const path = join(host.configuration, "rex.toml");
   const keys = { url, token_file: join(COORDINATOR_STATE, "secrets.json"), ca_file: caFileOf(tls) };
   const lines = Object.entries(keys).flatMap(([key, value]) => (value ? [`${key} = ${JSON.stringify(value)}`] : []));
   const present = textOf(path);
-  if (present === null || present.startsWith(HEAD)) {
+  if (present === null || isOwnConsoleFile(present)) {
     const content = [HEAD, ...lines, ""].join("\n");
     return { changes: writeFile({ path, content, mode: 0o644 }, `write ${path}`, lines), tasks: [] };
   }

@@ -12,6 +12,7 @@ import type { Adopted } from "./adopt.ts";
 import { SetupError, systemctl, unitOf, type Change } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import type { Host } from "./host.ts";
+import { beginStateWithCopy } from "./inherit.ts";
 import type { FoundServer } from "./server.ts";
 import { softwareOf } from "./software.ts";
 import { withTrialFile } from "./trial.ts";
@@ -50,6 +51,7 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
         await release();
         throw error;
       });
+    beginStateWithCopy(config, view);
     const engine = await engineForCopy(config, view, pino({ level: "silent" }));
     const cancel = (): void => engine.cancelCopy();
     for (const name of ENDING) process.on(name, cancel);

@@ -1,11 +1,8 @@
 /** `rex agent setup --join`: makes this host's server fit for its dataservice, a copy if need be, before the agent is set up. */
-import { once } from "node:events";
 import { existsSync, realpathSync, statfsSync, statSync } from "node:fs";
-import { connect } from "node:net";
 import { hostname } from "node:os";
 import { dirname, join } from "node:path";
 import { ENGINES } from "#shared/domain/engines.ts";
-import type { Endpoint } from "#shared/domain/messages.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { LOGIN } from "../engine/configuration.ts";
 import { Deadline } from "../os/deadline.ts";
@@ -17,7 +14,9 @@ import { readConfigured, writeToken } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { readState } from "./guards.ts";
 import { copyPrimary } from "./copy.ts";
+import { inheritStanza, wordsOfLegacy } from "./inherit.ts";
 import { caFile, on, type Host } from "./host.ts";
+import { answers } from "./new-address.ts";
 import type { Arrangement, FoundServer, SetupOptions } from "./server.ts";
 import { findServer, planSetup, valuesFor, type Plan } from "./setup.ts";
 import { ALL, findServers, softwareOf } from "./software.ts";
@@ -29,7 +28,6 @@ import { until } from "../os/wait.ts";
 const CONNECTOR_PORTS = { postgres: 6432, mysql: 3306 };
 /** The hosts may be set up in any order, or all at once. */
 const PRIMARY_MS = 600_000;
-const ANSWER_MS = 2_000;
 const ASK_EVERY_MS = 500;
 
 interface Joining {
@@ -60,6 +58,7 @@ export async function planJoin(host: Host, typed: SetupOptions, text: string): P
   ];
   const joining = { words, token, files, look: () => lookAtDataservice(host, words, { token, ca }) };
   const view = await joining.look();
+  Object.assign(words, wordsOfLegacy(view.legacy, typed));
   // A host that has joined before only gets the new address and token.
   if (configured !== null) return then(host, { found: [], changes: files() }, words);
   await mustBeVacant(host, view);
@@ -116,7 +115,8 @@ async function planRouter(host: Host, { words, files, look }: Joining, first: Ho
   const { engine: seen } = words.engine ? first : await awaitView(host, look, "a member", ({ engine }) => !!engine);
   const engine = words.engine ?? seen ?? "postgres";
   const port = CONNECTOR_PORTS[ENGINES[engine].protocol];
-  const ports = words.connectorPort === undefined ? { connectorPort: port, readOnlyPort: port + 1 } : {};
+  const hasPorts = (words.connectorPort ?? words.legacy?.keys["connector.port"]) !== undefined;
+  const ports = !hasPorts ? { connectorPort: port, readOnlyPort: port + 1 } : {};
   const found = [`This host is the router ${words.host} of ${words.dataservice}.`];
   return then(host, { found, changes: files() }, { ...ports, ...words, engine, isWithoutServer: true });
 }
@@ -164,6 +164,7 @@ async function planMember(host: Host, joining: Joining, view: HostView): Promise
     ...files(),
     ...(adopted?.hasRules ? [] : await software.closeSocket(host, found, closes)),
     ...arranged.changes,
+    ...inheritStanza(host, found, words.legacy),
     ...(adopted ? [copyPrimary(host, { found, values, token, view, adopted })] : []),
   ];
   const tasks = [...arranged.tasks, ...(adopted?.tasks ?? [])];
@@ -202,26 +203,15 @@ function hasPrimary({ members, primary }: HostView): boolean {
   return members.some(({ member, server, agent }) => member === primary && server !== null && agent !== null);
 }
 
-/** A second agent under one name would take both hosts out of service. */
+/** A second agent under one name would take both hosts out of service, and the coordinator refuses one with a new state. */
 async function mustBeVacant(host: Host, { host: name, members, primary }: HostView): Promise<void> {
   const { server = null, agent = null } = members.find(({ member }) => member === name) ?? {};
   if (server === null) return;
-  const isNewHost = !existsSync(join(host.state, "state.json"));
-  if (!(name === primary && isNewHost) && !(agent !== null && (await answers(agent)))) return;
+  if (existsSync(join(host.state, "state.json")) && !(agent !== null && (await answers(agent)))) return;
   throw new SetupError([
     `the line is for ${name}, which is the host at ${server.host}${name === primary ? " and the primary" : ""}. Nothing was changed.`,
-    "Paste this host's own line; `rex member add NAME --join` makes one. To replace that host, shut it down first, and let another member be the primary.",
+    `Paste this host's own line; \`rex member add NAME --join\` makes one. If this host is to replace that one, \`rex member replace ${name}\` does.`,
   ]);
-}
-
-async function answers(agent: Endpoint): Promise<boolean> {
-  const socket = connect({ ...agent, signal: AbortSignal.timeout(ANSWER_MS) });
-  return once(socket, "connect")
-    .then(
-      () => true,
-      () => false,
-    )
-    .finally(() => socket.on("error", () => {}).destroy());
 }
 
 function createServer(host: Host, { engine }: HostView): Change {

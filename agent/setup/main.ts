@@ -1,9 +1,10 @@
-/** `rex agent setup`, `rex agent remove`, `rex coordinator setup`: show what is to be done; `--apply` does it. */
+/** `rex agent setup`, `rex agent remove`, `rex coordinator setup` and `remove`: show what is to be done; `--apply` does it. */
 import { realpathSync } from "node:fs";
 import { StateFileError } from "../state/state-file.ts";
 import { indented, SetupError, taskLines, type Change, type Task } from "./changes.ts";
 import { planBackups } from "./backups.ts";
 import { planCoordinator, type CoordinatorWords } from "./coordinator.ts";
+import { planCoordinatorRemoval, type CoordinatorRemoval } from "./coordinator-remove.ts";
 import { thisHost, type Host } from "./host.ts";
 import { planJoin } from "./join.ts";
 import { serve, type ServiceVerb } from "./service.ts";
@@ -43,8 +44,12 @@ export async function serviceMain(verb: ServiceVerb, host: Host = ownHost()): Pr
   }
 }
 
-export function removeMain(how: How, host: Host = ownHost()): Promise<number> {
-  return carryOut(host, how, () => planRemoval(host));
+export function removeMain(how: How & { isPurged?: boolean }, host: Host = ownHost()): Promise<number> {
+  return carryOut(host, how, () => planRemoval(host, how.isPurged));
+}
+
+export function removeCoordinatorMain(words: CoordinatorRemoval, how: How, host: Host = ownHost()): Promise<number> {
+  return carryOut(host, how, () => planCoordinatorRemoval(host, words));
 }
 
 export function rehearseMain(words: RehearsalOptions, json: boolean, host: Host = ownHost()): Promise<number> {

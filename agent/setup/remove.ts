@@ -10,8 +10,9 @@ import type { ConfigValues } from "./config-text.ts";
 import { backupTimerChanges } from "./backup-timer.ts";
 import { endAgent, endGuardian, openPort } from "./end-agent.ts";
 import { readState } from "./guards.ts";
-import { agentFile, caFile, proxyFile, tokenFile, type Host } from "./host.ts";
-import type { FoundServer } from "./server.ts";
+import { agentFile, caFile, passwordsFile, proxyFile, tokenFile, type Host } from "./host.ts";
+import { deleteKeys, deleteState, keptIn, mayLeave, removeIfEmpty } from "./purge.ts";
+import type { FoundServer, Leaving } from "./server.ts";
 import type { Plan } from "./setup.ts";
 import { findServers, serverAt, softwareOf } from "./software.ts";
 import { socketChanges } from "./socket-unit.ts";
@@ -23,7 +24,7 @@ import * as units from "./units.ts";
  * Looks at the host and changes nothing. Throws a SetupError if another member would take over from this server.
  * Spec: FOUND-9
  */
-export async function planRemoval(host: Host): Promise<Plan> {
+export async function planRemoval(host: Host, isPurged = false): Promise<Plan> {
   const configured = readConfigured(host);
   if (configured === null)
     return { found: [`No agent is set up on this host: there is no ${agentFile(host)}.`], changes: [], tasks: [] };
@@ -31,23 +32,27 @@ export async function planRemoval(host: Host): Promise<Plan> {
   const state = readState(configured);
   const found = await findServer(host, configured);
   mustNotReign(configured, state, found);
-  const before = readBefore(host);
-  const isFounded = state?.founded === true;
+  const isLast = isPurged && found !== null && (await mayLeave(host, state, found.facts.role === "primary"));
+  const member = String(configured.top["host"]);
+  const leaving = { member, before: readBefore(host), isFounded: state?.founded === true, isLast };
   const changes = [
     ...(await stopUnits(host, [units.TAKEOVER_PATH, units.TAKEOVER_UNIT])),
     // From here on the host can reboot at any time, and the server comes back.
-    ...(found ? await giveStartBack(host, found.server.starter, before?.wasEnabled ?? true) : []),
+    ...(found ? await giveStartBack(host, found.server.starter, leaving.before?.wasEnabled ?? true) : []),
     ...backupTimerChanges(host, null),
     ...(await socketChanges(host, [])),
     ...(await stopUnits(host, [units.SHUTDOWN_UNIT, units.AGENT_UNIT])),
     ...endAgent(stateDirectory),
     ...endGuardian(stateDirectory),
     ...(found ? await openPort(tableOf(configured, found), stateDirectory) : []),
-    ...(found ? await softwareOf(found.server).giveBack(host, found, { before, isFounded }) : []),
+    ...(found ? await softwareOf(found.server).giveBack(host, found, leaving) : []),
     ...unitFiles(host),
+    ...(isPurged ? [...deleteState(stateDirectory), ...deleteFile(passwordsFile(host))] : deleteKeys(stateDirectory)),
     ...[tokenFile(host), caFile(host), proxyFile(host), beforeFile(host), agentFile(host)].flatMap(deleteFile),
   ];
-  return { found: sentences(configured, found), changes, tasks: tasksAfter(stateDirectory, state, found) };
+  const tasks = [...tasksAfter(state, found, leaving), ...stateTasks(stateDirectory, isPurged)];
+  const finish = async (): Promise<void> => (isPurged ? removeIfEmpty(host.configuration) : undefined);
+  return { found: sentences(configured, found), changes, tasks, finish };
 }
 
 async function findServer(host: Host, configured: ConfigValues): Promise<FoundServer | null> {
@@ -102,20 +107,26 @@ function unitFiles(host: Host): Change[] {
   return [...changes, { what: "have systemd forget them", details: [], apply }];
 }
 
-function sentences({ top }: ConfigValues, found: FoundServer | null): string[] {
+function sentences({ top, tables }: ConfigValues, found: FoundServer | null): string[] {
   const whose = `This host is ${top["host"]} of ${top["dataservice"]}.`;
-  if (found === null) return [whose];
+  const ending = [
+    ...(tables["connector"]
+      ? ["Its connector ends, with all sessions: point its applications at the primary first."]
+      : []),
+    ...(tables["server"]?.["backup_tool"] ? ["It makes no more backups. Those that exist stay."] : []),
+  ];
+  if (found === null) return [whose, ...ending];
   const { server, facts } = found;
   const state =
     facts.role === "down"
       ? "is down, and stays so"
       : `is a ${facts.role}. It continues, and its sessions notice nothing`;
-  return [whose, `Its ${softwareOf(server).title} ${server.name} ${state}.`];
+  return [whose, `Its ${softwareOf(server).title} ${server.name} ${state}.`, ...ending];
 }
 
-function tasksAfter(stateDirectory: string, state: MemberDurable | null, found: FoundServer | null): Task[] {
+function tasksAfter(state: MemberDurable | null, found: FoundServer | null, leaving: Leaving): Task[] {
   const software = found && softwareOf(found.server);
-  const tasks = (found && software?.tasksAfter(found, state?.founded === true)) ?? [];
+  const tasks = (found && software?.tasksAfter(found, leaving.isFounded, leaving.isLast)) ?? [];
   if (found && found.server.mainProcess !== null && unitOf(found.server.mainProcess) === units.AGENT_UNIT) {
     const { starter, mainProcess } = found.server;
     const why =
@@ -129,12 +140,15 @@ function tasksAfter(stateDirectory: string, state: MemberDurable | null, found: 
           ];
     tasks.push({ why, lines });
   }
-  if (state?.founded && found) tasks.push(membership(state, found.facts.role === "primary"));
-  if (existsSync(stateDirectory)) {
-    const why = `${stateDirectory} stays: the agent's state, its logs, and what rebuilds have saved. When nobody needs them`;
-    tasks.push({ why, lines: [`rm -r ${stateDirectory}`] });
-  }
+  if (state?.founded && found && !leaving.isLast) tasks.push(membership(state, found.facts.role === "primary"));
   return tasks;
+}
+
+function stateTasks(stateDirectory: string, isPurged: boolean): Task[] {
+  const kept = isPurged ? keptIn(stateDirectory) : ["the agent's state, its logs, and what rebuilds have saved"];
+  if (!existsSync(stateDirectory) || kept.length === 0) return [];
+  const why = `${stateDirectory} stays: ${kept.join(", ")}. When nobody needs them`;
+  return [{ why, lines: [`rm -r ${stateDirectory}`] }];
 }
 
 function membership({ dataservice, host }: MemberDurable, isPrimary: boolean): Task {

@@ -1,5 +1,6 @@
 /** A database server of this host, and what setup asks of each software. */
 import type { Endpoint } from "#shared/domain/messages.ts";
+import type { Legacy } from "#shared/domain/successor.ts";
 import type { AgentConfig } from "../config.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { EngineCheck } from "../engine/engine.ts";
@@ -111,8 +112,8 @@ export interface Software {
   startCommand: (host: Host, found: FoundServer) => string;
   /** Has the server start read-only, whoever starts it, where the agent does not see to that. */
   startReadOnly: (host: Host, found: FoundServer) => Change[];
-  /** Takes everything of Interrex's out of the server. `isFounded`: whether its agent has changed anything in it. */
-  giveBack: (host: Host, found: FoundServer, from: { before: Before | null; isFounded: boolean }) => Promise<Change[]>;
+  /** Takes everything of Interrex's out of the server. */
+  giveBack: (host: Host, found: FoundServer, from: Leaving) => Promise<Change[]>;
   /** Makes a server where the software is installed without one; null if it cannot. */
   create: (host: Host) => Change | null;
   /** Whether nobody has stored anything in the server, and nobody is connected. */
@@ -130,7 +131,16 @@ export interface Software {
   /** Has the primary keep its log for a copy. Returns what undoes that. */
   holdLog: (config: AgentConfig, primary: Endpoint) => Promise<() => Promise<void>>;
   /** What is left to a person after the removal. */
-  tasksAfter: (found: FoundServer, isFounded: boolean) => Task[];
+  tasksAfter: (found: FoundServer, isFounded: boolean, isLast: boolean) => Task[];
+}
+
+export interface Leaving {
+  member: string;
+  before: Before | null;
+  /** Whether its agent has changed anything in the server. */
+  isFounded: boolean;
+  /** The dataservice ends with this host. */
+  isLast: boolean;
 }
 
 export interface Arrangement {
@@ -169,6 +179,8 @@ export interface SetupOptions {
   hasFirewall?: boolean;
   /** The settings that a host which joins does not take from the primary, or `all`. */
   ownSettings?: string[] | undefined;
+  /** What the host had that this one replaces. */
+  legacy?: Legacy | undefined;
   /** The agent is restarted although none of its files has changed. */
   isAgentOutdated?: boolean;
   /** `15/main` */

@@ -9,6 +9,8 @@ import { configFiles, engineIn, keepBefore, readConfigured, readToken } from "./
 import type { ConfigValues } from "./config-text.ts";
 import { clientTlsAdvice, clientTlsNotes } from "./connector-tls.ts";
 import type { Host } from "./host.ts";
+import { inherit, inheritTimer } from "./inherit.ts";
+import { addressTasks, mustBeReachable, untilAddressKnown } from "./new-address.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 import { services } from "./services.ts";
 import { startOf, takeOverAfterBootstrap } from "./takeover.ts";
@@ -48,6 +50,7 @@ export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> 
   }
   const addresses = addressesOf(found);
   const values = valuesFor(host, words, { found, configured });
+  mustBeReachable(configured, values, found);
   const token = readToken(host, words);
   const state = readState(values);
   mustNotFence({ values, state, found });
@@ -60,6 +63,7 @@ export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> 
     isChanged: files.length > 0 || words.isAgentOutdated === true,
   });
   const start = await startOf(host, { found, values, isFounded });
+  const timer = await inheritTimer(host, words.legacy, values.tables["server"]);
   const checks = await tryOut(host, values, token);
   const software = found && softwareOf(found.server);
   if (found && !isFounded) software?.mustBeFit(host, found, checks);
@@ -70,8 +74,10 @@ export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> 
       ...(found === null ? [NO_SERVER] : sentences(found, values, addresses)),
       ...clientTlsNotes(configured, values),
     ],
-    changes: [...files, ...preparations, ...service.changes, ...start.changes],
+    changes: [...files, ...preparations, ...service.changes, ...start.changes, ...timer],
     tasks: [
+      ...addressTasks(values),
+      ...(configured === null && words.legacy ? inherit(host, words.legacy).tasks : []),
       ...service.tasks,
       ...needs,
       ...tasksOf(checks),
@@ -82,7 +88,10 @@ export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> 
     mayBegin: () => {
       if (found && !isFounded) software?.mustBeAlone?.(found, checks);
     },
-    finish: () => takeOverAfterBootstrap(host, values, isFounded),
+    finish: async () => {
+      await takeOverAfterBootstrap(host, values, isFounded);
+      if (isFounded && words.address !== undefined) await untilAddressKnown(host, values, found);
+    },
   };
 }
 

@@ -5,6 +5,8 @@ import type { FoundAddress } from "./address.ts";
 import type { ConfigValues, Table, Value } from "./config-text.ts";
 import { keepingFlagIn, withKeeping } from "./connector-tls.ts";
 import { tokenFile, type Host } from "./host.ts";
+import { inherit } from "./inherit.ts";
+import { movedTo } from "./new-address.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 import { softwareOf } from "./software.ts";
 
@@ -23,7 +25,8 @@ interface Sources {
 
 /** Throws a SetupError that names everything which only a person can say. */
 export function chooseValues(host: Host, { words, configured, found, addresses, taken }: Sources): ConfigValues {
-  const { token: _, ca_file: caBefore, ...kept } = configured?.top ?? {};
+  const inherited = configured === null && words.legacy ? inherit(host, words.legacy).values : null;
+  const { token: _, ca_file: caBefore, ...kept } = (configured ?? inherited)?.top ?? {};
   const caFile = words.caFile === undefined ? caBefore : words.caFile;
   const top: Table = {
     ...needed(words, kept),
@@ -33,12 +36,13 @@ export function chooseValues(host: Host, { words, configured, found, addresses, 
     // Programs may read the log of an agent that is there already.
     ...(configured === null && host.hasSystemd && { log_format: "text" }),
   };
-  const before = configured?.tables ?? {};
-  const address = (words.address ?? before["server"]?.["host"]) as string | undefined;
+  const named = (words.address ?? configured?.tables["server"]?.["host"]) as string | undefined;
+  const address = found === null ? named : (named ?? onlyAddress(addresses));
+  const before = movedTo((configured ?? inherited)?.tables ?? {}, address);
   const tables: Record<string, Table> = { ...before };
   if (found === null) delete tables["server"];
   else {
-    const server = serverTable(host, found, address ?? onlyAddress(addresses), words.rebuild);
+    const server = serverTable(host, found, String(address), words.rebuild);
     tables["server"] = { ...server, ...keptOf(before["server"], server), ...typed(words), ...words.serverKeys };
     tables["peer"] = before["peer"] ?? { port: firstFree(PEER_PORT, taken) };
   }

@@ -43,7 +43,7 @@ export const SETUP_OPTIONS: OptionSpec[] = [
   { flags: "--firewall", summary: "setup: leave the server's Unix socket to administrators, for the lease firewall" },
   { flags: "--cluster <name>", summary: "setup: which server, where there are several: 15/main" },
   { flags: "--data-directory <dir>", summary: "setup: the same by its data directory" },
-  { flags: "--address <address>", summary: "setup: by which the other hosts reach this one" },
+  { flags: "--address <address>", summary: "setup: by which the other hosts reach this one; also when that changes" },
   { flags: "--rebuild <word>", summary: "setup: what `recover` may do to a diverged server: clone, rewind or refuse" },
   { flags: "--backups <dir>", summary: "setup: daily backups and the archive, on this storage that all members mount" },
   { flags: "--connector-port <port>", summary: "setup: where applications of this host find the primary" },
@@ -62,6 +62,7 @@ export const SETUP_OPTIONS: OptionSpec[] = [
   { flags: "--engine <word>", summary: "setup: postgres, mariadb or mysql, where this host does not show it" },
   { flags: "--monitoring-port <port>", summary: "setup: where load balancers and Prometheus ask this host" },
   { flags: "--without-server", summary: "setup: only the connector, though a database server is there" },
+  { flags: "--purge", summary: "remove: for good, with the agent's state, its passwords and the database interrex" },
   { flags: "--apply", summary: "setup, remove: do what was shown" },
 ];
 
@@ -71,7 +72,7 @@ const USAGE = {
   "rehearse-upgrade": "agent rehearse-upgrade {VERSION | BIN_DIRECTORY} [--cluster NAME | --data-directory DIR]",
   setup:
     "agent setup --join [--apply], or --dataservice NAME --host NAME --coordinator URL --token-file FILE [--apply]; `rex help agent` has more",
-  remove: "agent remove [--apply]",
+  remove: "agent remove [--purge] [--apply]",
 };
 
 /** `setup` or `remove`; null if the words ask for something else. */
@@ -86,7 +87,7 @@ export function parseSetup(call: Call): Record<string, string | number | boolean
   mustKnow(
     call,
     "setup",
-    SETUP_OPTIONS.map(({ flags }) => nameOf(flags)),
+    optionsOf("setup").map(({ flags }) => nameOf(flags)),
   );
   const words: ReturnType<typeof parseSetup> = {};
   for (const name of ["coordinator", "tokenFile", "cluster", "dataDirectory", "address", "replicationUser"]) {
@@ -202,7 +203,12 @@ export function serviceVerbOf({ operands: [word, verb = "", ...extra] }: Call): 
 }
 
 export function parseRemove(call: Call): void {
-  mustKnow(call, "remove", ["apply"]);
+  mustKnow(call, "remove", ["apply", "purge"]);
+}
+
+/** The options that one of the two words takes. */
+export function optionsOf(deed: Deed): OptionSpec[] {
+  return SETUP_OPTIONS.filter(({ flags }) => flags === "--apply" || (flags === "--purge") === (deed === "remove"));
 }
 
 /** Refuses options that belong to the other word. They would otherwise be ignored silently. */

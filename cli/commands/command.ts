@@ -32,7 +32,11 @@ export interface CommandSpec {
   /** What can follow the words `before`, for completion. */
   next: (before: readonly string[], members: readonly string[]) => readonly string[];
   /** The part of the command that a first operand names, for `help NAME OPERAND`; null if it names none. */
-  partOf?: (operand: string) => Pick<CommandSpec, "operands" | "summary" | "details" | "example"> | null;
+  partOf?: (
+    operand: string,
+  ) =>
+    | (Pick<CommandSpec, "operands" | "summary" | "details" | "example"> & Partial<Pick<CommandSpec, "options">>)
+    | null;
   /** Carries out the command, or throws a Failure. A number is the exit status of a process that reports by itself. */
   run: (call: Call, session: Session) => Promise<number | void>;
 }

@@ -30,8 +30,8 @@ export const COORDINATOR_OPTIONS: OptionSpec[] = [
   { flags: "--from <file>", summary: "take the secrets and the CA of this backup, before a restore" },
   { flags: "--standby <file>", summary: "be the standby of the coordinator at which this backup was made" },
   { flags: "--move", summary: "restore: take the agents over from the coordinator that still runs" },
-  { flags: "--force", summary: "setup: although agents may be cut off. restore: replace what is there" },
-  { flags: "--apply", summary: "setup: do what was shown" },
+  { flags: "--force", summary: "setup, remove: although agents may be cut off. restore: replace what is there" },
+  { flags: "--apply", summary: "setup, remove: do what was shown" },
 ];
 
 /** Only what was typed. */

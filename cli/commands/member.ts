@@ -16,12 +16,13 @@ const SETTABLE = ["priority", "never-primary", "site"] as const;
 export const MEMBER: CommandSpec = {
   ...ORDINARY,
   name: "member",
-  operands: "{ls | add NAME | remove NAME | set NAME {priority N | never-primary {on|off} | site SITE}}",
-  summary: "add and remove members while the dataservice runs, and say which may become the primary",
+  operands: "{ls | add NAME | remove NAME | replace NAME | set NAME {priority N | never-primary {on|off} | site SITE}}",
+  summary: "add, remove and replace members while the dataservice runs, and say which may become the primary",
   details: [
     "`add` writes the token of the new host's agent to standard output, this once. With --join it writes a line for",
     "`rex agent setup --join` there, which copies the primary. After a setup with the token, `datasource NAME provision` does that.",
     "`remove` takes out a replica; a primary is switched away from first. Run `rex agent remove` on its host afterwards.",
+    "`replace` gives the name of a lost member or router to a new host, and writes its join line. The old host's tokens die.",
     "Of equally advanced candidates the one with the highest priority is elected (0 to 1000, at first 100).",
     "A member that is never-primary replicates and can be read from, and is never elected.",
   ],
@@ -35,7 +36,7 @@ export const MEMBER: CommandSpec = {
   ],
   next: (before, members) => {
     const [deed, , setting] = before;
-    if (deed === undefined) return ["ls", "add", "remove", "set"];
+    if (deed === undefined) return ["ls", "add", "remove", "replace", "set"];
     if (deed === "add" || deed === "ls") return [];
     if (before.length === 1) return members;
     if (deed !== "set") return [];
@@ -50,13 +51,16 @@ export const MEMBER: CommandSpec = {
     ) {
       throw usageFailure("--priority and --never-primary belong to `member add`", usageOf(MEMBER));
     }
-    if (deed !== "add" && call.options["join"]) throw usageFailure("--join belongs to `member add`", usageOf(MEMBER));
+    if (deed !== "add" && deed !== "replace" && call.options["join"])
+      throw usageFailure("--join belongs to `member add`", usageOf(MEMBER));
     if (deed !== "add" && call.options["site"]) throw usageFailure("--site belongs to `member add`", usageOf(MEMBER));
     if (deed === "ls" && name === undefined) return list(session);
     if (deed === "add" && name !== undefined && more.length === 0)
       return add(session, call, parseName(name, "the member"));
     if (deed === "remove" && name !== undefined && more.length === 0)
       return remove(session, parseName(name, "the member"), forceOf(call, session).force === true);
+    if (deed === "replace" && name !== undefined && more.length === 0)
+      return replace(session, call, parseName(name, "the member"));
     const [pair, ...others] = parsePairs(more) ?? [];
     if (deed === "set" && name !== undefined && pair && others.length === 0) {
       if (pair[0].toLowerCase() === "site") return setSite(session, pair[1], [name]);
@@ -104,6 +108,16 @@ async function add(session: Session, call: Call, name: string): Promise<void> {
   const added = await withProgress(session, `adding ${name}`, clientOf(session).addMember(dataservice, member));
   const join = joiner?.({ dataservice, host: name, token: added.token });
   showAgentToken(session, added, { join, remark: renderHostAdded(name) });
+}
+
+async function replace(session: Session, call: Call, name: string): Promise<void> {
+  const dataservice = serviceOf(session);
+  const joiner = await joinerOf({ ...call, options: { ...call.options, join: true } }, session);
+  const asked = clientOf(session).replaceMember(dataservice, name, forceOf(call, session).force === true);
+  const made = await withProgress(session, `replacing ${name}`, asked);
+  const join = joiner?.({ dataservice, host: name, token: made.token });
+  const remark = `The old host of ${name} is shut out. The join line of the new one is shown this once:\n`;
+  showAgentToken(session, made, { join, remark });
 }
 
 async function remove(session: Session, name: string, isForced: boolean): Promise<void> {

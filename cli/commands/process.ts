@@ -5,9 +5,11 @@ import type { LocalRestore, LocalVerify } from "#shared/domain/recovery.ts";
 import type { Seed } from "#shared/net/seed.ts";
 import { awaitStandby } from "../copies/standby.ts";
 import { failure, usageFailure } from "../failure.ts";
+import { reportingHosts } from "../reporting-hosts.ts";
 import type { Session } from "../session.ts";
 import {
   deedOf,
+  optionsOf,
   parseRemove,
   parseSetup,
   rehearsalOf,
@@ -34,7 +36,11 @@ type AgentMain = (argv: { config: string; check: boolean; json: boolean }) => Pr
 type SetupMain = (words: object, how: { apply: boolean; json: boolean }) => Promise<number>;
 type RehearseMain = (words: object, json: boolean) => Promise<number>;
 type ServiceMain = (verb: string) => Promise<number>;
-type RemoveMain = (how: { apply: boolean; json: boolean }) => Promise<number>;
+type RemoveCoordinatorMain = (
+  words: { isForced: boolean; reporting: () => Promise<string[]> },
+  how: { apply: boolean; json: boolean },
+) => Promise<number>;
+type RemoveMain = (how: { apply: boolean; json: boolean; isPurged: boolean }) => Promise<number>;
 type SetupCoordinatorMain = (
   words: { typed: TypedOptions; usual: typeof USUAL_ADDRESS; isForced: boolean; seed: Seed | undefined },
   how: { apply: boolean; json: boolean },
@@ -70,6 +76,8 @@ export const AGENT: CommandSpec = {
   example: "rex agent setup --join --apply",
   options: [...RUNNING.options, ...SETUP_OPTIONS],
   next: (before) => (before.length === 0 ? ["setup", "remove", "rehearse-upgrade"] : []),
+  partOf: (word) =>
+    word === "setup" || word === "remove" ? { ...AGENT, operands: word, options: optionsOf(word) } : null,
   run: (call, session) => {
     const verb = serviceVerbOf(call);
     if (verb !== null) return load<ServiceMain>(SETUP_MODULE, "serviceMain").then((main) => main(verb));
@@ -96,20 +104,21 @@ async function arrange(deed: Deed, call: Call, session: Session): Promise<number
     return (await load<SetupMain>(SETUP_MODULE, "setupMain"))(words, how);
   }
   parseRemove(call);
-  return (await load<RemoveMain>(SETUP_MODULE, "removeMain"))(how);
+  return (await load<RemoveMain>(SETUP_MODULE, "removeMain"))({ ...how, isPurged: call.options["purge"] === true });
 }
 
 /** Runs a coordinator on this host. */
 export const COORDINATOR: CommandSpec = {
   ...ORDINARY,
   name: "coordinator",
-  operands: "[setup | backup FILE | restore FILE [DATASERVICE] | remove-standby]",
+  operands: "[setup | remove | backup FILE | restore FILE [DATASERVICE] | remove-standby]",
   summary: "run, back up or restore a coordinator",
   details: [
     "",
     "setup    shows the service unit that runs it from now on, under an account of its own; with --apply it is installed",
     "         and started. Its state is in /var/lib/interrex-coordinator then. With --tls, `rex` needs no flags on this host.",
     "         What you leave out stays as an earlier setup made it.",
+    "remove   shows what is deleted, and deletes it with --apply: the unit, and the state with the secrets and the CA's key.",
     "backup   writes all dataservices and the secrets of the running coordinator into FILE. - is standard output.",
     "restore  loads them into a running coordinator with the same secret. With --move the agents follow by themselves.",
     "",
@@ -119,10 +128,11 @@ export const COORDINATOR: CommandSpec = {
   example: "rex coordinator setup --tls --apply",
   options: COORDINATOR_OPTIONS,
   place: "command-line",
-  next: (before) => (before.length === 0 ? ["setup", ...Object.keys(COPY_VERBS)] : []),
+  next: (before) => (before.length === 0 ? ["setup", "remove", ...Object.keys(COPY_VERBS)] : []),
   run: async (call, session) => {
     const copying = runCopyVerb(call, session);
     if (copying) return copying;
+    if (call.operands[0] === "remove") return removeCoordinator(call, session);
     const isSetup = call.operands[0] === "setup";
     expectNoOperands({ ...call, operands: call.operands.slice(Number(isSetup)) }, COORDINATOR);
     const typed = parseCoordinator(call);
@@ -149,6 +159,14 @@ export const COORDINATOR: CommandSpec = {
     return coordinatorMain({ data, seed, ...USUAL_ADDRESS, ...typed });
   },
 };
+
+async function removeCoordinator({ operands, options }: Call, session: Session): Promise<number> {
+  if (operands.length > 1 || Object.keys(options).some((name) => name !== "apply" && name !== "force"))
+    throw usageFailure("'coordinator remove' takes only --apply and --force", "coordinator remove [--force] [--apply]");
+  const main = await load<RemoveCoordinatorMain>(SETUP_MODULE, "removeCoordinatorMain");
+  const words = { isForced: options["force"] === true, reporting: () => reportingHosts(session) };
+  return main(words, { apply: options["apply"] === true, json: session.json });
+}
 
 export async function loadRecovery(): Promise<{
   restoreMain: LocalRestore<AbortSignal>;

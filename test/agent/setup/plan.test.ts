@@ -213,17 +213,24 @@ describe("once the dataservice is bootstrapped", () => {
   });
 
   test("other words change the file, and are told by their keys", async () => {
-    expect(await setupMain({ address: "10.0.0.99", connectorPort: 6432 }, { ...APPLY, apply: false }, host)).toBe(0);
+    expect(await setupMain({ address: "db1.example.com", connectorPort: 6432 }, { ...APPLY, apply: false }, host)).toBe(
+      0,
+    );
     const text = said();
-    expect(text).toContain('server.host: "10.0.0.11" becomes "10.0.0.99"');
+    expect(text).toContain('server.host: "10.0.0.11" becomes "db1.example.com"');
     expect(text).toContain("connector.port: not there becomes 6432");
+  });
+
+  test("an address that the host does not have changes nothing", async () => {
+    expect(await setupMain({ address: "192.0.2.1" }, APPLY, host)).toBe(1);
+    expect(said()).toContain("this host does not have that address. Nothing was changed.");
   });
 
   test("a restart of the agent is said to cut the sessions through its connector", async () => {
     const run = host.run;
     host.run = async (program, args) =>
       args[0] === "is-active" ? { status: 0, stdout: "active\n", stderr: "" } : run(program, args);
-    await setupMain({ address: "10.0.0.99" }, { ...APPLY, apply: false }, host);
+    await setupMain({ address: "db1.example.com" }, { ...APPLY, apply: false }, host);
     expect(said()).toContain("restart interrex-agent.service: the server and its sessions continue");
     await setupMain({ connectorPort: 6432 }, { ...APPLY, apply: false }, host);
     expect(said()).toContain("the server continues, but sessions through this host's connector are cut");

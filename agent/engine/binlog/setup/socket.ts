@@ -50,11 +50,14 @@ function atStart(host: Host, server: LocalServer): Change[] {
   return reloading(host, writeFile({ path, content, mode: 0o644 }, `write ${path}`));
 }
 
-/** The directory opens again with the next boot. */
-export function openSocket(host: Host, server: LocalServer): Change[] {
+/** The directory gets the mode that packages give it. */
+export function openSocket(host: Host, { server, facts }: FoundServer): Change[] {
   const [path, unit] = [tmpfilesOf(host, server), unitOf(host, server)];
+  const directory = on(host, facts.socketDirectory);
+  const apply = (): void => (existsSync(directory) ? chmodSync(directory, 0o755) : undefined);
+  const open = { what: `open ${facts.socketDirectory} to all accounts again`, details: [], apply };
   return [
-    ...(textOf(path)?.startsWith(MARK) ? deleteFile(path) : []),
+    ...(textOf(path)?.startsWith(MARK) ? [open, ...deleteFile(path)] : []),
     ...(unit === null ? [] : reloading(host, deleteFile(dropInOf(host, unit)))),
   ];
 }

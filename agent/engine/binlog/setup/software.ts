@@ -16,6 +16,8 @@ import { factsOf } from "./facts.ts";
 import { packagedServers, serverAt } from "./find.ts";
 import { OwnOptions } from "./own-options.ts";
 import { mustBeFit } from "./requirements.ts";
+import { leaveManagedAsPlain } from "../config/files.ts";
+import { forgetRole, keepRole, leavePlain } from "./plain.ts";
 import { closeSocket, hasOwnDirectory, openSocket } from "./socket.ts";
 
 /** What its agent keeps in the data directory. */
@@ -42,11 +44,14 @@ export function softwareFor(dialect: SetupDialect): Software {
       const log = join(host.state, `${engine}.log`);
       return `runuser -u ${facts.account.name} -- setsid -f ${server.binDirectory}/${program}${options} >> ${log} 2>&1`;
     },
-    startReadOnly: (host, { facts }) => startReadOnly(dialect, host, facts),
-    giveBack: async (host, { server, facts }, { isFounded }) => [
+    startReadOnly: (host, { facts }) => [...startReadOnly(dialect, host, facts), ...forgetRole(host, facts)],
+    giveBack: async (host, { server, facts }, { isFounded, isLast }) => [
+      ...(isFounded ? await keepRole(dialect, host, facts) : []),
+      ...leaveManagedAsPlain(host, facts.configFile),
       ...(isFounded ? dialect.giveBack(facts).changes : []),
       ...new OwnOptions(host, facts.configFile, READ_ONLY).delete(),
-      ...openSocket(host, server),
+      ...openSocket(host, { server, facts }),
+      ...(isFounded ? await leavePlain(dialect, { server, facts }, isLast) : []),
       ...deleteFile(on(host, join(server.dataDirectory, AGENTS_FILE))),
     ],
     // Its package makes a server.
@@ -63,9 +68,10 @@ export function softwareFor(dialect: SetupDialect): Software {
         : [],
     // Binary logs are kept for days.
     holdLog: async () => async () => {},
-    tasksAfter: ({ facts }, isFounded) => {
+    tasksAfter: ({ facts }, isFounded, isLast) => {
       if (!isFounded) return [];
-      const why = "The database interrex stays for the other members. When no agent is left, type this on the primary";
+      if (isLast || facts.role !== "primary") return dialect.giveBack(facts).tasks;
+      const why = "The database interrex stays for the other members. When no agent is left, type";
       const drop = { why, lines: [commandFor(dialect, facts, "DROP DATABASE interrex")], isAdvice: true };
       return [...dialect.giveBack(facts).tasks, drop];
     },

@@ -6,7 +6,7 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
 import type { AgentConfig } from "../../../config.ts";
 import { signal } from "../../../os/processes.ts";
-import { putBlock } from "../../../setup/blocks.ts";
+import { deleteBlock, putBlock } from "../../../setup/blocks.ts";
 import { restartOrAsk, SetupError, textOf, type Change, type Task } from "../../../setup/changes.ts";
 import { on, type Host } from "../../../setup/host.ts";
 import type { Arranged, Arrangement, FoundServer } from "../../../setup/server.ts";
@@ -21,7 +21,9 @@ import { isOnlyFor } from "../files/socket-rules.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
 import { slotOf } from "../replication/slots.ts";
 import { connectionTo } from "./facts.ts";
+import { REPLICAS_RULES } from "./member-rules.ts";
 
+const SOCKET_RULES = "the lease firewall cannot close a Unix socket, so others connect by TCP";
 const QUESTION_MS = 10_000;
 /** The values of `listen_addresses` with which no other host can connect. */
 export const ONLY_THIS_HOST = /^\s*(localhost|127\.0\.0\.1|::1|)\s*$/;
@@ -115,7 +117,7 @@ function filesOf(
 /** Lets the login in from `allow`, a list of networks. Without one, rules that are there stay as they are. */
 export function admit(host: Host, found: FoundServer, allow: string[] | undefined): Change[] {
   const files = filesOf(host, found);
-  const title = "replicas, and their rewind";
+  const title = REPLICAS_RULES;
   if (files === null || (allow === undefined && textOf(files.rules)?.includes(title))) return [];
   const lines = (allow ?? ["samenet"]).flatMap((network) =>
     ["replication", "postgres"].map(
@@ -140,8 +142,12 @@ export async function closeSocket(host: Host, found: FoundServer, isWanted: bool
     new RegExp(`^local\\s+all\\s+(?:all|${name})\\s+(?!reject)([^#\\n]+)`, "m"),
   )?.[1];
   const lines = [`local all ${name} ${own?.trim() ?? "peer"}`, "local all all reject"];
-  const title = "the lease firewall cannot close a Unix socket, so others connect by TCP";
-  return withReload(found, putBlock(files.rules, { title, lines, place: "first" }));
+  return withReload(found, putBlock(files.rules, { title: SOCKET_RULES, lines, place: "first" }));
+}
+
+export function openSocket(host: Host, found: FoundServer): Change[] {
+  const files = filesOf(host, found);
+  return files === null ? [] : withReload(found, deleteBlock(files.rules, SOCKET_RULES));
 }
 
 export function withReload({ server }: FoundServer, changes: Change[]): Change[] {

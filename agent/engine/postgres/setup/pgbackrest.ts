@@ -29,7 +29,11 @@ export async function arrangePgbackrest(host: Host, found: FoundServer, wanted: 
   return [...configChanges(host, found, wanted), ...stanzaChanges(host, found, wanted), ...settings];
 }
 
-function configChanges(host: Host, { server, facts }: FoundServer, { stanza, directory, days }: Stanza): Change[] {
+export function configChanges(
+  host: Host,
+  { server, facts }: FoundServer,
+  { stanza, directory, days }: Stanza,
+): Change[] {
   const path = on(host, CONFIG_FILES.find((file) => existsSync(on(host, file))) ?? CONFIG_FILES[1]);
   const text = textOf(path) ?? "";
   const heading = `[${stanza}]`;

@@ -11,7 +11,7 @@ import {
 } from "../files/configuration.ts";
 import { writeDurably, syncDirectory } from "../../../os/files.ts";
 import { PASSWORDS, WORDS } from "../connection/upstream-login.ts";
-import { FORMER } from "../replication/slots.ts";
+import { FORMER, isMemberSlot } from "../replication/slots.ts";
 import { deleteReservedTimelines } from "../wal/history.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
 import { signal } from "../../../os/processes.ts";
@@ -29,7 +29,13 @@ export function giveSettingsBack(now: Setting[], before: Setting[], isPrimary: b
   // A replica must continue streaming. An empty `primary_conninfo` is that of a primary.
   const hasFeed = !isPrimary && settled.some(({ name, value }) => name === "primary_conninfo" && value !== "");
   if (!hasFeed) ours.add("primary_conninfo");
-  return [...settled.filter(({ name }) => !ours.has(name)), ...before.filter(({ name }) => ours.has(name))];
+  // No agent would drop that slot when this replica is gone. The operator's former one was dropped long ago.
+  const isOwnSlot = ({ name, value }: Setting): boolean =>
+    name === "primary_slot_name" && (value === "" || isMemberSlot(value));
+  return [
+    ...settled.filter((each) => !ours.has(each.name) && !isOwnSlot(each)),
+    ...before.filter(({ name }) => ours.has(name)),
+  ];
 }
 
 export function giveServerBack(

@@ -4,14 +4,16 @@ import { dirname, join } from "node:path";
 import { parseSettings } from "../files/configuration.ts";
 import { findPassword } from "../files/password-file.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
-import { SetupError, taskLines, textOf, type Change } from "../../../setup/changes.ts";
+import { SetupError, taskLines, textOf } from "../../../setup/changes.ts";
 import { on } from "../../../setup/host.ts";
-import type { Software, ServerFacts } from "../../../setup/server.ts";
+import type { Software } from "../../../setup/server.ts";
 import { tasksOf } from "../../../setup/trial.ts";
-import { factsOf, connectionTo } from "./facts.ts";
+import { factsOf } from "./facts.ts";
 import { adopt } from "./adopt.ts";
-import { admit, arrange, closeSocket, holdLog, isUnused } from "./arrange.ts";
+import { admit, arrange, closeSocket, holdLog, isUnused, openSocket } from "./arrange.ts";
 import { createCluster, packagedServers, serverAt } from "./find.ts";
+import { leaveManagedAsPlain } from "../config/files.ts";
+import { leavePlain } from "./plain.ts";
 import { giveServerBack } from "./remove.ts";
 import { replicationTasks } from "./requirements.ts";
 
@@ -51,13 +53,17 @@ export const POSTGRES: Software = {
   },
   // Its agent writes `standby.signal`.
   startReadOnly: () => [],
-  giveBack: async (host, { server, facts }, { before, isFounded }) =>
-    isFounded
-      ? [
-          ...(await dropSlots(facts)),
-          ...giveServerBack(on(host, server.dataDirectory), before?.settings ?? [], facts.role),
-        ]
-      : [],
+  giveBack: async (host, found, { member, before, isFounded }) => [
+    ...openSocket(host, found),
+    ...leaveManagedAsPlain({
+      dataDirectory: on(host, found.server.dataDirectory),
+      configFile: found.facts.configFile && on(host, found.facts.configFile),
+    }),
+    ...(isFounded
+      ? giveServerBack(on(host, found.server.dataDirectory), before?.settings ?? [], found.facts.role)
+      : []),
+    ...(isFounded ? await leavePlain(host, found, member) : []),
+  ],
   create: createCluster,
   isUnused,
   arrange,
@@ -68,6 +74,10 @@ export const POSTGRES: Software = {
   closeSocket,
   holdLog,
   tasksAfter: ({ server, facts }, isFounded) => {
+    if (facts.role === "primary" && isFounded) {
+      const why = "No slot keeps WAL for the replicas any more. So that one can be away for a while, type here";
+      return [{ why, lines: ["ALTER SYSTEM SET wal_keep_size = '4GB'; SELECT pg_reload_conf();"], isAdvice: true }];
+    }
     const signalFile = join(server.dataDirectory, "standby.signal");
     if (facts.role !== "down" || !isFounded || !existsSync(signalFile)) return [];
     const why =
@@ -75,28 +85,3 @@ export const POSTGRES: Software = {
     return [{ why, lines: [`rm ${signalFile}`] }];
   },
 };
-
-const QUESTION_MS = 5_000;
-/** A slot in use stays: its replica's stream advances it. */
-const IDLE = String.raw`FROM pg_replication_slots WHERE slot_name LIKE 'interrex\_%' AND slot_type = 'physical' AND NOT active`;
-
-export async function dropSlots(facts: ServerFacts): Promise<Change[]> {
-  if (facts.role === "down" || facts.trouble !== null) return [];
-  const names = await ask(facts, `SELECT slot_name AS name ${IDLE}`);
-  if (names.length === 0) return [];
-  const apply = async (): Promise<void> =>
-    void (await ask(facts, `SELECT pg_drop_replication_slot(slot_name) ${IDLE}`));
-  return [
-    {
-      what: `drop the replication slots that would fill the disk without the agent: ${names.join(", ")}`,
-      details: [],
-      apply,
-    },
-  ];
-}
-
-async function ask(facts: ServerFacts, sql: string): Promise<string[]> {
-  const connection = connectionTo(facts);
-  const rows = await connection.askOnce(sql, QUESTION_MS);
-  return rows.map(({ name }) => String(name));
-}

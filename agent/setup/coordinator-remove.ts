@@ -1,0 +1,77 @@
+/** `rex coordinator remove`: ends this host's coordinator, and deletes its state with its secret and the key of its CA. Spec: FOUND-12 */
+import { existsSync, lstatSync, realpathSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { STANDBY_FILE } from "#shared/net/seed.ts";
+import { deleteFile, SetupError, systemctl, textOf, unitIs, type Change } from "./changes.ts";
+import { isOwnConsoleFile } from "./coordinator-console.ts";
+import { COORDINATOR_STATE, COORDINATOR_UNIT, RENEWAL_PATH, RENEWAL_UNIT } from "./coordinator-unit.ts";
+import { on, type Host } from "./host.ts";
+import { removeIfEmpty } from "./purge.ts";
+import type { Plan } from "./setup.ts";
+
+export interface CoordinatorRemoval {
+  isForced: boolean;
+  /** The hosts whose agents report to this coordinator. Rejects if it cannot be asked. */
+  reporting: () => Promise<string[]>;
+}
+
+export async function planCoordinatorRemoval(host: Host, { isForced, reporting }: CoordinatorRemoval): Promise<Plan> {
+  const state = on(host, COORDINATOR_STATE);
+  const hasState = lstatSync(state, { throwIfNoEntry: false }) !== undefined;
+  const units = [RENEWAL_PATH, RENEWAL_UNIT, COORDINATOR_UNIT].filter((unit) => existsSync(join(host.units, unit)));
+  if (!hasState && units.length === 0)
+    return { found: ["No coordinator is set up on this host."], changes: [], tasks: [] };
+  if (!isForced) await mustBeUnused(reporting);
+  const consoleFile = join(host.configuration, "rex.toml");
+  const changes: Change[] = [
+    ...(host.hasSystemd ? units.map((unit) => stop(host, unit)) : []),
+    ...(hasState ? [deleteState(state)] : []),
+    ...(isOwnConsoleFile(textOf(consoleFile) ?? "") ? deleteFile(consoleFile) : []),
+    ...units.flatMap((unit) => deleteFile(join(host.units, unit))),
+  ];
+  const why = "If this was a standby, tell the coordinator that decides";
+  const isStandby = existsSync(join(state, STANDBY_FILE));
+  return {
+    found: [
+      `The coordinator of this host keeps its dataservices, their events and tokens, its secret and the key of its CA in ${COORDINATOR_STATE}.`,
+      "Copies that `rex coordinator backup` has made hold the same, and stay.",
+    ],
+    changes,
+    tasks: isStandby ? [{ why, lines: ["rex coordinator remove-standby"] }] : [],
+    finish: async () => {
+      removeIfEmpty(host.configuration);
+      if (host.hasSystemd) await systemctl(host, "daemon-reload");
+    },
+  };
+}
+
+async function mustBeUnused(reporting: CoordinatorRemoval["reporting"]): Promise<void> {
+  const hosts = await reporting().catch((error: unknown) => {
+    throw new SetupError([
+      `the coordinator cannot say whether agents still need it (${(error as Error).message}). Nothing was changed.`,
+      "Start it. Or, if no agent uses it and nobody needs its state, add --force.",
+    ]);
+  });
+  if (hosts.length === 0) return;
+  throw new SetupError([
+    `agents still report to this coordinator: ${hosts.join(", ")}. Without it nothing fails over, and writes can stop. Nothing was changed.`,
+    "Type `rex agent remove --purge --apply` on these hosts first, or move the dataservice to another coordinator. --force removes it all the same.",
+  ]);
+}
+
+function stop(host: Host, unit: string): Change {
+  const apply = async (): Promise<void> => {
+    await systemctl(host, ...(unit === COORDINATOR_UNIT ? ["disable", "--now"] : ["stop"]), unit);
+    if ((await unitIs(host, "is-active", unit)) === "active") throw new SetupError([`${unit} still runs: stop it`]);
+  };
+  return { what: `stop ${unit}`, details: [], apply };
+}
+
+/** systemd keeps the directory of such an account below /var/lib/private, and a link to it. */
+function deleteState(state: string): Change {
+  const apply = (): void => {
+    if (existsSync(state)) rmSync(realpathSync(state), { recursive: true, force: true });
+    rmSync(state, { force: true });
+  };
+  return { what: `delete ${state}`, details: [], apply };
+}
