@@ -57,7 +57,7 @@ const LEFT_BEHIND =
 export const FIREWALL: Requirement<AgentConfig> = {
   code: "lease-firewall",
   line: "lease firewall",
-  must: "nftables can close every way to the server when its lease ends, unless `kernel_door` is `off`",
+  must: "`nft` can close every way to the server when its lease ends, unless `kernel_door` is `off`",
   judge: (config) => (config.server ? judgeFirewall(config, config.server) : []),
 };
 

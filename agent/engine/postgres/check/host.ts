@@ -95,7 +95,7 @@ export const HOST: Requirement<PostgresOptions>[] = [
   {
     code: "password-file",
     line: "password file",
-    must: "libpq uses `password_file`. A replica does not report a file that it ignores",
+    must: "`password_file` is one that libpq uses. A replica does not report a file that it ignores",
     async judge({ passwordFile: path, runAs, dataDirectory }) {
       if (path === null) return [];
       const ignored = whyIgnored(path, runAs?.uid ?? process.getuid?.() ?? 0);

@@ -91,7 +91,7 @@ export const MEMBERS: Requirement<Server>[] = [
   {
     code: "members-known",
     line: "other members",
-    must: "nothing: it names the members that cannot be compared, because their agents have not reported yet",
+    must: "each member's agent has reported once, so that it can be compared. This line only informs",
     judge({ others }) {
       const unknown = others.filter(({ server }) => server === null).map(({ name }) => name);
       return unknown.length > 0 ? well(`${unknown.join(", ")}: no report yet; check again when their agents run`) : [];
