@@ -1,6 +1,7 @@
 /** Judges a history. It imports nothing of the product, and reads none of its logs. */
 import { alarmsOf, standingAt, WRITES_LOST } from "./alarms.ts";
 import { failedCommands, unequalMembers, unrecoverable, wrongRecoveries } from "./check-data.ts";
+import { changedSessions, refusedLogins } from "./check-sessions.ts";
 import { clockOf, entriesOf, type Entry, type Write } from "./history.ts";
 
 export type Check =
@@ -12,6 +13,8 @@ export type Check =
   | "wrong-recovery"
   | "unrecoverable"
   | "failed-command"
+  | "refused-login"
+  | "changed-session"
   | "growth"
   | "silent-outage"
   | "silent-loss"
@@ -46,6 +49,8 @@ export function violationsOf(history: readonly Entry[]): Violation[] {
     ...as("wrong-recovery", wrongRecoveries(history)),
     ...as("unrecoverable", unrecoverable(history)),
     ...as("failed-command", failedCommands(history)),
+    ...as("refused-login", refusedLogins(history)),
+    ...as("changed-session", changedSessions(history)),
     ...(entriesOf(history, "listening").length === 0
       ? []
       : [

@@ -1,13 +1,16 @@
 /**
- * The clients, a process in the network of app1: three write through its connector, and one tries each server directly. It prints
- * their history. At the end of its input it reads every server's rows, and exits.
+ * The clients, a process in the network of app1: three write through its connector, and one tries each server directly.
+ * Others log in again and again, and read their settings. It prints their history. A line of its input gives it the members' new addresses.
+ * At the end of its input it reads every server's rows, and exits.
  */
+import { createInterface } from "node:readline";
 import { setTimeout as pause } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import type { EngineName } from "#shared/domain/position.ts";
 import { contentsOf } from "./contents.ts";
 import { awkwardWrite } from "./database.ts";
-import { type Contents, monotonicMs, type Entry } from "./history.ts";
+import { type Contents, monotonicMs, type Entry, type SessionSettings } from "./history.ts";
+import { SETTINGS } from "./settings.ts";
 import { identify, type Query, withSession } from "./session.ts";
 
 export interface ClientOptions {
@@ -15,16 +18,27 @@ export interface ClientOptions {
   originMs: number;
   /** How often the clients were started before: they end with the power of their host. */
   restarts: number;
-  /** The members' addresses. */
+  members: string[];
+  /** The addresses of these, and of a host that may become one. */
   servers: Record<string, string>;
 }
 
-const { engine, originMs, restarts, servers } = JSON.parse(process.argv[2] ?? "") as ClientOptions;
+const { engine, originMs, restarts, members, servers } = JSON.parse(process.argv[2] ?? "") as ClientOptions;
 const IDS_PER_START = 10_000_000;
 const WRITE_EVERY_MS = 200;
 const CATCH_UP_TIMEOUT_MS = 60_000;
 const READ_ONLY = new Set(["25006", "ER_OPTION_PREVENTS_STATEMENT"]);
 
+const LOGIN_EVERY_MS = 2_000;
+const REFUSALS = new Set([
+  "28000",
+  "28P01",
+  "ER_ACCESS_DENIED_ERROR",
+  "ER_DBACCESS_DENIED_ERROR",
+  "ER_HOST_NOT_PRIVILEGED",
+]);
+
+const codeOf = (error: unknown) => String((error as { code?: string }).code);
 const now = () => monotonicMs() - originMs;
 const note = (entry: Entry) => process.stdout.write(`${JSON.stringify(entry)}\n`);
 let lastId = restarts * IDS_PER_START;
@@ -34,12 +48,34 @@ function sessionOn<T>(via: string, work: (query: Query) => Promise<T>): Promise<
   return withSession(engine, { host: servers[via] ?? "127.0.0.1", port }, work);
 }
 
+/** An error is noted unless it repeats the last. */
+function errorsOf(via: string): { add: (error: unknown) => void; forget: () => void } {
+  let last = "";
+  const add = (error: unknown): void => {
+    if (String(error) !== last)
+      note({ kind: "error", via, atMs: now(), error: (last = String(error)), isRefusal: REFUSALS.has(codeOf(error)) });
+  };
+  return { add, forget: () => void (last = "") };
+}
+
+async function logIn(via: string): Promise<void> {
+  const errors = errorsOf(via);
+  for (; process.stdin.readable; await pause(LOGIN_EVERY_MS)) {
+    const sentMs = now();
+    await sessionOn(via, async (query) => {
+      const [row = {}] = await query(SETTINGS[engine].question);
+      const settings = Object.fromEntries(Object.entries(row).map(([name, value]) => [name, String(value)]));
+      const { server } = await identify(engine, query, servers);
+      note({ kind: "login", via, server, sentMs, atMs: now(), settings: settings as unknown as SessionSettings });
+      errors.forget();
+    }).catch(errors.add);
+  }
+}
+
 /** `statementsOf` gets the id of a write, and how many this client has tried before. */
 async function write(via: string, statementsOf: (id: number, count: number) => string[]): Promise<void> {
-  let [lastError, count] = ["", 0];
-  const noteError = (error: unknown): void => {
-    if (String(error) !== lastError) note({ kind: "error", via, atMs: now(), error: (lastError = String(error)) });
-  };
+  let count = 0;
+  const errors = errorsOf(via);
   const session = async (query: Query): Promise<void> => {
     const identity = await identify(engine, query, servers);
     for (; process.stdin.readable; await pause(WRITE_EVERY_MS)) {
@@ -47,14 +83,14 @@ async function write(via: string, statementsOf: (id: number, count: number) => s
       try {
         for (const sql of statementsOf(id, (count += 1))) await query(sql);
         note({ kind: "write", via, id, sentMs, atMs: now(), wallMs: Date.now(), ...identity });
-        lastError = "";
+        errors.forget();
       } catch (error) {
-        if (via === "connector" || !READ_ONLY.has(String((error as { code?: string }).code))) throw error;
-        noteError(error);
+        if (via === "connector" || !READ_ONLY.has(codeOf(error))) throw error;
+        errors.add(error);
       }
     }
   };
-  for (; process.stdin.readable; await pause(WRITE_EVERY_MS)) await sessionOn(via, session).catch(noteError);
+  for (; process.stdin.readable; await pause(WRITE_EVERY_MS)) await sessionOn(via, session).catch(errors.add);
 }
 
 async function rowsOf(server: string): Promise<({ server: string } & Contents)[]> {
@@ -66,10 +102,12 @@ async function rowsOf(server: string): Promise<({ server: string } & Contents)[]
   }
 }
 
-process.stdin.resume();
-const members = Object.keys(servers);
+createInterface({ input: process.stdin }).on("line", (line) => Object.assign(servers, JSON.parse(line)));
 await Promise.all([
-  ...["connector", "connector", ...members].map((via) => write(via, (id) => [`INSERT INTO t VALUES (${id})`])),
+  ...["connector", ...members].map(logIn),
+  ...["connector", "connector", ...Object.keys(servers)].map((via) =>
+    write(via, (id) => [`INSERT INTO t VALUES (${id})`]),
+  ),
   write("connector", (id, count) => awkwardWrite(engine, id, count)),
 ]);
 for (const dueMs = now() + CATCH_UP_TIMEOUT_MS; ; await pause(1_000)) {

@@ -168,7 +168,7 @@ CREATE TABLE numbered (number bigint AUTO_INCREMENT PRIMARY KEY, n int);
 CREATE VIEW below_sequence AS SELECT n AS id FROM numbered;
 CREATE TABLE brief_myisam (${KEYED}) ENGINE = MyISAM ${MAY_BE_EMPTY};
 CREATE TABLE brief_csv (${COLUMNS}) ENGINE = CSV ${MAY_BE_EMPTY};
-GRANT ENCRYPTION_KEY_ADMIN ON *.* TO app;`,
+GRANT ENCRYPTION_KEY_ADMIN ON *.* TO app@'10.77.0.14', app@localhost;`,
   writes: [...ON_BINLOG, ...["shared", "in_system"].map(into)],
   changes: [
     made("ENCRYPTION = 'Y'"),

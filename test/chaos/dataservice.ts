@@ -2,31 +2,29 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { EngineName } from "#shared/domain/position.ts";
-import { DEFAULT_SETTINGS, expiryWaitMs, typedName } from "#shared/domain/settings.ts";
+import { DEFAULT_SETTINGS, expiryWaitMs } from "#shared/domain/settings.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { isOnPath } from "../../harness/binaries.ts";
-import { Hosts, whyNoHosts } from "../../harness/hosts/hosts.ts";
+import { type HostName, Hosts, whyNoHosts } from "../../harness/hosts/hosts.ts";
 import { Installation } from "../../harness/hosts/installation.ts";
 import type { Machine } from "../../harness/hosts/machine.ts";
 import { administer, installMysql } from "../../harness/hosts/mysql.ts";
 import { outlastsRepair } from "../../harness/problems.ts";
 import { until } from "../../harness/until.ts";
-import { prepareHosts, setUpBackups } from "./backups.ts";
-import { DATABASES } from "./database.ts";
+import { ALLOW_RECEIVER, makeFit } from "../../harness/hosts/production.ts";
+import { backupLines, preparation } from "./backups.ts";
+import { APPLICATION, TUNING } from "./settings.ts";
+import { DATABASES, OUTSIDE } from "./database.ts";
 import type { Sample } from "./history.ts";
 
-/** That the dataservice heals without a person is a subject of the run. */
-const SETTINGS = { autoRebuild: true };
-
-/** The receiver of webhooks has a private address. */
-const ALLOW_RECEIVER = `mkdir -p /etc/systemd/system/interrex-coordinator.service.d; cd "$_"
-printf '[Service]\\nEnvironment=REX_ALLOW_INSECURE_WEBHOOKS=true\\n' > webhooks.conf`;
+const PACKAGES = { postgres: "postgresql pgbackrest", mariadb: "mariadb-server mariadb-backup", mysql: "" };
 
 const LINK_ROUND_TRIP_MS = 40;
+const PATIENCE = { deadlineMs: 300_000, everyMs: 2_000 };
 
 /** L1's longest case, a server that hangs and survives SIGKILL, and then the connector's attempt to connect. */
 export function outageBoundMs(): number {
-  const settings = { ...DEFAULT_SETTINGS, ...SETTINGS };
+  const settings = DEFAULT_SETTINGS;
   const { stallMs, pollMs, pollTimeoutMs, pollInOperationMs, promoteMs } = settings;
   // An election waits this long for a candidate that is at work.
   const collectMs = 2 * (pollMs + pollTimeoutMs);
@@ -57,10 +55,10 @@ export class Dataservice extends Installation {
   readonly engine: EngineName;
   readonly sites = { east: [this.at.db1, this.at.db2], west: [this.at.db3, this.at.db4] };
   readonly hasSites = this.hosts.all.includes(this.at.db4);
-  readonly members = [this.at.db1, this.at.db2, this.at.db3];
   readonly coordinators = [this.at.mon1, this.at.mon2];
   /** As of the last `look`. */
   passiveSite: string | undefined;
+  readonly #names: HostName[] = ["db1", "db2", "db3"];
   #hasStandby = false;
 
   constructor(engine: EngineName, hasSites = false) {
@@ -68,57 +66,84 @@ export class Dataservice extends Installation {
     this.engine = engine;
   }
 
+  /** Those that stay, on their present hosts. */
+  get members(): Machine[] {
+    return this.#names.map((name) => this.at[name]);
+  }
+
+  get addresses(): Record<string, string> {
+    return Object.fromEntries([...this.members, this.at.db4].map(({ name, address }) => [name, address]));
+  }
+
   async install(): Promise<void> {
-    const { mon1, mon2, db1, app1 } = this.at;
+    const { mon1, mon2, db1, db4, app1 } = this.at;
     for (const host of this.coordinators) await host.type(ALLOW_RECEIVER);
-    await prepareHosts(this);
     await this.follow("install/postgresql.md", "1.");
-    const page = `install/${this.engine === "postgres" ? "postgresql" : "mariadb"}.md`;
-    const setUp = (host: Machine) =>
-      host.type(
-        "apt-get install ./interrex_*.deb </dev/null; rex agent setup --join --apply",
-        this.joinLineOf(host.name),
-      );
-    if (this.engine === "mysql") {
-      await installMysql(this.hosts);
-      await Promise.all(this.members.map(setUp));
-      await setUp(app1);
-    } else await this.follow(page, "2.");
+    const servers = this.hasSites ? [...this.members, db4] : this.members;
+    await Promise.all(servers.map((host) => this.equip(host)));
+    if (this.engine === "mysql") await installMysql(this.hosts);
+    await Promise.all(servers.map((host) => this.makeOutside(host)));
+    await db1.type(TUNING[this.engine]);
+    await app1.type("apt-get install ./interrex_*.deb");
+    const join = (host: Machine) => host.type("rex agent setup --join --apply", this.joinLineOf(host.name));
+    await Promise.all([...this.members, app1].map(join));
     await this.#untilWell();
-    if (this.engine !== "mysql") await this.follow(page, "3.");
-    else
-      await administer(db1, "CREATE DATABASE app; CREATE USER app IDENTIFIED BY 'secret'; GRANT ALL ON app.* TO app");
+    await this.#administer(APPLICATION[this.engine === "postgres" ? "postgres" : "binlog"], "postgres");
     if (this.hasSites) {
       await this.follow("operate/sites.md", "Name");
-      await (this.engine === "mysql" ? setUp(this.at.db4) : this.followOnFourth(page));
-      this.members.push(this.at.db4);
+      await join(db4);
+      this.#names.push("db4");
       await this.#untilWell();
-      await this.rex("set sync_site remote");
+    }
+    await mon2.type("apt-get install ./interrex*.deb");
+    // Before the tables, so that the first recoveries replay their creation. The clients tell servers apart once in a session.
+    await makeFit(this, { standby: "mon2", except: ["alerts", "sessions"] });
+    this.#hasStandby = true;
+    for (const host of this.members) await host.type(backupLines());
+    await this.#untilWell();
+    await this.#administer(DATABASES[this.engine].schema, "app");
+    if (this.hasSites) {
+      await mon1.type("rex set sync_site remote");
       await this.hosts.network.delay([...this.sites.west, app1], LINK_ROUND_TRIP_MS / 2, 0);
     }
-    await setUpBackups(this);
-    // Before the tables, so that the first recoveries replay their creation.
-    await until("the first backup", { deadlineMs: 120_000, everyMs: 2_000 }, async () => {
-      const { status, output } = await mon1.run("rex backup");
-      return status === 0 ? { found: true } : { missing: output };
-    });
-    await this.#untilWell();
-    await this.#createTables();
-    await this.rex(
-      `set ${Object.entries(SETTINGS)
-        .map(([key, value]) => `${typedName(key)} ${value}`)
-        .join(" ")}`,
-    );
-    await this.rex("set durability sync 1");
-    await mon2.type("apt-get install ./interrex*.deb");
-    await mon2.type(
-      "rex coordinator setup --standby - --apply",
-      await mon1.type("rex coordinator backup - 2>/dev/null"),
-    );
-    this.#hasStandby = true;
     await this.#untilWell();
     // The image's dpkg syncs nothing.
     await Promise.all(this.hosts.all.map((host) => host.type("sync -f /")));
+  }
+
+  /** Installs the packages of a database host. */
+  async equip(host: Machine): Promise<void> {
+    await host.type(
+      `${preparation(this.engine)}\napt-get install ./interrex_*.deb nftables zstd ${PACKAGES[this.engine]}`,
+    );
+  }
+
+  /** The directory of the tables that are not in the data directory. */
+  async makeOutside(host: Machine): Promise<void> {
+    const account = this.engine === "postgres" ? "postgres" : "mysql";
+    await host.type(`install -d -o ${account} -g ${account} -m 700 ${OUTSIDE}; sync -f /`);
+  }
+
+  addFourth(): Promise<Machine> {
+    this.hosts.all.push(this.at.db4);
+    return this.hosts.replace("db4");
+  }
+
+  async removeFourth(): Promise<void> {
+    await this.hosts.all.pop()?.remove();
+  }
+
+  async deciding(): Promise<Machine> {
+    const standby = (await this.status()).coordinator.standby?.url ?? "";
+    return this.coordinators.find(({ address }) => !standby.includes(`/${address}:`)) ?? this.at.mon1;
+  }
+
+  async untilOnline(name: string): Promise<void> {
+    await until(`${name} ONLINE`, PATIENCE, async () => {
+      const { status, wrong } = await this.look();
+      const isOnline = status?.datasources.some(({ member, state }) => member === name && state === "online");
+      return isOnline ? { found: true } : { missing: wrong.join(", ") };
+    });
   }
 
   async primary(): Promise<Machine> {
@@ -193,14 +218,14 @@ export class Dataservice extends Installation {
     ]);
   }
 
-  async #createTables(): Promise<void> {
-    const [primary, sql] = [await this.primary(), DATABASES[this.engine].schema];
+  async #administer(sql: string, database: string): Promise<void> {
+    const primary = await this.primary();
     if (this.engine !== "postgres") await administer(primary, sql);
-    else await primary.type("runuser -u postgres -- psql -Xq -v ON_ERROR_STOP=1 app", sql);
+    else await primary.type(`runuser -u postgres -- psql -Xq -v ON_ERROR_STOP=1 ${database}`, sql);
   }
 
   async #untilWell(): Promise<void> {
-    await until("all members ONLINE", { deadlineMs: 300_000, everyMs: 2_000 }, async () => {
+    await until("all members ONLINE", PATIENCE, async () => {
       const { wrong } = await this.look();
       return wrong.length === 0 ? { found: true } : { missing: wrong.join(", ") };
     });

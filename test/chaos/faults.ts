@@ -1,14 +1,9 @@
 /** What can happen to a host. Each fault returns its repair, if it needs one. */
 import type { Machine } from "../../harness/hosts/machine.ts";
 import { STORAGE } from "../../harness/hosts/storage.ts";
-import type { Random } from "../../sim/random.ts";
+import { ACTS } from "./acts.ts";
 import type { Dataservice } from "./dataservice.ts";
-
-type Repair = (() => unknown) | void;
-type Strike = (host: Machine, service: Dataservice, random: Random) => Repair | Promise<Repair>;
-
-/** An operator's command has failed. That is counted, and the dataservice must be well afterwards all the same. */
-export class Refused extends Error {}
+import { command, type Repair, type Strike } from "./strike.ts";
 
 const SERVER = "-x 'postgres|mariadbd|mysqld'";
 const PORTS = [3306, 5432, 7432, 8787];
@@ -35,7 +30,7 @@ async function powerOff(hosts: Machine[]): Promise<Repair> {
 }
 
 /** The archive's newest whole file. A member still has what was in it. */
-const NEWEST = `find ${STORAGE}/alpha/archive -type f -regextype egrep -regex '.*(binlog.zst|-[0-9a-f]{40}.zst)' -printf '%f %p\\n' |
+const NEWEST = `find ${STORAGE}/alpha/archive -type f -regextype egrep -regex '.*(binlog.zst|-[0-9a-f]{40}.gz)' -printf '%f %p\\n' |
   sort | tail -n 1 | cut -d ' ' -f 2`;
 
 /** The file may get another name meanwhile. The repair only makes the fault last: the agents must do it. */
@@ -44,21 +39,17 @@ async function spoil(host: Machine, how: string): Promise<Repair> {
   return () => {};
 }
 
-async function command(host: Machine, line: string): Promise<void> {
-  const { status, output } = await host.run(line);
-  if (status !== 0) throw new Refused(`${host.name}: ${line}: ${output.trim()}`);
-}
-
 export const FAULTS = {
+  ...ACTS,
   "kill-server": async (host) => void (await host.type(`kill -KILL $(pgrep -o ${SERVER})`)),
-  "kill-interrex": async (host, service) => void (await signal(host, service, "KILL")),
+  "kill-interrex": async (host, { service }) => void (await signal(host, service, "KILL")),
   "freeze-server": async (host) => {
     const pids = (await host.type(`kill -STOP $(pgrep -o ${SERVER}); pgrep -d ' ' ${SERVER}`)).trim();
     // Some may have exited since.
     await host.run(`kill -STOP ${pids}`);
     return () => host.run(`kill -CONT ${pids}`);
   },
-  "freeze-interrex": async (host, service) => {
+  "freeze-interrex": async (host, { service }) => {
     await signal(host, service, "STOP");
     // The guardian may have killed its agent.
     return () => signal(host, service, "CONT").catch(() => {});
@@ -69,17 +60,17 @@ export const FAULTS = {
   },
   "power-off": (host) => powerOff([host]),
   /** Also the connector's host and the standby's, so that no request at all reaches the coordinator. */
-  "power-off-others": (host, { hosts }) => powerOff(hosts.all.filter((each) => each !== host)),
+  "power-off-others": (host, { service: { hosts } }) => powerOff(hosts.all.filter((each) => each !== host)),
   reboot: (host) => host.reboot(),
-  isolate: (host, service) => cut(service, host, peersOf(host, service)),
-  "cut-link": (host, service, random) => cut(service, host, [random.pick(peersOf(host, service))]),
-  "cut-from-coordinators": (host, service) => cut(service, host, service.coordinators),
-  deaf: (host, service) => service.hosts.network.drop(peersOf(host, service), [host]),
-  mute: (host, service) => service.hosts.network.drop([host], peersOf(host, service)),
-  "no-calls-out": (host, service) => service.hosts.network.drop([host], peersOf(host, service), { ports: PORTS }),
-  "no-calls-in": (host, service) => service.hosts.network.drop(peersOf(host, service), [host], { ports: PORTS }),
-  delay: (host, { hosts }, random) => hosts.network.delay([host], random.whole(20, 200)),
-  loss: (host, service, random) => cut(service, host, service.hosts.all, { percent: random.whole(2, 20) }),
+  isolate: (host, { service }) => cut(service, host, peersOf(host, service)),
+  "cut-link": (host, { service, random }) => cut(service, host, [random.pick(peersOf(host, service))]),
+  "cut-from-coordinators": (host, { service }) => cut(service, host, service.coordinators),
+  deaf: (host, { service }) => service.hosts.network.drop(peersOf(host, service), [host]),
+  mute: (host, { service }) => service.hosts.network.drop([host], peersOf(host, service)),
+  "no-calls-out": (host, { service }) => service.hosts.network.drop([host], peersOf(host, service), { ports: PORTS }),
+  "no-calls-in": (host, { service }) => service.hosts.network.drop(peersOf(host, service), [host], { ports: PORTS }),
+  delay: (host, { service: { hosts }, random }) => hosts.network.delay([host], random.whole(20, 200)),
+  loss: (host, { service, random }) => cut(service, host, service.hosts.all, { percent: random.whole(2, 20) }),
   "full-disk": async ({ disk }) => {
     await disk!.setFull(true);
     return () => disk!.setFull(false);
@@ -88,21 +79,35 @@ export const FAULTS = {
     disk!.setStalled(true);
     return () => disk!.setStalled(false);
   },
-  switch: (_, { at }) => command(at.mon1, "rex switch"),
-  backup: (_, { at }) => command(at.mon1, "rex backup"),
-  verify: (_, { at }) => command(at.mon1, "rex backup verify"),
+  switch: (_, { service: { at } }) => command(at.mon1, "rex switch"),
+  backup: (_, { service: { at } }) => command(at.mon1, "rex backup"),
+  verify: (_, { service: { at } }) => command(at.mon1, "rex backup verify"),
   /** Only the member that has made a MySQL backup has its keys. */
-  restore: ({ name }, { at, engine }) =>
+  restore: ({ name }, { service: { at, engine } }) =>
     command(
       at.mon1,
       `rex ${engine === "mysql" ? `datasource ${name}` : ""} backup; rex --yes datasource ${name} restore`,
     ),
-  provision: ({ name }, { at }) => command(at.mon1, `rex --yes datasource ${name} provision`),
-  "full-archive": async (_, { hosts: { storage } }) => {
+  provision: ({ name }, { service: { at } }) => command(at.mon1, `rex --yes datasource ${name} provision`),
+  "full-archive": async (
+    _,
+    {
+      service: {
+        hosts: { storage },
+      },
+    },
+  ) => {
     await storage!.setFull(true);
     return () => storage!.setFull(false);
   },
-  "stalled-archive": (_, { hosts: { storage } }) => {
+  "stalled-archive": (
+    _,
+    {
+      service: {
+        hosts: { storage },
+      },
+    },
+  ) => {
     storage!.setStalled(true);
     return () => storage!.setStalled(false);
   },
@@ -112,19 +117,20 @@ export const FAULTS = {
   },
   "delete-archived": (host) => spoil(host, 'rm "$file"'),
   /** pgBackRest's listing shows only that a file is empty. */
-  "cut-archived": (host, { engine }) =>
+  "cut-archived": (host, { service: { engine } }) =>
     spoil(host, `dd if=/dev/null of="$file" conv=nocreat bs=1 seek=${engine === "postgres" ? 0 : 100}`),
-  "cut-sites": (_, service) => cut(service, service.sites.east, service.sites.west),
-  "isolate-site": (host, service) => {
+  "cut-sites": (_, { service }) => cut(service, service.sites.east, service.sites.west),
+  "isolate-site": (host, { service }) => {
     const { inside, other } = service.siteOf(host);
     return cut(service, inside, [...service.sites[other], ...service.coordinators]);
   },
-  "power-off-site": (host, service) => powerOff(service.siteOf(host).inside),
-  "switch-site": (host, service) => command(service.at.mon1, `rex switch to site ${service.siteOf(host).other}`),
+  "power-off-site": (host, { service }) => powerOff(service.siteOf(host).inside),
+  "switch-site": (host, { service }) => command(service.at.mon1, `rex switch to site ${service.siteOf(host).other}`),
   /** It accepts no loss, and asserts nothing. */
-  "failover-site": (_, { at, passiveSite }) => command(at.mon1, `rex --yes failover to site ${passiveSite}`),
+  "failover-site": (_, { service: { at, passiveSite } }) =>
+    command(at.mon1, `rex --yes failover to site ${passiveSite}`),
   /** As docs/operate/upgrades.md has it. The packages are the same, and setup restarts what they have replaced. */
-  upgrade: async (_, service) => {
+  upgrade: async (_, { service }) => {
     const { coordinators, members, at } = service;
     const upgrade = (host: Machine, part: string) =>
       command(host, `apt-get install --reinstall ./interrex*.deb; sync -f /; rex ${part} setup --apply`);

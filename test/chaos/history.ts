@@ -15,6 +15,23 @@ export interface Write {
   life: string;
 }
 
+/** What a session finds. A run changes only `changing`. */
+export interface SessionSettings {
+  zone: string;
+  isolation: string;
+  changing: string;
+}
+
+/** A new session, by the application's password and rule. */
+export interface Login {
+  kind: "login";
+  via: string;
+  server: string;
+  sentMs: number;
+  atMs: number;
+  settings: SessionSettings;
+}
+
 /** What a server's database holds. */
 export interface Contents {
   /** The writes whose rows are there, with the right values. */
@@ -70,10 +87,22 @@ interface Budget {
 }
 
 export type Entry =
-  | { kind: "start"; engine: string; seed: number; time: string; members: string[]; boundMs: number; budget?: Budget }
+  | {
+      kind: "start";
+      engine: string;
+      seed: number;
+      time: string;
+      members: string[];
+      boundMs: number;
+      budget?: Budget;
+      settings?: SessionSettings;
+    }
   | Write
+  | Login
+  /** `rex config` was typed to give `changing` this value, or has reported success. */
+  | { kind: "change"; atMs: number; value: string; isDone: boolean }
   /** A client's error, unless it repeats the last. The write may have been committed all the same. */
-  | { kind: "error"; via: string; atMs: number; error: string }
+  | { kind: "error"; via: string; atMs: number; error: string; isRefusal?: boolean }
   /** `graceMs`: how much longer than L1's bound an outage may last from now on. */
   | { kind: "fault"; atMs: number; fault: string; host: string; graceMs: number }
   | { kind: "repair"; atMs: number; fault: string; host: string }
@@ -103,6 +132,8 @@ export function readHistory(path: string): Entry[] {
   return lines.map((line, index) => {
     try {
       const entry = JSON.parse(line) as Entry;
+      // Earlier runs compared no tables.
+      if (entry.kind === "rows") entry.checksums ??= {};
       if (typeof entry.kind === "string") return entry;
     } catch {
       // Reported below.

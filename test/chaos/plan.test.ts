@@ -1,12 +1,15 @@
 import { expect, test } from "vitest";
 import type { Check } from "./check.ts";
 import { FAULTS } from "./faults.ts";
-import { DATA_EPISODES, EPISODES, MAX_BRIEF_MS, planOf, SITE_EPISODES } from "./plan.ts";
+import { ACT_EPISODES, DATA_EPISODES, EPISODES, MAX_BRIEF_MS, planOf, SITE_EPISODES } from "./plan.ts";
 import { patched, PLANTED, PLANTED_SEED } from "./planted.ts";
 
 function firstRound(seed: number) {
   const plan = planOf(seed);
-  return Array.from({ length: 2 * (EPISODES.length - DATA_EPISODES.length) }, () => plan.next().value);
+  return Array.from(
+    { length: 4 * (EPISODES.length - DATA_EPISODES.length - ACT_EPISODES.length) },
+    () => plan.next().value,
+  );
 }
 
 test("a seed decides the plan, whose first round has every episode and every fault", () => {
@@ -15,8 +18,8 @@ test("a seed decides the plan, whose first round has every episode and every fau
   expect(round).not.toEqual(firstRound(8));
   const names = round.map(({ name }) => name);
   expect(new Set(names)).toEqual(new Set(EPISODES));
-  expect(names.filter((_, index) => index % 2 === 1 && index < 2 * DATA_EPISODES.length).toSorted()).toEqual(
-    DATA_EPISODES.toSorted(),
+  expect(names.filter((_, index) => index % 2 === 1 && index < 2 * ACT_EPISODES.length).toSorted()).toEqual(
+    ACT_EPISODES.toSorted(),
   );
   const ofSites = planOf(7, undefined, true);
   round.push(...SITE_EPISODES.map(() => ofSites.next().value));

@@ -90,6 +90,32 @@ function dataEpisodesOf(random: Random): Episode[] {
   return Object.entries(episodes).map(([name, steps]) => ({ name, steps }));
 }
 
+/** Those in which an operator changes the dataservice, alone or while something fails. */
+function actEpisodesOf(random: Random): Episode[] {
+  const step = stepsBy(random);
+  const alone = { mustWork: true };
+  const within = (ms: number) => ({ afterMs: random.whole(500, ms) });
+  const episodes = {
+    "config-undo": [step("config-undo", "coordinator", alone)],
+    "config-restart": [step("config-restart", "coordinator", alone)],
+    "config-bad": [step("config-bad", "coordinator", alone)],
+    "crash-in-config": [step("config-set", "coordinator"), step("power-off", "primary", within(6_000))],
+    "config-without-replica": [step("power-off", "replica"), step("config-set", "coordinator", within(6_000))],
+    "coordinator-in-config": [step("config-restart", "standby"), step("kill-interrex", "coordinator", within(15_000))],
+    "primary:replace": [step("replace", "primary", alone)],
+    "crash-in-replace": [
+      step("replace", "replica"),
+      step("kill-server", "primary", { afterMs: random.whole(20_000, 60_000), isBeyondL1: true }),
+    ],
+    "primary:new-address": [step("new-address", "primary", alone)],
+    "replica:new-address": [step("new-address", "replica", alone)],
+    rotate: [step("rotate", "coordinator", alone)],
+    "crash-in-rotate": [step("rotate", "coordinator"), step("power-off", "primary", within(6_000))],
+    "fourth-member": [step("fourth-member", "coordinator", alone)],
+  };
+  return Object.entries(episodes).map(([name, steps]) => ({ name, steps }));
+}
+
 function episodesOf(random: Random, hasSites: boolean): Episode[] {
   const step = stepsBy(random);
   const singles = (role: Role, faults: readonly FaultName[]) =>
@@ -159,24 +185,30 @@ function episodesOf(random: Random, hasSites: boolean): Episode[] {
 
 const namesOf = (hasSites: boolean): string[] => episodesOf(seededRandom(0), hasSites).map(({ name }) => name);
 export const DATA_EPISODES = dataEpisodesOf(seededRandom(0)).map(({ name }) => name);
-export const EPISODES = [...namesOf(false), ...DATA_EPISODES];
+export const ACT_EPISODES = actEpisodesOf(seededRandom(0)).map(({ name }) => name);
+export const EPISODES = [...namesOf(false), ...DATA_EPISODES, ...ACT_EPISODES];
 export const SITE_EPISODES = namesOf(true);
 
-/** Without end: those that are `named`, in their order, or else all, shuffled for each round. Every second one is about data. */
+/** Without end: those that are `named`, in their order, or else all, shuffled for each round. Of four, one is about data, and two are acts. */
 export function* planOf(seed: number, named?: readonly string[], hasSites = false): Generator<Episode, never> {
   const random = seededRandom(seed);
   const ofData = random.fork("data");
-  for (let round = 0, data: Episode[] = []; ; round += 1) {
+  const ofActs = random.fork("acts");
+  const [data, acts] = [endlessly(ofData, dataEpisodesOf), endlessly(ofActs, actEpisodesOf)];
+  for (let round = 0; ; round += 1) {
     const all = episodesOf(random, hasSites);
-    const pick = (name: string) => [...all, ...dataEpisodesOf(ofData)].filter((episode) => episode.name === name);
+    const pick = (name: string) =>
+      [...all, ...dataEpisodesOf(ofData), ...actEpisodesOf(ofActs)].filter((episode) => episode.name === name);
     const shuffled = random.shuffled(all.filter(({ name }) => name !== "upgrade"));
     // Once and early: it restarts everything, and would hide a leak.
     if (round === 0) shuffled.splice(random.whole(2, 6), 0, ...pick("upgrade"));
     for (const episode of named?.flatMap(pick) ?? shuffled) {
       yield episode;
-      if (named || hasSites) continue;
-      if (data.length === 0) data = ofData.shuffled(dataEpisodesOf(ofData));
-      yield* data.splice(0, 1);
+      if (!named && !hasSites) yield* [acts, data, acts].map((each) => each.next().value);
     }
   }
+}
+
+function* endlessly(random: Random, episodes: (random: Random) => Episode[]): Generator<Episode, never> {
+  for (;;) yield* random.shuffled(episodes(random));
 }

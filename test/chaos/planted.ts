@@ -86,6 +86,18 @@ const SOUND_TABLES_ARE_DAMAGED = {
   replace: "fault := CASE WHEN r.amname = 'brin' THEN 'unknown index' END;",
 };
 
+const ANY_RULES_PASS = {
+  file: "agent/engine/postgres/config/logins.ts",
+  search: "if (worse === undefined) continue;",
+  replace: 'if (worse === undefined || login.who === "client") continue;',
+};
+
+const UNDO_CHANGES_NOTHING = {
+  file: "shared/core/cluster/config/requests.ts",
+  search: "current, request) : previous;",
+  replace: "current, request) : previous && current;",
+};
+
 const SPLIT_BRAIN = {
   patches: [...COMMITS_WAIT_FOR_NOBODY, LEASE_LASTS_TOO_LONG],
   only: ["primary:isolate"],
@@ -104,6 +116,8 @@ export const PLANTED: Record<Check, Planted> = {
   "wrong-recovery": { patches: [REPLAY_ENDS_EARLY], only: ["primary:kill-interrex"], minutes: 0 },
   unrecoverable: { patches: [NO_GAP_IS_CLOSED], only: ["primary:delete-archived"], minutes: 2 },
   "failed-command": { patches: [SOUND_TABLES_ARE_DAMAGED], only: ["verify"], minutes: 0 },
+  "refused-login": { patches: [ANY_RULES_PASS], only: ["config-bad"], minutes: 0 },
+  "changed-session": { patches: [UNDO_CHANGES_NOTHING], only: ["config-undo"], minutes: 0 },
   growth: { patches: [POLLS_LEAK], only: ["standby:isolate"], minutes: 16 },
 };
 

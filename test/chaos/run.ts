@@ -16,7 +16,10 @@ import { Auditor } from "./auditor.ts";
 import { heldBackMs, violationsOf } from "./check.ts";
 import type { ClientOptions } from "./clients.ts";
 import { outageBoundMs, type Dataservice } from "./dataservice.ts";
-import { FAULTS, Refused } from "./faults.ts";
+import { lastLogins } from "./check-sessions.ts";
+import { FAULTS } from "./faults.ts";
+import { SETTINGS } from "./settings.ts";
+import { Refused } from "./strike.ts";
 import { clockOf, entriesOf, monotonicMs, type Entry, type Write } from "./history.ts";
 import { MAX_BRIEF_MS, planOf, type Episode, type Role, type Step } from "./plan.ts";
 import type { ReceiverOptions } from "./receiver.ts";
@@ -51,7 +54,7 @@ export class Run {
   #clientStarts = 0;
   readonly #stopped = new AbortController();
   /** The hosts with a fault that is not repaired yet. */
-  readonly #struck = new Set<Machine>();
+  readonly #struck = new Set<string>();
   #lastWrite: Write | null = null;
   #status: Status | null = null;
 
@@ -66,6 +69,7 @@ export class Run {
       members: members.map(({ name }) => name),
       boundMs: outageBoundMs(),
       budget: { failovers: DEFAULT_SETTINGS.budget, windowMs: DEFAULT_SETTINGS.budgetWindowMs },
+      settings: SETTINGS[engine].tuned,
     });
     this.#auditor = new Auditor(service, {
       random: seededRandom(options.seed).fork("recoveries"),
@@ -84,7 +88,8 @@ export class Run {
       engine,
       originMs: this.#originMs,
       restarts: this.#clientStarts,
-      servers: Object.fromEntries(members.map(({ name, address }) => [name, address])),
+      members: members.map(({ name }) => name),
+      servers: this.#service.addresses,
     };
     this.#clientStarts += 1;
     return this.#start("clients.ts", at.app1.namespace, told);
@@ -157,7 +162,7 @@ export class Run {
       await this.#pause(afterMs);
       const host = this.#hostOf(role, own);
       const where = role === "storage" ? role : host.name;
-      this.#struck.add(host);
+      this.#struck.add(host.name);
       this.#note({
         kind: "fault",
         atMs: this.#now,
@@ -166,7 +171,14 @@ export class Run {
         graceMs: step.isBeyondL1 ? endMs - afterMs + HEAL_TIMEOUT_MS : 0,
       });
       this.#say(`  ${fault} ${where}`);
-      const repair = await Promise.resolve(FAULTS[fault](host, this.#service, own)).catch((error: unknown) => {
+      const scene = {
+        service: this.#service,
+        random: own,
+        now: () => this.#now,
+        note: (entry: Entry) => this.#note(entry),
+        tellClients: () => void this.#clients.stdin.write(`${JSON.stringify(this.#service.addresses)}\n`),
+      };
+      const repair = await Promise.resolve(FAULTS[fault](host, scene)).catch((error: unknown) => {
         if (!(error instanceof Refused)) throw error;
         this.#note({ kind: "refused", atMs: this.#now, why: error.message, mustWork: step.mustWork === true });
         this.#say(`  ${error.message}`);
@@ -183,7 +195,7 @@ export class Run {
           this.#clients = this.#startClients();
         }
       }
-      this.#struck.delete(host);
+      this.#struck.delete(host.name);
     };
     await Promise.all(steps.map(play));
   }
@@ -196,7 +208,7 @@ export class Run {
     const isMember = role === "primary" || role === "replica";
     const leads = (host: Machine) =>
       isMember ? host.name === this.#lastWrite?.server : !this.#standbyUrl.includes(host.address);
-    const free = random.shuffled(isMember ? members : coordinators).filter((host) => !this.#struck.has(host));
+    const free = random.shuffled(isMember ? members : coordinators).filter((host) => !this.#struck.has(host.name));
     return free.find((host) => leads(host) === (role === "primary" || role === "coordinator")) ?? random.pick(free);
   }
 
@@ -231,9 +243,11 @@ export class Run {
   }
 
   async #awaitResolution(): Promise<void> {
-    const dueMs = this.#now + RESOLVE_TIMEOUT_MS;
-    for (let atMs = this.#now; ; atMs = this.#now) {
-      if (atMs >= dueMs || standingAt(this.history, atMs).length === 0) return this.#note({ kind: "well", atMs });
+    const sinceMs = this.#now;
+    for (let atMs = sinceMs; ; atMs = this.#now) {
+      const logins = lastLogins(this.history, atMs).filter(({ sentMs }) => sentMs >= sinceMs);
+      const isResolved = logins.length === this.#service.members.length && standingAt(this.history, atMs).length === 0;
+      if (isResolved || atMs >= sinceMs + RESOLVE_TIMEOUT_MS) return this.#note({ kind: "well", atMs });
       await this.#pause(500);
     }
   }
