@@ -61,7 +61,9 @@ async function join(service: Dataservice, host: Machine, said: string, keys: str
 export const ACTS = {
   "config-set": async (_, scene) => void (await setNewValue(scene)),
   "config-restart": async (_, scene) => {
-    await setNewValue(scene, `${SETTINGS[scene.service.engine].atStart} ${scene.random.whole(100, 160)} --restart`);
+    // On PostgreSQL it can only rise.
+    const value = 121 + Math.floor(scene.now() / 30_000);
+    await setNewValue(scene, `${SETTINGS[scene.service.engine].atStart} ${value} --restart`);
   },
   "config-undo": async (_, scene) => {
     const value = await setNewValue(scene);
@@ -89,7 +91,7 @@ export const ACTS = {
     tellClients();
     report(await insist(host, `rex agent setup --address ${host.address} --apply`));
   },
-  rotate: async (_, { service }) => report(await insist(await service.deciding(), "rex --yes rotate")),
+  rotate: async (_, { service }) => report(await insist(await service.deciding(), "rex --yes rotate --standby keep")),
   /** It joins, is the primary for a moment, and leaves. */
   "fourth-member": async (_, { service, tellClients }) => {
     const said = await service.rex("member add db4 --join");

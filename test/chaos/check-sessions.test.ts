@@ -4,10 +4,25 @@ import { changedSessions, refusedLogins } from "./check-sessions.ts";
 import type { Entry } from "./history.ts";
 
 const TUNED = { zone: "Asia/Kolkata", isolation: "repeatable read", changing: "1" };
-const START: Entry = { kind: "start", engine: "postgres", seed: 1, time: "", members: ["db1", "db2"], boundMs: 0, settings: TUNED };
+const START: Entry = {
+  kind: "start",
+  engine: "postgres",
+  seed: 1,
+  time: "",
+  members: ["db1", "db2"],
+  boundMs: 0,
+  settings: TUNED,
+};
 
 function login(via: string, at: number, settings = {}): Entry {
-  return { kind: "login", via, server: via, sentMs: at * 1_000 - 5, atMs: at * 1_000, settings: { ...TUNED, ...settings } };
+  return {
+    kind: "login",
+    via,
+    server: via,
+    sentMs: at * 1_000 - 5,
+    atMs: at * 1_000,
+    settings: { ...TUNED, ...settings },
+  };
 }
 const typed = (at: number): Entry => ({ kind: "change", atMs: at * 1_000, value: "2", isDone: false });
 const done = (at: number): Entry => ({ kind: "change", atMs: at * 1_000, value: "2", isDone: true });

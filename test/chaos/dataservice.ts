@@ -85,13 +85,13 @@ export class Dataservice extends Installation {
     await Promise.all(servers.map((host) => this.makeOutside(host)));
     await db1.type(TUNING[this.engine]);
     await app1.type("apt-get install ./interrex_*.deb");
-    const join = (host: Machine) => host.type("rex agent setup --join --apply", this.joinLineOf(host.name));
-    await Promise.all([...this.members, app1].map(join));
+    const setUp = (host: Machine) => host.type("rex agent setup --join --apply", this.joinLineOf(host.name));
+    await Promise.all([...this.members, app1].map(setUp));
     await this.#untilWell();
     await this.#administer(APPLICATION[this.engine === "postgres" ? "postgres" : "binlog"], "postgres");
     if (this.hasSites) {
       await this.follow("operate/sites.md", "Name");
-      await join(db4);
+      await setUp(db4);
       this.#names.push("db4");
       await this.#untilWell();
     }
