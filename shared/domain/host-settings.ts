@@ -55,7 +55,7 @@ const BINLOG: Lists = {
     named(`version* innodb_version build_id license have_* gtid_executed gtid_owned gtid_purged gtid_*_pos gtid_binlog_state
     *_skip_counter *_now innodb_buffer_pool_load_abort innodb_monitor_* innodb_ft_aux_table innodb_max_purge_lag_wait`),
   size: named(`*_size *_size_* *_cache *_cache_* *_threads *_workers *_instances *_capacity* *_concurrency* *open_files* back_log
-    max_connections extra_max_connections large_pages locked_in_memory thread_* temptable_* tcp_* sync_*_info *expire_logs_* clone_*
+    max_connections extra_max_connections read_binlog_speed_limit large_pages locked_in_memory thread_* temptable_* tcp_* sync_*_info *expire_logs_* clone_*
     innodb_adaptive_* innodb_buffer_pool_* innodb_change_buffer* innodb_dedicated_server innodb_doublewrite_* innodb_flush_method
     innodb_flush_neighbors innodb_log_* innodb_lru_* innodb_max_dirty_* innodb_numa_* innodb_page_cleaners innodb_purge_* innodb_*spin_*
     innodb_stats_* innodb_*_aio innodb_use_* innodb_print_* innodb_status_* optimizer_* performance_schema* userstat

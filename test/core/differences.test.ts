@@ -142,7 +142,7 @@ describe("a switch", () => {
     const cluster = compared();
     const told = listen(cluster);
     begin(cluster);
-    live(cluster, 500);
+    live(cluster, 1_200);
     expect(cluster.state.durable.plan?.step.kind).toBe("preparing");
     answer(cluster, servers);
     liveUntil(cluster, () => endOf(told, "switch") !== "running");

@@ -16,6 +16,9 @@ import { isHeard } from "./datasources.ts";
 import { lastPrimary } from "./sites.ts";
 import type { ClusterState } from "./state.ts";
 
+/** For so long after a primary has opened, its clients need the processors. */
+const RECONNECT_MS = 1_000;
+
 const UNKNOWN: KnownProfile = { answered: 0, failure: null, changed: 0, basis: "", digest: "", profile: null };
 
 export function setProfiles(ctx: StepContext, change: Partial<Profiles>): void {
@@ -71,9 +74,10 @@ export function profileOrder(state: ClusterState, { host }: Poll): { profile?: P
 }
 
 function isAsked(state: ClusterState, name: MemberName): boolean {
-  const { phase } = state.durable;
-  const isAtRest = phase.kind === "reigning" ? phase.opened : phase.kind === "founding" || phase.kind === "vacant";
-  return isAtRest && isReadable(state, name);
+  const { phase, plan } = state.durable;
+  if (!isReadable(state, name) || (plan?.kind === "switch" && plan.step.kind !== "preparing")) return false;
+  if (phase.kind !== "reigning") return phase.kind === "founding" || phase.kind === "vacant";
+  return phase.opened && state.live.at - state.live.phaseAt >= RECONNECT_MS;
 }
 
 /** Whether the member's server runs, and its agent is heard and reports profiles. */
@@ -84,7 +88,7 @@ export function isReadable(state: ClusterState, name: MemberName): boolean {
 
 /** Whether the answer to the order `id`, or to a later one, is still to come. */
 export function owesProfile(state: ClusterState, name: MemberName, id: number): boolean {
-  return isAsked(state, name) && knownProfile(state, name).answered < id;
+  return isReadable(state, name) && knownProfile(state, name).answered < id;
 }
 
 /** Two polls and a reading. */

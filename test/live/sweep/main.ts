@@ -9,6 +9,8 @@ import { MYSQL } from "../../../harness/mysql.ts";
 import { Stage } from "../../../harness/stage.ts";
 import { batchesOf, type Change, type Plan, sampleOf, shown } from "./plan.ts";
 import { type Finding, Sweep, type Verdict, withoutLogs } from "./sweep.ts";
+import { oneMemberPlan, type Outcome, sweepOneMember } from "./one-member.ts";
+import type { Setting } from "./settings.ts";
 
 const DATABASES = [POSTGRES, MARIADB, MYSQL];
 const VERDICTS: Verdict[] = ["works", "ignored", "named", "refused", "broken", "untried"];
@@ -34,6 +36,7 @@ Examples:
   npm run -s sweep                                          everything
   npm run -s sweep -- --engine mariadb --batch 2            one batch
   npm run -s sweep -- --engine mariadb --set autocommit=OFF one value
+  npm run -s sweep -- --one-member                          whether members are compared in every setting
   npm run -s sweep -- --engine postgres --list              the batches, and what is left out
 
 INTERREX_POSTGRES_BIN, INTERREX_MARIADB_BIN and INTERREX_MYSQL_BIN choose the servers.`;
@@ -45,6 +48,7 @@ interface Flags {
   sample?: number;
   set?: string[];
   list?: true;
+  oneMember?: true;
   bisect: boolean;
   logs: string;
 }
@@ -68,6 +72,13 @@ const flags = new Command("npm run -s sweep --")
       .conflicts("batch"),
   )
   .addOption(new Option("--set <name=value...>", "one batch of these values").conflicts(["batch", "sample"]))
+  .addOption(
+    new Option("--one-member", "change each setting on one replica alone: `validate` must name it").conflicts([
+      "batch",
+      "sample",
+      "set",
+    ]),
+  )
   .option("--list", "print the batches and what is left out, and try nothing")
   .option("--no-bisect", "end a batch with its first failed dataservice")
   .option(
@@ -115,6 +126,7 @@ async function sweepOn(database: Database, stage: Stage): Promise<boolean> {
     onProgress: (text) => say(`  ${text}`),
   });
   const plan = await sweep.plan();
+  if (flags.oneMember) return sweepOnOneMember(database, stage, plan.settings);
   const { swept, leftOut, unknown } = plan;
   say(`${database.title}: ${swept.length} settings with ${swept.flat().length} values; ${leftOut.length} left out`);
   if (unknown.length > 0) say(`neither swept nor left out: ${unknown.join(" ")}`);
@@ -125,11 +137,30 @@ async function sweepOn(database: Database, stage: Stage): Promise<boolean> {
   }
   const count = (verdict: Verdict) =>
     findings.filter((each) => each.verdict === verdict).flatMap(({ changes }) => changes).length;
-  if (flags.list) {
-    for (const reason of new Set(leftOut.map((each) => each.reason)))
-      say(`left out, ${reason}: ${leftOut.flatMap((each) => (each.reason === reason ? [each.name] : [])).join(" ")}`);
-  } else say(`${database.title}: ${VERDICTS.map((verdict) => `${count(verdict)} ${verdict}`).join(", ")}`);
+  if (flags.list) showLeftOut(leftOut);
+  else say(`${database.title}: ${VERDICTS.map((verdict) => `${count(verdict)} ${verdict}`).join(", ")}`);
   return unknown.length === 0 && count("broken") + count("untried") === 0;
+}
+
+function showLeftOut(leftOut: Plan["leftOut"]): void {
+  for (const reason of new Set(leftOut.map((each) => each.reason)))
+    say(`left out, ${reason}: ${leftOut.flatMap((each) => (each.reason === reason ? [each.name] : [])).join(" ")}`);
+}
+
+/** Whether `validate` has named every difference. */
+async function sweepOnOneMember({ engine, title }: Database, stage: Stage, settings: Setting[]): Promise<boolean> {
+  const { swept, leftOut } = oneMemberPlan(engine, settings);
+  say(`${title}: ${swept.length} settings; ${leftOut.length} left out`);
+  showLeftOut(leftOut);
+  if (flags.list) return true;
+  const outcomes = [...(await sweepOneMember(stage, swept, (text) => say(`  ${text}`)))];
+  const having = (wanted: Outcome) => outcomes.flatMap(([name, outcome]) => (outcome === wanted ? [name] : []));
+  const others = ["ignored", "refused", "missed"] as const;
+  for (const outcome of others) if (having(outcome).length > 0) say(`${outcome}: ${having(outcome).join(" ")}`);
+  say(
+    `${title}: ${(["named", ...others] as const).map((outcome) => `${having(outcome).length} ${outcome}`).join(", ")}`,
+  );
+  return having("missed").length === 0;
 }
 
 // From their sources, agents and consoles take several times as long to start.

@@ -51,6 +51,8 @@ export interface BareServer {
   session: <T>(work: (ask: Ask) => Promise<T>) => Promise<T>;
   /** The server's part of `rex agent --check`. */
   check: () => Promise<EngineCheck[]>;
+  /** Why an agent would not see it run, or could not read its profile; null if it could. */
+  whyUnread: () => Promise<string | null>;
 }
 
 /** Starts a copy of the first member by hand, and removes it after `work`. `refused`: why it did not start. */
@@ -77,11 +79,21 @@ export async function withBareServer<T>(
         await engine.close();
       }
     };
+    const whyUnread = async () => {
+      const engine = pristine.database.engineOf(member, pristine);
+      try {
+        const { report, health } = await engine.observe();
+        if (report.state !== "running") return JSON.stringify([report, health.troubles]);
+        return await engine.readProfile(START.deadlineMs).then(() => null, String);
+      } finally {
+        await engine.close();
+      }
+    };
     const session: BareServer["session"] = (use) => {
       const { ask, close } = openClient(pristine.database.engine, { member }, changes);
       return use(ask).finally(close);
     };
-    return { result: await work({ session, check }) };
+    return { result: await work({ session, check, whyUnread }) };
   } finally {
     await clearDirectory(directory, { files: [], segments: [] });
   }

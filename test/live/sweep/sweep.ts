@@ -5,7 +5,7 @@ import type { Stage } from "../../../harness/stage.ts";
 import { bisect } from "./bisect.ts";
 import { type Change, type Plan, planOf, shown } from "./plan.ts";
 import { type BareServer, withBareServer } from "./server.ts";
-import { listSettings, readVariables } from "./settings.ts";
+import { listSettings, readVariables, type Setting } from "./settings.ts";
 import { runTrial } from "./trial.ts";
 
 /**
@@ -50,7 +50,7 @@ export class Sweep {
   }
 
   /** Asks a server for its settings. Must come first. */
-  async plan(): Promise<Plan> {
+  async plan(): Promise<Plan & { settings: Setting[] }> {
     const { database, binDirectory } = await this.#stage.pristine();
     const { engine } = database;
     const listed = await this.#bare(engine === "mysql" ? [FOR_LISTING] : [], async ({ session, check }) => {
@@ -61,7 +61,7 @@ export class Sweep {
     const settings = listed.result;
     for (const setting of settings) if (setting.name === FOR_LISTING.name) setting.value = "OFF";
     this.#defaults = new Map(settings.map(({ name, value }) => [name, value]));
-    return planOf(engine, settings);
+    return { ...planOf(engine, settings), settings };
   }
 
   /** Every change of the batch is in exactly one finding. */
@@ -212,7 +212,7 @@ function names({ name, detail }: EngineCheck, change: Change): boolean {
   );
 }
 
-function isMentionedIn(text: string): (change: Change) => boolean {
+export function isMentionedIn(text: string): (change: Change) => boolean {
   const words = new Set(text.toLowerCase().replaceAll("-", "_").split(/\W+/));
   return ({ name }) => words.has(name) || words.has(`__${name}`);
 }

@@ -94,3 +94,63 @@ export const ALWAYS: Readonly<Record<EngineName, readonly string[]>> = {
   mariadb: ["autocommit=OFF", "old_passwords=ON", "require_secure_transport=ON", "sql_select_limit=0"],
   mysql: ["autocommit=OFF", "replica_max_allowed_packet=1024", "sql_select_limit=0"],
 };
+
+const OTHER_OF_BOTH = {
+  character_set_server: "latin2",
+  collation_server: "latin2_bin",
+  default_storage_engine: "MyISAM",
+  ft_boolean_syntax: "+ -><()~*:$$&|",
+  init_connect: "DO 1",
+  optimizer_switch: "index_merge=off",
+  optimizer_trace: "enabled=on",
+  ssl_cipher: "ECDHE-RSA-AES128-GCM-SHA256",
+  tls_version: "TLSv1.3",
+};
+
+/** For the sweep on one member: values of texts, and of settings whose next value no server would start with. */
+export const OTHER: Readonly<Record<EngineName, Readonly<Record<string, string>>>> = {
+  postgres: {
+    backtrace_functions: "none",
+    createrole_self_grant: "set",
+    default_text_search_config: "pg_catalog.german",
+    jit_provider: "none",
+    lc_messages: "POSIX",
+    lc_monetary: "POSIX",
+    lc_numeric: "POSIX",
+    lc_time: "POSIX",
+    local_preload_libraries: " ",
+    min_dynamic_shared_memory: "1",
+    session_preload_libraries: "auto_explain",
+    shared_preload_libraries: "pg_stat_statements",
+    ssl_max_protocol_version: "TLSv1.3",
+    ssl_ciphers: "HIGH",
+    ssl_ecdh_curve: "secp384r1",
+    ssl_groups: "secp384r1",
+    ssl_tls13_ciphers: "TLS_AES_256_GCM_SHA384",
+    unix_socket_permissions: "0770",
+    wal_level: "logical",
+  },
+  mariadb: {
+    ...OTHER_OF_BOTH,
+    default_regex_flags: "DOTALL",
+    log_slow_verbosity: "query_plan",
+    myisam_recover_options: "FORCE",
+    proxy_protocol_networks: "192.0.2.1",
+  },
+  mysql: { ...OTHER_OF_BOTH, authentication_policy: "caching_sha2_password,,", mandatory_roles: "nobody" },
+};
+
+/** Another value needs other data files, a key, a certificate or another build. Each would cost the sweep on one member a bisection. */
+export const NO_START: Readonly<Record<EngineName, readonly string[]>> = {
+  postgres: ["bonjour", "db_user_namespace", "log_statement_stats", "ssl"],
+  mariadb:
+    `aria_block_size aria_encrypt_tables encrypt_binlog encrypt_tmp_disk_tables encrypt_tmp_files ignore_builtin_innodb
+    innodb_encrypt_log innodb_encrypt_tables innodb_encrypt_temporary_tables innodb_force_recovery innodb_page_size innodb_read_only
+    innodb_undo_tablespaces log_bin require_secure_transport`.split(/\s+/),
+  mysql:
+    `binlog_encryption binlog_rotate_encryption_master_key_at_startup default_table_encryption innodb_force_recovery innodb_page_size
+    innodb_read_only innodb_redo_log_encrypt innodb_undo_log_encrypt log_bin lower_case_table_names
+    persist_sensitive_variables_in_plaintext replica_parallel_type slave_parallel_type ssl_fips_mode thread_handling`.split(
+      /\s+/,
+    ),
+};

@@ -47,7 +47,9 @@ export async function readProfile(connection: ServerConnection, engine: EngineNa
     ...(await ifAllowed(CHOSEN_SQL[isMysql ? "mysql" : "mariadb"])),
     ...loaded.filter(([, file]) => file),
   ];
-  const needed = await ifAllowed("SELECT DISTINCT plugin, '' FROM mysql.user");
+  const needed = await ifAllowed(
+    `SELECT DISTINCT plugin, '' FROM mysql.user${isMysql ? " WHERE account_locked = 'N'" : ""}`,
+  );
   return {
     engine,
     version: /^[\d.]+/.exec(all.get("version") ?? "")?.[0] ?? "",
