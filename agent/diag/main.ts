@@ -29,6 +29,8 @@ const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const USUAL_CONFIG = "/etc/interrex/agent.toml";
 const COORDINATOR_UNIT = "/etc/systemd/system/interrex-coordinator.service";
 const PART_TIMEOUT_MS = 20_000;
+/** `mysqld` has hundreds of MB in some packages. */
+const PROGRAM_TIMEOUT_MS = 120_000;
 
 /** The keys of `agent.toml` whose values are names, paths and addresses. Commands and the token are not among them. */
 const NAMING_KEY =
@@ -45,9 +47,9 @@ class Collection {
   readonly names = new Set([os.hostname(), "localhost", "127.0.0.1", "/etc/interrex", "admin", "connector"]);
 
   /** Undefined if the part cannot be read, which is noted. */
-  async read<T>(name: string, read: () => T | Promise<T>): Promise<T | undefined> {
+  async read<T>(name: string, read: () => T | Promise<T>, ms = PART_TIMEOUT_MS): Promise<T | undefined> {
     try {
-      return await within(Promise.resolve().then(read), PART_TIMEOUT_MS, name);
+      return await within(Promise.resolve().then(read), ms, name);
     } catch (error) {
       this.missing.push({ part: name, why: error instanceof Error ? error.message : String(error) });
       return undefined;
@@ -200,6 +202,6 @@ async function sieveFor(all: Collection, server: ServerConfig | null): Promise<S
       await phrases.readSource(join(ROOT, folder, file));
   }
   for (const file of server ? messageFiles(server) : [])
-    await all.read(`messages of ${file}`, () => phrases.readProgram(file));
+    await all.read(`messages of ${file}`, () => phrases.readProgram(file), PROGRAM_TIMEOUT_MS);
   return new Sieve(phrases, [...all.names, ...errors.map(([code]) => code)]);
 }

@@ -18,7 +18,6 @@ export interface SetupDialect {
   checks: Pick<OwnChecks, "version" | "serviceTable" | "copyRights">;
   /** The table of accounts, and the condition for those that may log in with TLS alone. */
   accounts: { table: string; needsTls: string };
-  live?: Readonly<Record<string, string>>;
   /** The variables that a replica refuses while its SQL thread runs. */
   notWhileApplying: readonly string[];
   /** The option file of `--join`. Its name comes after those of the package's files, and before `zz-`. */
