@@ -2,10 +2,13 @@
 import { certificatesIn, fingerprintOf, handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
 import { addressOf, type Way } from "#shared/net/way.ts";
+import { parseDuration } from "#shared/domain/values.ts";
+import { zTokenExpiry } from "#shared/protocol/rotation.ts";
 import { joinLine, type Join } from "#shared/protocol/join.ts";
-import { silence, wayOf } from "./client.ts";
+import { askJson, silence, wayOf } from "./client.ts";
 import type { Call, OptionSpec } from "./commands/command.ts";
-import { failure } from "./failure.ts";
+import { optionText } from "./commands/operands.ts";
+import { Failure, failure } from "./failure.ts";
 import { writeJson, type Session } from "./session.ts";
 
 export const JOIN: OptionSpec = {
@@ -13,18 +16,68 @@ export const JOIN: OptionSpec = {
   summary: "print an agent's token as a join line, for `rex agent setup --join`",
 };
 
-export type Joiner = (agent: Pick<Join, "dataservice" | "host" | "token">) => string;
+export const EXPIRES: OptionSpec = {
+  flags: "--expires <time>",
+  summary: "a join line is good for one join within this time: 7d, or with --json never",
+};
+
+const DEFAULT_EXPIRY_MS = 7 * 86_400_000;
+
+export type Joiner = (agent: Pick<Join, "dataservice" | "host" | "token">) => Promise<string>;
 
 /** Null without `--join`. Call it before a token is made: it can fail, and a token is shown only once. */
 export async function joinerOf(call: Call, session: Session): Promise<Joiner | null> {
-  if (call.options["join"] !== true) return null;
+  const typed = optionText(call, "expires");
+  if (call.options["join"] !== true) {
+    if (typed === undefined) return null;
+    throw failure("usage", "--expires belongs to --join", "add that, or leave it out");
+  }
+  // A program may keep the token that --json shows beside the line.
+  const expiresInMs = typed === undefined ? (session.json ? null : DEFAULT_EXPIRY_MS) : parseExpiry(typed);
   const way = wayOf(session.settings());
   const fingerprint = await caFingerprint(way, session);
   const coordinator = addressOf(way.url);
   if (isLoopback(way.url) && !session.json) {
     session.screen.note(`WARNING: only this host reaches ${coordinator}: for others, give --url their address of it\n`);
   }
-  return (agent) => joinLine({ coordinator, fingerprint, ...agent });
+  return async (agent) => {
+    if (expiresInMs !== null) await limit(session, agent, { expiresInMs, isTyped: typed !== undefined });
+    return joinLine({ coordinator, fingerprint, ...agent });
+  };
+}
+
+function parseExpiry(text: string): number | null {
+  if (text.toLowerCase() === "never") return null;
+  const { data } = zTokenExpiry.safeParse({ expiresInMs: /\d$/.test(text) ? null : parseDuration(text) });
+  if (data) return data.expiresInMs;
+  throw failure("usage", `--expires is '${text}'`, "give a time such as 30min, 12h or 7d, or never");
+}
+
+/** A coordinator of an earlier version knows no expiry. Spec: TOKEN-8 */
+async function limit(
+  session: Session,
+  { dataservice, host, token }: Parameters<Joiner>[0],
+  { expiresInMs, isTyped }: { expiresInMs: number; isTyped: boolean },
+): Promise<void> {
+  const id = token.split("_").at(-2);
+  const request = {
+    method: "PATCH",
+    path: `/v1/dataservices/${dataservice}/tokens/${id}`,
+    body: { expiresInMs },
+  } as const;
+  try {
+    await askJson(session.settings(), session.signal, request);
+  } catch (error) {
+    if (!(error instanceof Failure)) throw error;
+    const isOld = ["method-not-allowed", "not-found"].includes(error.parts.code);
+    if (isOld && !isTyped) return;
+    const detail = `token ${id} of ${host} was made, and got no expiry: ${isOld ? "the coordinator is of an earlier version" : error.message}`;
+    throw new Failure({
+      ...error.parts,
+      detail,
+      remedy: `type \`rex token revoke ${id}\`, then \`rex token create agent --host ${host} --join\``,
+    });
+  }
 }
 
 /** A joining host takes the CA from the handshake, so the coordinator must send it. */

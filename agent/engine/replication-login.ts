@@ -18,7 +18,7 @@ export interface ReplicationLogin {
   store: (password: string) => Promise<void>;
   /** Null if that server gives no answer to it. */
   isAcceptedAt: (server: Endpoint, password: string) => Promise<boolean | null>;
-  /** Of this host's server; null while it is stopped. `hasPassword` is null if it has no such login. */
+  /** Of this host's server; null while it is stopped. `hasPassword` is null if it has no such login, or that is the agent's own. */
   look: (password: string) => Promise<{ isWritable: boolean; hasPassword: boolean | null } | null>;
   /** Changes it on this host's server, unless that is read-only. Replication brings it to the others. */
   change: (password: string) => Promise<void>;

@@ -59,8 +59,9 @@ export class PasswordChange {
     const { login, log } = this.#options;
     const { wanted, former, endsSessions } = this.#order;
     const isInUse = login.isFromSetup() || [wanted, former].some((each) => each !== undefined && login.isStored(each));
-    this.hasOwnLogin = !isInUse;
     let server = await login.look(wanted);
+    this.hasOwnLogin = !isInUse || server?.hasPassword === null;
+    if (server?.hasPassword === null) return this.#finish();
     // An operator's own account may have the same name.
     const isOurs = isInUse || server?.hasPassword || (former !== undefined && (await login.look(former))?.hasPassword);
     if (!isOurs) return this.#finish();
@@ -72,7 +73,6 @@ export class PasswordChange {
     const accepted = await this.#accepted(server);
     if (isInUse && accepted !== null && !login.isStored(accepted) && !this.#end.signal.aborted)
       await login.store(accepted);
-    if (server?.hasPassword === null) return this.#finish();
     if (accepted !== wanted) {
       // The operator has changed it since.
       if (former === undefined && server?.isWritable) return this.#finish();

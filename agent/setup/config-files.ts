@@ -15,6 +15,7 @@ import { agentFile, proxyFile, tokenFile, type Host } from "./host.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 import { softwareOf } from "./software.ts";
 import { parseToml, TABLES, zConfig } from "../config-keys.ts";
+import { inForce, rotatedIn } from "../secrets/file.ts";
 
 export function readConfigured(host: Host): ConfigValues | null {
   const path = agentFile(host);
@@ -79,7 +80,13 @@ export function readToken(host: Host, { tokenFile: typed }: SetupOptions): strin
 
 export function writeToken(host: Host, token: string): Change[] {
   const path = tokenFile(host);
-  return writeFile({ path, content: `${token}\n`, mode: 0o600 }, `copy the token to ${path}`);
+  const [present, { rotated }] = [textOf(path)?.trim(), rotatedIn(host.state)];
+  // A join line that is typed again has a token that the agent has exchanged since.
+  const isExchanged =
+    present !== undefined &&
+    present !== token &&
+    inForce(rotated, { token }).token === inForce(rotated, { token: present }).token;
+  return isExchanged ? [] : writeFile({ path, content: `${token}\n`, mode: 0o600 }, `copy the token to ${path}`);
 }
 
 /** Stores what the server was like before Interrex, as long as its settings still show that. */

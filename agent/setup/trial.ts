@@ -28,7 +28,8 @@ export async function lookAtDataservice(
     coordinator,
     dataservice,
     host: name,
-    state_directory: ".",
+    // The agent of this host may have exchanged the token.
+    state_directory: host.state,
     ...(words.caFile && { ca_file: ca === null ? words.caFile : "ca.pem" }),
   };
   const { view, checks } = await withTrialFile(host, { top, tables: { connector: { port: 0 } } }, token, (file) => {

@@ -1,6 +1,6 @@
 import { zLocation } from "#shared/protocol/api.ts";
 import { failure, usageFailure } from "../failure.ts";
-import { hintAtJoin, JOIN, joinerOf } from "../join.ts";
+import { EXPIRES, hintAtJoin, JOIN, joinerOf } from "../join.ts";
 import { withProgress } from "../progress.ts";
 import { renderCreated } from "../render/lists.ts";
 import type { CreateRequest } from "../client.ts";
@@ -37,12 +37,15 @@ export const CREATE: CommandSpec = {
     },
     { flags: "--restored", summary: "its members were bootstrapped before, and their coordinator's storage is lost" },
     { ...JOIN, summary: "print a row `HOST LINE` for each host: its join line, for `rex agent setup --join`" },
+    EXPIRES,
   ],
   run: async (call, session) => {
     const wanted = parseCreate(call);
     const joiner = await joinerOf(call, session);
     const created = await withProgress(session, `creating ${wanted.name}`, clientOf(session).create(wanted));
-    const tokens = created.tokens.map((each) => ({ ...each, join: joiner?.({ ...each, dataservice: created.name }) }));
+    const tokens = await Promise.all(
+      created.tokens.map(async (each) => ({ ...each, join: await joiner?.({ ...each, dataservice: created.name }) })),
+    );
     if (session.json) return writeJson(session, { ...created, tokens });
     if (joiner) session.screen.note(`DataService '${created.name}' created\n`);
     session.screen.write(

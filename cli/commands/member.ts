@@ -1,6 +1,6 @@
 import type { MemberChange } from "#shared/protocol/hosts.ts";
 import { failure, usageFailure } from "../failure.ts";
-import { JOIN, joinerOf, showAgentToken } from "../join.ts";
+import { EXPIRES, JOIN, joinerOf, showAgentToken } from "../join.ts";
 import { withProgress } from "../progress.ts";
 import { renderConfiguration, renderHostAdded } from "../render/lists.ts";
 import { FORCE, forceOf } from "../order.ts";
@@ -32,6 +32,7 @@ export const MEMBER: CommandSpec = {
     { flags: "--never-primary", summary: "with `add`: it is never to be the primary" },
     SITE_OPTION,
     { ...JOIN, summary: `with \`add\`: ${JOIN.summary}` },
+    EXPIRES,
     FORCE,
   ],
   next: (before, members) => {
@@ -53,6 +54,8 @@ export const MEMBER: CommandSpec = {
     }
     if (deed !== "add" && deed !== "replace" && call.options["join"])
       throw usageFailure("--join belongs to `member add`", usageOf(MEMBER));
+    if (deed !== "add" && deed !== "replace" && call.options["expires"])
+      throw usageFailure("--expires belongs to `member add` and `member replace`", usageOf(MEMBER));
     if (deed !== "add" && call.options["site"]) throw usageFailure("--site belongs to `member add`", usageOf(MEMBER));
     if (deed === "ls" && name === undefined) return list(session);
     if (deed === "add" && name !== undefined && more.length === 0)
@@ -106,7 +109,7 @@ async function add(session: Session, call: Call, name: string): Promise<void> {
   const dataservice = serviceOf(session);
   const joiner = await joinerOf(call, session);
   const added = await withProgress(session, `adding ${name}`, clientOf(session).addMember(dataservice, member));
-  const join = joiner?.({ dataservice, host: name, token: added.token });
+  const join = await joiner?.({ dataservice, host: name, token: added.token });
   showAgentToken(session, added, { join, remark: renderHostAdded(name) });
 }
 
@@ -115,7 +118,7 @@ async function replace(session: Session, call: Call, name: string): Promise<void
   const joiner = await joinerOf({ ...call, options: { ...call.options, join: true } }, session);
   const asked = clientOf(session).replaceMember(dataservice, name, forceOf(call, session).force === true);
   const made = await withProgress(session, `replacing ${name}`, asked);
-  const join = joiner?.({ dataservice, host: name, token: made.token });
+  const join = await joiner?.({ dataservice, host: name, token: made.token });
   const remark = `The old host of ${name} is shut out. The join line of the new one is shown this once:\n`;
   showAgentToken(session, made, { join, remark });
 }

@@ -2,7 +2,7 @@ import type { ConnectorOrder } from "#shared/domain/messages.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { usageFailure } from "../failure.ts";
 import { fetchStatus, untilStatus } from "../status.ts";
-import { JOIN, joinerOf, showAgentToken } from "../join.ts";
+import { EXPIRES, JOIN, joinerOf, showAgentToken } from "../join.ts";
 import { withProgress } from "../progress.ts";
 import { renderHostAdded } from "../render/lists.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
@@ -32,11 +32,13 @@ export const ROUTER: CommandSpec = {
     "         It is no secret, and is not the CA of the coordinator's https.",
   ],
   example: "router app1 drain",
-  options: [SITE_OPTION, { ...JOIN, summary: `with \`add\`: ${JOIN.summary}` }],
+  options: [SITE_OPTION, { ...JOIN, summary: `with \`add\`: ${JOIN.summary}` }, EXPIRES],
   next: (before) => (before.length === 0 ? ["ls", "ca", "add", "remove"] : before.length === 1 ? ORDERS : []),
   run: (call, session) => {
     const [deed, name, ...more] = call.operands;
-    if (deed !== "add" && call.options["join"]) throw usageFailure("--join belongs to `router add`", usageOf(ROUTER));
+    for (const flag of ["join", "expires"])
+      if (deed !== "add" && call.options[flag])
+        throw usageFailure(`--${flag} belongs to \`router add\``, usageOf(ROUTER));
     if (deed !== "add" && call.options["site"]) throw usageFailure("--site belongs to `router add`", usageOf(ROUTER));
     if (deed === "ls" && name === undefined) return list(session);
     if (deed === "ca" && name === undefined) return showAuthority(session);
@@ -75,7 +77,7 @@ async function add(session: Session, call: Call, name: string): Promise<void> {
     `adding ${name}`,
     clientOf(session).addRouter(dataservice, name, siteOption(call).site),
   );
-  const join = joiner?.({ dataservice, host: name, token: added.token });
+  const join = await joiner?.({ dataservice, host: name, token: added.token });
   showAgentToken(session, added, { join, remark: renderHostAdded(name) });
 }
 

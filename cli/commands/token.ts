@@ -1,6 +1,6 @@
 import type { TokenSpec } from "#shared/protocol/api.ts";
 import { failure, usageFailure } from "../failure.ts";
-import { JOIN, joinerOf, showAgentToken } from "../join.ts";
+import { EXPIRES, JOIN, joinerOf, showAgentToken } from "../join.ts";
 import { withProgress } from "../progress.ts";
 import { renderToken } from "../render/lists.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
@@ -27,6 +27,7 @@ export const TOKEN: CommandSpec = {
     { flags: "--host <name>", summary: "the host that an agent's token speaks for" },
     { flags: "--label <text>", summary: "whose an operator's or viewer's token is, for the event log" },
     JOIN,
+    EXPIRES,
   ],
   next: ([deed, ...more]) =>
     deed === undefined ? ["create", "ls", "revoke"] : deed === "create" && more.length === 0 ? KINDS : [],
@@ -34,6 +35,8 @@ export const TOKEN: CommandSpec = {
     const [deed, word, ...extra] = call.operands;
     if (word !== "agent" && call.options["join"])
       throw usageFailure("--join belongs to `token create agent`", usageOf(TOKEN));
+    if (word !== "agent" && call.options["expires"])
+      throw usageFailure("--expires belongs to `token create agent --join`", usageOf(TOKEN));
     if (deed === "ls" && word === undefined) return list(session);
     if (deed === "create" && word !== undefined && extra.length === 0)
       return create(session, call, parseSpec(call, word));
@@ -63,7 +66,7 @@ async function create(session: Session, call: Call, spec: TokenSpec): Promise<vo
   const created = await withProgress(session, "creating the token", clientOf(session).createToken(dataservice, spec));
   const remark = `Token ${created.id} created. It is shown this once:\n`;
   if (spec.kind === "agent") {
-    const join = joiner?.({ dataservice, host: spec.host, token: created.token });
+    const join = await joiner?.({ dataservice, host: spec.host, token: created.token });
     return showAgentToken(session, created, { join, remark });
   }
   if (session.json) return writeJson(session, created);

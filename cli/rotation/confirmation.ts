@@ -48,7 +48,7 @@ function refuseHopeless(service: string, { waitsFor }: Rotation): void {
     ...old.map((host) => `the agent of ${host} is of a version that takes no new secrets`),
   ];
   const remedies = [
-    ...(away.length > 0 ? [`on ${listed(away)}, type \`systemctl start interrex-agent\``] : []),
+    ...(away.length > 0 ? [`on ${listed(away)}, type \`systemctl start interrex-agent\`, or finish the join`] : []),
     ...(old.length > 0 ? [`on ${listed(old)}, install the new package \`interrex\``] : []),
   ];
   throw failure(

@@ -169,7 +169,8 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
       const { status, output } = await at.db3.run("rex agent setup --join --host db2 --apply", lines);
       expect({ status, output }).toMatchObject({ status: 1, output: expect.stringContaining("the line is for db2") });
       expect(await at.db3.type("cat /etc/interrex/token")).toBe(token);
-      const second = await at.mon1.run("rex agent setup --join --host db2 --apply", lines);
+      const unused = await at.mon1.type("rex token create agent --host db2 --join");
+      const second = await at.mon1.run("rex agent setup --join --host db2 --apply", unused);
       expect(second).toMatchObject({
         status: 1,
         output: expect.stringContaining("db2, which is the host at 10.77.0.12"),

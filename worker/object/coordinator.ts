@@ -534,7 +534,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const asked = request && this.#manage(caller, ({ by }) => this.#rotations.request(request, by));
     if (asked?.ok === false) return asked;
     const done = found.value.referral ?? found.value.step({ kind: "tick" });
-    return done.ok ? { ok: true, value: this.#rotations.view(done.value.state) } : done;
+    return done.ok ? { ok: true, value: this.#rotations.view(found.value) } : done;
   }
 
   webhooks(caller: Caller): Answer<WebhookLine[]> {

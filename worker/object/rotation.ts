@@ -61,7 +61,10 @@ export class Rotations {
     return { ok: true, value: null };
   }
 
-  view(state: ClusterState): Rotation {
+  /** Without any host that polls, a rotation continues only here. */
+  view(dataservice: Dataservice): Rotation {
+    const { state } = dataservice;
+    if (isDeciding(state)) this.#advance(dataservice);
     const keyring = this.#options.store.keyring.read();
     const { rotation, next } = keyring;
     const { pair, members } = state.durable;

@@ -38,7 +38,7 @@ import { BinlogConfigurer } from "./config/configurer.ts";
 import { PendingSettings } from "./probe/pending-settings.ts";
 import { Probe } from "./probe/probe.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
-import { acknowledgerOf, admit } from "./replication/acknowledgers.ts";
+import { acknowledgerOf, admitAgain, admit } from "./replication/acknowledgers.ts";
 import { BlockedCopy } from "./replication/blocked-copy.ts";
 import { BlockedFollow } from "./replication/blocked-follow.ts";
 import { BlockedLogins } from "./replication/blocked-logins.ts";
@@ -92,7 +92,9 @@ const STUCK_STREAMS_MS = 1_000;
 /** Throws a RangeError on options that cannot work; touches nothing. */
 export function binlogEngine(options: BinlogOptions, dialect: Dialect): Engine {
   assertOptions(options);
-  return new Supervisor((supervisor) => new BinlogDriver(options, dialect, supervisor));
+  let driver: BinlogDriver;
+  const engine = new Supervisor((supervisor) => (driver = new BinlogDriver(options, dialect, supervisor)));
+  return Object.assign(engine, { copyAccounts: () => driver.copyAccounts() });
 }
 
 class BinlogDriver implements Driver {
@@ -414,6 +416,11 @@ class BinlogDriver implements Driver {
   }
 
   /** Queued like other tasks, because a promotion under way would miss the set. */
+  copyAccounts(): Promise<EngineOutcome> {
+    const more = { semiSync: this.#dialect.semiSync, onChange: () => this.#logins.release() };
+    return this.#exclusively(RESTORE_MS, (control) => admitAgain({ ...control, ...more }));
+  }
+
   sync({ deadline, isSuperseded }: SyncTask, set: SyncSet): Promise<void> {
     this.#reviewPauseMs = REVIEW_MS.firstPause;
     const apply = async (control: Control) => {

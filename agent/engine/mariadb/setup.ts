@@ -1,5 +1,4 @@
 /** What setup does in its own way for MariaDB. */
-import { createHash } from "node:crypto";
 import type { Change } from "../../setup/changes.ts";
 import type { ServerFacts, Software } from "../../setup/server.ts";
 import { isEnabled } from "../binlog/connection/connection.ts";
@@ -7,6 +6,7 @@ import { ask } from "../binlog/setup/administrator.ts";
 import { softwareFor } from "../binlog/setup/software.ts";
 import { MARIADB_CHECKS } from "./check.ts";
 import { REQUIRED_SETTINGS } from "./start.ts";
+import { nativeHash } from "../binlog/replication/login-password.ts";
 
 /** From 11.4 on a server without replicas of its own would keep its binary logs for ever. */
 const PURGES = "loose_slave_connections_needed_for_purge = 0";
@@ -42,9 +42,7 @@ async function makeAccount(
   facts: ServerFacts,
   { name, password }: { name: string; password: string },
 ): Promise<Change[]> {
-  // No log of the server gets the password itself.
-  const once = createHash("sha1").update(password).digest();
-  const hash = `*${createHash("sha1").update(once).digest("hex").toUpperCase()}`;
+  const hash = nativeHash(password);
   const known = `SELECT 1 FROM mysql.user WHERE user = '${name}' AND authentication_string = '${hash}' AND repl_slave_priv = 'Y'`;
   if ((await ask(facts, known)).length > 0) return [];
   const account = `${name}@'%'`;

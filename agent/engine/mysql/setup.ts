@@ -12,15 +12,12 @@ import type { Arranging, Variables } from "../binlog/setup/dialect.ts";
 import { softwareFor } from "../binlog/setup/software.ts";
 import { MYSQL_CHECKS } from "./check.ts";
 import { AT_EACH_START, START_SETTINGS } from "./start.ts";
+import { mysqlPassword } from "../binlog/replication/login-password.ts";
 
 const CLIENT = { client: "mysql" };
 
 /** Only the agent's own starts have these. A plugin that is named twice is an error in the log. */
 const AGENTS_OWN = /^(?:plugin-load|loose-|replicate-same-server-id|event-scheduler)/;
-
-/** A replica takes a password of 32 characters at most, and `validate_password` wants all kinds of them. */
-const ALL_KINDS = "Aa1_";
-const MAX_PASSWORD_CHARS = 32;
 
 export const MYSQL: Software = softwareFor({
   ...CLIENT,
@@ -38,7 +35,7 @@ export const MYSQL: Software = softwareFor({
       ? "It is set up for Group Replication or Galera, which choose their primaries themselves"
       : null,
   unfit: ({ variables, replica }, typed) => [...withoutGtids(variables, typed), ...byPosition(replica, typed)],
-  passwordOf: (given) => given.slice(0, MAX_PASSWORD_CHARS - ALL_KINDS.length) + ALL_KINDS,
+  passwordOf: mysqlPassword,
   makeAccount,
   arrange,
   giveBack,

@@ -57,14 +57,18 @@ async function useSetupsLogin(cluster: RealCluster): Promise<void> {
   const { password } = await keysOf(cluster, "db1");
   const isPostgres = engine === "postgres";
   const { port, socketDirectory } = memberOf(cluster, "db1");
-  if (isPostgres) {
+  const root = isPostgres
+    ? null
+    : await createConnection({ socketPath: join(socketDirectory, "mysqld.sock"), user: AGENT });
+  if (!root) {
     const ask = await logIn(engine, { port, user: "postgres", password: "" });
     await ask(`CREATE ROLE interrex LOGIN REPLICATION PASSWORD '${password}'`);
   } else {
-    const root = await createConnection({ socketPath: join(socketDirectory, "mysqld.sock"), user: AGENT });
+    // The harness has given the login's name to the agent's account.
+    await root.query("CREATE USER agent@localhost");
+    await root.query("GRANT ALL ON *.* TO agent@localhost WITH GRANT OPTION");
     await root.query(`CREATE USER interrex@'%' IDENTIFIED BY '${password}'`);
     await root.query(`GRANT REPLICATION SLAVE${engine === "mysql" ? ", BACKUP_ADMIN" : ""} ON *.* TO interrex@'%'`);
-    await root.end();
   }
   for (const name of MEMBERS) {
     const { dataDirectory, port: own } = memberOf(cluster, name);
@@ -80,8 +84,16 @@ async function useSetupsLogin(cluster: RealCluster): Promise<void> {
         await logIn(engine, { port: own, user: "postgres", password: "" })
       )("SELECT pg_reload_conf()");
     }
-    await cluster.host(name).serveAnother({ more: { replication_user: "interrex", password_file: file } });
+    const more = { replication_user: "interrex", password_file: file, ...(root && { user: "agent" }) };
+    await cluster.host(name).serveAnother({ more });
   }
+  await root?.query(`DROP USER IF EXISTS ${AGENT}@localhost, ${AGENT}@'127.0.0.1'`);
+  await root?.end();
+  await until("all agents have started again", LOOK, async () => {
+    const { events } = await cluster.client.events(DATASERVICE, 0);
+    const starts = events.filter(({ kind, data }) => kind === "agent-started" && data["startCount"] === 2);
+    return starts.length === MEMBERS.length ? { found: true } : { missing: `${starts.length} have` };
+  });
 }
 
 // Spec: TOKEN-7

@@ -116,6 +116,9 @@ test("with its own CA a host joins through a proxy, and a copy of the folder is 
   const made = JSON.parse(json) as { token: string; join: string };
   expect([member, router, made.join].map((text) => joinIn(text).host)).toEqual(["db3", "app2", "db1"]);
   expect([joinIn(made.join).token, bare]).toEqual([made.token, expect.stringMatching(/^rex_agent_\w+$/)]);
+  const listed = (await rex(...trusting, "token", "ls")).stdout;
+  expect([/ app2 .* expires /.test(listed), / app1 .* expires /.test(listed)]).toEqual([true, false]);
+  expect(listed).toMatch(new RegExp(`^${made.token.split("_")[3]} agent db1 \\S+ \\S+ UTC$`, "m"));
   await expect.poll(said, SOON).toMatch(/Z NOTICE alpha: .* added the member db3\.\n/);
 
   const following = start("--url", url, "--token-file", at("own", "secrets.json"), ...trusting, "events", "--follow");
@@ -129,7 +132,10 @@ test("with its own CA a host joins through a proxy, and a copy of the folder is 
 
   await endAll();
   cpSync(at("own"), at("moved"), { recursive: true });
-  expect(await fetchCa((await coordinator("moved", "--tls")).url, line.fingerprint ?? "")).toBe(ca);
+  const moved = await coordinator("moved", "--tls");
+  expect(await fetchCa(moved.url, line.fingerprint ?? "")).toBe(ca);
+  const [again] = await shownBy(moved.url);
+  expect(own && again?.publicKey.equals(own.publicKey)).toBe(true);
   rmSync(at("own", "ca-key.pem"));
   const keyless = start("coordinator", "--data", at("own"), "--port", "0", "--tls");
   await expect.poll(keyless.said, SOON).toContain("ca-key.pem is missing: restore it");

@@ -76,7 +76,7 @@ export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boo
       if (serverProcesses(dataDirectory).length === 0) return null;
       const [[row], found] = [await ask("SELECT @@global.read_only AS value"), await accounts()];
       const isWritable = !isEnabled(row?.["value"]);
-      if (found.length === 0) return { isWritable, hasPassword: null };
+      if (found.length === 0 || user === LOGIN) return { isWritable, hasPassword: null };
       if (!isMysql) return { isWritable, hasPassword: found.every(({ hash }) => textOf(hash) === nativeHash(given)) };
       const hasPassword = await isAccepted({ at }, given);
       if (hasPassword === null) throw new Error(`the server does not let ${LOGIN} try its password`);

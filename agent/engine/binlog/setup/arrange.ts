@@ -13,6 +13,7 @@ import { ask, variablesOf } from "./administrator.ts";
 import type { SetupDialect, Variables } from "./dialect.ts";
 import { OwnOptions } from "./own-options.ts";
 import { isUnreachable, liveChanges, liveSettings, unsupported } from "./requirements.ts";
+import { LOGIN_BLOCK } from "../../replication-login.ts";
 
 /** The accounts that the servers and their packages make. */
 const PACKAGED =
@@ -108,7 +109,7 @@ async function arrangeLogin(
   if (login === null) return { changes: [], words: {} };
   const [name, password] = [login.name, dialect.passwordOf(login.password)];
   const lines = [`[${name}]`, `password = ${password}`];
-  const block = { title: "the login of replicas", lines, place: "last", isSecret: true } as const;
+  const block = { title: LOGIN_BLOCK, lines, place: "last", isSecret: true } as const;
   return {
     changes: [
       ...putBlock(passwordsFile(host), block, { uid: 0, gid: 0, mode: 0o600 }),

@@ -62,7 +62,7 @@ export function postgresLogin(options: PostgresOptions): ReplicationLogin {
         `SELECT NOT pg_is_in_recovery() AS is_writable, (SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname = '${LOGIN}') AS verifier`,
       );
       const verifier = row?.["verifier"] ?? null;
-      const hasPassword = verifier === null ? null : verifier === verifierOf(password);
+      const hasPassword = verifier === null || user === LOGIN ? null : verifier === verifierOf(password);
       return { isWritable: row?.["is_writable"] === true, hasPassword };
     },
     change: async (password) => void (await ask(`ALTER ROLE ${LOGIN} PASSWORD '${verifierOf(password)}'`)),

@@ -1,5 +1,4 @@
 /** What a PostgreSQL server needs so that any member can stream from any other, and be rewound after a failover. */
-import { createHash, createHmac, pbkdf2Sync } from "node:crypto";
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
@@ -22,6 +21,8 @@ import { livingPostmaster } from "../host/postmaster.ts";
 import { slotOf } from "../replication/slots.ts";
 import { connectionTo } from "./facts.ts";
 import { REPLICAS_RULES } from "./member-rules.ts";
+import { verifierOf } from "../connection/verifier.ts";
+import { LOGIN_BLOCK } from "../../replication-login.ts";
 
 const SOCKET_RULES = "the lease firewall cannot close a Unix socket, so others connect by TCP";
 const QUESTION_MS = 10_000;
@@ -74,7 +75,7 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
     : [];
   if (login !== null) {
     const password = {
-      title: "the login of replicas",
+      title: LOGIN_BLOCK,
       lines: [`*:*:*:${login.name}:${login.password}`],
       place: "first",
       isSecret: true,
@@ -185,15 +186,6 @@ async function makeRole(
       apply,
     },
   ];
-}
-
-/** As `pg_authid` stores it (RFC 5802), so that no log of the server gets the password. The same for the same password. */
-function verifierOf(password: string): string {
-  const salt = createHash("sha256").update(`salt ${password}`).digest().subarray(0, 16);
-  const salted = pbkdf2Sync(password, salt, 4_096, 32, "sha256");
-  const key = (name: string): Buffer => createHmac("sha256", salted).update(name).digest();
-  const stored = createHash("sha256").update(key("Client Key")).digest("base64");
-  return `SCRAM-SHA-256$4096:${salt.toString("base64")}$${stored}:${key("Server Key").toString("base64")}`;
 }
 
 /**
