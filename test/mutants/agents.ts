@@ -993,8 +993,8 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "PEER-2",
     what: "requests are answered whoever has signed them",
     file: PEER_SERVER,
-    search: "if (held === null || !isSigned(held, claim, { method, path, body })) return",
-    replace: "if (held === null) return",
+    search: "const held = keys().find((key) => isSigned(key, claim, { method, path, body }));",
+    replace: "const [held] = keys();",
     ...BY_PEER,
   },
   {
