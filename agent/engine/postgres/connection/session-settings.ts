@@ -48,7 +48,8 @@ export function sessionOptions(major: number | null): string {
 
 /** The others as statements, for a session that asks for the server's own values: options would hide these. */
 export function sessionStatements(): string {
-  const others = SETTINGS.filter(({ name }) => !name.endsWith("_timeout"));
+  // The client library chooses the encoding as an option, and after a SET nothing would show that.
+  const others = SETTINGS.filter(({ name }) => !name.endsWith("_timeout") && name !== "client_encoding");
   return others.map(({ name, value }) => `SET ${name} = '${value}'`).join("; ");
 }
 
