@@ -9,8 +9,9 @@ import type { AgentConfig } from "../config.ts";
 import { configChanges } from "../engine/postgres/setup/pgbackrest.ts";
 import { isPassedOn, STANZA_KEYS } from "../legacy.ts";
 import { StateFile } from "../state/state-file.ts";
+import { backupTimerChanges } from "./backup-timer.ts";
 import { systemctl, unitIs, type Change, type Task } from "./changes.ts";
-import type { ConfigValues, Table } from "./config-text.ts";
+import type { ConfigValues } from "./config-text.ts";
 import { agentFile, on, type Host } from "./host.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 
@@ -64,11 +65,16 @@ export function wordsOfLegacy(legacy: Legacy | undefined, typed: SetupOptions): 
   return { legacy, ...(typeof rebuild === "string" && { rebuild }) };
 }
 
-/** `server`: that section of the new configuration. */
-export async function inheritTimer(host: Host, legacy: Legacy | undefined, server: Table = {}): Promise<Change[]> {
-  if (!legacy?.hasTimer || !host.hasSystemd || server["backup_tool"] === undefined) return [];
+/** To be made before the agent starts, which looks for the timer then. */
+export async function inheritTimer(
+  host: Host,
+  legacy: Legacy | undefined,
+  { top, tables }: ConfigValues,
+): Promise<Change[]> {
+  if (!legacy?.hasTimer || !host.hasSystemd || tables["server"]?.["backup_tool"] === undefined) return [];
   if ((await unitIs(host, "is-enabled", BACKUP_TIMER)) === "enabled") return [];
   const apply = async (): Promise<void> => {
+    for (const change of backupTimerChanges(host, String(top["state_directory"]))) await change.apply();
     await systemctl(host, "daemon-reload");
     await systemctl(host, "enable", "--now", BACKUP_TIMER);
   };

@@ -140,6 +140,11 @@ function tasksAfter(state: MemberDurable | null, found: FoundServer | null, leav
           ];
     tasks.push({ why, lines });
   }
+  if (state?.founded && found?.facts.role === "replica" && found.facts.upstream === null)
+    tasks.push({
+      why: "The server is read-only, and follows no primary: make it a replica by hand, or stop it",
+      lines: [],
+    });
   if (state?.founded && found && !leaving.isLast) tasks.push(membership(state, found.facts.role === "primary"));
   return tasks;
 }

@@ -63,7 +63,7 @@ export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> 
     isChanged: files.length > 0 || words.isAgentOutdated === true,
   });
   const start = await startOf(host, { found, values, isFounded });
-  const timer = await inheritTimer(host, words.legacy, values.tables["server"]);
+  const timer = await inheritTimer(host, words.legacy, values);
   const checks = await tryOut(host, values, token);
   const software = found && softwareOf(found.server);
   if (found && !isFounded) software?.mustBeFit(host, found, checks);
@@ -74,7 +74,7 @@ export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> 
       ...(found === null ? [NO_SERVER] : sentences(found, values, addresses)),
       ...clientTlsNotes(configured, values),
     ],
-    changes: [...files, ...preparations, ...service.changes, ...start.changes, ...timer],
+    changes: [...files, ...preparations, ...timer, ...service.changes, ...start.changes],
     tasks: [
       ...addressTasks(values),
       ...(configured === null && words.legacy ? inherit(host, words.legacy).tasks : []),

@@ -12,7 +12,7 @@ const KEYS = {
   mariadb: 'backup_tool = "mariadb-backup"\\nbackup_directory = "/var/backups"',
   mysql: 'backup_tool = "clone"\\nbackup_directory = "/var/backups"',
 };
-const SERVERS = "pgrep -x 'postgres|mariadbd|mysqld'";
+const READ_ONLY = `cd /; runuser -u postgres -- psql -Atc 'SELECT pg_is_in_recovery()::int' || mariadb -BNe 'SELECT @@read_only + 0'`;
 
 export async function replaceLostPrimary(company: Company): Promise<void> {
   const { mon1, db1: old } = company.at;
@@ -39,12 +39,15 @@ export async function replaceLostPrimary(company: Company): Promise<void> {
     await company.shows(old, "journalctl -u interrex-agent -o cat", /another host is 'db1' now/);
     await company.rex("switch to db1");
   });
-  expect((await old.run(SERVERS)).output).toBe("");
-  expect(await company.rex("events")).not.toMatch(/identity-forked|member-strayed|writes-lost|diverged|provision/);
+  // The hosts of MySQL have no client.
+  if (company.engine !== "mysql") await company.shows(old, READ_ONLY, /^1$/m);
+  expect(await company.rex("events")).not.toMatch(
+    /identity-forked|member-strayed|writes-lost|diverged|command=(?:provision|rebuild)/,
+  );
   expect((await company.status()).problems.map(({ code }) => code)).not.toContain("writes-lost");
   await old.powerOff();
 
-  // No backup tool is installed.
+  // The other members make no backups.
   await host.type("sed -i /^backup_/d /etc/interrex/agent.toml; rex agent setup --apply");
   await company.settled();
 }

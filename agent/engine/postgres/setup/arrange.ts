@@ -6,7 +6,7 @@ import { hostAndPort } from "#shared/domain/names.ts";
 import type { AgentConfig } from "../../../config.ts";
 import { signal } from "../../../os/processes.ts";
 import { deleteBlock, putBlock } from "../../../setup/blocks.ts";
-import { restartOrAsk, SetupError, textOf, type Change, type Task } from "../../../setup/changes.ts";
+import { restartOrAsk, SetupError, textOf, type Change } from "../../../setup/changes.ts";
 import { on, type Host } from "../../../setup/host.ts";
 import type { Arranged, Arrangement, FoundServer } from "../../../setup/server.ts";
 import { isEmptyDirectory } from "../../../setup/unit-files.ts";
@@ -92,15 +92,10 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   const rebuild = canRewind && own !== null ? "rewind" : "clone";
   return {
     changes: [...changes, ...restart.changes],
-    tasks: [...restart.tasks, ...(isCopied && facts.configFile !== null ? [ownFiles(facts.configFile)] : [])],
+    tasks: restart.tasks,
     checks: await judge([OTHER_MANAGER], server),
     words: { rebuild, ...(own && { replicationUser: own.name, passwordFile }) },
   };
-}
-
-function ownFiles(configFile: string): Task {
-  const why = `A copy does not bring the primary's settings and its rules for applications: make those in ${dirname(configFile)} alike`;
-  return { why, lines: [], isAdvice: true };
 }
 
 /** Null for an empty data directory that is to hold them: the copy brings the primary's. */
