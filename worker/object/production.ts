@@ -5,10 +5,13 @@ import type { Store } from "./store.ts";
 
 /** What a restored coordinator does not learn from the members. */
 const OUTDATING: LoggedEvent["kind"][] = [
+  "config-ended",
   "durability-changed",
+  "host-replaced",
   "member-added",
   "member-changed",
   "member-removed",
+  "rotation",
   "router-added",
   "router-removed",
   "setting-changed",
