@@ -3,6 +3,7 @@ import { dirname } from "node:path";
 import type { CertificateFiles, TlsOptions } from "#shared/net/served.ts";
 import type { Host } from "./host.ts";
 import { quoted, text } from "./unit-syntax.ts";
+import { SANDBOX } from "./sandbox.ts";
 
 export const COORDINATOR_UNIT = "interrex-coordinator.service";
 /** Reload the coordinator when the operator's certificate changes. */
@@ -31,27 +32,6 @@ const COPIES: CertificateFiles = {
 };
 /** The comment from which a later setup reads what it need not be told again. */
 const KEPT = "# Setup's options: ";
-
-/** V8 needs memory that is writable and executable. The host's addresses are read over netlink. */
-const SANDBOX = [
-  "ProtectHome=read-only",
-  "PrivateDevices=yes",
-  "ProtectKernelTunables=yes",
-  "ProtectKernelModules=yes",
-  "ProtectKernelLogs=yes",
-  "ProtectControlGroups=yes",
-  "ProtectClock=yes",
-  "ProtectHostname=yes",
-  "ProtectProc=invisible",
-  "RestrictNamespaces=yes",
-  "RestrictRealtime=yes",
-  "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK",
-  "LockPersonality=yes",
-  "SystemCallArchitectures=native",
-  "SystemCallFilter=~@clock @cpu-emulation @debug @module @mount @obsolete @privileged @raw-io @reboot @swap",
-  "SystemCallErrorNumber=EPERM",
-  "UMask=0077",
-];
 
 /** The arguments of `rex`. */
 export function coordinatorWords({ port, host, tls, logFormat, site }: Served, files = tls?.files): string[] {

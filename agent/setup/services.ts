@@ -13,6 +13,7 @@ import { socketAddresses, socketChanges } from "./socket-unit.ts";
 import * as units from "./units.ts";
 import { until } from "../os/wait.ts";
 import { Deadline } from "../os/deadline.ts";
+import { routerAccount } from "./router-account.ts";
 
 export interface Services {
   changes: Change[];
@@ -23,7 +24,8 @@ export async function services(
   host: Host,
   { values, found, isChanged }: { values: ConfigValues; found: FoundServer | null; isChanged: boolean },
 ): Promise<Services> {
-  const facts = unitFacts(values, found);
+  const account = await routerAccount(host, values);
+  const facts = { ...unitFacts(values, found), confinement: account.lines };
   const addresses = socketAddresses(values);
   const texts = [
     { name: units.AGENT_UNIT, content: units.agentUnit(host, facts, addresses.length > 0) },
@@ -37,7 +39,7 @@ export async function services(
   await mustBeOwn(host, facts.stateDirectory);
   const agent = { stateDirectory: facts.stateDirectory, isChanged: isOutdated, effect: effectOfRestart(values) };
   if (!host.hasSystemd) return { changes: files, tasks: byHand(host, agent) };
-  return { changes: [...files, ...(await enabled(host, texts, agent))], tasks: [] };
+  return { changes: [...account.changes, ...files, ...(await enabled(host, texts, agent))], tasks: account.tasks };
 }
 
 interface Agent {

@@ -28,6 +28,8 @@ export interface UnitFacts {
   stateDirectory: string;
   /** Null without a server. */
   dataDirectory: string | null;
+  /** The lines with which a router's agent runs without root. */
+  confinement?: string[] | null;
 }
 
 export function agentUnit(host: Host, facts: UnitFacts, hasSocket = false): string {
@@ -52,8 +54,12 @@ export function agentUnit(host: Host, facts: UnitFacts, hasSocket = false): stri
     "RestartSec=500ms",
     "# From its first moment: on a busy host it would take seconds to start, and its lease may be running out.",
     "Nice=-10",
-    "# The server and its guardian begin in this control group, and continue when the agent ends.",
-    "KillMode=process",
+    ...(facts.confinement
+      ? []
+      : [
+          "# The server and its guardian begin in this control group, and continue when the agent ends.",
+          "KillMode=process",
+        ]),
     "OOMPolicy=continue",
     "# The kernel ends the agent late when memory runs out. Processes that it starts get their own score.",
     "OOMScoreAdjust=-900",
@@ -61,8 +67,7 @@ export function agentUnit(host: Host, facts: UnitFacts, hasSocket = false): stri
     "# The server's connections and the connector's.",
     "LimitNOFILE=524288",
     "TasksMax=infinity",
-    "UMask=0077",
-    `CapabilityBoundingSet=~${NEVER_NEEDED}`,
+    ...(facts.confinement ?? ["UMask=0077", `CapabilityBoundingSet=~${NEVER_NEEDED}`]),
     "",
     "[Install]",
     "WantedBy=multi-user.target",

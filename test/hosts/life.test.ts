@@ -10,10 +10,14 @@ import { afterAll, expect, test } from "vitest";
 import { until } from "../../harness/until.ts";
 import type { Company, Engine } from "./company.ts";
 import { install } from "./life/install.ts";
+import { confineRouter, rotateSecrets } from "./life/secrets.ts";
 import { onHosts } from "./story.ts";
 
 /** In their order. The removal is the last. */
-const STEPS: [name: string, title: string, step: (company: Company) => Promise<void>][] = [];
+const STEPS: [name: string, title: string, step: (company: Company) => Promise<void>][] = [
+  ["router", "its agent runs without root", confineRouter],
+  ["rotate", "a stolen host's secrets are refused, and it joins again", rotateSecrets],
+];
 
 const { LIFE_ENGINE: engine = "postgres", LIFE_STEPS: chosen, LIFE_HOLD: hold } = process.env;
 const STEP_MS = 900_000;
