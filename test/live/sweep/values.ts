@@ -103,7 +103,6 @@ const OTHER_OF_BOTH = {
   init_connect: "DO 1",
   optimizer_switch: "index_merge=off",
   optimizer_trace: "enabled=on",
-  ssl_cipher: "ECDHE-RSA-AES128-GCM-SHA256",
   tls_version: "TLSv1.3",
 };
 
@@ -135,9 +134,14 @@ export const OTHER: Readonly<Record<EngineName, Readonly<Record<string, string>>
     default_regex_flags: "DOTALL",
     log_slow_verbosity: "query_plan",
     myisam_recover_options: "FORCE",
-    proxy_protocol_networks: "192.0.2.1",
+    proxy_protocol_networks: "192.0.2.0/24",
   },
-  mysql: { ...OTHER_OF_BOTH, authentication_policy: "caching_sha2_password,,", mandatory_roles: "nobody" },
+  mysql: {
+    ...OTHER_OF_BOTH,
+    authentication_policy: "caching_sha2_password,,",
+    mandatory_roles: "nobody",
+    ssl_cipher: "ECDHE-RSA-AES128-GCM-SHA256",
+  },
 };
 
 /** Another value needs other data files, a key, a certificate or another build. Each would cost the sweep on one member a bisection. */
@@ -146,7 +150,7 @@ export const NO_START: Readonly<Record<EngineName, readonly string[]>> = {
   mariadb:
     `aria_block_size aria_encrypt_tables encrypt_binlog encrypt_tmp_disk_tables encrypt_tmp_files ignore_builtin_innodb
     innodb_encrypt_log innodb_encrypt_tables innodb_encrypt_temporary_tables innodb_force_recovery innodb_page_size innodb_read_only
-    innodb_undo_tablespaces log_bin require_secure_transport`.split(/\s+/),
+    innodb_undo_tablespaces log_bin require_secure_transport thread_handling`.split(/\s+/),
   mysql:
     `binlog_encryption binlog_rotate_encryption_master_key_at_startup default_table_encryption innodb_force_recovery innodb_page_size
     innodb_read_only innodb_redo_log_encrypt innodb_undo_log_encrypt log_bin lower_case_table_names
