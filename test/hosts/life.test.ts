@@ -9,6 +9,9 @@ import { existsSync, writeFileSync } from "node:fs";
 import { afterAll, expect, test } from "vitest";
 import { until } from "../../harness/until.ts";
 import type { Company, Engine } from "./company.ts";
+import { changeAddresses, moveCoordinator } from "./life/address.ts";
+import { removeInterrex } from "./life/remove.ts";
+import { replaceLostPrimary } from "./life/replace.ts";
 import { install } from "./life/install.ts";
 import { confineRouter, rotateSecrets } from "./life/secrets.ts";
 import { onHosts } from "./story.ts";
@@ -17,6 +20,10 @@ import { onHosts } from "./story.ts";
 const STEPS: [name: string, title: string, step: (company: Company) => Promise<void>][] = [
   ["router", "its agent runs without root", confineRouter],
   ["rotate", "a stolen host's secrets are refused, and it joins again", rotateSecrets],
+  ["replace", "the primary's host is lost, replaced under its name, and comes back", replaceLostPrimary],
+  ["address", "replicas and the primary change their addresses", changeAddresses],
+  ["coordinator", "the coordinator changes its address", moveCoordinator],
+  ["remove", "Interrex leaves plain servers", removeInterrex],
 ];
 
 const { LIFE_ENGINE: engine = "postgres", LIFE_STEPS: chosen, LIFE_HOLD: hold } = process.env;
