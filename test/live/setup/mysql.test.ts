@@ -278,8 +278,11 @@ describe.skipIf(process.getuid?.() !== 0)(
 
     test("are their packages' again after the removal, and only the primary would start writable", async () => {
       const { primary } = await untilOnline();
+      await client.command("shop", { command: "set-durability", durability: "sync", sync: { k: 1, onLoss: "block" } });
+      await untilStatus("synchronous commits", ({ durability, operation }) => durability.settled && !operation);
       await client.command("shop", { command: "set-policy", policy: "maintenance" });
-      for (const site of sites) {
+      const inOrder = sites.toSorted((a, b) => Number(a.name === primary) - Number(b.name === primary));
+      for (const site of inOrder) {
         const { name, host, server } = site;
         await until("the agent to hear of it", PATIENCE, () => {
           const { policy } = JSON.parse(readFileSync(join(host.state, "state.json"), "utf8")) as { policy: string };
@@ -299,6 +302,21 @@ describe.skipIf(process.getuid?.() !== 0)(
         expect(persisted()).toEqual(["read_only", "super_read_only", "skip_replica_start"]);
       }
       expect(readFileSync(db3.server.optionFile, "utf8")).toContain("gtid_mode = ON");
+      // Spec: FOUND-12
+      const writer = inOrder.at(-1)?.server;
+      await writer?.sql("CREATE DATABASE before_restart");
+      for (const { server } of sites) process.kill(Number(server.pid), "SIGTERM");
+      await expect
+        .poll(() => sites.flatMap(({ server }) => server.pid ?? []), { timeout: PATIENCE.deadlineMs })
+        .toEqual([]);
+      await Promise.all(sites.map(({ server }) => server.start()));
+      await writer?.sql("CREATE DATABASE after_restart");
+      const state = `SELECT @@read_only AS ro, COUNT(*) AS n, (SELECT COUNT(*) FROM mysql.user WHERE user LIKE '%.db_') AS own
+        FROM information_schema.schemata WHERE schema_name LIKE '%restart'`;
+      for (const { name, server } of sites) {
+        const wanted = [{ ro: Number(name !== primary), n: 2, own: 0 }];
+        await expect.poll(() => server.sql(state), { timeout: PATIENCE.deadlineMs }).toEqual(wanted);
+      }
     });
   },
 );
