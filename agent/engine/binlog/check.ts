@@ -155,9 +155,11 @@ export async function checkServer(
     first = await judge(FIRST, { ask, own, version }, failing);
     const [defaults, replica] = [await read(), await replicaStatus(ask)];
     const server = { ask, engine: dialect.engine, own, options, targets, version, defaults, replica };
-    const lines = [...first, ...limits, ...(await checkConditions(ask, dialect, options))];
+    const lines = [...first, ...limits];
     // One at a time, since they share the connection and each question has its own deadline.
-    for (const row of [...own.running, ...RUNNING]) lines.push(...(await judge([row], server, failing)));
+    for (const row of own.running) lines.push(...(await judge([row], server, failing)));
+    lines.push(...(await checkConditions(ask, dialect, options)));
+    for (const row of RUNNING) lines.push(...(await judge([row], server, failing)));
     return lines;
   } catch (error) {
     const found = `${options.user} cannot ask the server: ${messageOf(error)}`;
