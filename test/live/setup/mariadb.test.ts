@@ -245,21 +245,33 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     expect((await untilOnline()).primary).not.toBe(site.name);
   });
 
-  test("are their package's again after the removal, and continue", async () => {
+  // Spec: FOUND-12
+  test("are their package's again after the removal, continue, and keep their roles at the next start", async () => {
+    const primary = siteOf((await untilOnline()).primary ?? "");
+    const replicas = sites.filter((site) => site !== primary);
     await client.command("shop", { command: "set-policy", policy: "maintenance" });
-    for (const site of sites) {
+    for (const site of [...replicas, primary]) {
       const { host, server } = site;
       await until("the agent to hear of it", PATIENCE, () => {
         const { policy } = JSON.parse(readFileSync(join(host.state, "state.json"), "utf8")) as { policy: string };
         return policy === "maintenance" ? { found: true } : { missing: policy };
       });
       const { pid } = server;
-      const { status, text } = await saying(site, () => removeMain(APPLY, host));
+      const { status, text } = await saying(site, () => removeMain({ ...APPLY, isPurged: true }, host));
       expect({ status, text }).toMatchObject({ status: 0 });
       expect(server.pid).toBe(pid);
       expect(readdirSync(server.optionDirectory)).not.toContain("zz-interrex.cnf");
       expect(existsSync(join(server.dataDirectory, "interrex.json"))).toBe(false);
       expect(existsSync(join(host.configuration, "agent.toml"))).toBe(false);
+    }
+    await Promise.all(sites.map(({ server }) => server.stop()));
+    await Promise.all(sites.map(({ server }) => server.start()));
+    await primary.server.sql("INSERT INTO shop.orders VALUES (-1)");
+    const state = `SELECT @@read_only + 0 AS ro, COUNT(*) AS n,
+      (SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = 'interrex') AS own FROM shop.orders WHERE id = -1`;
+    for (const site of sites) {
+      const wanted = [{ ro: Number(site !== primary), n: 1, own: 0 }];
+      await expect.poll(() => site.server.sql(state), { timeout: PATIENCE.deadlineMs }).toEqual(wanted);
     }
   });
 
@@ -267,7 +279,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     const site = siteOf("db3");
     const { server } = site;
     await server.stop();
-    rmSync(site.host.state, { recursive: true });
+    rmSync(site.host.state, { recursive: true, force: true });
     // As Red Hat's package has both.
     server.socketName = "mysql.sock";
     server.writeOptions("70-other.cnf", [`socket = ${server.socket}`, "skip_log_bin"]);
