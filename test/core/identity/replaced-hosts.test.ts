@@ -2,6 +2,7 @@
 import { expect, test } from "vitest";
 import { isOfReplacedHost } from "#shared/core/cluster/identity/replaced-hosts.ts";
 import { acknowledgerOf } from "#shared/core/cluster/identity/duplicate-agents.ts";
+import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { ClusterStep } from "#shared/core/cluster/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { Poll } from "#shared/domain/messages.ts";
@@ -50,6 +51,8 @@ test("a fresh copy under a former primary's name holds nothing of its own", () =
   const cluster = failedOver();
   expect(replace(cluster, "db1")).toEqual({ kind: "none" });
   expect(cluster.state.durable.members["db1"]).toMatchObject({ role: "replica", state: "offline", endpoint: null });
+  const awaited = problemsOf(cluster.state).filter(({ member, code }) => member === "db1" && code !== "writes-lost");
+  expect(awaited).toMatchObject([{ code: "offline", severity: "info" }]);
   reportCopy(cluster, incarnationOfCopy("new"));
   expect(cluster.state.durable.identities["db1"]).toMatchObject({ startCount: 1, isStray: false, assumedEpoch: 0 });
 });

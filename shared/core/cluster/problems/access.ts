@@ -2,15 +2,15 @@
 import { hostAndPort, type MemberName } from "../../../domain/names.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "../../../domain/problems/members.ts";
-import { livingPrimary, streamsFrom } from "../datasources.ts";
+import { hasReported, livingPrimary, streamsFrom } from "../datasources.ts";
 import { isBarred } from "../identity/barred-hosts.ts";
 import { isUnreached } from "../reach.ts";
 import type { ClusterState } from "../state.ts";
 
-/** Spec: TOKEN-5 */
+/** A name whose next host has not reported yet is barred too, and has a valid token. Spec: TOKEN-5 */
 export function revokedProblems(state: ClusterState): Problem[] {
   return Object.keys(state.durable.members)
-    .filter((member) => isBarred(state, member))
+    .filter((member) => isBarred(state, member) && hasReported(state, member))
     .map((member) =>
       problemOf(MEMBER_PROBLEMS, "token-revoked", { member, isPrimary: member === livingPrimary(state) }),
     );
