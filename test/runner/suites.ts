@@ -24,7 +24,7 @@ const SHORT_LIVE = [
 const LONG_OTHERS = [
   "test/package/**/*.test.ts",
   "test/cli/rex.test.ts",
-  "test/sim/{seeds-251-*,seeds-501-*,seeds-751-*,mutants,worlds,attack,older-data,copies,living-servers}.test.ts",
+  "test/sim/{seeds-251-*,seeds-501-*,seeds-751-*,mutants,worlds,attack,older-data,copies,living-servers,config}.test.ts",
 ];
 
 /** What `.ci/run` runs after `npm test`. docs/internals/testing.md says which of them attacks which guarantee. */
@@ -35,6 +35,7 @@ const GATE = [
   "test/live/{connector/cancels,connector/client-tls-mysql,connector/tls,histories/*,stacks/common}.test.ts",
   "test/live/{mariadb,mysql}/{cluster,sync}.test.ts",
   "test/live/binlog/{elsewhere,locks}.test.ts",
+  "test/live/{cluster/differences,cluster/rotation,rollout/postgres}.test.ts",
   "test/live/backups/whole-{copies,mysql}.test.ts",
   "test/live/released/{agents,peers}.test.ts",
   "test/live/stories/{by-hand,states,switch}.test.ts",
