@@ -65,7 +65,7 @@ export class PasswordChange {
     // An operator's own account may have the same name.
     const isOurs = isInUse || server?.hasPassword || (former !== undefined && (await login.look(former))?.hasPassword);
     if (!isOurs) return this.#finish();
-    if (server?.isWritable && server.hasPassword === false && former !== undefined && !this.#end.signal.aborted) {
+    if (server?.isWritable && !server.hasPassword && former !== undefined && !this.#end.signal.aborted) {
       await login.change(wanted);
       log.info("the password of the replicas' login was changed");
       server = await login.look(wanted);

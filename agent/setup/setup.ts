@@ -1,4 +1,5 @@
 /** `rex agent setup`: sets up this host's agent for the server that is there, without a session noticing. */
+import { isIncarnationOfCopy } from "#shared/domain/successor.ts";
 import { establishedLinks, findAddresses, ownAddresses, takenPorts, type FoundAddress } from "./address.ts";
 import { tasksOf, tryOut } from "./trial.ts";
 import { trustTasks, mustBeSame, mustNotFence, readState } from "./guards.ts";
@@ -66,7 +67,10 @@ export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> 
   const timer = await inheritTimer(host, words.legacy, values);
   const checks = await tryOut(host, values, token);
   const software = found && softwareOf(found.server);
-  if (found && !isFounded) software?.mustBeFit(host, found, checks);
+  // A copy has what the primary has, and the dataservice runs with that.
+  const isCopy = state !== null && isIncarnationOfCopy(state.incarnation);
+  const binding = checks.filter(({ level }) => !isCopy || level !== "warning");
+  if (found && !isFounded) software?.mustBeFit(host, found, binding);
   const needs = (found && software?.tasks(found, values.tables["server"] ?? {}, checks)) ?? [];
   const preparations = (found && software?.prepare(found, checks)) ?? [];
   return {
