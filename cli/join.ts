@@ -18,7 +18,7 @@ export const JOIN: OptionSpec = {
 
 export const EXPIRES: OptionSpec = {
   flags: "--expires <time>",
-  summary: "a join line is good for one join within this time: 7d, or with --json never",
+  summary: "a join line is good for one join within this time: 7d on a terminal, otherwise never",
 };
 
 const DEFAULT_EXPIRY_MS = 7 * 86_400_000;
@@ -32,8 +32,9 @@ export async function joinerOf(call: Call, session: Session): Promise<Joiner | n
     if (typed === undefined) return null;
     throw failure("usage", "--expires belongs to --join", "add that, or leave it out");
   }
-  // A program may keep the token that --json shows beside the line.
-  const expiresInMs = typed === undefined ? (session.json ? null : DEFAULT_EXPIRY_MS) : parseExpiry(typed);
+  // A program may keep the line for a host that it builds again.
+  const isPerson = session.screen.isTerminal && !session.json;
+  const expiresInMs = typed === undefined ? (isPerson ? DEFAULT_EXPIRY_MS : null) : parseExpiry(typed);
   const way = wayOf(session.settings());
   const fingerprint = await caFingerprint(way, session);
   const coordinator = addressOf(way.url);

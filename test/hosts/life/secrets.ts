@@ -47,7 +47,7 @@ export async function rotateSecrets(company: Company): Promise<void> {
   for (const secret of before.trim().split("\n")) expect(known).not.toContain(secret);
 
   await company.losesNothing("the return of a host that was shut out", async () => {
-    const line = await mon1.type(`rex token create agent --host ${stolen.name} --join 2>/dev/null`);
+    const line = await mon1.type(`rex token create agent --host ${stolen.name} --join --expires 1h 2>/dev/null`);
     await stolen.run(JOIN, line);
     await company.settled();
     await company.shows(stolen, `test "$(${readPassword})" != "$(cat /root/password)" && echo new`, /new/);

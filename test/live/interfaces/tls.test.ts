@@ -110,7 +110,7 @@ test("with its own CA a host joins through a proxy, and a copy of the folder is 
   const added = await rex(
     ...trusting,
     "-e",
-    "member add db3 --join; router add app2 --join; token create agent --host db1 --join --json; token create agent --host db2",
+    "member add db3 --join; router add app2 --join --expires 2d; token create agent --host db1 --join --json; token create agent --host db2",
   );
   const [member = "", router = "", json = "", bare] = added.stdout.split("\n");
   const made = JSON.parse(json) as { token: string; join: string };
