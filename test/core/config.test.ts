@@ -1,5 +1,5 @@
 /** A change of the servers' configuration, member by member. The simulator attacks it with failures; these are its rules. */
-import { describe, expect, test } from "vitest";
+import { assert, describe, expect, test } from "vitest";
 import { configView } from "#shared/core/cluster/config/view.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
@@ -14,7 +14,7 @@ import {
   NO_CONFIG,
 } from "#shared/domain/server-config.ts";
 import { transcriptOf } from "#shared/protocol/transcript.ts";
-import { ask, MEMBERS, runningCluster, setDurable } from "./builders.ts";
+import { ask, healthyPoll, MEMBERS, poll, runningCluster, setDurable } from "./builders.ts";
 import { type Fault, killServer, live, restartCoordinator, say } from "./living.ts";
 
 const WELL = { ok: true as const, awaitsRestart: [], overridden: [] };
@@ -145,6 +145,16 @@ describe("a change that works", () => {
     expect(rig.cluster.state.durable.epoch).toBe(2);
   });
 
+  test("switches although the restarted replicas differ from the primary in that very setting", () => {
+    const rig = new Rig();
+    for (const host of MEMBERS) {
+      const values = { skip_name_resolve: host === "db1" ? "OFF" : "ON" };
+      const profile = { version: "1", key: "k", values, chosen: [], needed: [], rules: [] };
+      say(rig.cluster, host, { profile: { id: 0, digest: values.skip_name_resolve, profile } });
+    }
+    expect(rig.set({ shared_buffers: "1GB", skip_name_resolve: "ON" }, true)).toMatchObject({ state: "succeeded" });
+  });
+
   test("keeps its number if nothing differs, and is undone by a version of its own", () => {
     const rig = new Rig();
     for (const value of ["1MB", "2MB", "2MB"]) rig.set({ work_mem: value });
@@ -227,6 +237,19 @@ describe("a change that fails", () => {
     rig.until(() => rig.change === null);
     expect(rig.numbers).toEqual([0, 0, 0, 0]);
   });
+
+  test("by the reboot of the primary's host lets that switch, and not to the replica on trial, though it has applied most", () => {
+    const rig = new Rig();
+    for (const host of ["db2", "db3"]) say(rig.cluster, host, { server: { applied: 1, latencyMs: 10 } });
+    rig.begin({ settings: { work_mem: "1MB" } });
+    rig.until(() => rig.change?.reached.includes("db4") === true);
+    say(rig.cluster, "db1", { hostOrder: "stop" });
+    poll(rig.cluster, "db1");
+    expect(rig.cluster.state.durable.plan).toMatchObject({ kind: "switch", target: "db2" });
+    for (const host of ["db2", "db3"]) say(rig.cluster, host, { server: healthyPoll(host).server ?? {} });
+    rig.until(() => rig.change === null && rig.events.some(({ kind }) => kind === "switch-completed"));
+    expect(rig.numbers).toEqual([0, 0, 0, 0]);
+  });
 });
 
 // Spec: CONFIG-5
@@ -294,4 +317,15 @@ test("secrets are in no view and no event", () => {
   expect(rig.held["db1"]).toMatchObject({ settings: { "app.key": "sesame" }, hba });
   expect(JSON.stringify([configView(rig.cluster.state), rig.events])).not.toContain("sesame");
   expect(configView(rig.cluster.state).hba[0]).toBe("host all all all ldap ldapbindpasswd=*** ldapport=389");
+});
+
+test("MySQL's secrets stay masked while only a host without a server has reported", () => {
+  const { cluster } = new Rig();
+  const current = { ...NO_CONFIG, number: 1, settings: { init_connect: "sesame" } };
+  setDurable(cluster, { config: { current, previous: null, issued: 1, change: null } });
+  const { state } = cluster;
+  const heard = state.live.hosts["db4"];
+  assert(heard);
+  const hosts = { app1: { ...heard, poll: { ...heard.poll, server: null } } };
+  expect(configView({ ...state, live: { ...state.live, hosts } }).settings).toEqual({ init_connect: "***" });
 });

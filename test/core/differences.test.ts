@@ -187,6 +187,17 @@ describe("a switch", () => {
     expect(switched({ db2: CLOSED }, begin)).toMatchObject({ to: "db2", named: [] });
   });
 
+  test("continues if the primary only awaits its restart for the same setting, as at the end of a rolling one", () => {
+    const servers = { db1: having({ skip_name_resolve: "OFF" }), db2: having({ skip_name_resolve: "ON" }) };
+    const awaiting = (host: string) => (cluster: Cluster) => {
+      const troubles = [{ code: "restart-pending", detail: "skip_name_resolve", names: ["skip_name_resolve"] }];
+      say(cluster, host, { server: { health: { ...NOTHING_SAID, troubles } } });
+      toDb2(cluster);
+    };
+    expect(switched(servers, awaiting("db1"))).toMatchObject({ to: "db2", named: ["skip_name_resolve"] });
+    expect(switched(servers, awaiting("db2"))).toMatchObject({ end: "target-refuses-logins" });
+  });
+
   test.each([toAny, byReboot])("without a named target takes the one most like the primary: %#", (begin) => {
     expect(switched({ db2: CLOSED, db3: ABROAD }, begin)).toMatchObject({ to: "db4", named: [] });
   });

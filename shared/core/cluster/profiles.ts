@@ -62,7 +62,7 @@ function basisOf({ startCount, incarnation, server, config }: Poll): string {
   return [startCount, incarnation, isUp, server?.engineVersion, awaitsRestart(server), version].join();
 }
 
-function awaitsRestart(server: Poll["server"] | undefined): string[] {
+export function awaitsRestart(server: Poll["server"] | undefined): string[] {
   return server?.health.troubles.find(({ code }) => code === "restart-pending")?.names ?? [];
 }
 

@@ -105,4 +105,5 @@ test("the name keeps how its host was set up, and loses its shun, its vote and i
   cluster.polls["db3"] = old;
   live(cluster, 2_000);
   expect(acknowledgerOf(cluster.state.durable, "db3")).toBe(`${acknowledger}#2`);
+  expect(isOfReplacedHost(cluster.state, old)).toBe(false);
 });

@@ -5,7 +5,7 @@ import type { MemberName } from "../../../domain/names.ts";
 import { listed } from "../../../domain/problems/declare.ts";
 import { KNOWS_CONFIG } from "../../../domain/server-config.ts";
 import { nextOp, type StepContext } from "../context.ts";
-import { isHeard, livingPrimary } from "../datasources.ts";
+import { isHeard, isStoppedByHost, livingPrimary } from "../datasources.ts";
 import { engineOf } from "../engines.ts";
 import { isUndoable } from "../operations/switchover.ts";
 import { type Answer, noPrimary, refused } from "../responses.ts";
@@ -32,6 +32,9 @@ const WAIT_FOR_CONFIG: ReadonlySet<OperatorRequest["kind"]> = new Set([
 export function refuseDuringConfig(state: ClusterState, { kind }: OperatorRequest): Answer | null {
   const { change } = configOf(state);
   if (!change || !WAIT_FOR_CONFIG.has(kind)) return null;
+  // A host that is shutting down stops its server anyway, and a failover would follow.
+  const primary = livingPrimary(state);
+  if (kind === "switch" && primary !== null && isStoppedByHost(state, primary)) return null;
   const orCancel = canCancelConfig(state, change) ? ", or `cancel` it" : "";
   return refused(
     "operation-under-way",

@@ -42,8 +42,8 @@ export function configView(state: ClusterState): ConfigView {
 function masked(state: ClusterState, { settings, hba }: ConfigContent): ConfigContent {
   const engine = engineOf(state, livingPrimary(state) ?? "");
   // Until a member has reported, the engine is only a guess.
-  const isSecret = (name: string): boolean =>
-    canHoldSecret(engine, name) || (Object.keys(state.live.hosts).length === 0 && canHoldSecret("mysql", name));
+  const isGuess = !Object.values(state.live.hosts).some(({ poll }) => poll.server);
+  const isSecret = (name: string): boolean => canHoldSecret(engine, name) || (isGuess && canHoldSecret("mysql", name));
   return {
     settings: Object.fromEntries(
       Object.entries(settings).map(([name, value]) => [name, isSecret(name) ? MASK : value]),

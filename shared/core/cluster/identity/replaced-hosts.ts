@@ -29,9 +29,10 @@ export function successorOf(old: Identity, assumedEpoch: number): Identity {
   };
 }
 
-/** Whether a poll comes from the host that was replaced. */
+/** Whether a poll comes from the host that was replaced, unless the operator has given that very host the new line. */
 export function isOfReplacedHost({ durable: { identities } }: ClusterState, { host, incarnation }: Poll): boolean {
-  return Object.hasOwn(identities, host) && identities[host]?.replaced === incarnation;
+  const known = Object.hasOwn(identities, host) ? identities[host] : undefined;
+  return known?.replaced === incarnation && known.incarnation !== incarnation;
 }
 
 /** Whether a host's first poll is of a copy that was just made. Whatever its name once wrote, this log holds nothing of its own. */

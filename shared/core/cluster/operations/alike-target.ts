@@ -1,9 +1,11 @@
 /** Before a switch holds any client, its target is compared with the primary, by profiles that are read for it. Spec: ALIKE-3 */
+import { isOnTrial } from "../../../domain/config-change.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { isNear } from "../../../domain/position.ts";
 import { emit, type StepContext } from "../context.ts";
 import { isStoppedByHost } from "../datasources.ts";
 import {
+  awaitsRestart,
   differencesFor,
   knownProfile,
   owesProfile,
@@ -34,16 +36,21 @@ export function judgeTarget(
   const unlikeness = unlikenessOf(ctx, target);
   if (plan.isAnyTarget && unlikeness > 0) {
     if (mayWait && others.some((name) => owesSwitch(ctx, name))) return { kind: "wait" };
-    const better = best(
-      others.filter((name) => isKeepingUp(ctx, name, primary) && unlikenessOf(ctx, name) < unlikeness),
-    );
+    const better = best(others.filter((name) => isKeepingUp(ctx, name, primary) && doubtOf(ctx, name) < unlikeness));
     if (better !== null) return { kind: "retarget", target: better };
   }
   setProfiles(ctx, { comparedOp: op });
   tell(ctx, plan);
   // A host that is shutting down stops its server anyway.
-  const isRefused = unlikeness === 2 && !plan.isForced && !isStoppedByHost(ctx, primary);
+  const isRefused = turnsAway(ctx, plan) && !plan.isForced && !isStoppedByHost(ctx, primary);
   return { kind: isRefused ? "refuse" : "continue" };
+}
+
+/** A setting for which the primary's server awaits its restart does not count: the switch is that restart. */
+function turnsAway(state: ClusterState, { primary, target }: SwitchPlan): boolean {
+  const pending = awaitsRestart(state.live.hosts[primary]?.poll.server).map((name) => name.toLowerCase());
+  const coming = new Set([...pending, ...(state.durable.config?.change?.names ?? [])]);
+  return unmeantFor(state, target).some(({ name, effect }) => effect === "logins" && !coming.has(name));
 }
 
 function tell(ctx: StepContext, { op, primary, target: member }: SwitchPlan): void {
@@ -78,8 +85,13 @@ export function awaitsProfile(state: ClusterState, name: MemberName): boolean {
 /** Leaves out each replica that differs more from the primary than one that keeps up with it. */
 export function mostAlike(state: ClusterState, names: readonly MemberName[], primary: MemberName): MemberName[] {
   const near = names.filter((name) => isKeepingUp(state, name, primary));
-  const least = Math.min(...near.map((name) => unlikenessOf(state, name)));
-  return names.filter((name) => unlikenessOf(state, name) <= least);
+  const least = Math.min(...near.map((name) => doubtOf(state, name)));
+  return names.filter((name) => doubtOf(state, name) <= least);
+}
+
+/** A configuration that is not proved yet weighs more than any known difference. Spec: CONFIG-4 */
+function doubtOf(state: ClusterState, name: MemberName): number {
+  return isOnTrial(state.durable.config, name) ? Infinity : unlikenessOf(state, name);
 }
 
 function isKeepingUp({ live }: ClusterState, name: MemberName, primary: MemberName): boolean {

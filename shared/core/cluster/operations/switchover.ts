@@ -22,7 +22,6 @@ import {
 import { coversPosition, isNear, lsnBytes, type Position, positionNumber } from "../../../domain/position.ts";
 import { type CommandResult, type ConnectorReport, isStandby } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
-import { isOnTrial } from "../../../domain/config-change.ts";
 import { parseBlockResult } from "../../../domain/session-block.ts";
 import { isHeard, isOnline, isPossibleSuccessor, isStoppedByHost, livingPrimary, streamsFrom } from "../datasources.ts";
 import type { SwitchFailure } from "../events.ts";
@@ -98,9 +97,7 @@ export function canSwitchTo(state: ClusterState, name: MemberName, primary: Memb
 /** The one of these replicas that can take over soonest: of those most like the primary, it has applied most. Null if none can take over. */
 export function bestTarget(state: ClusterState, names: readonly MemberName[], primary: MemberName): MemberName | null {
   const fit = names.filter((name) => canSwitchTo(state, name, primary) && unloggedOf(state, name) === 0);
-  const near = nearestTargets(state, fit);
-  const proved = near.filter((name) => !isOnTrial(state.durable.config, name));
-  return mostApplied(state, mostAlike(state, proved.length > 0 ? proved : near, primary));
+  return mostApplied(state, mostAlike(state, nearestTargets(state, fit), primary));
 }
 
 function mostApplied(state: ClusterState, names: readonly MemberName[]): MemberName | null {
