@@ -12,16 +12,23 @@ export interface Block {
   isSecret?: boolean;
 }
 
-const END = "# Interrex: end\n";
-const beginOf = (title: string): string => `# Interrex: ${title}\n`;
+const MARK = "# Interrex: ";
+const END = `${MARK}end\n`;
+const beginOf = (title: string): string => `${MARK}${title}\n`;
 
-/** The text before a block, its lines, and the text after it; null if there is no such block. */
+/**
+ * The text before a block, its lines, and the text after it; null if there is no such block. One whose end was deleted is none:
+ * the operator's lines would count as its own, up to the end of the next.
+ */
 function around(text: string, title: string): [before: string, inside: string, after: string] | null {
-  const from = text.indexOf(beginOf(title));
-  const to = from < 0 ? -1 : text.indexOf(END, from);
-  return to < 0
-    ? null
-    : [text.slice(0, from), text.slice(from + beginOf(title).length, to), text.slice(to + END.length)];
+  const begin = beginOf(title);
+  for (let from = text.indexOf(begin); from >= 0; from = text.indexOf(begin, from + 1)) {
+    const to = text.indexOf(END, from);
+    if (to < 0) return null;
+    const inside = text.slice(from + begin.length, to);
+    if (!`\n${inside}`.includes(`\n${MARK}`)) return [text.slice(0, from), inside, text.slice(to + END.length)];
+  }
+  return null;
 }
 
 export function blockIn(text: string, title: string): string[] {

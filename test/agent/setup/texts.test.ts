@@ -12,7 +12,7 @@ import { COORDINATOR_UNIT, coordinatorUnit } from "../../../agent/setup/coordina
 import { settle } from "../../../agent/engine/postgres/files/configuration.ts";
 import { REX } from "../../../harness/rex.ts";
 import { isOnlyFor } from "../../../agent/engine/postgres/files/socket-rules.ts";
-import { withBlock } from "../../../agent/setup/blocks.ts";
+import { withBlock, withoutBlock } from "../../../agent/setup/blocks.ts";
 import { fileHost, type FileHost } from "./fixtures.ts";
 
 let host: FileHost | null = null;
@@ -157,6 +157,17 @@ test("a block in the operator's file is written once, and changed in its place",
   expect(withBlock(moved, block)).toBe(moved);
   expect(withBlock(moved, { ...block, lines: ["b"] })).toBe("mine\n# Interrex: rules\nb\n# Interrex: end\ntheirs");
   expect(withBlock("theirs", { ...block, place: "last" })).toBe("theirs\n# Interrex: rules\na\n# Interrex: end\n");
+});
+
+test("a block that has lost its end takes none of the operator's lines, and no other block", () => {
+  const block = { title: "rules", lines: ["a"], place: "last" } as const;
+  const open = "# Interrex: rules\na\nmine\n";
+  for (const text of [open, withBlock(open, { ...block, title: "other" })]) {
+    const written = withBlock(text, block);
+    expect(written).toBe(text + withBlock("", block));
+    expect(withBlock(written, block)).toBe(written);
+    expect(withoutBlock(written, block.title)).toBe(text);
+  }
 });
 
 // Spec: KERNEL-5
