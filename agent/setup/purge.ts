@@ -2,6 +2,7 @@
 import { existsSync, readdirSync, rmdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type { MemberDurable } from "#shared/core/member/state.ts";
+import { JOB_KINDS } from "#shared/domain/jobs.ts";
 import { askCoordinator } from "../check/coordinator.ts";
 import { ConfigError, readConfig } from "../config.ts";
 import { deleteFile, SetupError, type Change } from "./changes.ts";
@@ -10,9 +11,23 @@ import { answers } from "./new-address.ts";
 
 /** With these the host could still speak to its peers, or for its connector. With the last, a later agent would write old settings again. */
 const KEYS = ["peers.json", "secrets.json", "connector.pem", "server-config.json"];
-/** All else may be the only copy of something: what rebuilds have saved, WAL that was not archived, a server's log. */
-const AGENTS_OWN =
-  /\.(?:json|pem|lock|pid|sock)$|^(?:guardian\b.*|reserve\.\d+|firewall|service|backup-due|backup-label)$/;
+/** All else may be the operator's, or the only copy of something: what rebuilds have saved, WAL that was not archived, a server's log. */
+const AGENTS_OWN = new Set([
+  ...KEYS,
+  ...["state", "lease", "coordinators", "server-options", ...JOB_KINDS].map((name) => `${name}.json`),
+  ...["lock", "log", "pid", "sock"].map((ending) => `guardian.${ending}`),
+  "agent.lock",
+  "firewall",
+  "service",
+  "backup-due",
+  "backup-label",
+]);
+
+/** Also what a crash has left of a write. */
+function isOwn(name: string): boolean {
+  const whole = name.replace(/\.(?:new|interrex)$/, "");
+  return AGENTS_OWN.has(whole) || /^reserve\.\d+$/.test(whole);
+}
 
 export function deleteKeys(stateDirectory: string): Change[] {
   return KEYS.flatMap((name) => deleteFile(join(stateDirectory, name)));
@@ -23,7 +38,7 @@ export function deleteState(stateDirectory: string): Change[] {
   const apply = (): void => {
     for (const name of readdirSync(stateDirectory)) {
       const path = join(stateDirectory, name);
-      if (AGENTS_OWN.test(name)) rmSync(path, { recursive: true, force: true });
+      if (isOwn(name)) rmSync(path, { recursive: true, force: true });
       else removeIfEmpty(path);
     }
     removeIfEmpty(stateDirectory);
@@ -35,7 +50,7 @@ export function deleteState(stateDirectory: string): Change[] {
 export function keptIn(stateDirectory: string): string[] {
   if (!existsSync(stateDirectory)) return [];
   return readdirSync(stateDirectory, { withFileTypes: true })
-    .filter((each) => !AGENTS_OWN.test(each.name))
+    .filter((each) => !isOwn(each.name))
     .filter((each) => !each.isDirectory() || readdirSync(join(stateDirectory, each.name)).length > 0)
     .map(({ name }) => name);
 }
