@@ -37,7 +37,7 @@ const POSTGRES: Rules = {
 };
 
 const BINLOG: Rules = {
-  own: /^(?:user|(?:\w+_)?port|\w*socket|\w*bind_address|datadir|basedir|pid_file|server_id|server_uuid|report_\w+|relay_log(?:_index)?)$/,
+  own: /^(?:user|(?:\w+_)?port|\w*socket|\w*bind_address|admin_address|datadir|basedir|pid_file|server_id|server_uuid|report_\w+|relay_log(?:_index)?)$/,
   guarded: new RegExp(
     `^(?:${[
       "(?:loose|skip|disable|enable|maximum|defaults)_(?!name_resolve$|show_database$|external_locking$)\\w+",
@@ -51,6 +51,7 @@ const BINLOG: Rules = {
     sync_binlog: [/^1$/, "1"],
     innodb_flush_log_at_trx_commit: [/^1$/, "1"],
     binlog_format: [/^row$/i, "ROW"],
+    encrypt_binlog: [/^(?:off|false|0)$/i, "OFF"],
   },
 };
 

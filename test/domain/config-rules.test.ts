@@ -38,6 +38,8 @@ test.each<[EngineName, ConfigEdit, string]>([
   ["postgres", { hba: ["host all all all ldap ldapbindpasswd=***"] }, "in place of a secret"],
   ["mariadb", { hba: ["host all all all md5"] }, "only PostgreSQL"],
   ["mariadb", { settings: { "skip-log-bin": "1" } }, "rests on skip_log_bin"],
+  ["mariadb", { settings: { encrypt_binlog: "ON" } }, "it must be OFF"],
+  ["mysql", { settings: { admin_address: "10.0.0.1" } }, "belongs to one host"],
   ["mysql", { settings: { loose_log_bin: "0" } }, "rests on loose_log_bin"],
   ["mysql", { settings: { "read-only": "0" } }, "is set by the agent"],
 ])("%s refuses %j", (engine, edit, why) => {

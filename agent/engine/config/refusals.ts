@@ -27,7 +27,7 @@ const POSTGRES: Rules = {
 const BINLOG: Rules = {
   never:
     /^(?:autoset|keyring_migration|group_replication)_|^(?:chroot|bootstrap|initialize\w*|daemonize|help|verbose|version|upgrade|validate_config|flashback|ansi|console|tc_heuristic_recover|print_defaults|no_defaults|gdb|debug\w*|lower_case_table_names|aria_block_size|innodb_(?:page_size|data_file_path|undo_tablespaces))$/,
-  code: /^(?:init_(?:connect|slave|replica|file)|(?:early_)?plugin_\w+|log_error_services|allow_suspicious_udfs|mandatory_roles|activate_all_roles_on_login|proxy_protocol_networks|\w+_proxy_users|log_bin_trust_function_creators|feedback\w*|\w+_key_management\w*|keyring\w*|connect_\w+(?<!timeout))$|_(?:cmd|command)$/,
+  code: /^(?:init_(?:connect|slave|replica|file)|(?:early_)?plugin_\w+|log_error_services|allow_suspicious_udfs|authentication_(?!policy$)\w+|mandatory_roles|activate_all_roles_on_login|proxy_protocol_networks|\w+_proxy_users|log_bin_trust_function_creators|feedback\w*|\w+_key_management\w*|keyring\w*|connect_\w+(?<!timeout))$|_(?:cmd|command)$/,
   path: /(?:dir|dirs|[._]directory|_directories|path|[._]file|filename|basename|_file_priv|socket|ssl_(?:ca|cert|key|crl))$|^(?:log_(?:error|bin|bin_index|tc|isam|ddl_recovery)|relay_log(?:_index)?|language)$/,
   slashed: /time_zone$|^ft_boolean_syntax$/,
 };
@@ -38,6 +38,8 @@ const CONTROL = /[^\t -~\u{a0}-\u{10ffff}]/u;
 export function whyRisky(engine: EngineName, name: string, value: string): string | null {
   const rules = engine === "postgres" ? POSTGRES : BINLOG;
   if (rules.never.test(name) || rules.code.test(name)) return "can run code or give rights";
+  // A superuser's session would then find another role's functions, operators and types first.
+  if (name === "search_path" && /,.*pg_catalog/i.test(value)) return "puts a schema before pg_catalog";
   if (rules.path.test(name) || (value.includes("/") && !rules.slashed.test(name))) return "names a path";
   // What an extension does with a text is unknown.
   return name.includes(".") && !/^[\p{L}\d ,.:_-]*$/u.test(value) ? "may run code in an extension" : null;

@@ -28,6 +28,8 @@ const changeTo = (content: Partial<ConfigContent>) => ({
 
 test.for<[EngineName, string, string, string]>([
   ["postgres", "search_path", '"$user", app', "ok"],
+  ["postgres", "search_path", "pg_catalog, app", "ok"],
+  ["postgres", "search_path", "public, PG_CATALOG", "not-allowed"],
   ["postgres", "timezone", "Europe/Berlin", "ok"],
   ["postgres", "pgaudit.log", "write, ddl", "ok"],
   ["postgres", "archive_command", "true", "not-allowed"],
@@ -52,6 +54,8 @@ test.for<[EngineName, string, string, string]>([
   ["mysql", "secure_file_priv", "", "not-allowed"],
   ["mysql", "log_error_services", "a", "not-allowed"],
   ["mysql", "mandatory_roles", "a", "not-allowed"],
+  ["mysql", "authentication_ldap_simple_server_host", "a", "not-allowed"],
+  ["mysql", "authentication_policy", "*,,", "ok"],
   ["mysql", "loose_init_file", "a", "refused"],
   ["mysql", "skip_grant_tables", "1", "refused"],
   ["mariadb", "lower_case_table_names", "1", "refused"],
@@ -112,6 +116,25 @@ test("the block stands below the agent's lines, and whichever write is the last,
   expect(readFileSync(server.hba, "utf8")).toContain(
     `${AGENTS}# Interrex: rex config\nhost all é all md5\n# Interrex: end\n# caf`,
   );
+});
+
+test("an operator's own interrex.conf is neither taken for the agent's, nor replaced, nor deleted", () => {
+  const server = serverWith(Buffer.from(AGENTS));
+  const path = join(server.dataDirectory, "interrex.conf");
+  writeFileSync(path, "max_wal_senders = 20\n");
+  for (const change of managedChanges(server, { settings: {}, hba: ["host all all all md5"] })) void change.apply();
+  expect(verdict(() => managedChanges(server, { settings: { work_mem: "2MB" }, hba: [] }))).toBe("not-written");
+  expect(readManaged(server).settings).toEqual({});
+  expect(readFileSync(path, "utf8")).toBe("max_wal_senders = 20\n");
+});
+
+test("the agent's interrex.conf is put back, whatever was written into it", () => {
+  const server = serverWith(Buffer.from(AGENTS));
+  const content = { settings: { work_mem: "2MB" }, hba: [] };
+  for (const change of managedChanges(server, content)) void change.apply();
+  writeFileSync(join(server.dataDirectory, "interrex.conf"), "work_mem = 3MB\n");
+  for (const change of managedChanges(server, content)) void change.apply();
+  expect(readManaged(server).settings).toEqual(content.settings);
 });
 
 test("a rule does not open the Unix socket past the lease firewall", () => {

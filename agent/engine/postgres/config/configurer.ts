@@ -37,8 +37,9 @@ export class PostgresConfigurer implements Configurer {
 
   async judge(task: ConfigTask): Promise<void> {
     assertRulesAllowed(task, this.host.configAllow ?? []);
-    if (changesRules(task) && this.changes(task.content).length > 0)
-      assertSocketStaysClosed(pathsOf(this.host).hba, task, this.host.user);
+    // This also throws if a file of the operator's is in the way.
+    const changes = this.changes(task.content);
+    if (changesRules(task) && changes.length > 0) assertSocketStaysClosed(pathsOf(this.host).hba, task, this.host.user);
   }
 
   try(task: ConfigTask): Promise<Effect> {

@@ -5,6 +5,7 @@ import type { ConfigContent } from "#shared/domain/server-config.ts";
 import { blockIn, deleteBlock, dissolveBlock, putBlock } from "../../../setup/blocks.ts";
 import { type Change, deleteFile, putFile, textOf } from "../../../setup/changes.ts";
 import { BLOCK_TITLE, FILE_HEAD, rulesOf } from "../../config/configurer.ts";
+import { Refusal } from "../../refusal.ts";
 import { parseSettings, renderSettings, type Setting } from "../files/configuration.ts";
 import { operatorSetting } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
@@ -20,19 +21,28 @@ export function pathsOf(server: Server): Record<"main" | "managed" | "hba", stri
   return { main, managed: join(dirname(main), MANAGED_FILE), hba: pathOf("hba_file", "pg_hba.conf") };
 }
 
+/** Whether the operator has a file of that name. The agent's has its head, or is included by its block. */
+function isOperators({ main, managed }: Record<"main" | "managed", string>): boolean {
+  return textOf(managed)?.startsWith(FILE_HEAD) === false && blockIn(textOf(main) ?? "", BLOCK_TITLE).length === 0;
+}
+
 export function readManaged(server: Server): ConfigContent {
-  const { managed, hba } = pathsOf(server);
+  const { main, managed, hba } = pathsOf(server);
+  const text = isOperators({ main, managed }) ? null : textOf(managed);
   return {
-    settings: Object.fromEntries(parseSettings(textOf(managed) ?? "").map(({ name, value }) => [name, value])),
+    settings: Object.fromEntries(parseSettings(text ?? "").map(({ name, value }) => [name, value])),
     hba: blockIn(textOf(hba) ?? "", BLOCK_TITLE),
   };
 }
 
-/** None while a data directory that is to hold the files is empty. */
+/** None while a data directory that is to hold the files is empty. Throws the Refusal `not-written`. */
 export function managedChanges(server: Server, content: ConfigContent): Change[] {
   const { main, managed, hba } = pathsOf(server);
   if (!existsSync(main) || !existsSync(hba)) return [];
   const [lines, rules] = [linesOf(settingsOf(content)), rulesOf(content)];
+  const isForeign = isOperators({ main, managed });
+  if (isForeign && lines.length > 0)
+    throw new Refusal("not-written", `${managed} is a file of yours, and \`rex config\` needs that name: rename it`);
   const text = [FILE_HEAD, ...lines, ""].join("\n");
   const apply = (): void => {
     const { uid, gid, mode } = statSync(main);
@@ -41,7 +51,7 @@ export function managedChanges(server: Server, content: ConfigContent): Change[]
   const write = textOf(managed) === text ? [] : [{ what: `write ${managed}`, details: [], apply }];
   return [
     ...(lines.length === 0
-      ? [...deleteBlock(main, BLOCK_TITLE), ...deleteFile(managed)]
+      ? [...deleteBlock(main, BLOCK_TITLE), ...(isForeign ? [] : deleteFile(managed))]
       : [...write, ...putBlock(main, INCLUDE)]),
     ...(rules.length === 0
       ? deleteBlock(hba, BLOCK_TITLE)
