@@ -16,6 +16,7 @@ import { journalOf, type Line, ownLog, READ_TIMEOUT_MS, serverLog, showLog, tail
 import { Phrases } from "./phrases.ts";
 import {
   askServerProgram,
+  assertAnswers,
   messageFiles,
   PROGRAMS,
   redirectedLogs,
@@ -124,16 +125,17 @@ async function addAgent(all: Collection, { agentConfig, agentLog }: DiagOrder): 
   await all.add("agentConfig", async () => agentKeys(await readFile(path, "utf8"), all.names));
   await addOwnLog(all, "agent", agentLog);
   const config = await all.read("agent", () => readConfig(path));
+  const server = await all.read("server", () => readServerConfig(path));
+  const answers = !server || (await all.read("dataDirectory", () => assertAnswers(server.data_directory))) === true;
   if (config) {
     all.names.add(config.state_directory);
     for (const [name, file] of Object.entries({ agentState: "state.json", peers: "peers.json" }))
       await all.add(name, async () => JSON.parse(await readFile(join(config.state_directory, file), "utf8")));
     const guardianLog = join(config.state_directory, "guardian.log");
     if (existsSync(guardianLog)) await all.add("guardianLog", async () => ownLog(await tailOf(guardianLog)), showLog);
-    await all.add("check", () => agentChecks(config));
+    if (answers) await all.add("check", () => agentChecks(config));
   }
-  const server = await all.read("server", () => readServerConfig(path));
-  if (server) await addServer(all, server);
+  if (server && answers) await addServer(all, server);
   return server ?? null;
 }
 

@@ -10,7 +10,8 @@ import { optionsIn } from "../engine/binlog/server/defaults.ts";
 import { persistedIn } from "../engine/mysql/start.ts";
 import { readSettings } from "../engine/postgres/files/configuration.ts";
 import { settingsFiles } from "../engine/postgres/files/setting-files.ts";
-import { outputOf } from "../os/programs.ts";
+import { Deadline } from "../os/deadline.ts";
+import { outputOf, run } from "../os/programs.ts";
 import { READ_TIMEOUT_MS } from "./logs.ts";
 import { type Sieve, WITHHELD } from "./sieve.ts";
 
@@ -21,6 +22,16 @@ export type Settings = Record<string, string>;
 
 export function askServerProgram({ engine, bin_directory }: ServerConfig, ...args: string[]): Promise<string> {
   return outputOf({ file: join(bin_directory, PROGRAMS[engine]), args }, { timeoutMs: READ_TIMEOUT_MS, cwd: "/" });
+}
+
+/** Throws if the storage hangs. Another process tries, because a read that hangs would keep this one from ending. */
+export async function assertAnswers(directory: string, ms = READ_TIMEOUT_MS): Promise<true> {
+  const script = '{ stat -f -- "$1"; ls -l -- "$1/"; cat -- "$1"/*.conf "$1"/*.cnf; } >/dev/null 2>&1; exit 0';
+  const deadline = new Deadline(ms);
+  const command = () => ({ file: "/bin/sh", args: ["-c", script, "sh", directory] });
+  const { ok } = await run({ command, workingDirectory: "/", deadline });
+  if (ok || !deadline.isOver) return true;
+  throw new Error("the data directory does not answer, so the check and the server's parts are left out");
 }
 
 function mainFileOf({ config_file, data_directory }: ServerConfig): string {
