@@ -1,7 +1,7 @@
 /** Reads the lines for pg_hba.conf from a file, as editors on any system write it. */
-import { createReadStream } from "node:fs";
 import { MAX_CONFIG } from "#shared/domain/server-config.ts";
 import { type Failure, failure } from "./failure.ts";
+import { encodingOf, readUpTo } from "./input-file.ts";
 
 /** Enough for the longest document in UTF-16. */
 const MAX_BYTES = 4 * MAX_CONFIG.json;
@@ -11,18 +11,11 @@ export async function readRules(path: string): Promise<string[]> {
   const invalid = (why: string, remedy: string): Failure =>
     failure("invalid-configuration", `${path === "-" ? "standard input" : path} ${why}`, remedy);
   const shorten = "leave out comments, and name networks or groups of roles in place of single ones";
-  const chunks: Buffer[] = [];
-  let size = 0;
-  try {
-    for await (const chunk of (path === "-" ? process.stdin : createReadStream(path)) as AsyncIterable<Buffer>) {
-      chunks.push(chunk);
-      if ((size += chunk.length) > MAX_BYTES) break;
-    }
-  } catch (error) {
-    throw invalid(`cannot be read (${(error as NodeJS.ErrnoException).code})`, "give a file with lines of pg_hba.conf");
-  }
-  if (size > MAX_BYTES) throw invalid(`is larger than ${MAX_BYTES} bytes`, shorten);
-  const text = decoded(Buffer.concat(chunks));
+  const bytes = await readUpTo(path, MAX_BYTES).catch((error: NodeJS.ErrnoException) => {
+    throw invalid(`cannot be read (${error.code})`, "give a file with lines of pg_hba.conf");
+  });
+  if (bytes === null) throw invalid(`is larger than ${MAX_BYTES} bytes`, shorten);
+  const text = decoded(bytes);
   if (text === null) throw invalid("is not text in UTF-8 or UTF-16", "save it as UTF-8");
   const lines = text.trimEnd().split(/\r\n?|\n/);
   // A command before a pipe that has failed must not remove every rule.
@@ -34,12 +27,9 @@ export async function readRules(path: string): Promise<string[]> {
   return lines.map((line) => line.trimEnd());
 }
 
-/** Without a byte order mark, the zero byte of the first character gives UTF-16 away. */
 function decoded(bytes: Buffer): string | null {
-  const [first, second] = bytes;
-  const encoding = first === 0xff || second === 0 ? "utf-16le" : first === 0xfe || first === 0 ? "utf-16be" : "utf-8";
   try {
-    return new TextDecoder(encoding, { fatal: true }).decode(bytes);
+    return new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes);
   } catch {
     return null;
   }

@@ -1,10 +1,10 @@
 /** The file of `rex coordinator backup`: JSON, with all that another coordinator needs to take this one's place. */
 import { createHash } from "node:crypto";
-import { createReadStream } from "node:fs";
 import * as z from "zod";
 import { zCopy, zSecrets } from "#shared/protocol/copies.ts";
 import { zAddress } from "#shared/protocol/wire.ts";
 import { failure, type Failure } from "../failure.ts";
+import { encodingOf, readUpTo } from "../input-file.ts";
 
 export const BACKUP_FORMAT = 1;
 const MAX_BYTES = 256 * 1_048_576;
@@ -30,7 +30,7 @@ export async function readBackup(path: string): Promise<Backup> {
   const invalid = (why: string, remedy = "give a file of `rex coordinator backup`"): Failure =>
     failure("invalid-backup", `${name} ${why}`, remedy);
   if (path === "-" && process.stdin.isTTY) throw invalid("is a terminal", "pipe `rex coordinator backup -` into it");
-  const bytes = await readAll(path).catch((error: NodeJS.ErrnoException) => {
+  const bytes = await readUpTo(path, MAX_BYTES).catch((error: NodeJS.ErrnoException) => {
     throw invalid(`cannot be read (${error.code})`);
   });
   if (bytes === null) throw invalid(`is larger than ${MAX_BYTES / 1_048_576} MiB`);
@@ -47,27 +47,13 @@ export async function readBackup(path: string): Promise<Backup> {
 
 /** Whether a file is empty or a backup, of whatever version. False if it cannot be read. */
 export async function isReplaceable(path: string): Promise<boolean> {
-  const bytes = await readAll(path).catch(() => null);
+  const bytes = await readUpTo(path, MAX_BYTES).catch(() => null);
   return bytes !== null && (bytes.length === 0 || typeof jsonOf(bytes)?.interrexBackup === "number");
 }
 
-/** Null if there is too much. */
-async function readAll(path: string): Promise<Buffer | null> {
-  const chunks: Buffer[] = [];
-  let size = 0;
-  for await (const chunk of (path === "-" ? process.stdin : createReadStream(path)) as AsyncIterable<Buffer>) {
-    size += chunk.length;
-    if (size > MAX_BYTES) return null;
-    chunks.push(chunk);
-  }
-  return Buffer.concat(chunks);
-}
-
-/** PowerShell's `>` writes UTF-16. */
 function jsonOf(bytes: Buffer): { interrexBackup?: unknown; sha256?: unknown } | null {
-  const encoding = bytes[0] === 0xff ? "utf-16le" : bytes[0] === 0xfe ? "utf-16be" : "utf-8";
   try {
-    return JSON.parse(new TextDecoder(encoding).decode(bytes)) as object | null;
+    return JSON.parse(new TextDecoder(encodingOf(bytes)).decode(bytes)) as object | null;
   } catch {
     return null;
   }

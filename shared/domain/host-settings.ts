@@ -72,7 +72,7 @@ const LISTS: Record<EngineName, Lists> = { postgres: POSTGRES, mariadb: BINLOG, 
 
 /** `name` may be spelled as in a configuration file. */
 export function settingKind(engine: EngineName, name: string): SettingKind {
-  const plain = plainName(name);
+  const plain = variableOf(name);
   if (SHARED.test(plain)) return "shared";
   return (["agent", "state", "host", "size"] as const).find((kind) => LISTS[engine][kind].test(plain)) ?? "shared";
 }
@@ -85,14 +85,15 @@ export function isCommonSetting(engine: EngineName, name: string): boolean {
 
 /** Whether its value can hold a password or a key. Such a value is never printed. */
 export function canHoldSecret(engine: EngineName, name: string): boolean {
-  const plain = plainName(name);
+  const plain = variableOf(name);
   return (
     LISTS[engine].secret.test(plain) &&
     !/^(?:auto_explain|pg_stat_statements|plpgsql)\.|^secure_auth$|_expired_password$/.test(plain)
   );
 }
 
-function plainName(name: string): string {
+/** The name of an option as a variable has it. */
+export function variableOf(name: string): string {
   return name
     .toLowerCase()
     .replaceAll("-", "_")

@@ -1,6 +1,7 @@
 /** Reads the configuration of this host's server for a host that joins. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
+import { variableOf } from "#shared/domain/host-settings.ts";
 import { hostFacts, LOGIN, withPackages, type Configuration, type ConfigurationSource } from "../configuration.ts";
 import { withSession } from "./backup.ts";
 import { managedFile, optionOf } from "./config/files.ts";
@@ -8,7 +9,7 @@ import { textOf, type ServerConnection } from "./connection/connection.ts";
 import { passwordOf, type Option } from "./connection/option-file.ts";
 import type { Dialect } from "./dialect.ts";
 import type { BinlogOptions } from "./options.ts";
-import { seriesOf, optionsInFiles, variableOf, withoutOptions } from "./server/option-files.ts";
+import { seriesOf, optionsInFiles, withoutOptions } from "./server/option-files.ts";
 
 const QUESTION_MS = 10_000;
 

@@ -5,6 +5,7 @@
 import { createHash } from "node:crypto";
 import { statSync } from "node:fs";
 import { join } from "node:path";
+import { variableOf } from "#shared/domain/host-settings.ts";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { readIfThere, writeDurably } from "../../../os/files.ts";
@@ -13,7 +14,7 @@ import type { Ask } from "../conditions/table.ts";
 import { isServerRefusal } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
 import { type BinlogOptions, socketPathOf } from "../options.ts";
-import { isList, optionsInFiles, seriesOf, variableOf } from "../server/option-files.ts";
+import { isList, optionsInFiles, seriesOf } from "../server/option-files.ts";
 
 const LOOK_EVERY_MS = 3_000;
 const FILE = "server-options.json";

@@ -17,14 +17,6 @@ export function optionsInFiles(engine: keyof typeof GROUPS, series: string, conf
   return files.flatMap((path) => readGroup(path, groups));
 }
 
-/** The name of an option as a variable has it. */
-export function variableOf(option: string): string {
-  return option
-    .toLowerCase()
-    .replaceAll("-", "_")
-    .replace(/^loose_/, "");
-}
-
 /** Whether each line of this option adds to the lines before it. */
 export function isList(variable: string): boolean {
   return /^(?:plugin_load_add|replicate_\w+_(?:db|table)|binlog_(?:do|ignore)_db|ignore_db_dirs|performance_schema_instrument)$/.test(

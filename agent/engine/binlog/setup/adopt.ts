@@ -1,7 +1,7 @@
 /** Gives a host that joins one more option file, with what the primary's operator has set and this host's files do not say. */
 import { existsSync } from "node:fs";
 import { dirname, isAbsolute, join } from "node:path";
-import { isCommonSetting } from "#shared/domain/host-settings.ts";
+import { isCommonSetting, variableOf } from "#shared/domain/host-settings.ts";
 import { keyFiles, missingLibraries, otherSeries, shown, tooLittleMemory } from "../../../setup/adoption.ts";
 import type { Adopting, Adoption } from "../../../setup/adoption.ts";
 import { putFile, SetupError, textOf, type Task } from "../../../setup/changes.ts";
@@ -10,7 +10,7 @@ import type { FoundServer } from "../../../setup/server.ts";
 import { hostFacts } from "../../configuration.ts";
 import { managedChanges } from "../config/files.ts";
 import type { Option } from "../connection/option-file.ts";
-import { isList, optionsInFiles, variableOf, withoutOptions } from "../server/option-files.ts";
+import { isList, optionsInFiles, withoutOptions } from "../server/option-files.ts";
 import { variablesOf } from "./administrator.ts";
 import type { SetupDialect, Variables } from "./dialect.ts";
 import { OwnOptions } from "./own-options.ts";
