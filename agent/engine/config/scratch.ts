@@ -1,6 +1,6 @@
 /** The directory and the programs of a trial. Nothing in it listens on a port, or outlives the agent. */
 import { createHash } from "node:crypto";
-import { chmodSync, chownSync, mkdirSync, mkdtempSync, readdirSync, statSync, writeFileSync } from "node:fs";
+import { chmodSync, chownSync, lstatSync, mkdirSync, mkdtempSync, readdirSync, statSync, writeFileSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { totalmem } from "node:os";
 import { dirname, join, resolve } from "node:path";
@@ -37,7 +37,10 @@ export class Scratch {
     const parent = parentFor(place);
     const prefix = `interrex-trial-${createHash("sha256").update(place.dataDirectory).digest("hex").slice(0, 8)}-`;
     const remove = (path: string) => rm(path, { recursive: true, force: true, maxRetries: 5 }).catch(() => {});
-    for (const name of readdirSync(parent)) if (name.startsWith(prefix)) await remove(join(parent, name));
+    // Anybody can make such a directory, and could turn a part of it into a link while root removes it.
+    const isOwn = (path: string) => lstatSync(path, { throwIfNoEntry: false })?.uid === process.geteuid?.();
+    for (const name of readdirSync(parent))
+      if (name.startsWith(prefix) && isOwn(join(parent, name))) await remove(join(parent, name));
     const scratch = new Scratch(place, signal, mkdtempSync(join(parent, prefix)));
     try {
       return await use(scratch);
