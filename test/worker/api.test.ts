@@ -449,7 +449,7 @@ describe("bad input", () => {
       ["invalid-request", { command: 7 }, "command"],
       ["invalid-request", { command: "failover", to: "DB2" }, "to"],
       ["invalid-request", { command: "datasource-fail" }, "member"],
-      ["invalid-request", { command: "switch", force: true }, "force"],
+      ["invalid-request", { command: "switch", restart: true }, "restart"],
       ["invalid-request", { command: "set-policy", policy: "lazy" }, "policy"],
       ["invalid-request", { command: "set-durability", durability: "both" }, "durability"],
       ["invalid-request", { command: "set-durability", durability: "async", sync: { k: 1 } }, "sync"],

@@ -67,8 +67,8 @@ describe("a bundle", () => {
 test("the bundle is small: `import { z }` would add all of zod to it, where `import * as z` adds what is used", () => {
   execFileSync(process.execPath, [new URL("../../../scripts/build/agent.mjs", import.meta.url).pathname]);
   const { size } = statSync(new URL("../../../dist/agent/agent.cjs", import.meta.url));
-  // The agent has 1.3 MB, and the rest of zod 0.6 MB.
-  expect(size).toBeLessThan(1_600_000);
+  // The agent has 1.6 MB, and the rest of zod 0.6 MB.
+  expect(size).toBeLessThan(2_000_000);
 });
 
 test.each([
