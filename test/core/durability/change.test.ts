@@ -399,3 +399,13 @@ describe("a coordinator that was restored", () => {
     expect(cluster.state.durable.phase).toMatchObject({ op: expect.toSatisfy((given: number) => given >= op) });
   });
 });
+
+// Spec: SYNC-8
+test("a replica that connects again while it takes its set is waited for, as on MySQL", () => {
+  const cluster = running();
+  set(cluster, { ...ONE, k: REPLICAS.length });
+  endStreams(cluster, ["db2"]);
+  expect(stepOf(cluster)).toBe("preparing");
+  for (let count = 0; count < 4; count += 1) round(cluster);
+  expect(cluster.state.durable).toMatchObject({ durability: "sync", durabilityChange: null });
+});

@@ -123,8 +123,12 @@ export function advanceDurability(ctx: StepContext): void {
 
 /** Each server that could be opened must first use a sync set: after the promise, no server without one is opened. */
 function prepare(ctx: StepContext, change: DurabilityChange, primary: MemberName): void {
+  const { members, syncPolicy } = ctx.durable;
+  // MySQL connects a replica again when it takes its set. No commit waits yet, so its stream can be waited for.
+  if (membersFit(ctx, primary, Object.keys(members)).length < syncPolicy.k)
+    return fail(ctx, change, "too-few-replicas");
   const fit = membersFit(ctx, primary, []);
-  if (fit.length < ctx.durable.syncPolicy.k) return fail(ctx, change, "too-few-replicas");
+  if (fit.length < syncPolicy.k) return watchTime(ctx, change);
   if (!fit.every((name) => isSettled(ctx, name))) return watchTime(ctx, change);
   assignToPrimary(ctx, change, primary, fit);
 }
