@@ -406,6 +406,7 @@ test("a replica that connects again while it takes its set is waited for, as on 
   set(cluster, { ...ONE, k: REPLICAS.length });
   endStreams(cluster, ["db2"]);
   expect(stepOf(cluster)).toBe("preparing");
-  for (let count = 0; count < 4; count += 1) round(cluster);
+  talk(cluster, "db2", { server: { receiver: { state: "streaming", upstream: "db1" } } });
+  round(cluster);
   expect(cluster.state.durable).toMatchObject({ durability: "sync", durabilityChange: null });
 });
