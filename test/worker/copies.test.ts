@@ -10,6 +10,7 @@ import {
   killPrimary,
   pass,
   refusedWith,
+  round,
   roundsUntil,
   status,
   stored,
@@ -59,6 +60,20 @@ describe("a standby", () => {
     expect(await copied()).toEqual(expected);
     await evictDurableObject(stub());
     expect(await status()).toMatchObject({ epoch: 2, coordinator: { standing: "standby" } });
+  });
+
+  it("gets the end of a change of the configuration that has outlasted a later operation", async () => {
+    const service = await foundedService();
+    for (const member of Object.values(service.members)) member.poll = { ...member.poll, protocol: 4 };
+    await round(service);
+    const command = async (body: object) =>
+      (await (await ask(`${ALPHA}/commands`, { body })).json<{ operation: { op: number } }>()).operation;
+    const { op } = await command({ command: "config", settings: { work_mem: "1MB" } });
+    await command({ command: "datasource-shun", member: "db3" });
+    const { cursor } = await give();
+    await command({ command: "cancel", op });
+    const { columns = [], rows = [] } = (await give(`?since=${cursor}`)).tables["operations"] ?? {};
+    expect(rows.map((row) => row[columns.indexOf("op")])).toContain(op);
   });
 
   it("is told of a change that it waits for", async () => {

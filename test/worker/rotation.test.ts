@@ -138,6 +138,18 @@ describe("a rotation", () => {
     expect([...db1.peerKeys, ...db2.peerKeys]).not.toContain(db3.peerKeys[0]);
   });
 
+  it("keeps the peer key of a primary that lives on its peers' promises", async ({ service }) => {
+    const [db1, db2, db3] = await agentsOf(service);
+    await rounds([db1, db2, db3], 1);
+    const promises = [{ holder: "db1", epoch: 1, remainingMs: 5_000 }];
+    for (const { member } of [db2, db3]) member.poll = { ...member.poll, promises };
+    await rounds([db2, db3], 12);
+    await rotation({ secrets: ["peer-key"] });
+    await rounds([db2, db3], 8);
+    for (const { peerKeys } of [db2, db3]) expect(peerKeys[0]).toBe(db1.peerKeys[0]);
+    await finish([db1, db2, db3]);
+  });
+
   it("offers no token that the standby would refuse", async ({ service }) => {
     const agents = await agentsOf(service);
     const pair = {
@@ -196,6 +208,17 @@ describe("a join line's token", () => {
     expect(await refusedWith(await view("db2", members.db2.token), "unauthorized")).toContain("has expired");
     for (const _ of [1, 2])
       expect((await ask(`${ALPHA}/tokens`, { body: { kind: "agent", host: "db2" } })).status).toBe(201);
+  });
+
+  it("does not keep its host from being barred once it is void", async ({ service }) => {
+    const [db1, db2, db3] = await agentsOf(service);
+    const spare = await ask(`${ALPHA}/tokens`, { body: { kind: "agent", host: "db3" } });
+    await expire(zTokenCreated.parse(await spare.json()).token);
+    pass(60_000);
+    await rounds([db1, db2, db3], 1);
+    await revoke(db3.token);
+    await db1.speak();
+    expect(db1.member.reply?.barred).toContain("db3");
   });
 
   it("is exchanged by the first agent, and a released one keeps it for good", async ({ unfounded: { members } }) => {

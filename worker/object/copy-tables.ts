@@ -42,7 +42,8 @@ export function cursorOf(sql: SqlStorage, { durable, lease }: ClusterState): str
     installation: durable.installation.number,
     version: durable.version,
     lease: Math.floor((lease?.serial ?? 0) / LEASES_A_COPY),
-    op: durable.operation?.op ?? durable.op,
+    // A change of the configuration outlasts operations that begin after it.
+    op: Math.min(durable.operation?.op ?? durable.op, durable.config?.change?.op ?? Infinity),
   };
   return MARKS.map((name) => marks[name]).join("_");
 }

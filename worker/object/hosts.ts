@@ -58,8 +58,10 @@ export function revokeLastToken(
   id: string,
 ): Answer<TokenLine> | null {
   const token = store.tokens.find(id);
-  if (!token?.host || store.tokens.list().some((other) => other.host === token.host && other.id !== id)) return null;
-  const about = { store, dataservice: dataservice.name, by, wallMs: clock.read().wallMs };
+  const { wallMs } = clock.read();
+  const valid = store.tokens.list().filter(({ expiresWallMs = Infinity }) => expiresWallMs > wallMs);
+  if (!token?.host || valid.some((other) => other.host === token.host && other.id !== id)) return null;
+  const about = { store, dataservice: dataservice.name, by, wallMs };
   const change = { kind: "bar-host", name: token.host } as const;
   const done = dataservice.step({ kind: "hosts", change, by }, () => revokeToken(about, id));
   return done.ok ? { ok: true, value: tokenLine(token) } : done;

@@ -5,6 +5,7 @@
  * Spec: TOKEN-7
  */
 import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
+import { promisedUntil } from "#shared/core/cluster/lease/promises.ts";
 import { silentSince } from "#shared/core/cluster/silence.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import type { Poll } from "#shared/domain/messages.ts";
@@ -164,7 +165,11 @@ export class Rotations {
     const { secrets, by } = rotation;
     // The peer key comes with every reply, so nobody is locked out who misses its change.
     const isPatient = secrets.some((secret) => secret !== "peer-key");
-    if (this.#waits(state, keyring).some(({ why }) => isPatient || why === "working")) return;
+    // But a primary that gets no reply accepts writes only while its peers accept its key.
+    const { phase } = state.durable;
+    const alone = "primary" in phase && promisedUntil(state) !== null ? phase.primary : null;
+    const waits = this.#waits(state, keyring);
+    if (waits.some(({ host, why }) => isPatient || why === "working" || (why === "away" && host === alone))) return;
     if (isPatient && !this.#isCopied(state, keyring)) return;
     const stage = ROTATION_STAGES[ROTATION_STAGES.indexOf(rotation.stage) + 1];
     const seeds = { ...keyring.seeds, ...rotation.seeds };
