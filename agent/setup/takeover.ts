@@ -31,7 +31,11 @@ export async function startOf(
       what: `take ${path} away: its work is done`,
       details: [],
       apply: async () => {
-        if (host.hasSystemd) await systemctl(host, "disable", "--now", path);
+        // Its own service runs this command too, and may have been quicker.
+        const unlessGone = (error: unknown): void => {
+          if (textOf(join(host.units, path)) !== null) throw error;
+        };
+        if (host.hasSystemd) await systemctl(host, "disable", "--now", path).catch(unlessGone);
         for (const name of [path, unit]) rmSync(join(host.units, name), { force: true });
         if (host.hasSystemd) await systemctl(host, "daemon-reload");
       },
