@@ -22,7 +22,9 @@ export const PRIORITY: Requirement<AgentConfig> = {
   code: "agent-priority",
   line: "priority of the agent",
   must: "the agent may raise its priority, so that it renews its lease when the host is busiest",
-  judge() {
+  judge({ server }) {
+    // A router holds no lease, and runs without root.
+    if (!server) return [];
     if (mayHurry()) return well("it comes before other processes");
     const found = "this account may not put it before other processes: on a busy host a lease may run out";
     return warning(found, "run it as root, or with AmbientCapabilities=CAP_SYS_NICE in its unit");
