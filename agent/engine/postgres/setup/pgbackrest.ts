@@ -55,7 +55,7 @@ export function configChanges(
   return putBlock(path, { title: TITLE, lines, place: "last" });
 }
 
-/** `--no-online` reads the control file, so that a replica can do it. On an existing stanza it compares the cluster. */
+/** `--no-online` reads the control file, so that a replica can do it. A stanza that exists is left to the agent's check. */
 function stanzaChanges(host: Host, { facts }: FoundServer, { stanza, directory }: Stanza): Change[] {
   const words = ["pgbackrest", `--stanza=${stanza}`, "--no-online", "stanza-create"];
   if (existsSync(on(host, join(directory, "backup", stanza, "backup.info")))) return [];
