@@ -40,6 +40,10 @@ export class SetupError extends Error {
   }
 }
 
+export function unfitError(server: string, tasks: readonly Task[]): SetupError {
+  return new SetupError([`${server} cannot be taken over as it is. Nothing was changed.`, ...taskLines(tasks)]);
+}
+
 export function textOf(path: string): string | null {
   try {
     return readFileSync(path, "utf8");

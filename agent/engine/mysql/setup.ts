@@ -1,6 +1,6 @@
 /** What setup does in its own way for MySQL, as Oracle's deb and rpm packages and Ubuntu's lay it out. */
 import { existsSync } from "node:fs";
-import { SetupError, taskLines, type Change, type Task } from "../../setup/changes.ts";
+import { unfitError, type Change, type Task } from "../../setup/changes.ts";
 import { on, type Host } from "../../setup/host.ts";
 import type { Arrangement, ServerFacts, Software } from "../../setup/server.ts";
 import { quoted, type Row } from "../binlog/connection/connection.ts";
@@ -91,8 +91,7 @@ async function arrange(
 ): Promise<Arranging> {
   const steps = variables === null ? [] : withoutGtids(variables, (sql) => commandFor(CLIENT, facts, sql));
   // A restart with GTIDs would end its replication.
-  if (steps.length > 0 && (facts.upstream !== null || facts.replicas.length > 0))
-    throw new SetupError(["MySQL cannot be taken over as it is. Nothing was changed.", ...taskLines(steps)]);
+  if (steps.length > 0 && (facts.upstream !== null || facts.replicas.length > 0)) throw unfitError("MySQL", steps);
   return {
     afterRestart: variables?.["gtid_mode"] === "ON" ? [] : ["gtid_mode = ON", "enforce_gtid_consistency = ON"],
     others: [],

@@ -6,7 +6,7 @@ import type { EngineCheck } from "../../engine.ts";
 import { loggingSettings, settingsOf } from "../settings.ts";
 import { linesOfReplica } from "../replication/tls-clause.ts";
 import { isInner } from "../../../setup/address.ts";
-import { SetupError, taskLines, type Task } from "../../../setup/changes.ts";
+import { type Task, unfitError } from "../../../setup/changes.ts";
 import { passwordsFile, type Host } from "../../../setup/host.ts";
 import type { FoundServer, ServerFacts } from "../../../setup/server.ts";
 import { isEmptyDirectory } from "../../../setup/unit-files.ts";
@@ -104,11 +104,7 @@ export function mustBeFit(dialect: SetupDialect, host: Host, found: FoundServer,
       : facts.trouble === null
         ? obstacles(dialect, host, found, checks)
         : [...facts.unfit, locked(host, facts)];
-  if (tasks.length === 0) return;
-  throw new SetupError([
-    `${ENGINES[dialect.engine].title} ${server.name} cannot be taken over as it is. Nothing was changed.`,
-    ...taskLines(tasks),
-  ]);
+  if (tasks.length > 0) throw unfitError(`${ENGINES[dialect.engine].title} ${server.name}`, tasks);
 }
 
 function down({ server: { starter } }: FoundServer): Task {

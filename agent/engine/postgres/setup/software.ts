@@ -4,7 +4,7 @@ import { dirname, join } from "node:path";
 import { parseSettings } from "../files/configuration.ts";
 import { findPassword } from "../files/password-file.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
-import { SetupError, taskLines, textOf } from "../../../setup/changes.ts";
+import { textOf, unfitError } from "../../../setup/changes.ts";
 import { on } from "../../../setup/host.ts";
 import type { Software } from "../../../setup/server.ts";
 import { tasksOf } from "../../../setup/trial.ts";
@@ -36,9 +36,7 @@ export const POSTGRES: Software = {
   mustBeFit: () => {},
   mustBeAlone: ({ server }, checks) => {
     const manager = checks.find(({ ok, setup }) => !ok && setup === "stops");
-    if (manager === undefined) return;
-    const why = `PostgreSQL ${server.name} cannot be taken over as it is. Nothing was changed.`;
-    throw new SetupError([why, ...taskLines(tasksOf([manager]))]);
+    if (manager !== undefined) throw unfitError(`PostgreSQL ${server.name}`, tasksOf([manager]));
   },
   tasks: replicationTasks,
   settingsBefore: (host, dataDirectory) => {
