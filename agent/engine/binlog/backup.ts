@@ -4,35 +4,20 @@ import type { BackupDriver, Job } from "../backup-driver.ts";
 import { Refusal } from "../refusal.ts";
 import { Archive } from "./archive/read.ts";
 import type { Ask } from "./conditions/table.ts";
-import { type Row, ServerConnection } from "./connection/connection.ts";
-import { literalPasswordOf, passwordOf } from "./connection/option-file.ts";
+import { type Row, type ServerConnection, withConnection } from "./connection/connection.ts";
 import { describeServer } from "./describe.ts";
 import type { Dialect } from "./dialect.ts";
 import { type BinlogOptions, socketPathOf } from "./options.ts";
 import { TABLES_TIMEOUT_MS, whyNotWhole } from "./rebuild/tables.ts";
 import { until } from "../../os/wait.ts";
+import { localTarget } from "./connection/targets.ts";
 
 const KILL_TIMEOUT_MS = 10_000;
 const POLL_EVERY_MS = 20;
 
 /** Lends a session of the agent's account. */
-export async function withSession<T>(
-  options: BinlogOptions,
-  use: (connection: ServerConnection) => Promise<T>,
-): Promise<T> {
-  const { user, passwordFile } = options;
-  const connection = new ServerConnection({
-    at: { socketPath: socketPathOf(options) },
-    user,
-    password: () => passwordOf(passwordFile, user),
-    otherPassword: () => literalPasswordOf(passwordFile, user),
-    takesKey: true,
-  });
-  try {
-    return await use(connection);
-  } finally {
-    connection.discard();
-  }
+export function withSession<T>(options: BinlogOptions, use: (connection: ServerConnection) => Promise<T>): Promise<T> {
+  return withConnection(localTarget(options, true), use);
 }
 
 /** Lends a way to ask the server, whose session ends when `signal` is aborted. */

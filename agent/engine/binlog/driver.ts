@@ -33,7 +33,7 @@ import type { Dialect } from "./dialect.ts";
 import { type Comparing, findErrant } from "./errant/find.ts";
 import { repair } from "./errant/repair.ts";
 import { ErrantWatch } from "./errant/watch.ts";
-import { assertOptions, type BinlogOptions, socketPathOf } from "./options.ts";
+import { assertOptions, type BinlogOptions } from "./options.ts";
 import { BinlogConfigurer } from "./config/configurer.ts";
 import { PendingSettings } from "./probe/pending-settings.ts";
 import { Probe } from "./probe/probe.ts";
@@ -56,6 +56,7 @@ import { startServer } from "./server/start.ts";
 import { until } from "../../os/wait.ts";
 import { readProfile } from "./probe/profile.ts";
 import type { Reading } from "../reading.ts";
+import { localTarget } from "./connection/targets.ts";
 
 /** The time for each step after a promotion. */
 const AFTERWARDS_MS = 10_000;
@@ -690,14 +691,7 @@ class BinlogDriver implements Driver {
   }
 
   #local(): ConnectionTarget {
-    const { user, passwordFile } = this.#options;
-    return {
-      at: { socketPath: socketPathOf(this.#options) },
-      user,
-      password: () => passwordOf(passwordFile, user),
-      otherPassword: () => literalPasswordOf(passwordFile, user),
-      takesKey: this.#dialect.engine === "mysql",
-    };
+    return localTarget(this.#options, this.#dialect.engine === "mysql");
   }
 
   /** All accounts of replicas have the password and the TLS of the common one. */

@@ -1,7 +1,7 @@
 /** The variables that the agent does not watch, as lines of `rex agent --check`. */
 import type { EngineCheck } from "../engine.ts";
 import { judge, limitRow, type Requirement } from "../requirements.ts";
-import { codeOf, type ConnectionTarget, ServerConnection } from "./connection/connection.ts";
+import { codeOf, type ConnectionTarget, withConnection } from "./connection/connection.ts";
 import { type BinlogEngine, settingsOf } from "./settings.ts";
 
 export const ANSWER_MS = 3_000;
@@ -22,16 +22,13 @@ export function limitRows(engine: BinlogEngine): Requirement<{ settings: Record<
 
 /** Empty where the server does not answer, which another check reports. */
 export async function limitChecks(targets: Record<"own" | "replicator", ConnectionTarget>): Promise<EngineCheck[]> {
-  const connection = new ServerConnection(targets.own);
   try {
-    const rows = await connection.ask("SHOW GLOBAL VARIABLES", ANSWER_MS);
+    const rows = await withConnection(targets.own, (own) => own.ask("SHOW GLOBAL VARIABLES", ANSWER_MS));
     const settings = Object.fromEntries(rows.map((row) => [String(row["Variable_name"]), String(row["Value"])]));
     if (targets.replicator.tls?.()) delete settings["require_secure_transport"];
     return await judge(limitRows("persisted_globals_load" in settings ? "mysql" : "mariadb"), { settings });
   } catch (error) {
     if (codeOf(error) !== WRONG_COMPRESSION) return [];
     return await judge(limitRows("mysql"), { settings: { protocol_compression_algorithms: "zlib or zstd" } });
-  } finally {
-    connection.discard();
   }
 }

@@ -7,7 +7,7 @@ import { commandAs } from "../../os/account.ts";
 import { Refusal } from "../refusal.ts";
 import { run, type Run } from "../../os/programs.ts";
 import { type Gtid, gtidText, lastOf, parseGtids } from "./gtid.ts";
-import { isEnabled, quoted, ServerConnection } from "../binlog/connection/connection.ts";
+import { isEnabled, quoted, withConnection } from "../binlog/connection/connection.ts";
 import { ask } from "../binlog/control.ts";
 import { logsNothing, readDefaults } from "../binlog/server/defaults.ts";
 import { jobOf } from "../../backup/job.ts";
@@ -173,18 +173,15 @@ async function whereItBegins(control: Rebuilding, fresh: string): Promise<Gtid[]
  * The log of the server that is copied, and the password that it has accepted. Throws a Refusal unless that is a primary: a replica that applies several
  * transactions at once can have more or less in its tables than the position says that the backup names.
  */
-async function askPrimary({ upstreamTarget }: Rebuilding): Promise<{ log: Gtid[]; password: string }> {
-  const connection = new ServerConnection(upstreamTarget);
-  try {
+function askPrimary({ upstreamTarget }: Rebuilding): Promise<{ log: Gtid[]; password: string }> {
+  return withConnection(upstreamTarget, async (connection) => {
     const row = await connection.askOne(
       "SELECT @@global.gtid_binlog_state AS log, @@global.read_only AS read_only",
       ANSWER_MS,
     );
     if (!isEnabled(row["read_only"])) return { log: parseGtids(String(row["log"])), password: connection.password };
     throw new Refusal(FAILED, "the server to copy is a replica: only the primary's copies are whole");
-  } finally {
-    connection.discard();
-  }
+  });
 }
 
 /** A backup has no binary log. */

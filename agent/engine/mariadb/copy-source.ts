@@ -8,7 +8,7 @@ import { type AccountCommand, commandAs } from "../../os/account.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { run, type ProgramEnd } from "../../os/programs.ts";
 import { copyObstacle } from "../binlog/backup.ts";
-import { ServerConnection, type ConnectionTarget } from "../binlog/connection/connection.ts";
+import { type ConnectionTarget, withConnection } from "../binlog/connection/connection.ts";
 import { literalPasswordOf, optionsOf, passwordOf } from "../binlog/connection/option-file.ts";
 import { tlsIn } from "../binlog/connection/tls.ts";
 import { type BinlogOptions, socketPathOf } from "../binlog/options.ts";
@@ -93,13 +93,10 @@ export function mariadbCopySource(options: BinlogOptions): CopySource {
 async function acceptedPassword(file: string | null, target: Omit<ConnectionTarget, "password">): Promise<string> {
   const [usual, literal] = [passwordOf(file, target.user), literalPasswordOf(file, target.user)];
   if (literal === usual || literal === "") return usual;
-  const connection = new ServerConnection({ ...target, password: () => usual, otherPassword: () => literal });
-  try {
+  return withConnection({ ...target, password: () => usual, otherPassword: () => literal }, async (connection) => {
     await connection.ask("DO 0", LOGIN_TIMEOUT_MS);
     return connection.password;
-  } finally {
-    connection.discard();
-  }
+  });
 }
 
 interface Login {

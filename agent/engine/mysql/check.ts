@@ -1,7 +1,7 @@
 /** What `rex agent --check` looks at on MySQL alone. */
 import { about, failing, type Requirement, type Verdict, warning, well } from "../requirements.ts";
 import { type Checked, type Files, type OwnChecks, WILL_LOG } from "../binlog/check.ts";
-import { type ConnectionTarget, isEnabled, type Row, ServerConnection } from "../binlog/connection/connection.ts";
+import { type ConnectionTarget, isEnabled, type Row, withConnection } from "../binlog/connection/connection.ts";
 import { ANSWER_MS } from "../binlog/limits.ts";
 import { isOn } from "../binlog/server/defaults.ts";
 import { SERVICE_TABLE_SQL } from "./conditions.ts";
@@ -124,15 +124,8 @@ async function checkIds({ ask, targets }: Checked): Promise<Verdict[]> {
   });
 }
 
-async function idsOf(target: ConnectionTarget): Promise<Row | null> {
-  const connection = new ServerConnection(target);
-  try {
-    return await connection.askOne(IDS_SQL, ANSWER_MS);
-  } catch {
-    return null;
-  } finally {
-    connection.discard();
-  }
+function idsOf(target: ConnectionTarget): Promise<Row | null> {
+  return withConnection(target, (connection) => connection.askOne(IDS_SQL, ANSWER_MS)).catch(() => null);
 }
 
 async function checkXProtocol({ ask }: Checked): Promise<Verdict> {

@@ -197,6 +197,19 @@ export class ServerConnection {
   }
 }
 
+/** Lends a connection of its own, and closes it afterwards. */
+export async function withConnection<T>(
+  target: ConnectionTarget,
+  use: (connection: ServerConnection) => Promise<T>,
+): Promise<T> {
+  const connection = new ServerConnection(target);
+  try {
+    return await use(connection);
+  } finally {
+    connection.discard();
+  }
+}
+
 function givenUp(): Error {
   return new Error("the connection was given up");
 }

@@ -1,7 +1,7 @@
 /** Finds the transactions that a server has and its primary lacks, and reads them in its binary log. */
 import { open } from "node:fs/promises";
 import { type Errant, type ErrantTransaction, MAX_ERRANT } from "#shared/domain/errant.ts";
-import { type ConnectionTarget, isEnabled, type Row, ServerConnection, textOf } from "../connection/connection.ts";
+import { type ConnectionTarget, isEnabled, type Row, textOf, withConnection } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
 import { Events } from "../log/events.ts";
 import { logFiles } from "../log/files.ts";
@@ -75,17 +75,10 @@ export async function compareWithPrimary({
   const own = ask
     ? textOf((await ask(`SELECT @@global.${gtids.variable} AS gtids`))[0]?.["gtids"])
     : await gtids.ofFile((await filesOf(dataDirectory)).at(-1) ?? "", dataDirectory);
-  const connection = new ServerConnection(primary);
-  try {
-    const row = await connection.askOne(
-      `SELECT ${gtids.ofPrimary.columns}, @@global.read_only AS read_only`,
-      ANSWER_MS,
-    );
-    if (isEnabled(row["read_only"])) throw new Error("the server to compare with is no primary");
-    return gtids.compare(own, gtids.ofPrimary.read(row), dataDirectory);
-  } finally {
-    connection.discard();
-  }
+  const sql = `SELECT ${gtids.ofPrimary.columns}, @@global.read_only AS read_only`;
+  const row = await withConnection(primary, (connection) => connection.askOne(sql, ANSWER_MS));
+  if (isEnabled(row["read_only"])) throw new Error("the server to compare with is no primary");
+  return gtids.compare(own, gtids.ofPrimary.read(row), dataDirectory);
 }
 
 /** Null if there is none. Rejects as `compareWithPrimary` does. Spec: RECOVER-1 */

@@ -17,7 +17,7 @@ import { assertNotCancelled, assertOk, Refusal } from "../../refusal.ts";
 import type { Copying, EngineOutcome } from "../../engine.ts";
 import { orStuck, STUCK } from "../../exchange.ts";
 import type { FenceLimits } from "../server/stop.ts";
-import { type ConnectionTarget, ServerConnection } from "../connection/connection.ts";
+import { type ConnectionTarget, type ServerConnection, withConnection } from "../connection/connection.ts";
 import { ask, type Control, isReadOnly } from "../control.ts";
 import type { Dialect } from "../dialect.ts";
 import type { Found } from "../errant/find.ts";
@@ -182,14 +182,11 @@ async function takeRestored(control: Rebuilding, copier: Copier, fresh: string):
       throw new Refusal(FAILED, `the backup has the system identifier ${found}, the server ${systemId}: ${remedy}`);
     }
     await copy.complete(running);
-    const primary = new ServerConnection(running.upstreamTarget);
     try {
-      await copier.assertCanFollow(running, primary);
+      await withConnection(running.upstreamTarget, (primary) => copier.assertCanFollow(running, primary));
     } catch (error) {
       const why = `the backup cannot catch up with the primary (${(error as Error).message})`;
       throw new Refusal(FAILED, `${why}: make a new backup, or use \`provision\``);
-    } finally {
-      primary.discard();
     }
   };
   return { ...copy, complete };

@@ -6,13 +6,14 @@ import { blockIn, putBlock } from "../../../setup/blocks.ts";
 import type { Engine } from "../../engine.ts";
 import { LOGIN } from "../../configuration.ts";
 import { LOGIN_BLOCK, type ReplicationLogin } from "../../replication-login.ts";
-import { isEnabled, quoted, ServerConnection, textOf } from "../connection/connection.ts";
-import { literalPasswordOf, optionsOf, passwordOf } from "../connection/option-file.ts";
+import { type ConnectionTarget, isEnabled, quoted, textOf, withConnection } from "../connection/connection.ts";
+import { optionsOf, passwordOf } from "../connection/option-file.ts";
 import { tlsIn } from "../connection/tls.ts";
-import { type BinlogOptions, socketPathOf } from "../options.ts";
+import type { BinlogOptions } from "../options.ts";
 import { endSession } from "../server/sessions.ts";
 import { isAcknowledgerSql } from "./acknowledgers.ts";
 import { tryLogins } from "./login.ts";
+import { localTarget } from "../connection/targets.ts";
 
 const TIMEOUT_MS = 5_000;
 
@@ -33,24 +34,13 @@ export function nativeHash(password: string): string {
 export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boolean): ReplicationLogin {
   const { dataDirectory, user, passwordFile } = options;
   const asUsed = isMysql ? mysqlPassword : (given: string) => given;
-  const at = { socketPath: socketPathOf(options) };
-  const own = {
-    password: () => passwordOf(passwordFile, user),
-    otherPassword: () => literalPasswordOf(passwordFile, user),
-  };
-  const connected = async <T>(use: (connection: ServerConnection) => Promise<T>): Promise<T> => {
-    const connection = new ServerConnection({ at, user, ...own, takesKey: isMysql });
-    return use(connection).finally(() => connection.discard());
-  };
-  const ask = (sql: string) => connected((connection) => connection.ask(sql, TIMEOUT_MS));
+  const own = localTarget(options, isMysql);
+  const ask = (sql: string) => withConnection(own, (connection) => connection.ask(sql, TIMEOUT_MS));
   const accounts = () =>
     ask(
       `SELECT host AS host, ${isMysql ? "''" : "authentication_string"} AS hash FROM mysql.user WHERE user = '${LOGIN}'`,
     );
-  const isAccepted = async (
-    target: Pick<ConstructorParameters<typeof ServerConnection>[0], "at" | "tls">,
-    given: string,
-  ) => {
+  const isAccepted = async (target: Pick<ConnectionTarget, "at" | "tls">, given: string) => {
     const { trial } = await tryLogins(
       [{ ...target, user: LOGIN, password: () => asUsed(given), takesKey: isMysql }],
       TIMEOUT_MS,
@@ -78,14 +68,14 @@ export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boo
       const isWritable = !isEnabled(row?.["value"]);
       if (found.length === 0 || user === LOGIN) return { isWritable, hasPassword: null };
       if (!isMysql) return { isWritable, hasPassword: found.every(({ hash }) => textOf(hash) === nativeHash(given)) };
-      const hasPassword = await isAccepted({ at }, given);
+      const hasPassword = await isAccepted({ at: own.at }, given);
       if (hasPassword === null) throw new Error(`the server does not let ${LOGIN} try its password`);
       return { isWritable, hasPassword };
     },
     change: async (given) => {
       const identified = isMysql ? `BY ${quoted(asUsed(given))}` : `BY PASSWORD '${nativeHash(given)}'`;
       const changes = (await accounts()).map(({ host }) => `${LOGIN}@${quoted(textOf(host))} IDENTIFIED ${identified}`);
-      await connected(async (connection) => {
+      await withConnection(own, async (connection) => {
         const { value } = await connection.askOne("SELECT @@global.read_only AS value", TIMEOUT_MS);
         // A server that was restarted meanwhile is a replica, and must log nothing.
         if (!isEnabled(value) && connection.id !== null)
@@ -102,6 +92,6 @@ export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boo
       );
       return rows.map(({ id, command }) => ({ id: Number(id), isStream: textOf(command).startsWith("Binlog Dump") }));
     },
-    terminate: (id) => connected((connection) => endSession({ connection }, id, TIMEOUT_MS)),
+    terminate: (id) => withConnection(own, (connection) => endSession({ connection }, id, TIMEOUT_MS)),
   };
 }

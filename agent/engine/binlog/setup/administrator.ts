@@ -1,6 +1,6 @@
 /** Setup's own sessions on a server: as its administrator, over its Unix socket. */
 import type { ServerFacts } from "../../../setup/server.ts";
-import { type Row, ServerConnection, textOf } from "../connection/connection.ts";
+import { type Row, textOf, withConnection } from "../connection/connection.ts";
 import { passwordOf } from "../connection/option-file.ts";
 import { socketPathOf } from "../options.ts";
 import type { SetupDialect, Variables } from "./dialect.ts";
@@ -11,19 +11,14 @@ const QUESTION_MS = 10_000;
 export const ADMINISTRATOR = "root";
 
 /** Runs the statements in one session, and returns the rows of the last. */
-export async function ask(facts: ServerFacts, ...statements: string[]): Promise<Row[]> {
-  const connection = new ServerConnection({
-    at: { socketPath: socketPathOf(facts) },
-    user: ADMINISTRATOR,
-    password: () => passwordOf(facts.passwordFile, ADMINISTRATOR),
-  });
-  try {
+export function ask(facts: ServerFacts, ...statements: string[]): Promise<Row[]> {
+  const password = () => passwordOf(facts.passwordFile, ADMINISTRATOR);
+  const target = { at: { socketPath: socketPathOf(facts) }, user: ADMINISTRATOR, password };
+  return withConnection(target, async (connection) => {
     let rows: Row[] = [];
     for (const sql of statements) rows = await connection.ask(sql, QUESTION_MS);
     return rows;
-  } finally {
-    connection.discard();
-  }
+  });
 }
 
 export async function variablesOf(facts: ServerFacts): Promise<Variables> {
