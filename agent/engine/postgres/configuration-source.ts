@@ -7,7 +7,6 @@ import { Deadline } from "../../os/deadline.ts";
 import { lastOutput } from "../../os/programs.ts";
 import { hostFacts, LOGIN, withPackages, type Configuration, type ConfigurationSource } from "../configuration.ts";
 import { ServerConnection, type Row } from "./connection/connection.ts";
-import { sessionOptions } from "./connection/session-settings.ts";
 import { readSettings } from "./files/configuration.ts";
 import { libraryFile } from "./files/libraries.ts";
 import { operatorArguments } from "./files/operator-arguments.ts";
@@ -16,6 +15,7 @@ import { isIncluded, quoted, withReferences, type Reference } from "./files/refe
 import { runProgram } from "./host/programs.ts";
 import type { PostgresOptions } from "./options.ts";
 import { majorOfCluster } from "./server/version.ts";
+import { localTarget } from "./server/targets.ts";
 
 const QUESTION_MS = 10_000;
 
@@ -76,18 +76,7 @@ async function read(options: PostgresOptions): Promise<Configuration> {
 }
 
 async function ask(options: PostgresOptions, database: string, sql: string): Promise<Row> {
-  const { dataDirectory, socketDirectory: host, port, user, passwordFile, runAs } = options;
-  const connection = new ServerConnection({
-    host,
-    port,
-    user,
-    database,
-    passwordFile,
-    applicationName: "interrex-control",
-    account: runAs && { uid: runAs.uid, isWanted: false },
-    // The owner of a database must not have a superuser call his functions.
-    options: () => `${sessionOptions(majorOfCluster(dataDirectory))} -c search_path=pg_catalog`,
-  });
+  const connection = new ServerConnection({ ...localTarget(options, "interrex-control"), database });
   const [row = {}] = await connection.askOnce(sql, QUESTION_MS);
   return row;
 }

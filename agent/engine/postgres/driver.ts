@@ -41,14 +41,13 @@ import { SpaceWatch } from "../../os/disks.ts";
 import { fenceServer, type FenceLimits } from "./server/fence.ts";
 import { isListening } from "../../os/sockets.ts";
 import { LogPages } from "./wal/pages.ts";
-import { assertOptions, nameFor, socketPathOf, type PostgresOptions } from "./options.ts";
+import { assertOptions, socketPathOf, type PostgresOptions } from "./options.ts";
 import { raiseStandbyLimits } from "./replication/standby-limits.ts";
 import { Probe } from "./probe/probe.ts";
 import { isServerOf } from "../../os/processes.ts";
 import { isReceiver, livingPostmaster } from "./host/postmaster.ts";
 import { provision, type Provisioning } from "./rebuild/provision.ts";
 import { rebuild } from "./rebuild/rebuild.ts";
-import { sessionOptions } from "./connection/session-settings.ts";
 import { awaitOldProcesses } from "./server/old-processes.ts";
 import { SlotKeeper, slotOf, type SlotServer } from "./replication/slots.ts";
 import { awaitsSnapshot } from "./server/awaits-snapshot.ts";
@@ -71,13 +70,13 @@ import { followWithoutSql, freezeWithoutSql, syncWithoutSql } from "./replicatio
 import { takeTail } from "./replication/take-tail.ts";
 import { FormerSlots, makeSlot } from "./replication/upstream-slot.ts";
 import { askUpstream } from "./replication/upstream-question.ts";
-import { homeOf, loginTo, tryPassword } from "./connection/upstream-login.ts";
-import { tlsOf } from "./connection/tls.ts";
+import { tryPassword } from "./connection/upstream-login.ts";
 import { majorOfCluster, mustBeKnown } from "./server/version.ts";
 import type { ServerAccount } from "./connection/authentication.ts";
 import { until } from "../../os/wait.ts";
 import { readProfile } from "./probe/profile.ts";
 import type { Reading } from "../reading.ts";
+import { localTarget, remoteTarget } from "./server/targets.ts";
 
 const POSITION_POLL_MS = 10;
 const POSITION_TIMEOUT_MS = 1_000;
@@ -123,8 +122,6 @@ class PostgresDriver implements Driver {
   readonly #sessionBlock: SessionBlock;
   readonly #conditions = this.#watchConditions();
   readonly #account: ServerAccount | null;
-  /** Also for connections to the upstream, because servers that stream from each other are of one version. */
-  readonly #sessionOptions = () => sessionOptions(majorOfCluster(this.#options.dataDirectory));
   readonly #onExit = () => this.#supervisor.hint("server-lost");
   /** Connections to this server that were opened for one task. */
   readonly #shortConnections = new Set<ServerConnection>();
@@ -617,10 +614,9 @@ class PostgresDriver implements Driver {
 
   #prepareLogin(upstream: Endpoint): Promise<void> {
     this.#keepConninfo();
-    return tryPassword(upstream, this.#options, () => {
-      const connection = new ServerConnection(this.#remote(upstream, "check"));
-      return connection.askWithin("IDENTIFY_SYSTEM", PASSWORD_TRIAL_MS).finally(() => connection.discard());
-    });
+    return tryPassword(upstream, this.#options, () =>
+      new ServerConnection(this.#remote(upstream, "check")).askOnce("IDENTIFY_SYSTEM", PASSWORD_TRIAL_MS),
+    );
   }
 
   #exclusively(deadlineMs: number, work: (control: Control) => Promise<void>): Promise<EngineOutcome> {
@@ -640,27 +636,16 @@ class PostgresDriver implements Driver {
   }
 
   #target(applicationName: string): ConnectionTarget {
-    const { socketDirectory, port, user, database, passwordFile } = this.#options;
-    const session = { account: this.#account, options: this.#sessionOptions };
-    return { host: socketDirectory, port, user, database, passwordFile, applicationName, ...session };
+    return { ...localTarget(this.#options, applicationName), account: this.#account };
   }
 
-  #remote({ host, port }: Endpoint, purpose: "watch" | "ask" | "check" | "slot"): ConnectionTarget {
+  #remote(upstream: Endpoint, purpose: "watch" | "ask" | "check" | "slot"): ConnectionTarget {
     const words = operatorsOptions(this.#options.dataDirectory, this.#probe.conninfo);
-    const { user, password, passwordFile, others } = loginTo({ host, port }, this.#options, words);
-    const options = () => [others.get("options"), this.#sessionOptions()].filter(Boolean).join(" ");
     return {
-      host,
-      port,
-      user,
+      ...remoteTarget(upstream, this.#options, { words, purpose }),
       // The password file and `pg_hba.conf` have lines for the stream's pseudo-database, which also let this connection
       // in.
       database: "replication",
-      passwordFile,
-      password,
-      tls: tlsOf(others, homeOf(this.#options.runAs)),
-      applicationName: nameFor(this.#options.applicationName, purpose),
-      options,
       replication: "true",
     };
   }

@@ -2,29 +2,19 @@
 import type { BackupDriver } from "../../backup-driver.ts";
 import { RepositoryWatch } from "./watch.ts";
 import { ServerConnection } from "../connection/connection.ts";
-import { sessionOptions } from "../connection/session-settings.ts";
 import { separateSettings } from "../files/configuration.ts";
 import { damagedFilesIn, tablesOfFiles, unloggedWarning } from "../probe/tables.ts";
 import { nameFor, type PostgresOptions } from "../options.ts";
-import { majorOfCluster } from "../server/version.ts";
 import { damagedPages, passwordVariables, pgbackrest } from "./pgbackrest.ts";
 import type { Repository } from "./repository.ts";
+import { localTarget } from "../server/targets.ts";
 
 const TERMINATE_TIMEOUT_MS = 5_000;
 
 export function postgresBackups(options: PostgresOptions, repository: Repository): BackupDriver {
-  const { dataDirectory, socketDirectory: host, port, user, database, passwordFile, runAs } = options;
+  const { dataDirectory, socketDirectory: host, port, user, database, runAs } = options;
   const name = nameFor(options.applicationName, "backup");
-  const server = new ServerConnection({
-    host,
-    port,
-    user,
-    database,
-    passwordFile,
-    applicationName: "interrex-control",
-    account: runAs && { uid: runAs.uid, isWanted: false },
-    options: () => sessionOptions(majorOfCluster(dataDirectory)),
-  });
+  const server = new ServerConnection(localTarget(options, "interrex-control"));
   return {
     runAs,
     tool: pgbackrest(options, repository, server),

@@ -4,6 +4,7 @@ import type { Verdict } from "../../requirements.ts";
 import type { PostgresOptions } from "../options.ts";
 import { codeOf, type ConnectionTarget, type Row, type ServerConnection } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
+import { FUNCTIONS } from "../rebuild/source.ts";
 import type { HbaRule } from "./hba.ts";
 
 /** For another member's answer. */
@@ -71,13 +72,6 @@ export interface Others {
 /** All that the requirements of a running server are judged by. */
 export type Server = ServerFacts & Others & { options: PostgresOptions; among: Surroundings | null };
 
-/** The functions that pg_rewind calls on its source (its manual, "Notes"). */
-export const FUNCTIONS = [
-  "pg_ls_dir(text, boolean, boolean)",
-  "pg_stat_file(text, boolean)",
-  "pg_read_binary_file(text)",
-  "pg_read_binary_file(text, bigint, bigint, boolean)",
-];
 export const MAY_READ = FUNCTIONS.map((f) => `has_function_privilege(oid, 'pg_catalog.${f}', 'execute')`).join(" AND ");
 /** The roles that could be a member's, and whether each may call them. */
 export const READERS_SQL = `SELECT json_object_agg(rolname, ${MAY_READ}) AS readers FROM pg_roles WHERE rolcanlogin AND (rolreplication OR rolsuper)`;

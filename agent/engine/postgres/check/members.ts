@@ -14,14 +14,12 @@ import type { OtherMember, Surroundings } from "../../engine.ts";
 import { about, failing, messageOf, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
 import { codeOf, ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
 import { endpointOfConninfo, operatorsOptions } from "../connection/conninfo.ts";
-import { sessionOptions } from "../connection/session-settings.ts";
-import { tlsOf } from "../connection/tls.ts";
-import { loginTo } from "../connection/upstream-login.ts";
-import { nameFor, type PostgresOptions } from "../options.ts";
-import { majorOfCluster } from "../server/version.ts";
+import type { PostgresOptions } from "../options.ts";
 import { ASK_MS, type Met, type Others, READERS_SQL, type Server, type ServerFacts } from "./facts.ts";
 import { refused, settingAtStart } from "./remedies.ts";
 import { FOR_SLOTS, survivingSlots } from "./slot-copies.ts";
+import { remoteTarget } from "../server/targets.ts";
+import { isInner } from "../../../setup/address.ts";
 
 const TOO_MANY_CONNECTIONS = "53300";
 const RETRY_MS = 100;
@@ -33,8 +31,8 @@ export const MEMBERS: Requirement<Server>[] = [
     must: "the server answers at the address that the other members are given",
     async judge({ settings, options: { listenHost: host, port }, others }) {
       if (others.length === 0) return [];
-      const far = others.find(({ server }) => server && !isLoopback(server.host));
-      if (isLoopback(host) && far) {
+      const far = others.find(({ server }) => server && !isInner(server.host));
+      if (isInner(host) && far) {
         const found = `server.host is "${host}", a loopback address: ${far.name} would connect to itself instead of this host`;
         return failing(found, "set server.host to this host's own address");
       }
@@ -45,7 +43,7 @@ export const MEMBERS: Requirement<Server>[] = [
       } catch (error) {
         const found = `nobody answers at ${host}:${port} (${codeOf(error) || "no answer in time"})`;
         const listens = (settings["listen_addresses"] ?? "").split(",").map((each) => each.trim());
-        if (listens.every((each) => each === "" || isLoopback(each)))
+        if (listens.every((each) => each === "" || isInner(each)))
           return failing(
             `${found}: listen_addresses is '${listens.join(", ")}'`,
             settingAtStart("listen_addresses", "*"),
@@ -108,13 +106,9 @@ function judgeKinship({ target, systemId, settings }: Met, own: ServerFacts): Ve
   return failing(found, "make one of them a copy of the other, with pg_basebackup");
 }
 
-function isLoopback(host: string): boolean {
-  return host === "localhost" || host === "::1" || host.startsWith("127.");
-}
-
 /** Begins to ask the other members' servers. They stream with the same role as this one. */
 export function meetOthers(facts: ServerFacts, options: PostgresOptions, among: Surroundings | null): Others {
-  const { dataDirectory, runAs, applicationName, database } = options;
+  const { dataDirectory, runAs } = options;
   const conninfo = operatorsOptions(dataDirectory, facts.settings["primary_conninfo"] ?? "");
   const asked = [
     "server_version_num",
@@ -122,17 +116,8 @@ export function meetOthers(facts: ServerFacts, options: PostgresOptions, among: 
     ...(survivingSlots(facts).length > 0 ? FOR_SLOTS : []),
   ];
   const meet = async ({ name, role }: OtherMember, server: Endpoint): Promise<Met | Verdict> => {
-    const { user, password, passwordFile, others: more } = loginTo(server, options, conninfo);
-    const target: ConnectionTarget = {
-      ...server,
-      user,
-      database,
-      passwordFile,
-      password,
-      tls: tlsOf(more, runAs === null ? homedir() : (runAs.home ?? null)),
-      applicationName: nameFor(applicationName, "check"),
-      options: () => [more.get("options"), sessionOptions(majorOfCluster(dataDirectory))].filter(Boolean).join(" "),
-    };
+    const home = runAs === null ? homedir() : (runAs.home ?? null);
+    const target = remoteTarget(server, options, { words: conninfo, purpose: "check", home });
     const stream = { ...target, database: "replication", replication: "true" } as const;
     try {
       const said = await identify(stream, asked);

@@ -5,7 +5,8 @@ import { OTHER_DOWN } from "#shared/domain/host-check.ts";
 import { about, failing, messageOf, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
 import type { PostgresOptions } from "../options.ts";
 import { whyNotReplaceable } from "../rebuild/clone.ts";
-import { FUNCTIONS, type Server } from "./facts.ts";
+import { FUNCTIONS } from "../rebuild/source.ts";
+import type { Server } from "./facts.ts";
 import { refused, setting, settingAtStart } from "./remedies.ts";
 
 const MIB = 1_048_576;

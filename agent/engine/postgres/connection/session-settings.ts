@@ -13,6 +13,7 @@ const SETTINGS: { name: string; value: string; since?: number }[] = [
   { name: "default_transaction_read_only", value: "off" },
   // A standby refuses `serializable`.
   { name: "default_transaction_isolation", value: "read committed" },
+  // The owner of a database must not have a superuser call his functions.
   { name: "search_path", value: "pg_catalog" },
   { name: "client_encoding", value: "UTF8" },
   { name: "role", value: "none" },

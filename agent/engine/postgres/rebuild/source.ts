@@ -10,20 +10,22 @@ import { nameFor, type PostgresOptions } from "../options.ts";
 import { sessionOptions } from "../connection/session-settings.ts";
 import { Refusal } from "../../refusal.ts";
 import { majorOfCluster } from "../server/version.ts";
+import { withSessionOptions } from "../server/targets.ts";
 
 const QUESTION_MS = 10_000;
 
 /** The functions that pg_rewind calls on its source (its manual, "Notes"). */
-const FUNCTIONS = [
-  "pg_catalog.pg_ls_dir(text, boolean, boolean)",
-  "pg_catalog.pg_stat_file(text, boolean)",
-  "pg_catalog.pg_read_binary_file(text)",
-  "pg_catalog.pg_read_binary_file(text, bigint, bigint, boolean)",
+export const FUNCTIONS = [
+  "pg_ls_dir(text, boolean, boolean)",
+  "pg_stat_file(text, boolean)",
+  "pg_read_binary_file(text)",
+  "pg_read_binary_file(text, bigint, bigint, boolean)",
 ];
+const QUALIFIED = FUNCTIONS.map((name) => `pg_catalog.${name}`);
 
 const SOURCE_SQL = `
   SELECT pg_is_in_recovery() AS in_recovery,
-    ${FUNCTIONS.map((name) => `has_function_privilege('${name}', 'execute')`).join(" AND ")} AS may_read`;
+    ${QUALIFIED.map((name) => `has_function_privilege('${name}', 'execute')`).join(" AND ")} AS may_read`;
 
 /** The connection string for pg_rewind: that of the stream, with a database and the settings of the agent's sessions. */
 export function sourceConninfo(upstream: Endpoint, options: PostgresOptions): string {
@@ -32,7 +34,7 @@ export function sourceConninfo(upstream: Endpoint, options: PostgresOptions): st
     primaryConninfo(upstream, { ...options, applicationName: nameFor(applicationName, "rewind") }),
   );
   words.set("dbname", database);
-  words.set("options", [words.get("options"), sessionOptions(majorOfCluster(dataDirectory))].filter(Boolean).join(" "));
+  words.set("options", withSessionOptions(words, dataDirectory));
   return renderWords(words);
 }
 
@@ -100,7 +102,7 @@ function ask(connection: ServerConnection, sql: string, ms: number): Promise<Row
 
 /** The remedy when the source does not let pg_rewind read its files. */
 function lacksRights(role: string): string {
-  return `role ${role} may not read the primary's files: make it a superuser, or, on the primary, in that database: GRANT EXECUTE ON FUNCTION ${FUNCTIONS.join(", ")} TO ${role}`;
+  return `role ${role} may not read the primary's files: make it a superuser, or, on the primary, in that database: GRANT EXECUTE ON FUNCTION ${QUALIFIED.join(", ")} TO ${role}`;
 }
 
 function nameOf({ host, port }: Endpoint): string {

@@ -6,23 +6,20 @@ import { serverProcesses } from "../../../os/processes.ts";
 import { LOGIN } from "../../configuration.ts";
 import { LOGIN_BLOCK, type ReplicationLogin } from "../../replication-login.ts";
 import { codeOf, ServerConnection } from "../connection/connection.ts";
-import { sessionOptions } from "../connection/session-settings.ts";
 import { tlsOf } from "../connection/tls.ts";
 import { homeOf, keptWords } from "../connection/upstream-login.ts";
 import { verifierOf } from "../connection/verifier.ts";
 import type { PostgresOptions } from "../options.ts";
 import { findPassword } from "../files/password-file.ts";
-import { majorOfCluster } from "../server/version.ts";
+import { localTarget } from "../server/targets.ts";
 
 const TIMEOUT_MS = 3_000;
 const INVALID_PASSWORD = "28P01";
 const applicationName = "interrex-rotation";
 
 export function postgresLogin(options: PostgresOptions): ReplicationLogin {
-  const { dataDirectory, socketDirectory: host, port, user, database, passwordFile, runAs } = options;
-  const account = runAs && { uid: runAs.uid, isWanted: false };
-  const settings = () => sessionOptions(majorOfCluster(dataDirectory));
-  const local = { host, port, user, database, passwordFile, applicationName, account, options: settings };
+  const { dataDirectory, port, user, passwordFile, runAs } = options;
+  const local = localTarget(options, applicationName);
   const ask = (sql: string) => new ServerConnection(local).askOnce(sql, TIMEOUT_MS);
   const home = homeOf(runAs);
   const files = [passwordFile, home && join(home, ".pgpass")].filter((path) => path !== null);

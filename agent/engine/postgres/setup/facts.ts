@@ -19,14 +19,11 @@ export async function factsOf(host: Host, server: LocalServer): Promise<ServerFa
   const socket = lockFileSocket(server.dataDirectory) ?? inFiles;
   // If the server refuses the login, only its lock file shows its role.
   const role = livingPostmaster(server.dataDirectory)?.status === "standby" ? "replica" : "primary";
-  const connection = connectionTo({ ...socket, account });
   try {
-    const [row = {}] = await connection.askWithin(FACTS_SQL, QUESTION_MS);
+    const [row = {}] = await connectionTo({ ...socket, account }).askOnce(FACTS_SQL, QUESTION_MS);
     return { ...inFiles, ...socket, ...factsIn(host, row, { server, account }) };
   } catch (error) {
     return { ...inFiles, ...socket, role, trouble: error instanceof Error ? error.message : String(error) };
-  } finally {
-    connection.discard();
   }
 }
 

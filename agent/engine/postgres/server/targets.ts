@@ -1,0 +1,39 @@
+/** How the agent logs in to its own server, and to those of the other members. */
+import type { Endpoint } from "#shared/domain/messages.ts";
+import { nameFor, type PostgresOptions } from "../options.ts";
+import { majorOfCluster } from "./version.ts";
+import type { ConnectionTarget } from "../connection/connection.ts";
+import type { Words } from "../connection/conninfo-words.ts";
+import { sessionOptions } from "../connection/session-settings.ts";
+import { tlsOf } from "../connection/tls.ts";
+import { homeOf, loginTo } from "../connection/upstream-login.ts";
+
+export function localTarget(options: PostgresOptions, applicationName: string): ConnectionTarget {
+  const { dataDirectory, socketDirectory: host, port, user, database, passwordFile, runAs } = options;
+  const account = runAs && { uid: runAs.uid, isWanted: false };
+  const settings = () => sessionOptions(majorOfCluster(dataDirectory));
+  return { host, port, user, database, passwordFile, applicationName, account, options: settings };
+}
+
+/** As this server would stream, with an operator's `words`. Servers that stream from each other are of one version. */
+export function remoteTarget(
+  { host, port }: Endpoint,
+  options: PostgresOptions,
+  { words, purpose, home = homeOf(options.runAs) }: { words: Words; purpose: string; home?: string | null },
+): ConnectionTarget {
+  const { others, ...login } = loginTo({ host, port }, options, words);
+  return {
+    host,
+    port,
+    ...login,
+    database: options.database,
+    tls: tlsOf(others, home),
+    applicationName: nameFor(options.applicationName, purpose),
+    options: () => withSessionOptions(others, options.dataDirectory),
+  };
+}
+
+/** The operator's `options`, and after them those of the agent's sessions. */
+export function withSessionOptions(words: Words, dataDirectory: string): string {
+  return [words.get("options"), sessionOptions(majorOfCluster(dataDirectory))].filter(Boolean).join(" ");
+}
