@@ -6,6 +6,7 @@ import { BACKUP_TOOLS } from "#shared/domain/backup.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { isUnit, parseBoolean, VALUE_TYPES } from "#shared/domain/values.ts";
+import { STREAM_TAG } from "#shared/domain/successor.ts";
 import { isProxySetting, PROXY_RULE } from "#shared/net/proxy.ts";
 import { zName } from "#shared/protocol/wire.ts";
 import { CERTIFICATE_NAME_RULE, isCertificateName, MAX_CERTIFICATE_NAMES } from "#shared/protocol/certificates.ts";
@@ -115,6 +116,14 @@ export const zServer = z.strictObject({
     .optional()
     .describe(
       "the settings that run code or name paths, and methods such as `hba:trust`, that [`rex config`](../operate/configuration.md#what-a-host-refuses) may set here, with commas between",
+    ),
+  stream_tag: z
+    .string()
+    .toLowerCase()
+    .regex(STREAM_TAG, 'write six hexadecimal digits in quotes, such as "4f07c2"')
+    .optional()
+    .describe(
+      "six hexadecimal digits that tell this host's stream from that of [the host which it has replaced](../operate/replacing-a-host.md#if-the-old-host-comes-back); written by setup",
     ),
   member_slots: choice("on", "off")
     .default("on")

@@ -301,6 +301,7 @@ async function serve(parts: {
       backups,
       jobs,
       agentKeys: parts.agentKeys,
+      streamTag: config.server?.stream_tag,
       firewall,
       get peers() {
         return peers.channel;

@@ -34,6 +34,7 @@ export interface HostPorts {
   backups?: BackupHost | null;
   jobs?: JobRunner;
   agentKeys?: Poll["agentKeys"];
+  streamTag?: Poll["streamTag"];
   /** The server's lease firewall; null on a host without a server. */
   firewall: FirewallPort | null;
   /** The orders of the server's service unit; null on a host without a server. */
@@ -116,6 +117,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         jobs: ports.jobs?.report,
         profile: profile?.report(),
         agentKeys: ports.agentKeys,
+        streamTag: ports.streamTag,
         coordinatorsId: ports.coordinatorsId?.(),
       }),
       poll: (poll, isAlone, then) => void sendPoll(poll, isAlone, then),

@@ -167,7 +167,7 @@ export class RealCluster {
 
   /**
    * A host that was added to the dataservice begins: a read-only server, and its agent with the token that it was given.
-   * With `isEmpty` it has an empty data directory and no server.
+   * With `isEmpty` it has an empty data directory and no server. A host that had this name before continues.
    */
   async addMember(
     name: string,
@@ -176,13 +176,19 @@ export class RealCluster {
     { isEmpty = false, more = {} }: { isEmpty?: boolean; more?: Record<string, string> } = {},
   ): Promise<void> {
     const { binDirectory, account } = pristine;
-    const member = await anotherMember(this.directory, name, pristine);
+    const old = this.#hosts.get(name);
+    const directory = old ? join(this.directory, "new") : this.directory;
+    if (old) {
+      this.#hosts.set(`old ${name}`, old);
+      makeDirectory(directory);
+    }
+    const member = await anotherMember(directory, name, pristine);
     if (isEmpty) emptyDirectory(member.dataDirectory);
     else await startReadOnly([member], pristine);
     const host = new RealHost({
       name,
       dataservice: DATASERVICE,
-      directory: join(this.directory, `${name}-agent`),
+      directory: join(directory, `${name}-agent`),
       coordinatorUrl: this.coordinator.url,
       token,
       server: { database: pristine.database, member, binDirectory, account, more },

@@ -210,6 +210,7 @@ export class Agent {
           backup: { ...BACKUP_TOOL, ...checkers.archive.reportOf(newest.state, this.#ports.world.nowMs) },
         }),
         jobs: this.#host.jobs.runs,
+        streamTag: this.#host.server.streamTag,
         peer: { host: `${name}.example`, port: 7_432 },
         hostOrder: this.#host.service?.order,
         rebuild: { method: "clone" },

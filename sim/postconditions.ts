@@ -1,4 +1,5 @@
 /** What each postcondition of a command means for the simulated hosts and connectors. Spec: COMMAND-1 */
+import { streamNameOf } from "#shared/domain/successor.ts";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import type { DurableState, OperatorRequest } from "#shared/core/cluster/state.ts";
@@ -232,7 +233,8 @@ function usesSettings(host: Host, { after: { settings, syncTold, phase } }: Type
       !isOpenPrimary() ||
       !told ||
       host.disk.written.syncSet.version > told.version ||
-      (server.syncNames.k === told.k && server.syncNames.members.join() === told.members.join()),
+      (server.syncNames.k === told.k &&
+        server.syncNames.members.join() === told.members.map((each) => streamNameOf(each, told.tags?.[each])).join()),
   };
   const isReplaced = (now: DurableState): boolean => now.settings !== settings;
   return Object.entries(claims).map(([what, holds]) => ({ what: `${name} ${what}`, holds, of: [host], isReplaced }));

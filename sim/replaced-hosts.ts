@@ -3,7 +3,7 @@
  * memory and its lease if it was running, otherwise from its disk. Spec: HOSTS-3
  */
 import { freshDurable } from "#shared/core/member/state.ts";
-import { incarnationOfCopy } from "#shared/domain/successor.ts";
+import { incarnationOfCopy, streamNameOf } from "#shared/domain/successor.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 import type { Scenario } from "./scenario.ts";
@@ -71,6 +71,10 @@ function exchange(ports: FaultPorts, host: Host, source: Host): void {
   host.scrap();
   // Unlike a copy that nobody knows of, it is excused from no guarantee.
   if (old) old.isLiveImage = false;
+  // Its agent hears no refusal, so its server continues to acknowledge.
+  if (old) old.server.streamName = server.streamName ?? name;
+  server.streamTag = Math.round(world.nowMs).toString(16).padStart(6, "0");
+  server.streamName = streamNameOf(name, server.streamTag);
   server.becomeCopyOf(source.server);
   server.follow(source.server.endpoint);
   host.disk.write(

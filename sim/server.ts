@@ -99,6 +99,10 @@ export class Server {
   shutdownLsn: number | null = null;
   /** Stored in the data directory. */
   syncNames: SyncNames = { k: 0, members: [] };
+  /** From its agent's configuration. */
+  streamTag: string | undefined;
+  /** The name under which it acknowledges, if that is not its host's. */
+  streamName: string | undefined;
   readonly config = new ServerConfig();
   readonly syncResets = new SyncResets();
   /** The acknowledged writes of this server's own clients. */
@@ -675,11 +679,12 @@ export class Server {
     const { world, network, random } = this.#ports;
     const { end } = this.log;
     const { life } = upstream;
-    this.#syncsReceived = upstream.syncNames.members.includes(this.name);
+    const name = this.streamName ?? this.name;
+    this.#syncsReceived = upstream.syncNames.members.includes(name);
     if (!network.reaches(this.name, upstream.name)) return;
     world.after(random.between(0.5, 8), () => {
       if (life === null || upstream.life !== life || !upstream.#isAnswering) return;
-      upstream.#flushed.set(this.name, Math.max(end, upstream.#flushed.get(this.name) ?? 0));
+      upstream.#flushed.set(name, Math.max(end, upstream.#flushed.get(name) ?? 0));
       upstream.#release();
     });
   }

@@ -127,6 +127,7 @@ function commonOptionsOf(server: ServerConfig, host: string, log: Logger): Omit<
     replicationUser: server.replication_user ?? server.user,
     passwordFile: server.password_file ?? null,
     applicationName: host,
+    streamTag: server.stream_tag,
     runAs: server.run_as === undefined ? accountOfRoot() : accountOf(server.run_as),
     probeTimeoutMs: server.probe_timeout_ms,
     configAllow: server.config_allow?.toLowerCase().match(/[^\s,]+/g) ?? [],

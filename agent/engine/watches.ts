@@ -110,11 +110,12 @@ export class UpstreamWatch {
     this.#options = options;
   }
 
-  /** Adds `upstreamWaitMs` to an observation. */
+  /** Adds to an observation for how long the upstream has not answered, and at which address. */
   after(observation: Observation): Observation {
-    if (!this.#wasReached || this.#unreachedSinceMs === null) return observation;
+    if (!this.#upstream || !this.#wasReached || this.#unreachedSinceMs === null) return observation;
+    const { host, port } = this.#upstream;
     const upstreamWaitMs = Math.round(performance.now() - this.#unreachedSinceMs);
-    return { ...observation, health: { ...observation.health, upstreamWaitMs } };
+    return { ...observation, health: { ...observation.health, upstreamWaitMs, unreached: { host, port } } };
   }
 
   /** Watches `upstream` from now on; null ends the watch. */

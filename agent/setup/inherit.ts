@@ -60,9 +60,9 @@ export function inheritStanza(
 }
 
 /** What `--join` adds to the typed words. */
-export function wordsOfLegacy(legacy: Legacy | undefined, typed: SetupOptions): SetupOptions {
+export function wordsOfLegacy({ legacy, streamTag }: HostView, typed: SetupOptions): SetupOptions {
   const rebuild = typed.rebuild ?? legacy?.keys["server.rebuild"];
-  return { legacy, ...(typeof rebuild === "string" && { rebuild }) };
+  return { legacy, streamTag, ...(typeof rebuild === "string" && { rebuild }) };
 }
 
 /** To be made before the agent starts, which looks for the timer then. */

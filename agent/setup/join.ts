@@ -58,7 +58,7 @@ export async function planJoin(host: Host, typed: SetupOptions, text: string): P
   ];
   const joining = { words, token, files, look: () => lookAtDataservice(host, words, { token, ca }) };
   const view = await joining.look();
-  Object.assign(words, wordsOfLegacy(view.legacy, typed));
+  Object.assign(words, wordsOfLegacy(view, typed));
   // A host that has joined before only gets the new address and token.
   if (configured !== null) return then(host, { found: [], changes: files() }, words);
   await mustBeVacant(host, view);
@@ -143,6 +143,7 @@ async function planMember(host: Host, joining: Joining, view: HostView): Promise
   const isCopied = !isPrimary && (await needsCopy(host, found));
   const arrangement: Arrangement = {
     member: words.host ?? "",
+    streamTag: view.streamTag,
     isPrimary,
     isCopied,
     login: words.replicationUser === undefined ? { name: LOGIN, password: passwordIn(view) } : null,

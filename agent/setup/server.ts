@@ -145,6 +145,7 @@ export interface Leaving {
 
 export interface Arrangement {
   member: string;
+  streamTag?: string | undefined;
   isPrimary: boolean;
   /** Its data is about to be replaced by a copy of the primary. */
   isCopied: boolean;
@@ -181,6 +182,7 @@ export interface SetupOptions {
   ownSettings?: string[] | undefined;
   /** What the host had that this one replaces. */
   legacy?: Legacy | undefined;
+  streamTag?: string | undefined;
   /** The agent is restarted although none of its files has changed. */
   isAgentOutdated?: boolean;
   /** `15/main` */

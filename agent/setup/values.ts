@@ -119,8 +119,14 @@ function keptOf(before: Table | undefined, found: Table): Table {
 }
 
 /** What was typed overrides what the file has. */
-function typed({ address, rebuild, replicationUser, passwordFile }: SetupOptions): Table {
-  const values = { host: address, rebuild, replication_user: replicationUser, password_file: passwordFile };
+function typed({ address, rebuild, replicationUser, passwordFile, streamTag }: SetupOptions): Table {
+  const values = {
+    host: address,
+    rebuild,
+    replication_user: replicationUser,
+    password_file: passwordFile,
+    stream_tag: streamTag,
+  };
   return Object.fromEntries(
     Object.entries(values).filter((entry): entry is [string, string] => entry[1] !== undefined),
   );

@@ -119,9 +119,7 @@ async function replace(session: Session, call: Call, name: string): Promise<void
   const asked = clientOf(session).replaceMember(dataservice, name, forceOf(call, session).force === true);
   const made = await withProgress(session, `replacing ${name}`, asked);
   const join = await joiner?.({ dataservice, host: name, token: made.token });
-  const remark =
-    `The old host of ${name} is shut out. A server that still runs there can acknowledge commits: stop it, or type \`rotate replication\` after the join.\n` +
-    "The join line of the new host is shown this once:\n";
+  const remark = `The old host of ${name} is shut out. The join line of the new host is shown this once:\n`;
   showAgentToken(session, made, { join, remark });
 }
 

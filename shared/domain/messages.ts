@@ -180,6 +180,8 @@ export interface ServerHealth {
   acceptWaitMs?: number | undefined;
   /** How long this replica's agent has been unable to connect to an upstream that it had reached before. Protocol version 3. */
   upstreamWaitMs?: number | undefined;
+  /** The address that it has tried meanwhile. Protocol version 4. */
+  unreached?: Endpoint | undefined;
   /** How long the disk of the data directory has had no space at all. Protocol version 3. */
   noSpaceMs?: number | undefined;
   /** Where the log on this disk begins. A replica that needs an earlier part cannot stream from here. */
@@ -340,6 +342,8 @@ export interface Poll {
   jobs?: JobRuns | undefined;
   /** For a host that replaces this one. Protocol version 4. */
   agentKeys?: AgentKeys | undefined;
+  /** Of a host that has replaced another: see `streamNameOf`. Protocol version 4. */
+  streamTag?: string | undefined;
   /** Absent from a host that has never had a document or an order. Protocol version 4. */
   config?: ConfigReport | undefined;
   /** The results of `Reply.reach`; absent from a host that cannot try. Protocol version 4. */

@@ -30,7 +30,8 @@
  *   Each result of a check has the code of its requirement (`CheckResult`).
  *   A reply asks for the server's configuration (`ProfileOrder`), and a poll has its digest, or all of it (`ProfileReport`).
  *   A reply orders a trial or a change of the server's configuration (`ConfigOrder`), and a poll names its version (`ConfigReport`).
- *   A poll says what a host that replaces its own takes over (`AgentKeys`).
+ *   A poll says what a host that replaces its own takes over (`AgentKeys`), and the tag of its stream's name (`streamTag`).
+ *   A poll names the address at which a replica's upstream does not answer (`unreached`).
  *   A reply gives a host new secrets (`SecretsOrder`), and a poll confirms them (`SecretsReport`).
  */
 export const PROTOCOL_VERSION = 4;

@@ -1,5 +1,6 @@
 /** The HTTP API's forms for the hosts of a dataservice: members, and hosts that carry only a connector. */
 import * as z from "zod";
+import { STREAM_TAG } from "../domain/successor.ts";
 import { zAgentKeys, zName, zEndpoint } from "./wire.ts";
 
 const zPriority = z.int().min(0).max(1_000);
@@ -81,6 +82,8 @@ export const zHostView = z.object({
     .optional(),
   /** What the host had that this one replaces; absent once this one has reported. */
   legacy: z.object({ keys: zAgentKeys, hasTimer: z.boolean() }).optional(),
+  /** For `stream_tag` of a member that has replaced another host. */
+  streamTag: z.string().regex(STREAM_TAG).optional(),
   members: z.array(
     z.object({
       member: zName,

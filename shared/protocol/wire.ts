@@ -5,7 +5,7 @@
  * never compared.
  */
 import * as z from "zod";
-import { MAX_AGENT_KEYS } from "../domain/successor.ts";
+import { MAX_AGENT_KEYS, STREAM_TAG } from "../domain/successor.ts";
 import { MAX_ARCHIVE_REPORT } from "../domain/archive.ts";
 import { MAX_REPORTED } from "../domain/auto-rebuild.ts";
 import { MAX_FORECAST } from "../domain/cut-forecast.ts";
@@ -180,6 +180,7 @@ export const zHealth = z.strictObject({
   commitWaitMs: z.number().min(0).nullable(),
   acceptWaitMs: zCount.optional(),
   upstreamWaitMs: zCount.optional(),
+  unreached: zEndpoint.optional(),
   noSpaceMs: zCount.optional(),
   logStart: zLsn.nullable(),
   paddingBytes: zCount,
@@ -388,6 +389,8 @@ export const zPoll = z.strictObject({
   jobs: z.partialRecord(z.enum(JOB_KINDS), zJobRun).optional(),
   /** For a host that replaces this one; protocol version 4. */
   agentKeys: zAgentKeys.optional(),
+  /** Of a host that has replaced another; protocol version 4. */
+  streamTag: z.string().regex(STREAM_TAG).optional(),
   /** The server's configuration, by which members are compared; protocol version 4. */
   profile: zProfileReport.optional(),
   /** Protocol version 4. */

@@ -1148,8 +1148,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "SYNC-2",
     what: "a set that the primary may yet take is not counted",
     file: SYNC,
-    search: "if (assigned && version !== assigned.version) {",
-    replace: "if (assigned && version < 0) {",
+    search: "if (assigned && used !== assigned) keep(",
+    replace: "if (assigned && used.version < 0) keep(",
   },
   {
     id: "unsettled-promoted",
@@ -1734,8 +1734,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "ID-10",
     what: "after a fork a member answers for what its copy may have acknowledged",
     file: FORK,
-    search: "return forks + losses === 0 ? incarnation : `${incarnation}#${forks + losses}`;",
-    replace: "return losses === 0 ? incarnation : `${incarnation}#${losses}`;",
+    search: "const data = forks + losses === 0 ? incarnation : `${incarnation}#${forks + losses}`;",
+    replace: "const data = losses === 0 ? incarnation : `${incarnation}#${losses}`;",
   },
   {
     id: "settled-on-any-line",
@@ -1783,8 +1783,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "ID-14",
     what: "what was acknowledged from a data directory that was put back counts on",
     file: FORK,
-    search: "return forks + losses === 0 ? incarnation : `${incarnation}#${forks + losses}`;",
-    replace: "return forks === 0 ? incarnation : `${incarnation}#${forks}`;",
+    search: "const data = forks + losses === 0 ? incarnation : `${incarnation}#${forks + losses}`;",
+    replace: "const data = forks === 0 ? incarnation : `${incarnation}#${forks}`;",
   },
   {
     id: "older-own-log",
@@ -1893,6 +1893,15 @@ export const FAULTS: readonly Fault[] = [
     search: 'if (hasShrunkWhileOpen(known.poll, poll)) return "state";',
     replace: "",
     tests: ["test/core/identity/duplicate-agents.test.ts"],
+  },
+  {
+    id: "replaced-host-acknowledges",
+    rule: "HOSTS-3",
+    what: "a server waits for the stream of a host that was replaced",
+    file: SYNC,
+    search: "members.map((each) => streamNameOf(each, tags?.[each]))",
+    replace: "members",
+    tests: ["test/core/identity/replaced-hosts.test.ts"],
   },
   {
     id: "moved-by-name",

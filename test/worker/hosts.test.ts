@@ -9,6 +9,7 @@ import { ScriptedMember } from "./members.ts";
 import { ask, eventsOf, foundedService, pass, refusedWith, send, status, stub } from "./service.ts";
 
 const ALPHA = "/v1/dataservices/alpha";
+const TAG = expect.stringMatching(/^[0-9a-f]{6}$/);
 
 async function add(body: unknown, path = "members"): Promise<HostAdded> {
   const response = await ask(`${ALPHA}/${path}`, { body });
@@ -54,7 +55,18 @@ describe("a member", () => {
     expect((await ask(`${ALPHA}/members/db3/replace`, { body: {} })).status).toBe(409);
     const { token } = await add({ force: true }, "members/db3/replace");
     expect(await (await send(old.poll, old.token)).json()).toMatchObject({ status: 401, code: "host-replaced" });
-    expect(await (await ask(`${ALPHA}/hosts/db3`, { token })).json()).toMatchObject({ legacy: { keys } });
+    expect(await (await ask(`${ALPHA}/hosts/db3`, { token })).json()).toMatchObject({
+      legacy: { keys },
+      streamTag: TAG,
+    });
+  });
+
+  it("gets a tag for its stream only where another host has had its name", async () => {
+    await foundedService();
+    const viewOf = async (name: string) => (await ask(`${ALPHA}/hosts/${name}`, await add({ name }))).json();
+    expect((await remove("members/db3")).status).toBe(200);
+    expect(await viewOf("db3")).toMatchObject({ streamTag: TAG });
+    expect(await viewOf("db4")).not.toHaveProperty("streamTag");
   });
 
   it("is configured while it serves", async () => {

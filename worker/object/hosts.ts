@@ -1,6 +1,8 @@
 /** What the object does for hosts: adding and removing them, their view of it, and signed replies. */
+import { randomBytes } from "node:crypto";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import type { DurableState, ClusterState, ReplyBody } from "#shared/core/cluster/state.ts";
+import { isBarred } from "#shared/core/cluster/identity/barred-hosts.ts";
 import { isOfReplacedHost } from "#shared/core/cluster/identity/replaced-hosts.ts";
 import type { TokenLine } from "#shared/protocol/api.ts";
 import type { Hosts, HostView } from "#shared/protocol/hosts.ts";
@@ -96,12 +98,15 @@ export function hostViewOf(
   const isMember = Object.hasOwn(durable.members, host);
   const peerKey = macs.peerKey(durable.dataservice, seedOf(keyring, "peer-key"));
   const engine = Object.values(live.hosts).find(({ poll }) => poll.server)?.poll.server?.engine;
-  const { legacy, startCount } = durable.identities[host] ?? {};
+  const { legacy, startCount, streamTag: reported } = durable.identities[host] ?? {};
+  // Another host had this name, and was replaced or removed. Spec: HOSTS-3
+  const streamTag = startCount === 0 && isBarred({ durable }, host) ? randomBytes(3).toString("hex") : reported;
   const more = {
     ...("primary" in durable.phase && { primary: durable.phase.primary }),
     ...(engine && { engine }),
     ...(legacy && startCount === 0 && { legacy }),
     ...(isMember && {
+      streamTag,
       replicationPassword: macs.replicationPassword(durable.dataservice, seedOf(keyring, "replication")),
     }),
   };

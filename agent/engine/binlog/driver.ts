@@ -38,7 +38,7 @@ import { BinlogConfigurer } from "./config/configurer.ts";
 import { PendingSettings } from "./probe/pending-settings.ts";
 import { Probe } from "./probe/probe.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
-import { acknowledgerOf, admitAgain, admit } from "./replication/acknowledgers.ts";
+import { admitAgain, admit, ownAcknowledger } from "./replication/acknowledgers.ts";
 import { BlockedCopy } from "./replication/blocked-copy.ts";
 import { BlockedFollow } from "./replication/blocked-follow.ts";
 import { BlockedLogins } from "./replication/blocked-logins.ts";
@@ -595,12 +595,9 @@ class BinlogDriver implements Driver {
 
   /** The login with which to stream from `upstream`: the member's own account, if that is to acknowledge and lets it in. */
   #loginAt(upstream: Endpoint, timeoutMs?: number): Promise<Login> {
-    const { dataDirectory, replicationUser, applicationName } = this.#options;
+    const { dataDirectory } = this.#options;
     const common = this.#remote(upstream);
-    const own = this.#remote(
-      upstream,
-      acknowledgerOf(replicationUser, applicationName, this.#dialect.semiSync.longestUser),
-    );
+    const own = this.#remote(upstream, ownAcknowledger(this.#options, this.#dialect.semiSync.longestUser));
     return tryLogins(readMetadata(dataDirectory).awaited === 0 ? [common] : [own, common], timeoutMs);
   }
 

@@ -24,6 +24,8 @@ export interface BinlogOptions {
   passwordFile: string | null;
   /** The member's name. */
   applicationName: string;
+  /** See `streamNameOf`. */
+  streamTag?: string | undefined;
   /** The account that the server runs as when the agent runs as root; null for the agent's own. */
   runAs: RunAs | null;
   probeTimeoutMs: number;

@@ -2,6 +2,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";
+import { streamNameOf } from "#shared/domain/successor.ts";
 import type { Condition, ConditionTable, Deviation, Orders } from "../conditions.ts";
 import { removal, setting } from "./check/remedies.ts";
 import { endpointOfConninfo, keepConninfo } from "./connection/conninfo.ts";
@@ -188,13 +189,14 @@ const OWN_NAME: Row = {
   code: "stream-misnamed",
   guarantees: ["G2"],
   must: "a replica streams under its own name, and by no other member's slot",
-  judge({ conninfo, slot, member, isInRecovery }, { upstream }) {
+  judge({ conninfo, slot, member, streamTag, isInRecovery }, { upstream }) {
     const configured = endpointOfConninfo(conninfo);
     // The coordinator sees a replica that follows another server, or none, and decides about it.
     if (!isInRecovery || !upstream || configured?.host !== upstream.host || configured.port !== upstream.port)
       return null;
     const name = parseWords(conninfo).get("application_name") ?? "";
-    if (name !== member) return { found: `it streams under the name '${name}'`, remedy: AFTER_MAINTENANCE };
+    if (name !== streamNameOf(member, streamTag))
+      return { found: `it streams under the name '${name}'`, remedy: AFTER_MAINTENANCE };
     const isOthers = isMemberSlot(slot) && slot !== slotOf(member);
     return isOthers ? { found: `it streams by the slot ${slot}`, remedy: AFTER_MAINTENANCE } : null;
   },

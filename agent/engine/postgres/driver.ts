@@ -197,7 +197,10 @@ class PostgresDriver implements Driver {
   }
 
   #watchConditions(): Conditions<Facts, Facts, Means> {
-    const look = () => this.#probe.facts && { ...this.#probe.facts, member: this.#options.applicationName };
+    const look = () => {
+      const { applicationName: member, streamTag } = this.#options;
+      return this.#probe.facts && { ...this.#probe.facts, member, streamTag };
+    };
     const means: Means = {
       sync: (set) => assertOk(this.#supervisor.sync(set, RESTORE_MS.sync)),
       follow: (upstream) => assertOk(this.#supervisor.follow(upstream, RESTORE_MS.other)),

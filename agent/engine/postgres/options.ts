@@ -46,8 +46,9 @@ export interface PostgresOptions {
   replicationUser: string;
   /** A libpq password file that the server's account can read; null where none is needed. */
   passwordFile: string | null;
-  /** The member's name, which its stream has on its upstream. */
+  /** The member's name, which its stream has on its upstream, with `streamTag`. */
   applicationName: string;
+  streamTag?: string | undefined;
   /** The account that the server runs as when the agent runs as root; null for the agent's own. */
   runAs: RunAs | null;
   probeTimeoutMs: number;

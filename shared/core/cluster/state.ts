@@ -244,6 +244,8 @@ export interface Identity {
   legacy?: Legacy;
   /** The data incarnation of the host that had this name before. */
   replaced?: string;
+  /** The tag in the name of its server's stream, as its agent reports it. */
+  streamTag?: string | undefined;
 }
 
 export interface SyncPolicy {
@@ -253,6 +255,11 @@ export interface SyncPolicy {
 }
 
 export const DEFAULT_SYNC_POLICY: SyncPolicy = { k: 1, onLoss: "block" };
+
+/** A sync set as it was given to a server, with the tags that its members' streams had then. */
+export interface AssignedSet extends SyncSet {
+  tags?: Record<MemberName, string>;
+}
 
 /** A sync set under which commits may have been acknowledged. */
 export interface OpenSyncSet {
@@ -362,7 +369,7 @@ export interface DurableState {
   /** The highest version of a sync set given out; never reused. */
   syncVersion: number;
   /** The sync set that each member's server was last told to use. Empty if durability was always asynchronous. */
-  syncTold: Record<MemberName, SyncSet>;
+  syncTold: Record<MemberName, AssignedSet>;
   /** The sync sets under which commits may have been acknowledged and that no newer one covers, oldest first. */
   syncSets: OpenSyncSet[];
   /** Set until enough replicas hold what was acknowledged during such a gap. */

@@ -294,6 +294,7 @@ function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void
   updateIdentity(ctx, poll);
   liftBar(ctx, name);
   noteLegacy(ctx, poll);
+  if (identity(ctx, name).streamTag !== poll.streamTag) setIdentity(ctx, name, { streamTag: poll.streamTag });
   if (identity(ctx, name).protocol !== poll.protocol) setIdentity(ctx, name, { protocol: poll.protocol });
   // The reply tells it the present poll interval.
   if (identity(ctx, name).slowPollMs > 0) setIdentity(ctx, name, { slowPollMs: 0 });

@@ -19,7 +19,10 @@ import type { MemberState } from "./state.ts";
 import { isDataInDoubt, isUseless } from "./context.ts";
 import { isSynced } from "./sync.ts";
 
-interface Sending extends Pick<Poll, "unansweredMs" | "coordinatorsId" | "backup" | "jobs" | "agentKeys" | "profile"> {
+interface Sending extends Pick<
+  Poll,
+  "unansweredMs" | "coordinatorsId" | "backup" | "jobs" | "agentKeys" | "streamTag" | "profile"
+> {
   seq: number;
   clocks: Clocks;
   connector: ConnectorReport | null;
@@ -68,6 +71,7 @@ export function pollOf(state: MemberState, sending: Sending): Poll {
     results: live.results,
     ...(sending.rebuild && { rebuild: { ...sending.rebuild, hasData: live.view.isEmpty !== true } }),
     ...(sending.backup && { backup: sending.backup }),
+    ...(sending.streamTag !== undefined && { streamTag: sending.streamTag }),
     ...(sending.profile && { profile: sending.profile }),
     ...(sending.hostOrder && { hostOrder: sending.hostOrder }),
   };

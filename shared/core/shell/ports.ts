@@ -57,7 +57,7 @@ export interface ShellPorts {
   /** What a poll reports besides the member's state. */
   aboutHost: () => Pick<
     Poll,
-    "connector" | "peer" | "hostOrder" | "coordinatorsId" | "backup" | "jobs" | "agentKeys" | "profile"
+    "connector" | "peer" | "hostOrder" | "coordinatorsId" | "backup" | "jobs" | "agentKeys" | "streamTag" | "profile"
   > & {
     rebuild?: Omit<RebuildReport, "hasData"> | undefined;
   };

@@ -16,7 +16,7 @@ import {
   type Cluster,
 } from "../builders.ts";
 import { commandsIn, listen } from "../listening.ts";
-import { live } from "../living.ts";
+import { live, serverOf } from "../living.ts";
 
 const MOVED = { host: "db1.new.example", port: 6_000 };
 const LOST = { server: { receiver: { state: "ended", upstream: "db1" } } } as const;
@@ -70,6 +70,16 @@ test.each([
   const { commands } = told;
   expect(new Set(followedTo(commands.map(({ command }) => command)))).toEqual(new Set(["db1.new.example:6000"]));
   expect(new Set(commands.map(({ host }) => host))).toEqual(new Set(["db2"]));
+});
+
+test.each([
+  ["db1.example", 5_432, ["db1.new.example:6000"]],
+  [MOVED.host, MOVED.port, []],
+])("a replica that still reports a stream, and gets no answer at %s:%d, is told %j", (host, port, expected) => {
+  const cluster = moved();
+  forgetCommands(cluster);
+  const health = { ...serverOf(cluster, "db2").health, upstreamWaitMs: 0, unreached: { host, port } };
+  expect(followedTo(commandsIn(poll(cluster, "db2", { server: { health } })))).toEqual(expected);
 });
 
 function restarted(cluster: Cluster): void {

@@ -1,14 +1,17 @@
 /** A new host takes the name of a lost one. Spec: HOSTS-3 */
 import { expect, test } from "vitest";
 import { isOfReplacedHost } from "#shared/core/cluster/identity/replaced-hosts.ts";
+import { opened, syncFor } from "#shared/core/cluster/durability/sync-sets.ts";
 import { acknowledgerOf } from "#shared/core/cluster/identity/duplicate-agents.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { ClusterStep } from "#shared/core/cluster/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { Poll } from "#shared/domain/messages.ts";
-import { incarnationOfCopy } from "#shared/domain/successor.ts";
+import { isKnownToFirstAgents, isName } from "#shared/domain/names.ts";
+import { incarnationOfCopy, isStreamOf, streamNameOf } from "#shared/domain/successor.ts";
 import { ask, healthyPoll, runningCluster, type Cluster } from "../builders.ts";
 import { killServer, live, liveUntil, restartCoordinator, say } from "../living.ts";
+import { round, synchronous, talk } from "../synchronous.ts";
 
 function replace(cluster: Cluster, name: string, force = false): ClusterStep["answer"] {
   const change = { kind: "replace-member", name, force } as const;
@@ -107,3 +110,25 @@ test("the name keeps how its host was set up, and loses its shun, its vote and i
   expect(acknowledgerOf(cluster.state.durable, "db3")).toBe(`${acknowledger}#2`);
   expect(isOfReplacedHost(cluster.state, old)).toBe(false);
 });
+
+test("every server waits for the new host's stream, and no longer for the old one's", () => {
+  const cluster = synchronous();
+  round(cluster);
+  const before = cluster.state.durable.syncTold["db1"];
+  talk(cluster, "db3", { streamTag: "4f07c2" });
+  round(cluster);
+  expect(syncFor(cluster.state, "db1")?.members).toEqual(["db2", "db3--4f07c2", "db4"]);
+  expect(syncFor(cluster.state, "db2")?.members).toEqual(["db1", "db3--4f07c2", "db4"]);
+  // A former primary opens again with the set of its last reign.
+  const { members } = opened(cluster.state as never, before!, { epoch: 2, primary: "db1" });
+  expect(members.filter(({ incarnation }) => incarnation === "").map(({ name }) => name)).toEqual(["db3"]);
+});
+
+test.each(["db1", "a".repeat(32), `${"a".repeat(54)}.example`])(
+  "whoever can read %s can read its stream's name",
+  (member) => {
+    const name = streamNameOf(member, "4f07c2");
+    expect([isName(name), isKnownToFirstAgents(name)]).toEqual([true, isKnownToFirstAgents(member)]);
+    expect([member, "db2"].map((each) => isStreamOf(name, each))).toEqual([true, false]);
+  },
+);

@@ -32,6 +32,7 @@ export async function replaceLostPrimary(company: Company): Promise<void> {
     await company.shows(mon1, "rex ls", /db1\(slave:ONLINE/);
   });
   expect(await host.type("cat /etc/interrex/agent.toml")).toMatch(/^backup_tool = [^]*"10.77.0.21"\n.*\nport = 9187/m);
+  expect(await host.type("cat /etc/interrex/agent.toml")).toMatch(/^stream_tag = "[0-9a-f]{6}"$/m);
   expect(await host.type("systemctl is-active interrex-backup.timer")).toBe("active\n");
 
   await company.losesNothing("the old host comes back", async () => {

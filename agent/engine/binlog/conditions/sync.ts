@@ -5,7 +5,7 @@
 import type { Orders } from "../../conditions.ts";
 import type { Row } from "../connection/connection.ts";
 import { ask, type Control, isReadOnly, mustBeReadOnly } from "../control.ts";
-import { acknowledgerOf } from "../replication/acknowledgers.ts";
+import { ownAcknowledger } from "../replication/acknowledgers.ts";
 import { ALREADY_PRIMARY } from "../replication/receiver.ts";
 import { readStatus, type SemiSync, setVariables, type Variable, waitingFor } from "../replication/semi-sync.ts";
 import { replicaStatus } from "../replication/status.ts";
@@ -159,7 +159,7 @@ function onlyMembers(semiSync: SemiSync): Seldom {
 function isAcknowledger({ replica, options }: Survey, orders: Orders, { longestUser }: SemiSync): boolean | null {
   if (awaitedIn(orders) === 0 || orders.upstream === null) return null;
   if (replica === undefined || replica["Slave_IO_Running"] === "No") return null;
-  return replica["Master_User"] === acknowledgerOf(options.replicationUser, options.applicationName, longestUser);
+  return replica["Master_User"] === ownAcknowledger(options, longestUser);
 }
 
 function acknowledgesAsTold(semiSync: SemiSync, hasApplied: HasApplied): Seldom {

@@ -6,10 +6,12 @@
  * names the member. All other replicas stream with the common replication account, and acknowledge nothing.
  * Spec: SYNC-1
  */
+import { streamNameOf } from "#shared/domain/successor.ts";
 import { Refusal } from "../../refusal.ts";
 import { codeOf, quoted, textOf } from "../connection/connection.ts";
 import { ask, type Control } from "../control.ts";
 import { crc32 } from "../log/events.ts";
+import type { BinlogOptions } from "../options.ts";
 import type { SemiSync } from "./semi-sync.ts";
 
 const NO_SUCH_USER = new Set<unknown>([1_133, 1_141, 1_269, 1_396]);
@@ -20,6 +22,14 @@ export function acknowledgerOf(replicationUser: string, member: string, longest 
   if (prefix.length + member.length <= longest) return `${prefix}${member}`;
   const sum = `~${crc32(Buffer.from(member)).toString(36)}`;
   return `${prefix}${member.slice(0, Math.max(0, longest - prefix.length - sum.length))}${sum}`;
+}
+
+/** That of this host's member. */
+export function ownAcknowledger(
+  { replicationUser, applicationName, streamTag }: BinlogOptions,
+  longest: number,
+): string {
+  return acknowledgerOf(replicationUser, streamNameOf(applicationName, streamTag), longest);
 }
 
 /** The common replication account, where `account` is a member's own one. `accounts`: all that may replicate. */

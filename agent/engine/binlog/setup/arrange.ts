@@ -1,5 +1,6 @@
 /** What a MariaDB or MySQL server needs so that any member can replicate from any other. */
 import { ENGINES } from "#shared/domain/engines.ts";
+import { streamNameOf } from "#shared/domain/successor.ts";
 import { putBlock } from "../../../setup/blocks.ts";
 import { restartOrAsk, SetupError, taskLines, type Change } from "../../../setup/changes.ts";
 import { passwordsFile, type Host } from "../../../setup/host.ts";
@@ -53,7 +54,9 @@ export async function arrange(
   wanted: Arrangement,
 ): Promise<Arranged> {
   const { server, facts } = found;
-  const { member, isCopied } = wanted;
+  const { member, streamTag, isCopied } = wanted;
+  // MariaDB ends the older of two streams with one id, and a replaced host may still stream. MySQL counts one id's acknowledgements once.
+  const serverId = followerIdOf(1, dialect.engine === "mariadb" ? streamNameOf(member, streamTag) : member);
   const use = await useOf(dialect, found);
   const variables = use === null ? null : await variablesOf(facts);
   mustBeArrangeable(dialect, variables, isCopied);
@@ -61,7 +64,7 @@ export async function arrange(
   const missing = loggingSettings(dialect.engine).filter(({ name }) => !isEnabled(variables?.[name]));
   const lines = [
     ...missing.map(({ name, wanted: value }) => `${name} = ${value}`),
-    ...(isCopied || !isEnabled(variables?.["log_bin"]) ? [`server_id = ${followerIdOf(1, member)}`] : []),
+    ...(isCopied || !isEnabled(variables?.["log_bin"]) ? [`server_id = ${serverId}`] : []),
     ...(isUnreachable(facts) ? ["bind-address = 0.0.0.0"] : []),
     ...own.afterRestart,
   ];

@@ -3,6 +3,7 @@
  * proves neither, because rules apply to new ones only.
  */
 import { lookup } from "node:dns/promises";
+import { isStreamOf } from "#shared/domain/successor.ts";
 import { within } from "../../../os/deadline.ts";
 import { about, failing, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
 import { findPassword } from "../files/password-file.ts";
@@ -88,7 +89,11 @@ async function judgePeer(rule: HbaRule, options: PostgresOptions): Promise<Verdi
 async function judgeStream(server: Server, member: string, host: string): Promise<Verdict> {
   const { rules, settings, streams, replicationUser: user } = server;
   // The address from which it streams now, because a host may have several.
-  const address = streams[member] ?? (await within(lookup(host), LOOK_UP_MS, host).catch(() => null))?.address;
+  // The name with a tag is the longer one, and the present host's.
+  const name = Object.keys(streams)
+    .toSorted()
+    .findLast((each) => isStreamOf(each, member));
+  const address = streams[name ?? member] ?? (await within(lookup(host), LOOK_UP_MS, host).catch(() => null))?.address;
   if (!address) return warning(`not known: ${host} leads to no address on this host`, "check the name service");
   // A replica tries with TLS first, then without, as libpq does by default.
   const attempts = settings["ssl"] === "on" ? [true, false] : [false];

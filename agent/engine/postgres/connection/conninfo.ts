@@ -1,5 +1,6 @@
 /** The connection string by which a replica streams. */
 import type { Endpoint } from "#shared/domain/messages.ts";
+import { streamNameOf } from "#shared/domain/successor.ts";
 import { parseWords, renderWords, type Words } from "./conninfo-words.ts";
 import { keepPassword, keepWords, keptWords, loginTo, PLACE, type StreamIdentity } from "./upstream-login.ts";
 
@@ -25,7 +26,8 @@ export function primaryConninfo(
   upstream: Endpoint,
   identity: StreamIdentity & { slotDatabase?: string | null },
 ): string {
-  const words = wordsFor(upstream, identity);
+  const applicationName = streamNameOf(identity.applicationName, identity.streamTag);
+  const words = wordsFor(upstream, { ...identity, applicationName });
   if (identity.slotDatabase && !words.has("dbname")) words.set("dbname", identity.slotDatabase);
   words.set("options", withSenderPatience(words.get("options") ?? ""));
   return renderWords(words);

@@ -22,7 +22,7 @@ export const PLACE = ["host", "hostaddr", "port", "target_session_attrs", "load_
 
 export type StreamIdentity = Pick<
   PostgresOptions,
-  "dataDirectory" | "replicationUser" | "passwordFile" | "applicationName" | "runAs"
+  "dataDirectory" | "replicationUser" | "passwordFile" | "applicationName" | "streamTag" | "runAs"
 >;
 
 const INVALID_PASSWORD = "28P01";

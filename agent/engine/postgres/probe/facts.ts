@@ -31,6 +31,7 @@ export interface Loaded {
 export interface Facts {
   dataDirectory: string;
   member: string;
+  streamTag?: string | undefined;
   isInRecovery: boolean;
   standbyNames: string;
   conninfo: string;

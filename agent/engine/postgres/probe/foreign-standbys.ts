@@ -6,6 +6,7 @@
  * acknowledgement for each stranger, enough of them come from members.
  */
 import type { LogNeed } from "#shared/domain/messages.ts";
+import { isStreamOf } from "#shared/domain/successor.ts";
 import type { Row } from "../connection/connection.ts";
 
 /** Oldest first. The server compares the names without their case. */
@@ -51,10 +52,9 @@ export class Strangers {
   /** The one stream that is left is the member's if the member itself says that it streams. */
   hear(needs: readonly LogNeed[]): void {
     this.know(needs.map(({ member }) => member));
-    for (const { member, from } of needs) {
-      const sinceMs = this.#doubted.get(member.toLowerCase()) ?? null;
-      if (from !== null && sinceMs !== null && performance.now() - sinceMs >= NEWS_MS)
-        this.#doubted.delete(member.toLowerCase());
+    for (const [name, sinceMs] of this.#doubted) {
+      const streams = needs.some(({ member, from }) => from !== null && isStreamOf(name, member.toLowerCase()));
+      if (streams && sinceMs !== null && performance.now() - sinceMs >= NEWS_MS) this.#doubted.delete(name);
     }
   }
 

@@ -19,7 +19,7 @@ import { type Answer, noPrimary, refused } from "../responses.ts";
 import { livingPrimary } from "../datasources.ts";
 import type { DurabilityFailure } from "../events.ts";
 import type { ClusterState, DurabilityChange, DurabilityStep, OpenSyncSet, SyncPolicy } from "../state.ts";
-import { holdersOf, incarnated, isCurrent, isSettled, membersFit, assignSyncSet } from "./sync-sets.ts";
+import { holdersOf, opened, isCurrent, isSettled, membersFit, assignSyncSet } from "./sync-sets.ts";
 import { advanceGap, breachOf } from "./observed.ts";
 import { type StepContext, emit, beginOperation, endOperation, nextOp } from "../context.ts";
 
@@ -180,7 +180,7 @@ function replaceOutdated(ctx: StepContext, change: DurabilityChange, set: OpenSy
 function assignToPrimary(ctx: StepContext, { op }: DurabilityChange, primary: MemberName, members: MemberName[]): void {
   const { epoch, syncPolicy } = ctx.durable;
   const assigned = assignSyncSet(ctx, primary, { k: syncPolicy.k, members });
-  const set: OpenSyncSet = { ...assigned, epoch, primary, members: incarnated(ctx, members), from: null };
+  const set = opened(ctx, assigned, { epoch, primary });
   setStep(ctx, { op, step: { kind: "arming", set } });
   const { version, k } = assigned;
   emit(ctx, { kind: "sync-set-told", member: primary, version, k, members }, op);

@@ -16,6 +16,7 @@
 import type { SyncSet } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
+import { streamNameOf } from "../../../domain/successor.ts";
 import { isHeard, isOnline, isPossibleSuccessor, livingPrimary, streamsFrom } from "../datasources.ts";
 import { isElectable } from "../lease/electorate.ts";
 import { acknowledgerOf } from "../identity/duplicate-agents.ts";
@@ -25,7 +26,7 @@ import { promisedUntil } from "../lease/promises.ts";
 import { standsStill } from "../replication.ts";
 import { silentSince } from "../silence.ts";
 import { ownEpochOf } from "../voucher.ts";
-import type { ClusterState, DurableState, OpenSyncSet, PhaseOf, SyncPolicy } from "../state.ts";
+import type { AssignedSet, ClusterState, DurableState, OpenSyncSet, PhaseOf, SyncPolicy } from "../state.ts";
 import { membersLackingUnlogged } from "../unlogged.ts";
 import { emit, endPlan, isRecoveringAutomatically, nextOp, setPhase, type StepContext } from "../context.ts";
 import { reportShortage } from "./shortage.ts";
@@ -62,9 +63,12 @@ export function askedFor({ durability, durabilityChange, syncPolicy }: DurableSt
   return durability === "sync" || isComing ? syncPolicy : null;
 }
 
-/** The sync set assigned to a member's server; null if it never had one. */
+/** The sync set assigned to a member's server, by the names of its streams; null if it never had one. */
 export function syncFor({ durable }: ClusterState, name: MemberName): SyncSet | null {
-  return durable.syncTold[name] ?? null;
+  const assigned = durable.syncTold[name];
+  if (!assigned) return null;
+  const { version, k, members, tags } = assigned;
+  return { version, k, members: members.map((each) => streamNameOf(each, tags?.[each])) };
 }
 
 /** Whether a member's server was seen to use its assigned set, so that it can open without a gap. Spec: SYNC-3 */
@@ -78,12 +82,10 @@ export function openSet(ctx: StepContext, { epoch, member: name }: { epoch: numb
   if (ctx.durable.durability !== "sync") return openBehind(ctx, { epoch, member: name });
   const assigned = ctx.durable.syncTold[name];
   // A founding primary, and one that is opened by force, may acknowledge alone until it gets a set.
-  const { version, k, members } = assigned && isSettled(ctx, name) ? assigned : { version: 0, k: 0, members: [] };
-  keep(ctx, { version, epoch, primary: name, k, members: incarnated(ctx, members), from: null });
+  const used = assigned && isSettled(ctx, name) ? assigned : { version: 0, ...NOBODY };
+  keep(ctx, opened(ctx, used, { epoch, primary: name }));
   // An assigned set that the server was not seen to use yet may come into force at any time.
-  if (assigned && version !== assigned.version) {
-    keep(ctx, { ...assigned, epoch, primary: name, members: incarnated(ctx, assigned.members), from: null });
-  }
+  if (assigned && used !== assigned) keep(ctx, opened(ctx, assigned, { epoch, primary: name }));
 }
 
 /**
@@ -114,7 +116,7 @@ export function forgetSets(ctx: StepContext, { epoch, primary }: { epoch: number
   // Asynchronous mode needs no assumption if no member ever had a set. One that had may still have waited for others.
   if (ctx.durable.durability !== "sync" && syncVersion === 0) return;
   ctx.durable = { ...ctx.durable, syncVersion, syncTold: {}, syncSets: [] };
-  keep(ctx, { version: 0, epoch, primary, k: 1, members: incarnated(ctx, others), from: null });
+  keep(ctx, opened(ctx, { version: 0, k: 1, members: others, ...tagsOf(ctx, others) }, { epoch, primary }));
 }
 
 interface Reigned {
@@ -387,7 +389,7 @@ function relax(ctx: StepContext, { primary, epoch }: Reigning): void {
   const isTheirs = newest.epoch === epoch && newest.version > 0 && newest.k === 0;
   if (isTheirs && isAssigned(ctx, primary, NOBODY)) return;
   const assigned = assignSyncSet(ctx, primary, NOBODY);
-  keep(ctx, { ...assigned, epoch, primary, members: [], from: null });
+  keep(ctx, opened(ctx, assigned, { epoch, primary }));
   const { version } = assigned;
   emit(ctx, { kind: "sync-set-told", member: primary, version, k: 0, members: [] }, durabilityChange?.op);
 }
@@ -410,7 +412,7 @@ function updatePrimarySet(ctx: StepContext, phase: Reigning): void {
   if (isUnderWay && wanted.k >= newest.k) return;
   // Stored in the same step that assigns it: failover counts every set that a server uses.
   const assigned = assignSyncSet(ctx, primary, wanted);
-  keep(ctx, { ...assigned, epoch, primary, members: incarnated(ctx, assigned.members), from: null });
+  keep(ctx, opened(ctx, assigned, { epoch, primary }));
   const { version, k } = assigned;
   emit(ctx, { kind: "sync-set-told", member: primary, version, k, members: assigned.members }, durabilityChange?.op);
 }
@@ -464,7 +466,20 @@ export function isCurrent(ctx: StepContext, newest: OpenSyncSet | undefined, wan
 
 function isAssigned({ durable }: StepContext, name: MemberName, { k, members }: Wanted): boolean {
   const assigned = durable.syncTold[name];
-  return assigned !== undefined && assigned.k === k && sameNames(assigned.members, members);
+  if (assigned === undefined || assigned.k !== k || !sameNames(assigned.members, members)) return false;
+  return members.every((each) => hasTagOf(durable, assigned, each));
+}
+
+/** Whether a set names the stream of the host that has this name now. Spec: HOSTS-3 */
+function hasTagOf({ identities }: DurableState, { tags }: AssignedSet, name: MemberName): boolean {
+  return tags?.[name] === identities[name]?.streamTag;
+}
+
+function tagsOf({ durable: { identities } }: StepContext, names: readonly MemberName[]): Pick<AssignedSet, "tags"> {
+  const tags = names.flatMap((name) =>
+    identities[name]?.streamTag ? [[name, identities[name].streamTag] as const] : [],
+  );
+  return tags.length === 0 ? {} : { tags: Object.fromEntries(tags) };
 }
 
 function sameNames(a: readonly MemberName[], b: readonly MemberName[]): boolean {
@@ -472,9 +487,9 @@ function sameNames(a: readonly MemberName[], b: readonly MemberName[]): boolean 
 }
 
 /** Assigns a new set to a member's server. For a primary the caller must store it as well. Spec: SYNC-2 */
-export function assignSyncSet(ctx: StepContext, name: MemberName, { k, members }: Wanted): SyncSet {
+export function assignSyncSet(ctx: StepContext, name: MemberName, { k, members }: Wanted): AssignedSet {
   const version = ctx.durable.syncVersion + 1;
-  const assigned = { version, k, members };
+  const assigned = { version, k, members, ...tagsOf(ctx, members) };
   ctx.durable = {
     ...ctx.durable,
     syncVersion: version,
@@ -487,9 +502,13 @@ function keep(ctx: StepContext, set: OpenSyncSet): void {
   ctx.durable = { ...ctx.durable, syncSets: [...ctx.durable.syncSets, set] };
 }
 
-/** Spec: SYNC-4 */
-export function incarnated({ durable }: StepContext, names: readonly MemberName[]): OpenSyncSet["members"] {
-  return names.map((name) => ({ name, incarnation: acknowledgerOf(durable, name) }));
+/** A set as a failover counts it. No member answers for what a stream of another name has acknowledged. Spec: SYNC-4 */
+export function opened({ durable }: StepContext, assigned: AssignedSet, { epoch, primary }: Reigned): OpenSyncSet {
+  const members = assigned.members.map((name) => ({
+    name,
+    incarnation: hasTagOf(durable, assigned, name) ? acknowledgerOf(durable, name) : "",
+  }));
+  return { version: assigned.version, k: assigned.k, epoch, primary, members, from: null };
 }
 
 /** Whether a member still has the data directory from which it acknowledged, and no known copy exists. Spec: SYNC-4 */

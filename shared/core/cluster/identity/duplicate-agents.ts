@@ -14,7 +14,7 @@ import { hasReached } from "../../../domain/position.ts";
 import { type Answer, refused } from "../responses.ts";
 import { isRestoring } from "../voucher.ts";
 import type { DuplicateEvidence } from "../events.ts";
-import type { ClusterState, DurableState, LiveHost, LiveState } from "../state.ts";
+import { type ClusterState, type DurableState, type LiveHost, type LiveState, NEW_IDENTITY } from "../state.ts";
 import { type StepContext, emit, identity, member, nextOp, setIdentity, setPhase, setState } from "../context.ts";
 
 /** Whether two polls come from one process. Start counts are comparable only within one data incarnation. */
@@ -207,10 +207,11 @@ export function settleDuplicate(ctx: StepContext, name: MemberName): void {
 
 /**
  * The name under which a member's acknowledgements count. It changes after a duplicate agent, with a new data
- * directory, and with an older copy of it.
+ * directory, with an older copy of it, and with the name of its stream.
  */
 export function acknowledgerOf({ identities }: Pick<DurableState, "identities">, name: MemberName): string {
-  const { incarnation, forks, losses } = identities[name] ?? { incarnation: null, forks: 0, losses: 0 };
+  const { incarnation, forks, losses, streamTag } = identities[name] ?? NEW_IDENTITY;
   if (incarnation === null) return "";
-  return forks + losses === 0 ? incarnation : `${incarnation}#${forks + losses}`;
+  const data = forks + losses === 0 ? incarnation : `${incarnation}#${forks + losses}`;
+  return streamTag === undefined ? data : `${data}@${streamTag}`;
 }

@@ -2,6 +2,7 @@
  * The end of a switch that has failed. A poll says nothing about a command that was still on its way, nor about what has
  * happened to its server since. So the undoing waits for the answers to all that was sent, and for a newer probe.
  */
+import { isStreamOf } from "../../../domain/successor.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { isOnline, livingPrimary } from "../datasources.ts";
 import type { SwitchFailure } from "../events.ts";
@@ -55,7 +56,8 @@ export function servingPrimary(state: ClusterState, { target }: SwitchPlan, code
   const { troubles, commitWaitMs, acceptWaitMs = 0 } = server.health;
   if (acceptWaitMs > 0 || (commitWaitMs ?? 0) >= HANGING_COMMIT_MS) return null;
   if (troubles.some((trouble) => trouble.code === "server-stopping")) return null;
-  const { k = 0, members = [] } = server.sync ?? {};
+  const { k = 0, members: streams = [] } = server.sync ?? {};
+  const members = Object.keys(state.durable.members).filter((name) => streams.some((each) => isStreamOf(each, name)));
   const left = members.filter((name) => isOnline(state, name) && (name !== target || code !== "target-lost"));
   return left.length >= k ? primary : null;
 }

@@ -16,6 +16,7 @@ import {
 } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { ProofKind } from "../../../domain/reign.ts";
+import { streamNameOf } from "../../../domain/successor.ts";
 import type { TransactionOrder } from "../../../domain/transactions.ts";
 import { heldBackMs } from "../failover/budget.ts";
 import { candidatesOf, catchUpFrom, eligibleMembers, freezeMode, ineligible } from "../failover/candidates.ts";
@@ -146,6 +147,7 @@ function plannedGoal(ctx: StepContext, name: MemberName, server: MemberServerRep
 function switchGoal(ctx: StepContext, plan: SwitchPlan): Goal | null {
   const { step, op, primary, target } = plan;
   const { settings } = ctx.durable;
+  const heir = streamNameOf(target, identity(ctx, target).streamTag);
   switch (step.kind) {
     case "preparing":
       if (stageOf(step)?.kind === "applying" || isOver(resultOf(ctx, primary, { kind: "prepare", op }))) return null;
@@ -153,8 +155,8 @@ function switchGoal(ctx: StepContext, plan: SwitchPlan): Goal | null {
     case "draining":
       if (isOver(resultOf(ctx, primary, { kind: "shut", op }))) return null;
       // A drain that outlasts the block terminates no transaction, with agents of every version.
-      if (plan.noKill) return { kind: "shut", drainMs: 2 * blockForMs(settings), heir: target };
-      return { kind: "shut", drainMs: Math.max(0, settings.drainMs - (step.usedMs ?? 0)), heir: target };
+      if (plan.noKill) return { kind: "shut", drainMs: 2 * blockForMs(settings), heir };
+      return { kind: "shut", drainMs: Math.max(0, settings.drainMs - (step.usedMs ?? 0)), heir };
     case "undoing":
       return mayBeAtWork(ctx, plan) ? { kind: "reopen" } : null;
     case "holding":
@@ -308,7 +310,9 @@ function followsAlready(
   name: MemberName,
   { server, upstream }: { server: MemberServerReport; upstream: Upstream },
 ): boolean {
-  const { receiver } = server;
+  const { receiver, health } = server;
+  // A stream from an address that has vanished is reported until the server's own timeout.
+  if (health.unreached && !sameEndpoint(health.unreached, upstream)) return false;
   if (server.phase === "observing" || (receiver.state !== "streaming" && receiver.state !== "ended")) return false;
   if (receiver.upstream !== upstream.member) return false;
   return receiver.state === "streaming" || !triesElsewhere(ctx, name, upstream);
