@@ -20,6 +20,8 @@ interface PasswordOptions {
   login: ReplicationLogin;
   /** As the last reply has named it. */
   primary: () => Endpoint | null;
+  /** As far as is known before the first look. */
+  hasOwnLogin: boolean;
   onNews: () => void;
   log: Pick<Logger, "info">;
 }
@@ -31,11 +33,12 @@ export class PasswordChange {
   #waits: string | null = "it has not looked at its server yet";
   #isPassedOn = false;
   #areSessionsEnded = false;
-  hasOwnLogin = false;
+  hasOwnLogin: boolean;
 
   constructor(order: PasswordOrder, options: PasswordOptions) {
     this.#order = order;
     this.#options = options;
+    this.hasOwnLogin = options.hasOwnLogin;
     const everyMs = (before: number) =>
       order.former === undefined ? Math.min(LONGEST_PAUSE_MS, LOOK_EVERY_MS * 2 ** before) : LOOK_EVERY_MS;
     void repeat({ everyMs, signal: this.#end.signal }, async () => {

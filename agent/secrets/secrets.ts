@@ -59,8 +59,10 @@ export class Secrets {
     this.#revision = order.revision;
     this.#password?.stop();
     const primary = () => this.#primary;
+    // The poll that confirms the last stage is sent before the next look at the server.
+    const hasOwnLogin = this.#password?.hasOwnLogin ?? false;
     this.#password =
-      login && order.password ? new PasswordChange(order.password, { login, primary, onNews, log }) : null;
+      login && order.password ? new PasswordChange(order.password, { login, primary, hasOwnLogin, onNews, log }) : null;
     // The reply is taken in first.
     setImmediate(onNews);
   }

@@ -192,5 +192,6 @@ function report({ session, outcome, say }: Rotating, shutOut: string[]): void {
   for (const { secret, remedy } of outcome.left) say(`Not rotated: ${secret}: ${remedy}.`);
   if (outcome.rotated.length === 0) return;
   say("Earlier backups of the coordinator would lock the hosts out: make a new one by `rex coordinator backup FILE`.");
-  say("The old secrets are refused.");
+  const isWhole = !outcome.left.some(({ secret }) => secret === "replication");
+  say(isWhole ? "The old secrets are refused." : "The old secrets are refused, except for the replicas' password.");
 }

@@ -106,6 +106,9 @@ test.for([POSTGRES, MARIADB, MYSQL])(
     const cluster = await stage.cluster();
     const { engine } = database;
     await cluster.untilOnline();
+    expect(await typed(cluster, "rotate replication")).toMatch(
+      /^Not rotated: replication: the login of db1, db2 and db3 is your own[^\n]*\n$/,
+    );
     await typed(cluster, "set policy maintenance");
     await useSetupsLogin(cluster);
     await cluster.untilOnline();
