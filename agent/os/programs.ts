@@ -54,6 +54,7 @@ export interface ProgramEnd {
   stderr: string;
 }
 
+export const NOT_IN_TIME = "not ended in time";
 const KEPT_OUTPUT_CHARS = 65_536;
 const KEPT_ANSWER_CHARS = 1_048_576;
 const TOLD_LINES = 5;
@@ -130,7 +131,7 @@ export function run(program: Run): Promise<ProgramEnd> {
       setTimeout(() => captured.forEach((each) => each?.destroy()), OUTPUT_GRACE_MS).unref();
     });
     child.once("close", (status, signal) => {
-      const how = isLate ? "not ended in time" : (signal ?? `exit status ${status}`);
+      const how = isLate ? NOT_IN_TIME : (signal ?? `exit status ${status}`);
       settle({ ok: status === 0 && !isLate && !isCut, status, how, ...said });
     });
   });

@@ -120,8 +120,11 @@ async function declare({ operands }: Call, session: Session, verb: `${"allow" | 
   const name = typed.includes(":") ? typed : typed.toLowerCase().replaceAll("-", "_");
   const entry = allowanceOf(name, member);
   const { allowed, members } = await withProgress(session, "asking the coordinator", client.differences(service));
-  const others = allowed.filter((each) => each.toLowerCase() !== entry.toLowerCase());
   const isAllowing = verb === "allow-difference";
+  // Without a member, `forbid-difference` also takes back what was allowed to single ones.
+  const hosts = isAllowing || member !== null ? [member] : [null, ...members.map((each) => each.member)];
+  const named = new Set(hosts.map((each) => allowanceOf(name, each).toLowerCase()));
+  const others = allowed.filter((each) => !named.has(each.toLowerCase()));
   if (!isAllowing && others.length === allowed.length)
     throw failure("usage", `'${entry}' is not allowed to differ`, `allowed are: ${allowed.join(", ") || "none"}`);
   if (isAllowing && member !== null && !members.some((each) => each.member === member))

@@ -98,7 +98,9 @@ export const CONFIG: CommandSpec = {
   run: async ({ operands: [word, ...operands], options }, session) => {
     if (word === undefined) {
       const config = await fetchConfig(session);
-      return session.json ? writeJson(session, config) : session.screen.write(renderConfig(config));
+      if (session.json) return writeJson(session, config);
+      session.screen.write(renderConfig(config));
+      return noteOverrides(session, config);
     }
     const verb = verbOf(word);
     if (verb) return verb.run({ operands, options }, session);
@@ -107,6 +109,18 @@ export const CONFIG: CommandSpec = {
     throw failure("usage", `'${word}' is not understood after 'config'`, remedy);
   },
 };
+
+/** A member with the newest version may have another value all the same. The comparison shows that. */
+async function noteOverrides(session: Session, { settings, change: underWay }: Config): Promise<void> {
+  if (underWay || Object.keys(settings).length === 0) return;
+  const { members } = await clientOf(session).differences(serviceOf(session));
+  const differing = members.flatMap(({ differences }) => differences ?? []).filter(({ isPassing }) => !isPassing);
+  const names = Object.keys(settings).filter((name) => differing.some((each) => each.name === name));
+  if (names.length === 0) return;
+  session.screen.note(
+    `Not every server has this value of ${names.join(", ")}: \`config diff\` shows which. Look there for an ALTER SYSTEM, a SET GLOBAL or a later line.\n`,
+  );
+}
 
 function verbOf(word: string): ConfigVerb | undefined {
   return Object.hasOwn(VERBS, word.toLowerCase()) ? VERBS[word.toLowerCase()] : undefined;

@@ -98,7 +98,9 @@ export class Scratch {
         /(?:\b(?:FATAL|PANIC|DETAIL|HINT):|\[ERROR](?: \[[^\]]*])*|\bLOG:(?=.*(?:invalid|unrecognized|range|requires)))\s+(.*)/.exec(
           line,
         ) ?? [];
-      return said === undefined || /^Aborting|contains errors$/.test(said) ? [] : [said];
+      return said === undefined || /^Aborting|contains errors$/.test(said)
+        ? []
+        : [said.replace(/ in file "postgresql\.conf" line \d+$/, "")];
     });
     const told = complaints.length > 0 ? [...new Set(complaints)].slice(0, TOLD_LINES) : [how, ...lines.slice(-2)];
     return new Refusal(code, `${what}: ${told.join(" | ")}`);

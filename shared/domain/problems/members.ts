@@ -102,13 +102,13 @@ export const STATES = {
   offline: state(
     {
       detail: ({ member, primary, agent, isReplicating }) => {
-        if (agent === "new") return `${member} was added, and its agent has not reported yet.`;
+        if (agent === "new") return `${member} was added or replaced, and its new agent has not reported yet.`;
         return `${member} is OFFLINE${isReplicating ? ": no client is sent to it" : ` and does not replicate from ${primary}`}.`;
       },
       remedy: (facts) => {
         const { member, agent, isReplicating } = facts;
         if (agent === "new")
-          return say`Run \`rex agent setup\` on its host: with --join that copies the primary. If it still has no data, then type ${rex(`datasource ${member} provision`)}.`;
+          return say`Run \`rex agent setup\` on the new host: with --join that copies the primary. If it still has no data, then type ${rex(`datasource ${member} provision`)}.`;
         return isReplicating ? say`Type ${rex(`datasource ${member} online`)}.` : recovery(facts);
       },
       severity: "info",

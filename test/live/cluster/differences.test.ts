@@ -95,7 +95,7 @@ test("PostgreSQL: no switch turns the application away, until its rule is in for
   expect(await application.ask("SELECT current_user::text AS name")).toEqual([{ name: "app" }]);
 
   // db1 is a standby now, which refuses every query of a session with its default isolation level.
-  await cluster.rex(["config", "forbid-difference", "timezone", "db2"]);
+  await cluster.rex(["config", "forbid-difference", "TimeZone"]);
   expect(await validated(cluster)).toEqual({ fails: results, warns: ["work_mem"] });
 });
 

@@ -85,6 +85,21 @@ export function changeConfiguration(database: Database): void {
     expect([...clients.perWrite.errors, ...clients.kept.errors]).toEqual([]);
   });
 
+  test.runIf(database.engine === "postgres")("`config` names a setting that a member overrides later", async () => {
+    const { port = 0 } = cluster.servers.find(({ member }) => member === "db2") ?? {};
+    const alter = (words: string) =>
+      withClient(database, { port, deadlineMs: 30_000 }, async (client) => {
+        await client.query(`ALTER SYSTEM ${words}`);
+        await client.query("SELECT pg_reload_conf()");
+      });
+    await rex(["config", "set", "maintenance_work_mem", "48MB"]);
+    await alter("SET maintenance_work_mem = '8MB'");
+    await cluster.rex(["config", "diff"]);
+    expect((await cluster.rex(["config"])).stderr).toContain("Not every server has this value of maintenance_work_mem");
+    await alter("RESET maintenance_work_mem");
+    await rex(["config", "undo"]);
+  });
+
   test.runIf(database.engine === "postgres")(
     "a rule that locks the clients out is refused, and another one is applied",
     async () => {

@@ -3,7 +3,7 @@ import { statSync } from "node:fs";
 import { join } from "node:path";
 import { NO_DATA } from "#shared/domain/host-check.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { askProgram, lastOutput } from "../../../os/programs.ts";
+import { askProgram, lastOutput, NOT_IN_TIME } from "../../../os/programs.ts";
 import { failing, messageOf, type Requirement, warning, well } from "../../requirements.ts";
 import { codeOf } from "../connection/connection.ts";
 import { operatorArguments } from "../files/operator-arguments.ts";
@@ -87,6 +87,7 @@ export const HOST: Requirement<PostgresOptions>[] = [
         deadline: new Deadline(START_MS),
       });
       if (said.ok) return well(`with ${said.output.trim()}`);
+      if (said.how === NOT_IN_TIME) return warning("not known: `postgres -C` did not end in time", "check again");
       // The first complaint names the cause. Each line begins with the prefix of the server's log.
       const cause = /^.*?\b(?:LOG|ERROR|FATAL): +(.+)$/m.exec(said.output)?.[1] ?? lastOutput(said);
       return failing(cause, "correct that, or name the right postgresql.conf in server.config_file");
