@@ -45,6 +45,22 @@ function statusNow({ state }: Cluster) {
 }
 
 // Spec: WATCH-3
+test.each([
+  ["unacknowledged-commits", "sync"],
+  [LOCAL.code, "async"],
+])("a change to synchronous that meets %s for a while ends as %s", (code, durability) => {
+  const cluster = runningCluster();
+  round(cluster);
+  ask(cluster, ONE);
+  report(cluster, "db1", { troubles: [{ ...LOCAL, code }] });
+  round(cluster);
+  expect(cluster.state.durable.durability).toBe("async");
+  report(cluster, "db1", {});
+  round(cluster);
+  expect(cluster.state.durable).toMatchObject({ durability, durabilityChange: null });
+});
+
+// Spec: WATCH-3
 test.each(["db1", "db2"])("a setting on %s ends the claim and refuses the promise, until it is fixed", (host) => {
   const cluster = settled();
   expect(statusNow(cluster).durability.doubt).toBeUndefined();

@@ -105,8 +105,10 @@ export function advanceDurability(ctx: StepContext): void {
   const { durabilityChange: change } = ctx.durable;
   const primary = livingPrimary(ctx);
   if (change === null || primary === null) return;
-  if (change.step.kind !== "relaxing" && breachOf(ctx, [primary, ...membersFit(ctx, primary, [])]) !== null)
-    return fail(ctx, change, "condition-broken");
+  const breach = change.step.kind === "relaxing" ? null : breachOf(ctx, [primary, ...membersFit(ctx, primary, [])]);
+  // MySQL counts a commit as unacknowledged that was under way when commits began to wait. The next acknowledgement covers it.
+  if (breach?.code === "unacknowledged-commits") return watchTime(ctx, change);
+  if (breach !== null) return fail(ctx, change, "condition-broken");
   switch (change.step.kind) {
     case "preparing":
       return prepare(ctx, change, primary);
