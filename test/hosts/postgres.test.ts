@@ -23,5 +23,9 @@ story("postgres", (get) => {
     );
     await company.shows(replica, `! ${login}`, /pg_hba.conf rejects/);
     expect(await replica.type("pg_lsclusters")).toContain("online");
+    // The rule makes this member differ from the others.
+    await replica.type(
+      "sed -i '/^host app app .* reject$/d' /etc/postgresql/17/main/pg_hba.conf; systemctl reload postgresql@17-main",
+    );
   });
 });
