@@ -100,7 +100,7 @@ test("both get new secrets, and a stolen one is left with the old", { timeout: 2
 
   const old = first.held();
   expect((await first.rex("rotate --without app1")).stderr).toContain("--standby keep");
-  expect(await first.typed("rotate")).toContain("The old secrets are refused.");
+  expect(await first.typed("rotate")).toContain("The old secrets are refused, except for the replicas' password.");
   const next = first.held();
   expect([next.token === old.token, next.ca.includes(old.ca), second.held()]).toEqual([false, false, next]);
   expect((await second.shown(old.ca))?.distrust).toEqual(expect.any(String));

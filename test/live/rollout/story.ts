@@ -48,6 +48,8 @@ export function changeConfiguration(database: Database): void {
 
   const everywhere = (value: string): string[] => cluster.servers.map(() => value);
 
+  const ifPostgres = [database].filter(({ engine }) => engine === "postgres");
+
   beforeAll(async () => {
     stage = await Stage.open(() => {}, database);
     cluster = await stage.cluster({ create: { durability: "sync" } });
@@ -85,7 +87,7 @@ export function changeConfiguration(database: Database): void {
     expect([...clients.perWrite.errors, ...clients.kept.errors]).toEqual([]);
   });
 
-  test.runIf(database.engine === "postgres")("`config` names a setting that a member overrides later", async () => {
+  test.each(ifPostgres)("`config` names a setting that a member overrides later", async () => {
     const { port = 0 } = cluster.servers.find(({ member }) => member === "db2") ?? {};
     const alter = (words: string) =>
       withClient(database, { port, deadlineMs: 30_000 }, async (client) => {
@@ -100,23 +102,20 @@ export function changeConfiguration(database: Database): void {
     await rex(["config", "undo"]);
   });
 
-  test.runIf(database.engine === "postgres")(
-    "a rule that locks the clients out is refused, and another one is applied",
-    async () => {
-      const refused = await rex(["config", "hba", "-"], { status: 1, stdin: "host all all all reject\r\n" });
-      expect(refused).toContain("NOTHING WAS CHANGED");
-      const rule = "host all reports 192.0.2.0/24 scram-sha-256";
-      await rex(["config", "hba", "-"], { stdin: `\ufeff${rule}\r\n` });
-      expect(await rex(["config", "hba"])).toBe(`${rule}\n`);
-      for (const { port } of cluster.servers) {
-        const sql = "SELECT 1 FROM pg_hba_file_rules WHERE address = '192.0.2.0' AND error IS NULL";
-        expect(
-          await withClient(database, { port, deadlineMs: 30_000 }, async (client) => (await client.query(sql)).rows),
-        ).toHaveLength(1);
-      }
-      expect([...clients.perWrite.errors, ...clients.kept.errors]).toEqual([]);
-    },
-  );
+  test.each(ifPostgres)("a rule that locks the clients out is refused, and another one is applied", async () => {
+    const refused = await rex(["config", "hba", "-"], { status: 1, stdin: "host all all all reject\r\n" });
+    expect(refused).toContain("NOTHING WAS CHANGED");
+    const rule = "host all reports 192.0.2.0/24 scram-sha-256";
+    await rex(["config", "hba", "-"], { stdin: `\ufeff${rule}\r\n` });
+    expect(await rex(["config", "hba"])).toBe(`${rule}\n`);
+    for (const { port } of cluster.servers) {
+      const sql = "SELECT 1 FROM pg_hba_file_rules WHERE address = '192.0.2.0' AND error IS NULL";
+      expect(
+        await withClient(database, { port, deadlineMs: 30_000 }, async (client) => (await client.query(sql)).rows),
+      ).toHaveLength(1);
+    }
+    expect([...clients.perWrite.errors, ...clients.kept.errors]).toEqual([]);
+  });
 
   test("a setting that needs a restart is applied with --restart, the primary's by a switch", async () => {
     const { epoch } = await cluster.untilOnline();
