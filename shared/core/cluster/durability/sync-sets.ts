@@ -309,8 +309,8 @@ function assignToReplicas(ctx: StepContext, reigns: MemberName | null, asked: Sy
       continue;
     }
     // The last primary keeps the set of its reign, unless that is empty although `onLoss` is `block`.
-    const assigned = syncFor(ctx, name);
-    if (role === "primary" && assigned !== null && (assigned.k > 0 || asked.onLoss === "degrade")) continue;
+    const assigned = ctx.durable.syncTold[name];
+    if (role === "primary" && assigned !== undefined && (assigned.k > 0 || asked.onLoss === "degrade")) continue;
     const others = acknowledgersFor(ctx, name);
     const k = Math.min(asked.k, others.length);
     if (!isAssigned(ctx, name, { k, members: others })) assignSyncSet(ctx, name, { k, members: others });
@@ -319,7 +319,7 @@ function assignToReplicas(ctx: StepContext, reigns: MemberName | null, asked: Sy
 
 /** Empties the sync set of a server that ever had one. Its agent remembers it if a restored coordinator does not. */
 function assignEmptySet(ctx: StepContext, name: MemberName): void {
-  const wasAssigned = syncFor(ctx, name) !== null || (ctx.live.hosts[name]?.poll.syncSeen ?? 0) > 0;
+  const wasAssigned = ctx.durable.syncTold[name] !== undefined || (ctx.live.hosts[name]?.poll.syncSeen ?? 0) > 0;
   if (wasAssigned && !isAssigned(ctx, name, NOBODY)) assignSyncSet(ctx, name, NOBODY);
 }
 
