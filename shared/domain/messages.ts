@@ -23,6 +23,7 @@ import type { JobOrders, JobRuns } from "./jobs.ts";
 import type { ConfigOrder, ConfigReport } from "./server-config.ts";
 import type { ProfileOrder, ProfileReport } from "./server-profile.ts";
 import type { SecretsOrder, SecretsReport } from "./secrets.ts";
+import type { WatchReport } from "./watch.ts";
 
 /** Where clients and replicas reach a server. */
 export interface Endpoint {
@@ -350,6 +351,8 @@ export interface Poll {
   reach?: Reach[] | undefined;
   /** Absent on a host without a server. Protocol version 4. */
   profile?: ProfileReport | undefined;
+  /** From a member whose agent only observes, if it was set up to watch or its dataservice is watched. Protocol version 4. */
+  watch?: WatchReport | undefined;
 }
 
 /** `id` is never used for another command. `deadlineMs` counts from sending the poll that brought the command. */
@@ -547,6 +550,8 @@ export interface Reply {
   reach?: ReachOrder[] | undefined;
   /** Only for a poll with `profile`, and while the server may be asked. Protocol version 4. */
   profile?: ProfileOrder | undefined;
+  /** The dataservice is only watched: nothing is ordered, and there is no route. Protocol version 4. */
+  watched?: true | undefined;
   /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
   barred?: HostName[] | undefined;
   /** The hosts to nudge if this poll has brought news: those that hold up the operation, or must react at once. */

@@ -33,6 +33,7 @@
  *   A poll says what a host that replaces its own takes over (`AgentKeys`), and the tag of its stream's name (`streamTag`).
  *   A poll names the address at which a replica's upstream does not answer (`unreached`).
  *   A reply gives a host new secrets (`SecretsOrder`), and a poll confirms them (`SecretsReport`).
+ *   A reply says that the dataservice is only watched (`watched`), and a poll who manages its host (`WatchReport`).
  */
 export const PROTOCOL_VERSION = 4;
 export const OLDEST_PROTOCOL_VERSION = 1;

@@ -73,6 +73,8 @@ export const zHostView = z.object({
   peerKey: z.string().optional(),
   /** The primary, or the first one before the bootstrap; absent while there is none. A former one may still have that role. */
   primary: zName.optional(),
+  /** The dataservice is only watched: setup changes nothing in a server. `primary` is then the one that is observed. */
+  watched: z.literal(true).optional(),
   /** What the members' servers are; absent until one has reported. */
   engine: z.enum(["postgres", "mariadb", "mysql"]).optional(),
   /** For the login that `rex agent setup --join` makes for replicas; only members get it. */

@@ -31,6 +31,7 @@ import { JOB_KINDS, MAX_JOB_TEXT } from "../domain/jobs.ts";
 import { zConfigOrder, zConfigReport } from "./config.ts";
 import { zProfileOrder, zProfileReport } from "./server-profile.ts";
 import { zSecretsOrder, zSecretsReport } from "./rotation.ts";
+import { MANAGER_STATES, MAX_WATCH } from "../domain/watch.ts";
 
 export const zName = z.string().regex(NAME_PATTERN, { error: `must be ${NAME_RULE}` });
 const zCount = z.int().min(0);
@@ -288,6 +289,18 @@ export const zAgentKeys = z
   )
   .refine((keys) => Object.keys(keys).length <= MAX_AGENT_KEYS.count, "has too many keys");
 
+const zWatchText = z.string().max(MAX_WATCH.text);
+export const zOtherManager = z.strictObject({
+  state: z.enum(MANAGER_STATES),
+  name: z.string().max(MAX_WATCH.name),
+  remedy: zWatchText,
+});
+const zWatchReport = z.strictObject({
+  lacks: z.array(zWatchText).max(MAX_WATCH.lacks),
+  manager: zOtherManager,
+  source: z.strictObject({ host: z.string().max(MAX_WATCH.text), port: z.number() }).nullable(),
+});
+
 export const zPoll = z.strictObject({
   protocol: z.int().min(0),
   dataservice: zName,
@@ -395,6 +408,8 @@ export const zPoll = z.strictObject({
   profile: zProfileReport.optional(),
   /** Protocol version 4. */
   config: zConfigReport.optional(),
+  /** Whether the host is ready to be managed, and who manages it now; protocol version 4. */
+  watch: zWatchReport.optional(),
 });
 
 export const zUpstream = z.strictObject({ member: zName, host: zHostAddress, port: zPort });
@@ -561,6 +576,8 @@ export const zReply = z.strictObject({
     .optional(),
   /** Asks for the server's configuration; protocol version 4. */
   profile: zProfileOrder.optional(),
+  /** The dataservice is only watched; protocol version 4. */
+  watched: z.literal(true).optional(),
   /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
   barred: z.array(zName).max(200).optional(),
   /** The hosts to nudge if the poll brought news; the other agents that can be reached; and the key that all share. */

@@ -135,8 +135,12 @@ function checkLag(state: MemberState, datasource: OwnDatasource | null, most: nu
   return yes(`${host} is a replica`);
 }
 
-function notFounded({ durable: { dataservice } }: MemberState): Verdict {
-  return no("not-founded", `${dataservice} is not bootstrapped yet`);
+/** No lease stands behind a server that is only watched, so it gets no clients. Spec: TRIAL-1 */
+function notFounded({ durable: { dataservice, host }, live: { isWatched, view } }: MemberState): Verdict {
+  if (isWatched !== true) return no("not-founded", `${dataservice} is not bootstrapped yet`);
+  const { report } = view;
+  const seen = report.state !== "running" ? report.state : report.writable ? "writable" : "read-only";
+  return no("only-watched", `Interrex only watches ${dataservice} until \`rex adopt\`; the server of ${host} is ${seen}`);
 }
 
 function yes(detail: string): Verdict {

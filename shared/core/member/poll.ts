@@ -18,6 +18,7 @@ import { missedPromises, promiseLeftMs } from "./promises.ts";
 import type { MemberState } from "./state.ts";
 import { isDataInDoubt, isUseless } from "./context.ts";
 import { isSynced } from "./sync.ts";
+import { type HostWatch, MAX_WATCH } from "../../domain/watch.ts";
 
 interface Sending extends Pick<
   Poll,
@@ -30,6 +31,7 @@ interface Sending extends Pick<
   peer: Endpoint | null;
   hostOrder?: HostOrder | undefined;
   rebuild?: Omit<RebuildReport, "hasData"> | undefined;
+  watch?: HostWatch | undefined;
 }
 
 /** The poll of a host that has only a connector: the same head, no server. */
@@ -74,7 +76,21 @@ export function pollOf(state: MemberState, sending: Sending): Poll {
     ...(sending.streamTag !== undefined && { streamTag: sending.streamTag }),
     ...(sending.profile && { profile: sending.profile }),
     ...(sending.hostOrder && { hostOrder: sending.hostOrder }),
+    ...(sending.watch && phase.kind === "observing" && { watch: watchOf(state, sending.watch) }),
   };
+}
+
+function watchOf({ live }: MemberState, { lacks, manager }: HostWatch): Poll["watch"] {
+  const { configured } = live.view.receiver;
+  return {
+    lacks: lacks.slice(0, MAX_WATCH.lacks).map(cut),
+    manager: { state: manager.state, name: manager.name.slice(0, MAX_WATCH.name), remedy: cut(manager.remedy) },
+    source: configured && { host: cut(configured.host), port: configured.port },
+  };
+}
+
+function cut(text: string): string {
+  return text.slice(0, MAX_WATCH.text);
 }
 
 function headOf(

@@ -225,6 +225,8 @@ export type MemberPhase =
   | { kind: "fencing"; releases: Epoch; cause: ReleaseCause; running: Running; restart: boolean; isGentle: boolean };
 
 export interface MemberLive {
+  /** Whether the last reply said that the dataservice is only watched; absent before the first. */
+  isWatched?: boolean;
   bootId: string;
   /** The location of this process's state, under this boot; null if unknown. */
   place: string | null;

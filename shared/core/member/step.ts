@@ -310,6 +310,7 @@ function recordDecisions(ctx: StepContext, sent: Clocks, reply: Reply): void {
   // Once the server is closed, the coordinator must hear whose promise was missing.
   const missing = ctx.phase.kind === "open" ? null : ctx.live.missing;
   ctx.live = { ...ctx.live, answered: sent, asked: null, missing, barred: reply.barred ?? [] };
+  ctx.live = { ...ctx.live, isWatched: reply.watched === true };
   remember(ctx, reply);
   recordSyncSet(ctx, reply);
   const lease = heldLease(ctx, sent, reply);

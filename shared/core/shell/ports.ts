@@ -12,6 +12,7 @@ import type {
   Task,
 } from "../member/state.ts";
 import type { ConfigPort } from "./config.ts";
+import type { HostWatch } from "../../domain/watch.ts";
 
 /** How a task, or a request for the lease firewall, ended. */
 export type Outcome = Extract<MemberEvent, { kind: "finished" }>["outcome"];
@@ -60,6 +61,7 @@ export interface ShellPorts {
     "connector" | "peer" | "hostOrder" | "coordinatorsId" | "backup" | "jobs" | "agentKeys" | "streamTag" | "profile"
   > & {
     rebuild?: Omit<RebuildReport, "hasData"> | undefined;
+    watch?: HostWatch | undefined;
   };
   /**
    * Sends a poll: with `unansweredMs` to every known coordinator, and with `isAlone` also through peers. The first reply counts;
