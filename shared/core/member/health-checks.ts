@@ -140,7 +140,10 @@ function notFounded({ durable: { dataservice, host }, live: { isWatched, view } 
   if (isWatched !== true) return no("not-founded", `${dataservice} is not bootstrapped yet`);
   const { report } = view;
   const seen = report.state !== "running" ? report.state : report.writable ? "writable" : "read-only";
-  return no("only-watched", `Interrex only watches ${dataservice} until \`rex adopt\`; the server of ${host} is ${seen}`);
+  return no(
+    "only-watched",
+    `Interrex only watches ${dataservice} until \`rex adopt\`; the server of ${host} is ${seen}`,
+  );
 }
 
 function yes(detail: string): Verdict {
