@@ -76,7 +76,7 @@ function parseCreate(call: Call): CreateRequest {
   };
 }
 
-function locationOf(call: Call): Pick<CreateRequest, "location"> {
+export function locationOf(call: Call): Pick<CreateRequest, "location"> {
   const text = optionText(call, "location");
   if (text === undefined) return {};
   const location = PLACES.find((place) => place === text.trim().toLowerCase());

@@ -1,5 +1,6 @@
 /** The commands that run as processes, loaded on demand: the console must start fast, and work without them. */
 import { existsSync } from "node:fs";
+import type { StartAgents } from "#shared/domain/coordinator-check.ts";
 import type { Diagnose } from "#shared/domain/diag.ts";
 import type { LocalRestore, LocalVerify } from "#shared/domain/recovery.ts";
 import type { Seed } from "#shared/net/seed.ts";
@@ -19,6 +20,7 @@ import {
   type Deed,
 } from "./agent-setup.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
+import { CHECK_HELP, CHECK_OPTIONS, givenFlags, runCheck } from "./coordinator-check.ts";
 import { COPY_VERBS, runCopyVerb, typedSeed } from "./coordinator-copies.ts";
 import { COORDINATOR_OPTIONS, parseCoordinator, USUAL_ADDRESS, type TypedOptions } from "./coordinator-options.ts";
 import { expectNoOperands, optionText } from "./operands.ts";
@@ -27,6 +29,7 @@ const AGENT_MODULE = "../../agent/main.ts";
 const SETUP_MODULE = "../../agent/setup/main.ts";
 const RECOVERY_MODULE = "../../agent/backup/recovery/main.ts";
 const DIAG_MODULE = "../../agent/diag/main.ts";
+const SIMULATED_MODULE = "../../agent/simulated/main.ts";
 const COORDINATOR_MODULE = "../coordinator/run.ts";
 /** Without it setup starts nothing. */
 const SYSTEMD = "/run/systemd/system";
@@ -111,14 +114,15 @@ async function arrange(deed: Deed, call: Call, session: Session): Promise<number
 export const COORDINATOR: CommandSpec = {
   ...ORDINARY,
   name: "coordinator",
-  operands: "[setup | remove | backup FILE | restore FILE [DATASERVICE] | remove-standby]",
-  summary: "run, back up or restore a coordinator",
+  operands: "[setup | remove | check | backup FILE | restore FILE [DATASERVICE] | remove-standby]",
+  summary: "run, check, back up or restore a coordinator",
   details: [
     "",
     "setup    shows the service unit that runs it from now on, under an account of its own; with --apply it is installed",
     "         and started. Its state is in /var/lib/interrex-coordinator then. With --tls, `rex` needs no flags on this host.",
     "         What you leave out stays as an earlier setup made it.",
     "remove   shows what is deleted, and deletes it with --apply: the unit, and the state with the secrets and the CA's key.",
+    "check    plays two failovers with simulated agents, and judges its latencies: `help coordinator check`.",
     "backup   writes all dataservices and the secrets of the running coordinator into FILE. - is standard output.",
     "restore  loads them into a running coordinator with the same secret. With --move the agents follow by themselves.",
     "",
@@ -126,12 +130,17 @@ export const COORDINATOR: CommandSpec = {
     "  ssh mon1 rex coordinator backup - | rex coordinator setup --standby - --apply",
   ],
   example: "rex coordinator setup --tls --apply",
-  options: COORDINATOR_OPTIONS,
+  options: [...COORDINATOR_OPTIONS, ...CHECK_OPTIONS],
   place: "command-line",
-  next: (before) => (before.length === 0 ? ["setup", "remove", ...Object.keys(COPY_VERBS)] : []),
+  next: (before) => (before.length === 0 ? ["setup", "remove", "check", ...Object.keys(COPY_VERBS)] : []),
+  partOf: (word) => (word === "check" ? CHECK_HELP : null),
   run: async (call, session) => {
+    if (call.operands[0] === "check")
+      return runCheck(call, session, () => load<StartAgents>(SIMULATED_MODULE, "startAgents"));
     const copying = runCopyVerb(call, session);
     if (copying) return copying;
+    const [misplaced] = givenFlags(call, "check");
+    if (misplaced) throw failure("usage", `${misplaced} belongs to 'coordinator check'`, "leave it out");
     if (call.operands[0] === "remove") return removeCoordinator(call, session);
     const isSetup = call.operands[0] === "setup";
     expectNoOperands({ ...call, operands: call.operands.slice(Number(isSetup)) }, COORDINATOR);

@@ -1,4 +1,5 @@
 /** Writes the events for people into the log of a self-hosted coordinator, after they are on disk. */
+import { isOfCheck } from "#shared/domain/coordinator-check.ts";
 import { logLine, type LogFormat, type LogLevel } from "#shared/domain/coordinator-log.ts";
 import { eventLine, type LoggedEvent, type StoredEvent } from "./events.ts";
 import type { Store } from "./store.ts";
@@ -82,8 +83,12 @@ export class EventPrinter {
     const { format, name } = this.#options;
     const { id, wallMs, kind, data, text, topic, isInternal } = eventLine(stored);
     if (text === undefined || isInternal === true) return [];
-    const level = levelOf(stored.event) ?? (topic === "members" ? "info" : "notice");
-    return [logLine(format, { level, wallMs, text, event: { dataservice: name() ?? "deleted", id, kind, data } })];
+    const dataservice = name() ?? "deleted";
+    // The failovers of a check must alarm nobody.
+    const level = isOfCheck(dataservice)
+      ? "info"
+      : (levelOf(stored.event) ?? (topic === "members" ? "info" : "notice"));
+    return [logLine(format, { level, wallMs, text, event: { dataservice, id, kind, data } })];
   }
 }
 

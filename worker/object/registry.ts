@@ -6,6 +6,7 @@
  * deletion can overlap, so both add the name once more afterwards if the dataservice exists.
  */
 import { DurableObject } from "cloudflare:workers";
+import { isOfCheck } from "#shared/domain/coordinator-check.ts";
 import type { Dataservices } from "#shared/protocol/api.ts";
 import { migrate, type Migration } from "./migrations.ts";
 
@@ -48,7 +49,8 @@ export class Registry extends DurableObject<unknown> {
   remove(name: string, deletion: Deletion | null): void {
     this.ctx.storage.transactionSync(() => {
       this.#sql.exec("DELETE FROM dataservices WHERE name = ?", name);
-      if (!deletion) return;
+      // Checks would push the deletions out that a standby goes by.
+      if (!deletion || isOfCheck(name)) return;
       const { deletedWallMs, by, hadPrimary } = deletion;
       const { id } = this.#sql
         .exec<{ id: number }>(
@@ -63,12 +65,14 @@ export class Registry extends DurableObject<unknown> {
     });
   }
 
-  list(): Dataservices {
+  /** The dataservices of checks are listed apart, so that metrics, backups, standbys and consoles pass them over. */
+  list(ofChecks = false): Dataservices {
     const dataservices = this.#sql
       .exec<{ name: string; createdWallMs: number }>(
         "SELECT name, created_wall_ms AS createdWallMs FROM dataservices ORDER BY name",
       )
-      .toArray();
+      .toArray()
+      .filter(({ name }) => isOfCheck(name) === ofChecks);
     const deleted = this.#sql
       .exec<{ name: string; deletedWallMs: number; by: string; hadPrimary: string | null }>(
         "SELECT name, wall_ms AS deletedWallMs, by, had_primary AS hadPrimary FROM deletions ORDER BY id DESC",

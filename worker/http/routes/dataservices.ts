@@ -28,6 +28,11 @@ const listDataservices = createRoute({
   summary: "Every dataservice, and the newest deletions",
   description: "Needs the administrator's token.",
   security: SECURITY,
+  request: {
+    query: z.object({
+      checks: z.enum(["true", "false"]).optional().describe("the temporary ones of `rex coordinator check` instead"),
+    }),
+  },
   responses: { 200: json(zDataservices, "By name"), ...refused },
 });
 
@@ -71,7 +76,9 @@ export function serveDataservices(app: OpenAPIHono<App>): void {
     return c.json(created, 201);
   });
 
-  app.openapi(listDataservices, async (c) => c.json(await registry(c).list(), 200));
+  app.openapi(listDataservices, async (c) =>
+    c.json(await registry(c).list(c.req.valid("query").checks === "true"), 200),
+  );
 
   app.openapi(showDataservice, async (c) => {
     const { s } = c.req.valid("param");

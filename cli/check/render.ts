@@ -1,0 +1,62 @@
+/** The report of `rex coordinator check`, for people. */
+import { plain } from "../render/text.ts";
+import type { Line, Verdict } from "./verdict.ts";
+
+export interface CheckReport {
+  url: string;
+  timing: string | null;
+  like: string | null;
+  verdict: Verdict;
+  lines: Line[];
+  leftovers: { name: string; isDeleted: boolean }[];
+}
+
+const HEAD = ["", "milliseconds", "count", "median", "longest", "limit", "margin", "the limit is"];
+const NUMBERS = { from: 2, to: 6 };
+
+export function renderCheck({ url, timing, like, verdict, lines, leftovers }: CheckReport): string {
+  const settings = like === null ? `timing '${timing}'` : `the settings of '${like}'`;
+  const rows = lines.flatMap(({ latency: l, ...line }) =>
+    l
+      ? [[word(line), line.what, ...[l.count, l.medianMs, l.longestMs, l.limitMs, l.marginMs].map(String), l.setting]]
+      : [],
+  );
+  const told = lines.filter((line) => line.latency === null || line.verdict !== "ok");
+  const conclusion = {
+    ok: `From this host the coordinator fits ${settings}.`,
+    warning: `From this host the coordinator fits ${settings}, with warnings.`,
+    failed: `From this host the coordinator does NOT fit ${settings}.`,
+  };
+  return [
+    `Coordinator ${url}, with simulated agents and servers`,
+    "",
+    ...(rows.length === 0 ? [] : [...table([HEAD, ...rows]), ""]),
+    ...told.map((line, index) => {
+      // Lines with one cause share their remedy.
+      const remedy =
+        line.remedy === "" || line.remedy === told[index + 1]?.remedy ? "" : `\n         -> ${line.remedy}`;
+      return `${word(line)}  ${line.what}: ${plain(line.detail)}${remedy}`;
+    }),
+    "",
+    ...leftovers.map(({ name, isDeleted }) =>
+      isDeleted
+        ? `Deleted ${name}, which an earlier check had left.`
+        : `${name} belongs to another check. If that was killed, a check deletes it after an hour.`,
+    ),
+    conclusion[verdict],
+    "",
+  ].join("\n");
+}
+
+function word({ verdict }: Pick<Line, "verdict">): string {
+  return verdict.toUpperCase().padEnd("WARNING".length);
+}
+
+function table(rows: readonly string[][]): string[] {
+  const widths = HEAD.map((_, column) => Math.max(...rows.map((row) => row[column]?.length ?? 0)));
+  const padded = (cell: string, column: number) =>
+    column >= NUMBERS.from && column <= NUMBERS.to
+      ? cell.padStart(widths[column] ?? 0)
+      : cell.padEnd(widths[column] ?? 0);
+  return rows.map((row) => row.map(padded).join("  ").trimEnd());
+}

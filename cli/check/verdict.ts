@@ -1,0 +1,219 @@
+/** Judges what a check has measured by the settings that it must fit. */
+import type { TimedPoll } from "#shared/domain/coordinator-check.ts";
+import { DEFAULT_SETTINGS, type Settings } from "#shared/domain/settings.ts";
+import { TIMING_NAMES, TIMINGS } from "#shared/domain/timing.ts";
+import { failoverLimitMs, type Played, type PlayedFailover } from "./play.ts";
+
+export type Verdict = "ok" | "warning" | "failed";
+
+export interface Latency {
+  count: number;
+  medianMs: number;
+  longestMs: number;
+  limitMs: number;
+  /** The limit less the longest. */
+  marginMs: number;
+  /** The settings from which the limit comes. */
+  setting: string;
+}
+
+export interface Line {
+  code: string;
+  what: string;
+  verdict: Verdict;
+  /** Null if it is no latency, or none could be measured. */
+  latency: Latency | null;
+  detail: string;
+  remedy: string;
+}
+
+/** A lease outlasts a lost poll, so one in so many may be late or lost. */
+const TOLERATED_ONE_IN = 20;
+/** The share of its timeout that a usual poll may take. */
+const COMFORTABLE_SHARE = 0.6;
+/** A lease firewall counts whole seconds. */
+const FIREWALL_STEP_MS = 1_000;
+const AS_ABOVE = "mend the polls first; if they fit, see the coordinator's log";
+
+export function verdictOf(lines: readonly Line[]): Verdict {
+  return (["failed", "warning"] as const).find((bad) => lines.some(({ verdict }) => verdict === bad)) ?? "ok";
+}
+
+export function judge(played: Played, settings: Settings): Line[] {
+  const answered = played.polls.filter(({ failure }) => failure === null);
+  const [first, later] = [answered.filter(({ isFirst }) => isFirst), answered.filter(({ isFirst }) => !isFirst)];
+  const renewals = later.filter(({ leaseEpoch }) => leaseEpoch !== null);
+  const { pollTimeoutMs, ttlMs, suspicionMs } = settings;
+  const slower = slowerTiming(settings, Math.max(usualMs(tookOf(later)), usualMs(tookOf(renewals))));
+  const timeout = { limitMs: pollTimeoutMs, setting: "poll_timeout_ms", remedy: slower };
+  const twice = { limitMs: 2 * pollTimeoutMs, setting: "2 x poll_timeout_ms" };
+  return [
+    ...measured("first-poll", "first poll, with connecting", tookOf(first), {
+      ...twice,
+      verdict: "warning",
+      detail: "an agent would give up its first poll on a new connection",
+      remedy: slowerTiming(settings, Math.max(0, ...tookOf(first)) / 2),
+    }),
+    ...polled("poll", "poll", tookOf(later), timeout),
+    ...polled("renewal", "poll that renews the lease", tookOf(renewals), timeout),
+    ...measured("lease-age", "age of the lease at its renewal", leaseAges(answered), {
+      limitMs: ttlMs - FIREWALL_STEP_MS,
+      setting: "ttl_ms - 1 s",
+      verdict: "failed",
+      detail: "the primary would depend on the promises of all replicas, or close its port",
+      remedy: slower,
+    }),
+    ...measured("silence", "time between an agent's replies", silences(answered), {
+      limitMs: suspicionMs,
+      setting: "suspicion_ms",
+      verdict: "warning",
+      detail: "with synchronous durability a healthy primary could be suspected",
+      remedy: slower,
+    }),
+    ...played.failovers.flatMap((failover) => failedOver(failover, settings)),
+    ...streamed(played, twice),
+    ...agentTimeout(settings, usualMs(tookOf(later))),
+    lostPolls(played.polls),
+    succession(played),
+  ];
+}
+
+type Limit = Pick<Latency, "limitMs" | "setting">;
+type Excess = Pick<Line, "verdict" | "detail" | "remedy">;
+
+const FINE: Excess = { verdict: "ok", detail: "", remedy: "" };
+
+/** No line without values. The verdict, detail and remedy are those for a value above the limit. */
+function measured(
+  code: string,
+  what: string,
+  valuesMs: number[],
+  { limitMs, setting, ...excess }: Limit & Excess,
+): Line[] {
+  if (valuesMs.length === 0) return [];
+  const [medianMs, longestMs] = [quantile(valuesMs, 0.5), quantile(valuesMs, 1)];
+  const latency = { count: valuesMs.length, medianMs, longestMs, limitMs, marginMs: limitMs - longestMs, setting };
+  return [{ code, what, latency, ...(longestMs > limitMs ? excess : FINE) }];
+}
+
+function polled(code: string, what: string, valuesMs: number[], limit: Limit & { remedy: string }): Line[] {
+  const late = valuesMs.filter((ms) => Math.ceil(ms) > limit.limitMs).length;
+  const detail = `${late} of ${valuesMs.length} took longer than an agent waits`;
+  const lines = measured(code, what, valuesMs, { ...limit, verdict: severityOf(late, valuesMs.length), detail });
+  const [line] = lines;
+  if (!line || late > 0 || quantile(valuesMs, 0.5) <= COMFORTABLE_SHARE * limit.limitMs) return lines;
+  return [{ ...line, verdict: "warning", detail: "most leave little margin", remedy: limit.remedy }];
+}
+
+function severityOf(bad: number, all: number): Verdict {
+  return bad > Math.max(1, all / TOLERATED_ONE_IN) || bad === all ? "failed" : "warning";
+}
+
+function failedOver({ fault, atMs, to }: PlayedFailover, settings: Settings): Line[] {
+  const isLost = fault === "host-lost";
+  return measured(fault, `failover after a ${isLost ? "lost host" : "killed server"}`, to ? [to.atMs - atMs] : [], {
+    limitMs: failoverLimitMs(fault, settings),
+    setting: isLost ? "ttl_ms + margin_ms + failover_ms" : "failover_ms",
+    verdict: "failed",
+    detail: "it took too long",
+    remedy: AS_ABOVE,
+  });
+}
+
+/** No agent holds a request, so this is never more than a warning. */
+function streamed({ stream, failovers: [failover] }: Played, limit: Limit): Line[] {
+  if (!stream || !failover?.to) return [];
+  const [code, what] = ["event-stream", "event on a held request"];
+  const remedy = "let proxies pass /events/stream unbuffered, and hold it for a minute; no failover depends on that";
+  if ("detail" in stream) return [{ code, what, verdict: "warning", latency: null, detail: stream.detail, remedy }];
+  const detail = "the status page shows events late";
+  return measured(code, what, [stream.atMs - failover.to.atMs], { ...limit, verdict: "warning", detail, remedy });
+}
+
+/** Agents take their timeout from agent.toml, whatever the dataservice's setting is. */
+function agentTimeout({ pollTimeoutMs }: Settings, usual: number): Line[] {
+  const defaultMs = DEFAULT_SETTINGS.pollTimeoutMs;
+  if (pollTimeoutMs <= defaultMs || usual <= COMFORTABLE_SHARE * defaultMs || usual > pollTimeoutMs) return [];
+  const detail = `polls take up to ${usual} ms, and by default an agent waits ${defaultMs} ms`;
+  const remedy = `make sure that each agent.toml has poll_timeout_ms = ${pollTimeoutMs}`;
+  return [
+    { code: "agent-timeout", what: "the agents' own timeout", verdict: "warning", latency: null, detail, remedy },
+  ];
+}
+
+function lostPolls(polls: readonly TimedPoll[]): Line {
+  const head = { code: "lost-polls", what: "lost polls", latency: null };
+  const lost = polls.flatMap(({ failure }) => failure ?? []);
+  const [last, share] = [lost.at(-1), `${lost.length} of ${polls.length}`];
+  if (!last) return { ...head, ...FINE, detail: share };
+  const verdict = severityOf(lost.length, polls.length);
+  return { ...head, verdict, detail: `${share}; the last: ${last.detail}`, remedy: last.remedy };
+}
+
+function succession({ openings, failovers, violations, missed }: Played): Line {
+  const head = { code: "succession", what: "succession", latency: null };
+  const failed = (detail: string, remedy: string): Line => ({ ...head, verdict: "failed", detail, remedy });
+  const order = openings.map(({ member, epoch }) => `${member} in epoch ${epoch}`).join(", ");
+  const isRepeated = openings.some(({ epoch }, index) => epoch <= (openings[index - 1]?.epoch ?? 0));
+  const broken = [...violations, ...(isRepeated ? [`an epoch did not grow: ${order}`] : [])];
+  if (broken.length > 0) return failed(broken.join("; "), "do not use this coordinator, and report this with its log");
+  if (missed !== null) return failed(missed, AS_ABOVE);
+  if (openings.length !== failovers.length + 1 || failovers.some(({ from, to }) => from.member === to?.member))
+    return failed(`not one successor for each fault: ${order}`, AS_ABOVE);
+  return { ...head, ...FINE, detail: `${order}; never two leases at once` };
+}
+
+/** What to type so that polls of this length fit comfortably. */
+function slowerTiming(settings: Settings, pollMs: number): string {
+  const neededMs = Math.max(settings.pollTimeoutMs + 1, pollMs / COMFORTABLE_SHARE);
+  const name = TIMING_NAMES.find(
+    (each) => TIMINGS[each].pollTimeoutMs >= neededMs && TIMINGS[each].ttlMs >= settings.ttlMs,
+  );
+  const timeoutMs = name ? TIMINGS[name].pollTimeoutMs : Math.ceil(neededMs / 500) * 500;
+  const scaled = (key: "ttlMs" | "silentMs" | "suspicionMs") =>
+    Math.max(settings[key], (TIMINGS.distant[key] * timeoutMs) / TIMINGS.distant.pollTimeoutMs);
+  const words = name
+    ? `timing ${name}`
+    : `poll_timeout_ms ${timeoutMs} ttl_ms ${scaled("ttlMs")} silent_ms ${scaled("silentMs")} suspicion_ms ${scaled("suspicionMs")}`;
+  const isRaised = timeoutMs > DEFAULT_SETTINGS.pollTimeoutMs;
+  const agents = isRaised ? `, and write poll_timeout_ms = ${timeoutMs} into each agent.toml` : "";
+  return `type \`rex set ${words}\`${agents}; or use a nearer coordinator`;
+}
+
+/** A lease counts from sending the poll that brought it, and its renewal from the reply. */
+function leaseAges(answered: readonly TimedPoll[]): number[] {
+  const grants = answered.filter(({ leaseEpoch }) => leaseEpoch !== null);
+  return pairsOf(grants, ({ leaseEpoch }) => leaseEpoch).map(([before, poll]) => endOf(poll) - before.sentMs);
+}
+
+function silences(answered: readonly TimedPoll[]): number[] {
+  return pairsOf(answered, ({ member }) => member).map(([before, poll]) => endOf(poll) - endOf(before));
+}
+
+/** Each poll with the last one before it that has the same key. */
+function pairsOf(polls: readonly TimedPoll[], keyOf: (poll: TimedPoll) => unknown): [TimedPoll, TimedPoll][] {
+  const last = new Map<unknown, TimedPoll>();
+  return polls.flatMap((poll): [TimedPoll, TimedPoll][] => {
+    const before = last.get(keyOf(poll));
+    last.set(keyOf(poll), poll);
+    return before ? [[before, poll]] : [];
+  });
+}
+
+function endOf({ sentMs, tookMs }: TimedPoll): number {
+  return sentMs + tookMs;
+}
+
+function tookOf(polls: readonly TimedPoll[]): number[] {
+  return polls.map(({ tookMs }) => tookMs);
+}
+
+/** The longest, but for the few that are tolerated. */
+function usualMs(valuesMs: readonly number[]): number {
+  return quantile(valuesMs, 1 - 1 / TOLERATED_ONE_IN);
+}
+
+/** In whole milliseconds; 0 without values. */
+function quantile(valuesMs: readonly number[], share: number): number {
+  return Math.ceil(valuesMs.toSorted((a, b) => a - b)[Math.ceil(share * valuesMs.length) - 1] ?? 0);
+}
