@@ -458,12 +458,13 @@ async function openPeerChannel(
 ): Promise<{ channel: PeerChannel | null }> {
   const host = config.peer?.host ?? config.server?.host ?? "127.0.0.1";
   const port = config.peer?.port ?? 0;
+  const reachedAt = ["0.0.0.0", "::"].includes(host) ? config.server?.host : undefined;
   const onFailure = (peer: string, error: Error) => log.debug({ peer, error: error.message }, "peer not reached");
   const book = new AddressBook(config.state_directory, (complaint) => log.warn(complaint));
   const peers: { channel: PeerChannel | null } = { channel: null };
   await openPort({
     open: async () => {
-      const options = { self: config.host, host, port, onFailure, book, ...heard };
+      const options = { self: config.host, host, port, reachedAt, onFailure, book, ...heard };
       peers.channel = await PeerChannel.open({
         ...options,
         otherKeys: () => config.rotated.peerKeys,

@@ -42,6 +42,8 @@ export interface PeerChannelOptions {
   host: string;
   /** 0 lets the system choose. */
   port: number;
+  /** Where the others reach this agent, if not at the address that it listens on. */
+  reachedAt?: string | undefined;
   /** A peer hints that something has happened. */
   onNudge: () => void;
   onFailure: (peer: string, error: Error) => void;
@@ -148,7 +150,7 @@ export class PeerChannel {
       carrier?.close();
       await server.close();
     };
-    const endpoint = { host, port: server.port };
+    const endpoint = { host: options.reachedAt ?? host, port: server.port };
     return new PeerChannel(options, { endpoint, nudged, close, learnt });
   }
 

@@ -100,6 +100,8 @@ export function unitOf(host: Host, { starter }: LocalServer): string | null {
 
 /** For settings that only a start reads. A server with sessions is left to its operator. */
 export function restartOrAsk(host: Host, server: LocalServer, isIdle: boolean): { changes: Change[]; tasks: Task[] } {
+  const restart = host.container?.restartServer;
+  if (restart) return { changes: [{ what: "restart the server", details: [], apply: restart }], tasks: [] };
   const unit = unitOf(host, server);
   if (isIdle && unit !== null) {
     const apply = async (): Promise<void> => void (await systemctl(host, "restart", unit));

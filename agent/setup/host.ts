@@ -23,6 +23,8 @@ export interface Host {
   rex: string;
   isRoot: boolean;
   hasSystemd: boolean;
+  /** In a container of `rex agent container`, which starts the agent and, before the bootstrap, the server. */
+  container?: { restartServer?: () => Promise<void> };
   /** How long setup waits for an agent or a coordinator that it has started. */
   patienceMs: number;
   run: (program: string, args: readonly string[]) => Promise<Ended>;

@@ -38,11 +38,10 @@ interface Joining {
   look: () => Promise<HostView>;
 }
 
-/** `text` holds the join line of this host. Looks at the host, and changes nothing. Spec: FOUND-11 */
-export async function planJoin(host: Host, typed: SetupOptions, text: string): Promise<Plan> {
+/** `text` holds the join line of this host. */
+export async function joiningBy(host: Host, typed: SetupOptions, text: string): Promise<Joining> {
   const { coordinator, fingerprint, dataservice, host: name, token } = lineIn(text, typed.host);
-  const configured = readConfigured(host);
-  mustBeMeant(host, { dataservice, host: name }, configured);
+  mustBeMeant(host, { dataservice, host: name }, readConfigured(host));
   const ca =
     fingerprint === null ? null : await fetchCa(typed.coordinator ?? coordinator, fingerprint).catch(unreached);
   const words = {
@@ -56,7 +55,14 @@ export async function planJoin(host: Host, typed: SetupOptions, text: string): P
     ...writeToken(host, token),
     ...(ca === null ? [] : writeFile({ path: caFile(host), content: ca, mode: 0o644 }, `write ${caFile(host)}`)),
   ];
-  const joining = { words, token, files, look: () => lookAtDataservice(host, words, { token, ca }) };
+  return { words, token, files, look: () => lookAtDataservice(host, words, { token, ca }) };
+}
+
+/** Looks at the host, and changes nothing. Spec: FOUND-11 */
+export async function planJoin(host: Host, typed: SetupOptions, text: string): Promise<Plan> {
+  const joining = await joiningBy(host, typed, text);
+  const { words, files } = joining;
+  const configured = readConfigured(host);
   const view = await joining.look();
   Object.assign(words, wordsOfLegacy(view, typed));
   // A host that has joined before only gets the new address and token.

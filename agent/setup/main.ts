@@ -1,5 +1,6 @@
 /** `rex agent setup`, `rex agent remove`, `rex coordinator setup` and `remove`: show what is to be done; `--apply` does it. */
 import { realpathSync } from "node:fs";
+import { inVolume } from "../container/volume.ts";
 import { StateFileError } from "../state/state-file.ts";
 import { indented, SetupError, taskLines, type Change, type Task } from "./changes.ts";
 import { planBackups } from "./backups.ts";
@@ -45,7 +46,10 @@ export async function serviceMain(verb: ServiceVerb, host: Host = ownHost()): Pr
 }
 
 export function removeMain(how: How & { isPurged?: boolean }, host: Host = ownHost()): Promise<number> {
-  return carryOut(host, how, () => planRemoval(host, how.isPurged));
+  return carryOut(host, how, () => {
+    if (!host.container) return planRemoval(host, how.isPurged);
+    throw new SetupError(["a container's agent ends with its container: type `rex member remove`, then remove that"]);
+  });
 }
 
 export function removeCoordinatorMain(words: CoordinatorRemoval, how: How, host: Host = ownHost()): Promise<number> {
@@ -61,8 +65,8 @@ export function setupCoordinatorMain(words: CoordinatorWords, how: How, host: Ho
 }
 
 /** A link in the path of `rex` may lead to another version later, so the unit names the program itself. */
-function ownHost(): Host {
-  return thisHost(realpathSync(process.argv[1] ?? ""));
+export function ownHost(): Host {
+  return inVolume(thisHost(realpathSync(process.argv[1] ?? "")));
 }
 
 async function carryOut(host: Host, given: How, look: () => Promise<Plan>): Promise<number> {

@@ -26,10 +26,11 @@ interface Service {
   files: OrderFiles;
   hasAgent: () => boolean;
   hasProcess: () => boolean;
+  switchMs: number;
 }
 
-/** Throws a SetupError that says what to type instead. */
-export async function serve(host: Host, verb: ServiceVerb): Promise<void> {
+/** Throws a SetupError that says what to type instead. `switchMs`: how long a stop waits for a switch. */
+export async function serve(host: Host, verb: ServiceVerb, switchMs = PATIENCE_MS.switch): Promise<void> {
   const configured = readConfigured(host);
   const [engine, directory] = [engineIn(configured), configured?.tables["server"]?.["data_directory"]];
   if (!configured || !engine) throw new SetupError([`${agentFile(host)} names no database server`]);
@@ -42,6 +43,7 @@ export async function serve(host: Host, verb: ServiceVerb): Promise<void> {
     files: new OrderFiles(stateDirectory),
     hasAgent: () => agentPid(stateDirectory) !== null,
     hasProcess: () => serverProcesses(dataDirectory).length > 0,
+    switchMs,
   });
 }
 
@@ -52,7 +54,7 @@ async function stop(service: Service): Promise<void> {
     files.give("stop");
     if (hasAgent()) {
       const isFree = () => files.isAnswered("stop");
-      await awaitAloud(host, "the coordinator, which switches away from a primary first", PATIENCE_MS.switch, isFree);
+      await awaitAloud(host, "the coordinator, which switches away from a primary first", service.switchMs, isFree);
     }
   } catch (error) {
     host.complain(`the agent cannot be told (${String(error)}): stopping without a switch\n`);

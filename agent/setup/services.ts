@@ -24,6 +24,7 @@ export async function services(
   host: Host,
   { values, found, isChanged }: { values: ConfigValues; found: FoundServer | null; isChanged: boolean },
 ): Promise<Services> {
+  if (host.container) return { changes: [], tasks: isChanged ? inContainer(values) : [] };
   const account = await routerAccount(host, values);
   const facts = { ...unitFacts(values, found), confinement: account.lines };
   const addresses = socketAddresses(values);
@@ -86,6 +87,12 @@ async function mustBeOwn(host: Host, stateDirectory: string): Promise<void> {
     `1. type \`systemctl show -p KillMode ${unit}\`. Unless it prints KillMode=process, type \`systemctl edit ${unit}\` and add the lines [Service] and KillMode=process`,
     `2. type \`systemctl disable --now ${unit}\`, then this command again`,
   ]);
+}
+
+function inContainer(values: ConfigValues): Task[] {
+  const pid = agentPid(String(values.top["state_directory"]));
+  const why = `So that the agent uses the changed file, end it in the container, which starts it again: ${effectOfRestart(values)}`;
+  return pid === null ? [] : [{ why, lines: [`bash -c 'kill ${pid}'`] }];
 }
 
 /** Without systemd, the operator's own service manager must start the agent. */

@@ -21,7 +21,7 @@ export async function startOf(
   host: Host,
   { found, values, isFounded }: { found: FoundServer | null; values: ConfigValues; isFounded: boolean },
 ): Promise<Services> {
-  if (found === null) return { changes: [], tasks: [] };
+  if (found === null || host.container) return { changes: [], tasks: [] };
   const { starter } = found.server;
   const [path, unit] = [units.TAKEOVER_PATH, units.TAKEOVER_UNIT];
   const taken = [...softwareOf(found.server).startReadOnly(host, found), ...(await takeStart(host, found))];

@@ -34,7 +34,7 @@ export function chooseValues(host: Host, { words, configured, found, addresses, 
     ...(caFile && { ca_file: caFile }),
     state_directory: kept["state_directory"] ?? host.state,
     // Programs may read the log of an agent that is there already.
-    ...(configured === null && host.hasSystemd && { log_format: "text" }),
+    ...(configured === null && (host.hasSystemd || host.container) && { log_format: "text" }),
   };
   const named = (words.address ?? configured?.tables["server"]?.["host"]) as string | undefined;
   const address = found === null ? named : (named ?? onlyAddress(addresses));
@@ -52,6 +52,10 @@ export function chooseValues(host: Host, { words, configured, found, addresses, 
   const monitoring = monitoringTable(words, before["monitoring"], tables["server"]?.["host"] ?? address);
   mustBeFree(monitoring, { before: before["monitoring"], taken, what: "monitoring" });
   if (monitoring) tables["monitoring"] = monitoring;
+  // A container has another address at each start, and is reached through published ports.
+  for (const name of host.container ? ["peer", "connector", "monitoring"] : []) {
+    if (tables[name] && !configured?.tables[name]) tables[name] = { ...tables[name], host: "0.0.0.0" };
+  }
   return { top: { ...top, ...others(kept, top) }, tables };
 }
 

@@ -12,6 +12,8 @@ import { closeSync, constants, existsSync, ftruncateSync, openSync, readFileSync
 import { join } from "node:path";
 import { runSync, startProcess } from "../os/programs.ts";
 
+type Role = "agent" | "guardian" | "container";
+
 const HELD = 75;
 const TIMEOUT_MS = 5_000;
 /** If an agent that waits for a lock is killed, its `flock` runs on for this long at most. */
@@ -35,7 +37,7 @@ const dataLocks = ((globalThis as Record<symbol, number[] | undefined>)[Symbol.f
 export class LockError extends Error {}
 
 /** Takes the lock of a state directory; false when another process holds it. Held until this process ends. */
-export function lockState(directory: string, role: "agent" | "guardian"): boolean {
+export function lockState(directory: string, role: Role): boolean {
   const file = lock(lockFile(directory, role), FOR_STATE);
   if (file !== null) leaveName(file);
   return file !== null;
@@ -78,7 +80,7 @@ export function runningAgent(directory: string): string | null {
   return status === HELD ? holderOf(directory) : null;
 }
 
-function lockFile(directory: string, role: "agent" | "guardian"): string {
+function lockFile(directory: string, role: Role): string {
   return join(directory, `${role}.lock`);
 }
 

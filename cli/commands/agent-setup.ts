@@ -14,6 +14,7 @@ export const SETUP_DETAILS = [
   "rehearse-upgrade runs pg_upgrade on a copy of the schema, to a VERSION such as 18 or the directory of its programs.",
   "        The server continues. It names what would fail, and the logical slots that would vanish.",
   "service is what the server's own unit runs for `systemctl start`, `stop` and `reload`: type those.",
+  "container is the entry point of a member's or router's image. It takes setup's options, and after -- the server's.",
   "",
   "The first setup on a host needs --join, which reads this host's line of `rex create --join`. It also arranges the",
   "replication login, rebuilds and the lease firewall, and replaces an unused server by a copy of the primary,",
@@ -200,6 +201,14 @@ export function serviceVerbOf({ operands: [word, verb = "", ...extra] }: Call): 
   if (word !== "service") return null;
   if (["start", "stop", "reload"].includes(verb) && extra.length === 0) return verb;
   throw usageFailure("'agent service' wants start, stop or reload", "agent service {start | stop | reload}");
+}
+
+/** `container [OPTIONS] -- ARGUMENTS`: setup's options for the first start, and the server's arguments. Null for other words. */
+export function containerCallOf(call: Call): { words: object; command: string[] } | null {
+  const [word, ...command] = call.operands;
+  return word === "container"
+    ? { words: parseSetup({ ...call, options: { join: "", ...call.options } }), command }
+    : null;
 }
 
 export function parseRemove(call: Call): void {

@@ -11,7 +11,8 @@ import { ENVIRONMENT, hostImage } from "../hosts/image.ts";
 const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const ENTRYPOINT = 'ENTRYPOINT ["docker-entrypoint.sh"]';
 const INSTALL = "apt-get install -y -qq --no-download";
-const UNNEEDED = "/var/cache/apt/* /var/lib/apt/lists/* /usr/share/doc /usr/share/man /usr/share/locale /usr/share/i18n";
+const UNNEEDED =
+  "/var/cache/apt/* /var/lib/apt/lists/* /usr/share/doc /usr/share/man /usr/share/locale /usr/share/i18n";
 
 const BASES = {
   debian: { steps: [], changes: [`ENV PATH=${PATH}`, 'CMD ["bash"]'] },

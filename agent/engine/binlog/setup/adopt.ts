@@ -89,7 +89,7 @@ export async function adopt(
   const write = async (): Promise<void> => {
     const content = [...HEAD, `[${dialect.program}]`, ...options.map(lineOf), ""].join("\n");
     // It may hold passwords.
-    putFile({ path, content, mode: 0o640, owner: { uid: 0, gid: account.gid } });
+    putFile({ path, content, mode: 0o640, owner: { uid: host.container ? account.uid : 0, gid: account.gid } });
     const settings = Object.fromEntries(managed.map(([name, value]) => [name, value ?? "1"]));
     const changes = [
       ...(path === place.path ? [] : place.put([`!include ${path}`], { what: "", details: [] })),

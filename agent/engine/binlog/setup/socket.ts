@@ -11,6 +11,8 @@ const HEAD = `${MARK} the lease firewall cannot close a Unix socket, so others c
 
 /** Others keep their sockets in a directory that is not the server's own, such as /tmp. */
 export function hasOwnDirectory(host: Host, { facts }: FoundServer): boolean {
+  // A container's entry point closes it at each start.
+  if (host.container) return false;
   const directory = on(host, facts.socketDirectory);
   return existsSync(directory) && statSync(directory).uid === facts.account.uid;
 }

@@ -1,0 +1,85 @@
+/** The image `postgres`, and those that are built on it. */
+import { existsSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { Readable } from "node:stream";
+import { lockFileSocket } from "../engine/postgres/host/postmaster.ts";
+import { Deadline } from "../os/deadline.ts";
+import { readIfThere, writeDurably } from "../os/files.ts";
+import { lastOutput, run, runSync } from "../os/programs.ts";
+import { putBlock } from "../setup/blocks.ts";
+import { SetupError } from "../setup/changes.ts";
+import type { Image } from "./image.ts";
+import type { Volume } from "./volume.ts";
+
+const VERSION_MS = 30_000;
+/** It may begin with crash recovery. */
+const SINGLE_USER_MS = 3_600_000;
+/** With POSTGRES_USER the image makes no such role. Without a password it cannot log in from elsewhere. */
+const ADMINISTRATOR_SQL = `DO $$ BEGIN IF to_regrole('postgres') IS NULL THEN CREATE ROLE postgres SUPERUSER LOGIN; END IF; END $$\n`;
+
+export function postgresImage(program: string, { data }: Volume, command: string[]): Image {
+  const settings = settingsIn(command);
+  const port = Number(settings.get("port") ?? process.env["PGPORT"] ?? 5432);
+  // For pg_rewind. Setup then need not write to a configuration file that is mounted read-only.
+  const args = ["-c", "wal_log_hints=on", ...command];
+  const startArgs = ["-D", data, ...args, "-p", String(port)];
+  return {
+    engine: "postgres",
+    program,
+    usualData: process.env["PGDATA"] ?? "/var/lib/postgresql/data",
+    socketDirectory: "/var/run/postgresql",
+    marks: { data: "PG_VERSION", running: "postmaster.pid" },
+    initialising: { args: ["postgres", ...args, "-c", "listen_addresses="], env: { PGDATA: data } },
+    startArgs,
+    settings: [...settings.keys()],
+    keys: { port },
+    mustBeFit: (directory) => mustBeSameVersion(program, directory),
+    beforeStart: () => {
+      const socket = lockFileSocket(data);
+      if (socket) rmSync(join(socket.socketDirectory, `.s.PGSQL.${socket.port}.lock`), { force: true });
+      rmSync(join(data, "postmaster.pid"), { force: true });
+      if (!existsSync(join(data, "PG_VERSION"))) return;
+      // The agent starts the server with the arguments of its last start.
+      writeDurably(join(data, "postmaster.opts"), `${program} ${startArgs.map((each) => `"${each}"`).join(" ")}\n`);
+    },
+    admitAgent: async () => {
+      const rules = join(data, "pg_hba.conf");
+      if (!existsSync(rules)) return;
+      if (!/^local\s+all\s+all\s+trust/m.test(readIfThere(rules) ?? "")) {
+        const block = { title: "the agent", lines: ["local all postgres peer"], place: "first" } as const;
+        for (const change of putBlock(rules, block)) await change.apply();
+      }
+      const end = await run({
+        command: () => ({ file: program, args: ["--single", ...startArgs, "-c", "exit_on_error=on", "template1"] }),
+        stdin: Readable.from([ADMINISTRATOR_SQL]),
+        workingDirectory: data,
+        deadline: new Deadline(SINGLE_USER_MS),
+      });
+      if (!end.ok) throw new SetupError([`PostgreSQL does not open ${data}: ${lastOutput(end)}`]);
+    },
+  };
+}
+
+/** `-c name=value`, `--name=value` and `-p port`. */
+export function settingsIn(command: readonly string[]): Map<string, string> {
+  const found = command.flatMap((word, at) => {
+    const [, letter, joined = ""] = /^-([cp-])(.*)$/s.exec(word) ?? [];
+    const text = joined === "" ? (command[at + 1] ?? "") : joined;
+    const [, name, value = ""] = /^([\w.-]+)=(.*)$/s.exec(letter === "p" ? `port=${text}` : text) ?? [];
+    return letter === undefined || name === undefined
+      ? []
+      : [[name.replaceAll("-", "_").toLowerCase(), value] as const];
+  });
+  return new Map(found);
+}
+
+function mustBeSameVersion(program: string, data: string | null): void {
+  const made = data === null ? undefined : readIfThere(join(data, "PG_VERSION"))?.trim();
+  if (made === undefined) return;
+  const own = /\) (\d+)/.exec(runSync({ file: program, args: ["--version"] }, { timeoutMs: VERSION_MS }).stdout)?.[1];
+  if (own === undefined || own === made) return;
+  throw new SetupError([
+    `${data} is of PostgreSQL ${made}, and this image has ${own}. Nothing was changed.`,
+    `Build the image on a base of version ${made}.`,
+  ]);
+}
