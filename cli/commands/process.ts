@@ -9,6 +9,7 @@ import { failure, usageFailure } from "../failure.ts";
 import { reportingHosts } from "../reporting-hosts.ts";
 import type { Session } from "../session.ts";
 import {
+  containerCallOf,
   deedOf,
   optionsOf,
   parseRemove,
@@ -27,6 +28,7 @@ import { expectNoOperands, optionText } from "./operands.ts";
 
 const AGENT_MODULE = "../../agent/main.ts";
 const SETUP_MODULE = "../../agent/setup/main.ts";
+const CONTAINER_MODULE = "../../agent/container/main.ts";
 const RECOVERY_MODULE = "../../agent/backup/recovery/main.ts";
 const DIAG_MODULE = "../../agent/diag/main.ts";
 const SIMULATED_MODULE = "../../agent/simulated/main.ts";
@@ -37,6 +39,7 @@ const USUAL_CONFIG = "/etc/interrex/agent.toml";
 
 type AgentMain = (argv: { config: string; check: boolean; json: boolean }) => Promise<number>;
 type SetupMain = (words: object, how: { apply: boolean; json: boolean }) => Promise<number>;
+type ContainerMain = (words: object, command: string[]) => Promise<number>;
 type RehearseMain = (words: object, json: boolean) => Promise<number>;
 type ServiceMain = (verb: string) => Promise<number>;
 type RemoveCoordinatorMain = (
@@ -84,6 +87,9 @@ export const AGENT: CommandSpec = {
   run: (call, session) => {
     const verb = serviceVerbOf(call);
     if (verb !== null) return load<ServiceMain>(SETUP_MODULE, "serviceMain").then((main) => main(verb));
+    const entry = containerCallOf(call);
+    if (entry)
+      return load<ContainerMain>(CONTAINER_MODULE, "containerMain").then((main) => main(entry.words, entry.command));
     const rehearsal = rehearsalOf(call);
     if (rehearsal)
       return load<RehearseMain>(SETUP_MODULE, "rehearseMain").then((main) => main(rehearsal, session.json));
