@@ -401,7 +401,7 @@ function beforeSending(error: unknown, cause: string): { detail: string; remedy:
   return null;
 }
 
-/** The system's error code, which `fetch` hides in a chain of causes. */
+/** The system's error code, which may be at the end of a chain of causes. */
 function causeOf(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
   if (error.cause !== undefined) return causeOf(error.cause);

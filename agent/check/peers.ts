@@ -6,6 +6,7 @@ import { AGENT_DOWN } from "#shared/domain/host-check.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
+import { getDirectly } from "#shared/net/way.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { causeOf, detailOf, UNREACHABLE } from "../coordinator/failures.ts";
 import type { EngineCheck } from "../engine/engine.ts";
@@ -48,13 +49,11 @@ async function ask(member: string, { host, port }: Endpoint): Promise<Peer> {
   const address = hostAndPort(host, port);
   const sentMs = Date.now();
   try {
-    const response = await fetch(`http://${address}/`, {
+    const response = await getDirectly(`http://${address}`, "/", {
       headers: { "user-agent": USER_AGENT.agent },
-      redirect: "manual",
       signal: AbortSignal.timeout(TIMEOUT_MS),
     });
     const clocks = { theirsMs: Date.parse(response.headers.get("date") ?? ""), oursMs: (sentMs + Date.now()) / 2 };
-    await response.body?.cancel();
     return { member, answer: well(`answers at ${address}`), clocks };
   } catch (error) {
     const inner = (error as Error | null)?.cause ?? error;

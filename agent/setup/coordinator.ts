@@ -6,7 +6,7 @@ import { dirname, join } from "node:path";
 import { hostAndPort } from "#shared/domain/names.ts";
 import { handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
-import { wayTo } from "#shared/net/way.ts";
+import { getDirectly, wayTo } from "#shared/net/way.ts";
 import { ownAddresses } from "./address.ts";
 import { deleteFile, SetupError, systemctl, textOf, unitIs, writeFile, type Change, type Task } from "./changes.ts";
 import { chooseServed, mustNotCutOff, publicUrl, type CoordinatorWords } from "./coordinator-choice.ts";
@@ -141,9 +141,7 @@ async function isHealthy({ host, port, tls }: Served): Promise<boolean> {
   try {
     // With TLS the port opens only after the Worker has answered.
     if (tls) return (await handshake(wayTo(`https://${address}`, { proxy: "none" }), signal)).chain.length > 0;
-    const answer = await fetch(`http://${address}/healthz`, { signal });
-    await answer.body?.cancel();
-    return answer.ok;
+    return (await getDirectly(`http://${address}`, "healthz", { headers: {}, signal })).ok;
   } catch {
     return false;
   }

@@ -25,6 +25,7 @@ import { USER_AGENT } from "#shared/domain/version.ts";
 import type { LogFormat } from "#shared/domain/coordinator-log.ts";
 import { AUTHORITY_FILE, type Seed } from "#shared/net/seed.ts";
 import type { TlsOptions } from "#shared/net/served.ts";
+import { getDirectly } from "#shared/net/way.ts";
 import { ServedCertificate } from "./certificate.ts";
 import { openFront, type Front } from "./front.ts";
 import { noteHttpClients } from "./http-clients.ts";
@@ -150,7 +151,7 @@ async function start(
   let url = innerUrl;
   let front: Front | undefined;
   try {
-    await mustAnswer(`${url}/healthz`);
+    await mustAnswer(url);
     front = await open?.(innerPort).catch((error: unknown) => Promise.reject(cannotListen(host, port, error)));
     if (front) {
       url = `https://${hostAndPort(host, front.port)}`;
@@ -167,16 +168,11 @@ async function start(
 }
 
 async function mustAnswer(url: string): Promise<void> {
-  let answer: Response;
-  try {
-    answer = await fetch(url, {
-      headers: { "user-agent": USER_AGENT.console },
-      signal: AbortSignal.timeout(HEALTH_MS),
-    });
-  } catch (error) {
-    throw new CannotStart(`${url} does not answer: ${String(error)}`);
-  }
-  if (!answer.ok) throw new CannotStart(`${url} answers ${answer.status}: ${await answer.text()}`);
+  const asked = { headers: { "user-agent": USER_AGENT.console }, signal: AbortSignal.timeout(HEALTH_MS) };
+  const { ok, status, text } = await getDirectly(url, "healthz", asked).catch((error: unknown) => {
+    throw new CannotStart(`${url}/healthz does not answer: ${String(error)}`);
+  });
+  if (!ok) throw new CannotStart(`${url}/healthz answers ${status}: ${text}`);
 }
 
 /** Starts workerd with its configuration and the bundle in a temporary folder: it reads both only at its start. */

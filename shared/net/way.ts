@@ -76,10 +76,12 @@ export interface Asked {
 const CONNECT_TIMEOUT_MS = 2_500;
 const WITHOUT_BODY = new Set([204, 205, 304]);
 
-/** `fetch`, which by itself takes neither a CA nor a proxy. */
+/**
+ * In place of Node's `fetch`, which takes neither a CA nor a proxy. On Node 20 that also never settles if its first connection is closed
+ * at once, and the process then ends without a word.
+ */
 export async function fetchBy(way: Way, path: string, asked: Asked): Promise<Response> {
   const url = urlOf(way, path);
-  if (way.ca === undefined && !way.proxy) return fetch(url, asked);
   const { method = "GET", headers, body, redirect, signal } = asked;
   const agent = agentFor(way, { connectMs: CONNECT_TIMEOUT_MS });
   const request = (url.protocol === "https:" ? httpsRequest : httpRequest)(url, { method, headers, signal, agent });
@@ -94,4 +96,14 @@ export async function fetchBy(way: Way, path: string, asked: Asked): Promise<Res
   const fields = Object.entries(answer.headers).map(([name, value]): [string, string] => [name, String(value)]);
   if (WITHOUT_BODY.has(status)) answer.resume();
   return new Response(WITHOUT_BODY.has(status) ? null : Readable.toWeb(answer), { status, headers: fields });
+}
+
+/** Asks a port of this host or of a peer by plain http, past any proxy, and reads the whole answer. */
+export async function getDirectly(
+  address: string,
+  path: string,
+  asked: Pick<Asked, "headers" | "signal">,
+): Promise<Pick<Response, "ok" | "status" | "headers"> & { text: string }> {
+  const response = await fetchBy(wayTo(address, { proxy: "none" }), path, { ...asked, redirect: "manual" });
+  return { ok: response.ok, status: response.status, headers: response.headers, text: await response.text() };
 }

@@ -1,5 +1,6 @@
 /** `cluster heartbeat`, `use`, `cd` and `services`, against a coordinator whose answers the test writes. */
 import { afterEach, expect, test, vi } from "vitest";
+import * as way from "#shared/net/way.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { problem } from "#shared/protocol/errors.ts";
 import { runScript } from "../../cli/run.ts";
@@ -9,11 +10,12 @@ import { promptOf } from "../../cli/shell.ts";
 import { position } from "../core/builders.ts";
 import { datasource, status } from "./statuses.ts";
 
-afterEach(() => vi.unstubAllGlobals());
+afterEach(() => vi.restoreAllMocks());
 
 async function run(script: string, answer: (path: string) => Response, token = "administrator") {
   const asked: string[] = [];
-  vi.stubGlobal("fetch", async ({ pathname }: URL) => {
+  vi.spyOn(way, "fetchBy").mockImplementation(async (to, path) => {
+    const { pathname } = way.urlOf(to, path);
     asked.push(pathname);
     return answer(pathname);
   });

@@ -1,5 +1,6 @@
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
+import * as way from "#shared/net/way.ts";
 import { renderEvent } from "../../cli/render/events.ts";
 import { logTime, statusTime } from "../../cli/render/text.ts";
 import { runWords } from "../../cli/run.ts";
@@ -104,8 +105,8 @@ describe("`events`", () => {
   ];
 
   async function printed(line: string, isTerminal: boolean): Promise<string[]> {
-    vi.stubGlobal("fetch", async () => Response.json({ events, last: 3 }));
-    onTestFinished(() => void vi.unstubAllGlobals());
+    vi.spyOn(way, "fetchBy").mockImplementation(async () => Response.json({ events, last: 3 }));
+    onTestFinished(() => void vi.restoreAllMocks());
     let said = "";
     const print = (text: string) => (said += text);
     const screen = { write: print, note: print, isTerminal } as unknown as Screen;

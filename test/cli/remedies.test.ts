@@ -15,6 +15,7 @@ import { step } from "#shared/core/cluster/step.ts";
 import { NOTHING_SAID, type Command } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
+import * as way from "#shared/net/way.ts";
 import { zOperatorCommand } from "#shared/protocol/api.ts";
 import { runWords } from "../../cli/run.ts";
 import { freshState, type Screen } from "../../cli/session.ts";
@@ -43,7 +44,7 @@ import { failing, further, killServer, live, liveUntil, say, serverOf, type Faul
 import { round, synchronous } from "../core/synchronous.ts";
 import { EAST, nameSites, setSite, WEST } from "../core/placed.ts";
 
-afterEach(() => vi.unstubAllGlobals());
+afterEach(() => vi.restoreAllMocks());
 
 /** A dataservice, what continues being wrong with it, and what its records of operations say. */
 interface Scene {
@@ -69,9 +70,9 @@ function changeHosts(cluster: Cluster, change: HostChange): ClusterStep {
 /** The request that the console makes of a line. */
 async function requestOf(cluster: Cluster, line: string): Promise<{ path: string; body: object }> {
   const sent: { path: string; body: object }[] = [];
-  vi.stubGlobal("fetch", async ({ pathname: path }: URL, { method, body }: { method: string; body: string }) => {
+  vi.spyOn(way, "fetchBy").mockImplementation(async (_, path, { method, body }) => {
     if (method === "GET") return Response.json(statusOf(cluster.state, "coordinator"));
-    sent.push({ path, body: JSON.parse(body) as object });
+    sent.push({ path, body: JSON.parse(body ?? "") as object });
     throw new Error("the test hands it on");
   });
   let said = "";
