@@ -110,7 +110,8 @@ const INTERFACES = "/sys/class/net";
  */
 export function placeOf(objects: string): string {
   const folder = [realpathSync(objects), String(statSync(objects, { bigint: true }).ino)];
-  const parts = [textOf("/etc/machine-id") || hostname(), ...folder, ...hardwareAddresses()];
+  const machine = process.env["REX_MACHINE_ID"] || textOf("/etc/machine-id") || hostname();
+  const parts = [machine, ...folder, ...hardwareAddresses()];
   return createHash("sha256").update(parts.join("\n")).digest("hex").slice(0, 32);
 }
 

@@ -4,7 +4,7 @@ import { createConnection } from "mysql2/promise";
 import { Client } from "pg";
 
 const [engine, port, host = ""] = process.argv.slice(2);
-const login = { host, port: Number(port), user: "app", password: "secret", database: "app" };
+const login = { host, port: Number(port), user: "app", password: process.env["PASSWORD"] ?? "secret", database: "app" };
 /** A connector's host that loses its power closes no connection. */
 const KEEPALIVE = { keepAlive: true, keepAliveInitialDelayMillis: 1_000 };
 
