@@ -1,6 +1,7 @@
 /** Makes an unused server a replica, by the copy that `provision` makes. */
 import { chmodSync, chownSync, mkdirSync, realpathSync, renameSync, statSync } from "node:fs";
 import { dirname } from "node:path";
+import { labelLike } from "../os/selinux.ts";
 import { pino } from "pino";
 import { copyLeftMs, copyText, type CopyProgress } from "#shared/domain/copy-progress.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
@@ -102,10 +103,12 @@ async function setAside(host: Host, found: FoundServer, unit: string | null): Pr
   else if (mainProcess !== null) signal(mainProcess, `SIG${software.stopSignal}`);
   if (!(await until({ everyMs: 100, deadline: new Deadline(STEP_MS) }, () => serverProcesses(directory).length === 0)))
     throw new SetupError([`the server of ${directory} does not stop: stop it, and empty the directory`]);
-  renameSync(directory, `${directory}.unused-${new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "")}`);
+  const unused = `${directory}.unused-${new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "")}`;
+  renameSync(directory, unused);
   mkdirSync(directory);
   chownSync(directory, uid, gid);
   chmodSync(directory, mode);
+  labelLike(directory, unused);
 }
 
 const ENDING = ["SIGINT", "SIGTERM", "SIGHUP"] as const;

@@ -7,6 +7,7 @@ import { on, type Host } from "./host.ts";
 import type { FoundServer, Starter } from "./server.ts";
 import { softwareOf } from "./software.ts";
 import { DROP_IN } from "../service/control-groups.ts";
+import { unitText } from "./unit-files.ts";
 import { serverDropIn, wantingDropIn } from "./units.ts";
 
 const DEBIANS_UNIT = "postgresql.service";
@@ -39,7 +40,11 @@ async function redirectUnit(
     `systemctl start, stop and restart of ${unit} then go through the agent, with a switch first on the primary`,
   ];
   const files = [
-    ...writeFile({ path: own, content: serverDropIn(host, softwareOf(server)), mode: 0o644 }, what, details),
+    ...writeFile(
+      { path: own, content: serverDropIn(host, softwareOf(server), unitText(host, unit)), mode: 0o644 },
+      what,
+      details,
+    ),
     ...(debians ? writeFile({ path: debians, content: wantingDropIn(unit), mode: 0o644 }, `write ${debians}`) : []),
   ];
   const freed = await letStart(host, starter, true);

@@ -146,8 +146,18 @@ export function shutdownUnit(host: Host, facts: UnitFacts): string {
   ]);
 }
 
-/** The drop-in with which the server's own service asks the agent, and no longer starts the server itself. */
-export function serverDropIn(host: Host, { title, canReload }: Pick<Software, "title" | "canReload">): string {
+/**
+ * Red Hat's scripts around MariaDB and MySQL assume that the unit has started the server. One waits a minute for the end of a server
+ * that the agent has left running, and then fails the unit. Debian's script after a start stays: it upgrades the system tables.
+ */
+const RED_HATS_SCRIPTS = /^(Exec(?:Start|Stop)Post=)[-+!]*\/usr\/libexec\/(?:mysql|mariadb)-/gm;
+
+/** The drop-in with which the server's own service, whose text is `unit`, asks the agent, and no longer starts the server itself. */
+export function serverDropIn(
+  host: Host,
+  { title, canReload }: Pick<Software, "title" | "canReload">,
+  unit = "",
+): string {
   const note = canReload ? "; pg_lsclusters says recovery on the primary too" : "";
   const verbs = [["Start", "start"], ["Stop", "stop"], ...(canReload ? [["Reload", "reload"]] : [])];
   return text([
@@ -166,6 +176,7 @@ export function serverDropIn(host: Host, { title, canReload }: Pick<Software, "t
     "# The socket of a server that the agent has started may be there.",
     "RuntimeDirectoryPreserve=yes",
     "ExecStartPre=",
+    ...new Set([...unit.matchAll(RED_HATS_SCRIPTS)].map(([, key = ""]) => key)),
     ...verbs.flatMap(([key, verb = ""]) => [`Exec${key}=`, `Exec${key}=+${serviceLine(host, verb)}`]),
     "# The start lasts while the server's crash recovery makes progress.",
     "TimeoutStartSec=infinity",

@@ -28,6 +28,7 @@ import { type Program, startServer } from "../server/start.ts";
 import { putTablesAside, tablesOf } from "./linked-tables.ts";
 import { filesOutside, LogOutside } from "./outside.ts";
 import { emptiedTables, emptiedText, TABLES_TIMEOUT_MS, whyUnreadable } from "./tables.ts";
+import { labelLike } from "../../../os/selinux.ts";
 import { repeat } from "../../../os/wait.ts";
 
 export const FAILED = "clone-failed";
@@ -228,11 +229,12 @@ async function removeCopy(fresh: string): Promise<void> {
   for (const path of [tablesOf(fresh), fresh]) await rm(path, { recursive: true, force: true, maxRetries: 5 });
 }
 
-/** Makes an empty directory with the owner and mode of another. */
+/** Makes an empty directory with the owner, mode and label of another. */
 function makeLike(path: string, model: string): void {
   const { uid, gid, mode } = statSync(model);
   mkdirSync(path, { mode: mode & 0o777 });
   if (process.getuid?.() === 0) chownSync(path, uid, gid);
+  labelLike(path, model);
 }
 
 export async function stop({ stopServer, deadline }: Rebuilding): Promise<void> {

@@ -14,6 +14,7 @@ import {
 } from "node:fs";
 import { copyFile, constants, mkdir, open, rename } from "node:fs/promises";
 import { dirname, join, relative, resolve } from "node:path";
+import { labelLike } from "../../../os/selinux.ts";
 import { syncDirectory } from "../../../os/files.ts";
 import { settingsFiles } from "../files/setting-files.ts";
 
@@ -133,9 +134,10 @@ function replaceLink(target: string, path: string): void {
   symlinkSync(target, path);
 }
 
-/** Gives a directory the owner and the mode of another. */
+/** Gives a directory the owner, the mode and the label of another. */
 export function likeDirectory(directory: string, model: string): void {
   const { uid, gid, mode } = statSync(model);
   if (process.getuid?.() === 0) lchownSync(directory, uid, gid);
   chmodSync(directory, mode & 0o777);
+  labelLike(directory, model);
 }
