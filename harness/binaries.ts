@@ -5,7 +5,8 @@
 import { execFileSync } from "node:child_process";
 import { accessSync, constants, existsSync, readdirSync, realpathSync } from "node:fs";
 import { delimiter, isAbsolute, join } from "node:path";
-import { isKnown, NEWEST_MAJOR, OLDEST_MAJOR } from "../agent/engine/postgres/server/version.ts";
+import { OLDEST_MAJOR } from "../agent/engine/postgres/server/version.ts";
+import { isTried } from "../agent/engine/versions.ts";
 import { isTraversable } from "./fetch/cache.mjs";
 
 /** Names the `bin` directory of an installed PostgreSQL, to run that one. */
@@ -42,7 +43,7 @@ export function findPostgres(environment: NodeJS.ProcessEnv = process.env): Inst
   const [newest] = allPostgres(environment);
   if (newest) return newest;
   throw new NotInstalled(
-    `no PostgreSQL ${OLDEST_MAJOR} to ${NEWEST_MAJOR} is installed: install one (on Debian and Ubuntu \`sudo apt-get install postgresql\`), or name the bin directory of one in ${BIN_VARIABLE}`,
+    `no PostgreSQL of a tried version is installed: install one (on Debian and Ubuntu \`sudo apt-get install postgresql\`), or name the bin directory of one in ${BIN_VARIABLE}`,
   );
 }
 
@@ -59,7 +60,8 @@ export function allPostgres(environment: NodeJS.ProcessEnv = process.env): Insta
     if (missingIn(binDirectory).length > 0) continue;
     const version = versionOf(join(binDirectory, "postgres"));
     const major = Number.parseInt(version ?? "", 10);
-    if (version !== null && isKnown(major) && !found.has(major)) found.set(major, { binDirectory, version, major });
+    if (version !== null && isTried("postgres", String(major)) && !found.has(major))
+      found.set(major, { binDirectory, version, major });
   }
   return [...found.values()].toSorted((a, b) => b.major - a.major);
 }
@@ -75,7 +77,7 @@ export function namedPostgres(environment: NodeJS.ProcessEnv = process.env): Ins
   const version = versionOf(join(binDirectory, "postgres"));
   if (version === null) throw refuse("its postgres does not run, or tells no version: name another");
   const major = Number.parseInt(version, 10);
-  if (!isKnown(major)) throw refuse(`it is version ${version}: use one of ${OLDEST_MAJOR} to ${NEWEST_MAJOR}`);
+  if (major < OLDEST_MAJOR) throw refuse(`it is version ${version}: use ${OLDEST_MAJOR} or newer`);
   if (process.getuid?.() === 0 && !isTraversable(realpathSync(binDirectory))) {
     throw refuse("other accounts, which the servers run as, cannot enter it: name another");
   }

@@ -11,6 +11,9 @@ const CACHED =
 
 const LISTS = "var/lib/apt/lists";
 
+/** Its name in the cache. */
+export const IMAGE = "hosts-trixie-3";
+
 export const ENVIRONMENT = {
   PATH: "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin",
   HOME: "/root",
@@ -21,7 +24,7 @@ export const ENVIRONMENT = {
 /** Returns its directory. The first call takes minutes, and 1 GB. */
 export function hostImage(): string {
   return join(
-    fetchOnce("hosts-trixie-3", (directory: string) => makeImage(join(directory, "root"))),
+    fetchOnce(IMAGE, (directory: string) => makeImage(join(directory, "root"))),
     "root",
   );
 }
@@ -63,7 +66,7 @@ function keepOwnPackages(root: string): void {
 }
 
 /** The mirror that this machine's apt uses; none leaves the choice to debootstrap. */
-function mirror(): string[] {
+export function mirror(): string[] {
   const words = ["indextargets", "--format", "$(REPO_URI)", "Label: Debian"];
   return execFileSync("apt-get", words, { encoding: "utf8", timeout: 30_000 }).split("\n").filter(Boolean).slice(0, 1);
 }

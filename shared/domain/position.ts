@@ -53,7 +53,12 @@ export function lsnBytes(lsn: Lsn): bigint {
   return (BigInt(`0x${match[1]}`) << 32n) | BigInt(`0x${match[2]}`);
 }
 
-/** The LSN of a byte number, as the server prints it. */
+/** Without the zeros that PostgreSQL prints from 19 on, `0/03000060`: equal places must have equal texts. Throws as `lsnBytes` does. */
+export function plainLsn(printed: string): Lsn {
+  return lsnOf(lsnBytes(printed));
+}
+
+/** The LSN of a byte number. */
 export function lsnOf(bytes: bigint): Lsn {
   const hex = (half: bigint) => half.toString(16).toUpperCase();
   return `${hex(bytes >> 32n)}/${hex(bytes & 0xffff_ffffn)}`;

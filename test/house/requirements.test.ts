@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { withCode } from "#shared/protocol/released-checks.ts";
 import { HOST_REQUIREMENTS } from "../../agent/check/check.ts";
-import { ANSWERS, EMPTY, FIRST, type OwnChecks, RUNNING } from "../../agent/engine/binlog/check.ts";
+import { ANSWERS, EMPTY, FIRST, type OwnChecks, PROGRAM, RUNNING } from "../../agent/engine/binlog/check.ts";
 import { limitRows } from "../../agent/engine/binlog/limits.ts";
 import { BACKUP_PROGRAM } from "../../agent/engine/mariadb/backup-driver.ts";
 import { MARIADB_CHECKS } from "../../agent/engine/mariadb/check.ts";
@@ -27,7 +27,7 @@ function checked(engine: "mariadb" | "mysql", { empty, running }: OwnChecks): Re
   return {
     "The running server": [ANSWERS, ...FIRST, ...running, ...RUNNING],
     "Its variables": limitRows(engine),
-    "A host without data": [EMPTY, ...empty],
+    "A host without data": [EMPTY, PROGRAM, ...empty],
   };
 }
 

@@ -2,14 +2,17 @@
  * Which version requests name, which PostgreSQL the demo and the live tests run on, and that a run on other versions leaves
  * nothing out of its report.
  */
-import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { ENGINES } from "#shared/domain/engines.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import packageJson from "../../package.json" with { type: "json" };
-import { majorOfCluster, mustBeKnown } from "../../agent/engine/postgres/server/version.ts";
+import { majorOfCluster, mustBeSupported } from "../../agent/engine/postgres/server/version.ts";
+import { TRIED } from "../../agent/engine/versions.ts";
 import { allPostgres, BIN_VARIABLE, findPostgres, namedPostgres } from "../../harness/binaries.ts";
+import { BINLOG_VERSIONS } from "../versions/binlog.ts";
 import {
   outcomeOfFile,
   outcomeOfNoServer,
@@ -17,6 +20,7 @@ import {
   outcomeOfServer,
   renderOutcomes,
 } from "../versions/outcome.ts";
+import { ON_PRERELEASE } from "../versions/packages.ts";
 
 const PROGRAMS = ["initdb", "postgres", "pg_basebackup", "pg_rewind"];
 
@@ -46,6 +50,20 @@ test("requests name the version of the package", () => {
   expect(new Set(agents)).toEqual(new Set([packageJson.version]));
 });
 
+test("the manual has the list of tried versions; `npm run docs` rewrites it", async () => {
+  const page = new URL("../../docs/reference/versions.md", import.meta.url).pathname;
+  const rows = TRIED.map(({ engine, series, release, from, suites, isPrerelease }) => {
+    const files = isPrerelease
+      ? ON_PRERELEASE
+      : BINLOG_VERSIONS.find(({ name }) => name === `${engine}-${series}`)?.files;
+    const some = files?.map((file) => `\`${file}\``).join(", ") ?? "the engine's tests and a failover";
+    const ran = suites.map((suite) => `\`${suite}\`${suite === "test:versions" ? ` (${some})` : ""}`).join(", ");
+    return `| ${ENGINES[engine].title} ${series}${isPrerelease ? ", which still warns" : ""} | ${release}, ${from} | ${ran} |\n`;
+  });
+  const table = `| server | release | run by |\n|---|---|---|\n${rows.join("")}`;
+  await expect(readFileSync(page, "utf8").replace(/^\| server \|.*\n(?:\|.*\n)*/m, table)).toMatchFileSnapshot(page);
+});
+
 describe("the PostgreSQL that the environment names", () => {
   test("is the only one that runs", () => {
     expect([named(undefined), named("")]).toEqual([null, null]);
@@ -69,8 +87,7 @@ describe("the PostgreSQL that the environment names", () => {
       "no initdb, no postgres, no pg_basebackup, no pg_rewind there",
     ],
     ["one without initdb", () => binaries("17.1", PROGRAMS.slice(1)), "no initdb there"],
-    ["a version too old", () => binaries("12.22"), "use one of 13 to 18"],
-    ["a version too new", () => binaries("19beta1"), "use one of 13 to 18"],
+    ["a version too old", () => binaries("12.22"), "use 13 or newer"],
     ["programs that say no version", () => binaries(""), "tells no version"],
   ])("is refused with a remedy: %s", (_, path, remedy) => {
     const value = path();
@@ -80,7 +97,7 @@ describe("the PostgreSQL that the environment names", () => {
 });
 
 describe("where the environment names none", () => {
-  test("the newest runs that the engine knows, wherever PATH has it", () => {
+  test("the newest tried one runs, wherever PATH has it", () => {
     const versions = ["19beta1", "18.6", "17.10"];
     const path = versions.map((version) => binaries(version, PROGRAMS, join(directory, version)));
     const { binDirectory, major } = findPostgres({ PATH: ["relative", ...path].join(":") });
@@ -90,21 +107,24 @@ describe("where the environment names none", () => {
 
 // Spec: FOUND-7
 describe("a data directory", () => {
-  test.each(["12", "19"])("of version %s is not touched", (version) => {
+  test.each([
+    ["12", "needs a restart"],
+    ["25", "pg_controldata"],
+  ])("of version %s is not touched, and the refusal says: %s", (version, reason) => {
     writeFileSync(join(directory, "PG_VERSION"), `${version}\n`);
-    const code = "unsupported-version";
-    expect(() => mustBeKnown(directory)).toThrow(expect.objectContaining({ code }) as Error);
+    const refusal = { code: "unsupported-version", message: expect.stringContaining(reason) };
+    expect(() => mustBeSupported(directory)).toThrow(expect.objectContaining(refusal) as Error);
   });
 
   test.each(["13", "18"])("of version %s is", (version) => {
     writeFileSync(join(directory, "PG_VERSION"), `${version}\n`);
     expect(majorOfCluster(directory)).toBe(Number(version));
-    expect(() => mustBeKnown(directory)).not.toThrow();
+    expect(() => mustBeSupported(directory)).not.toThrow();
   });
 
   test("that does not say its version is left to the server to judge", () => {
     expect(majorOfCluster(directory)).toBeNull();
-    expect(() => mustBeKnown(directory)).not.toThrow();
+    expect(() => mustBeSupported(directory)).not.toThrow();
   });
 });
 

@@ -1,8 +1,9 @@
 /** The other versions of MariaDB and MySQL, and the tests that run on each. */
 import { execFileSync } from "node:child_process";
 import { join } from "node:path";
+import { TRIED, type Tried } from "../../agent/engine/versions.ts";
 import { MYSQL_VARIABLE, mariadbDirectory, mysqlDirectory } from "../../harness/binaries.ts";
-import { mysqlOfVersion, withMariadbOfDebian13 } from "../../harness/versions.ts";
+import { mysqlOfUnstable, mysqlOfVersion, withMariadbOfDebian13 } from "../../harness/versions.ts";
 
 export interface BinlogVersion {
   /** As it is typed, and as its column is headed. */
@@ -13,20 +14,28 @@ export interface BinlogVersion {
   files: string[];
 }
 
-export const BINLOG_VERSIONS: BinlogVersion[] = [
-  {
-    name: "mariadb-11.8",
-    provide: withMariadbOfDebian13,
-    files: ["contract/mariadb", "mariadb/cluster", "mariadb/sync", "versions/mariadb-11"],
-  },
-  {
-    name: "mysql-8.0",
-    provide: () => ({ [MYSQL_VARIABLE]: mysqlOfVersion("8.0") }),
-    files: ["contract/mysql", "mysql/cluster", "mysql/sync"],
-  },
-  { name: "mysql-8.4", provide: () => ({}), files: ["versions/mysql-upgrade"] },
-  { name: "mysql-9", provide: () => ({ [MYSQL_VARIABLE]: mysqlOfVersion("9") }), files: ["contract/mysql"] },
-];
+const ON_MYSQL = ["contract/mysql", "mysql/cluster", "mysql/sync"];
+
+/** By their names. The others of an engine get its contract. */
+const FILES: Readonly<Record<string, string[]>> = {
+  "mariadb-11.8": ["contract/mariadb", "mariadb/cluster", "mariadb/sync", "versions/mariadb-11"],
+  "mysql-8.0": ON_MYSQL,
+  "mysql-8.4": ["versions/mysql-upgrade"],
+  "mysql-9.7": ON_MYSQL,
+};
+
+export const BINLOG_VERSIONS: BinlogVersion[] = TRIED.filter(
+  ({ engine, suites }) => engine !== "postgres" && suites.includes("test:versions"),
+).map((tried) => {
+  const name = `${tried.engine}-${tried.series}`;
+  return { name, provide: () => provide(tried), files: FILES[name] ?? [`contract/${tried.engine}`] };
+});
+
+function provide({ series, from, suites }: Tried): Record<string, string> {
+  if (suites.includes("test:all")) return {};
+  if (from === "Debian 13") return withMariadbOfDebian13();
+  return { [MYSQL_VARIABLE]: from === "conda-forge" ? mysqlOfVersion(series) : mysqlOfUnstable(series) };
+}
 
 /** As the server that the tests will run reports it. */
 export function versionOf({ name }: BinlogVersion, environment: NodeJS.ProcessEnv): string {

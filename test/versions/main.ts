@@ -11,7 +11,7 @@ import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { BIN_VARIABLE, findPostgres } from "../../harness/binaries.ts";
 import { BINLOG_VERSIONS, type BinlogVersion, versionOf } from "./binlog.ts";
-import { binDirectoryOf, MAJORS } from "./packages.ts";
+import { binDirectoryOf, isPrerelease, MAJORS, ON_PRERELEASE } from "./packages.ts";
 import {
   outcomeOfFile,
   outcomeOfNoServer,
@@ -25,8 +25,7 @@ import {
 
 const ROOT = dirname(dirname(dirname(fileURLToPath(import.meta.url))));
 const NODE = process.execPath;
-/** Ignored by git. */
-const FILES = [
+const ON_RELEASES = [
   "postgres/engine",
   "postgres/engine-files",
   "postgres/engine-switch",
@@ -64,7 +63,8 @@ const FILES = [
   "firewall/failover",
   "stories/automatic",
   "stories/switch",
-].map((name) => `test/live/${name}.test.ts`);
+].map(pathOf);
+const FILES = [...new Set([...ON_RELEASES, ...ON_PRERELEASE.map(pathOf)])];
 const SCENARIO = "kill-primary";
 const FILE_TIMEOUT_MS = 1_800_000;
 const SCENARIO_TIMEOUT_MS = 300_000;
@@ -90,10 +90,19 @@ process.exitCode = tables.flat().some(({ failed }) => failed.length > 0) ? 1 : 0
 function tryAll(major: number, environment: NodeJS.ProcessEnv): void {
   for (const name of names.filter(isOfPostgres)) {
     const file = FILES.find((path) => nameOf(path) === name);
+    if (file && !runsOn(major, file)) continue;
     const outcome = file ? testFile(major, file, environment) : playScenario(major, environment);
     process.stderr.write(`  ${name}: ${outcome.told}\n`);
     outcomes.push(outcome);
   }
+}
+
+function runsOn(major: number, file: string): boolean {
+  return isPrerelease(major) ? ON_PRERELEASE.map(pathOf).includes(file) : ON_RELEASES.includes(file);
+}
+
+function pathOf(name: string): string {
+  return `test/live/${name}.test.ts`;
 }
 
 function tryBinlog(version: BinlogVersion): Outcome[] {
@@ -109,7 +118,7 @@ function tryBinlog(version: BinlogVersion): Outcome[] {
 }
 
 function filesOf({ files }: BinlogVersion): string[] {
-  return files.map((name) => `test/live/${name}.test.ts`);
+  return files.map(pathOf);
 }
 
 function nameOf(file: string): string {

@@ -1,25 +1,33 @@
-/** Where the servers of each version come from: what is installed with all its programs, else conda-forge's. */
+/** Where the servers of each version come from: what is installed with all its programs, else what the list of tried versions names. */
 import { join } from "node:path";
+import { TRIED } from "../../agent/engine/versions.ts";
 import { allPostgres } from "../../harness/binaries.ts";
 import { fromConda } from "../../harness/fetch/conda.mjs";
+import { postgresOfUnstable } from "../../harness/versions.ts";
 
-/** Exact, so that two runs are of the same servers. */
-const PACKAGES = new Map([
-  [13, "13.23"],
-  [14, "14.23"],
-  [15, "15.18"],
-  [16, "16.14"],
-  [17, "17.10"],
-  [18, "18.6"],
-]);
+const VERSIONS = TRIED.filter(({ engine }) => engine === "postgres");
 
-export const MAJORS = [...PACKAGES.keys()];
+export const MAJORS = VERSIONS.map(({ series }) => Number(series));
+
+/** The other files compare with texts and defaults of released versions. Paths under test/live/, without their ending. */
+export const ON_PRERELEASE = [
+  "contract/postgres",
+  "postgres/check",
+  "postgres/dead-wal",
+  "postgres/engine-switch",
+  "postgres/tail",
+];
+
+export function isPrerelease(major: number): boolean {
+  return VERSIONS.some((each) => each.series === String(major) && each.isPrerelease);
+}
 
 /** The `bin` directory of a version's server; fetched when there is none yet. Throws when it cannot be had. */
 export function binDirectoryOf(major: number): string {
   const installed = allPostgres().find((each) => each.major === major);
   if (installed) return installed.binDirectory;
-  const version = PACKAGES.get(major);
-  if (version === undefined) throw new Error(`version ${major}: there is none of ${MAJORS.join(", ")}`);
-  return join(fromConda(`postgresql=${version}`), "bin");
+  const tried = VERSIONS.find(({ series }) => series === String(major));
+  if (tried === undefined) throw new Error(`version ${major}: there is none of ${MAJORS.join(", ")}`);
+  if (tried.from === "Debian experimental") return postgresOfUnstable(tried.series);
+  return join(fromConda(`postgresql=${tried.release}`), "bin");
 }

@@ -1,6 +1,8 @@
 /** The server's part of `rex agent --check`, as far as MariaDB and MySQL share it. Changes nothing. */
+import { join } from "node:path";
 import { NO_DATA, UNANSWERED } from "#shared/domain/host-check.ts";
 import { Deadline } from "../../os/deadline.ts";
+import { outputOf } from "../../os/programs.ts";
 import type { EngineCheck } from "../engine.ts";
 import { failing, judge, lineOf, messageOf, type Requirement, type Verdict, warning, well } from "../requirements.ts";
 import type { Ask } from "./conditions/table.ts";
@@ -9,7 +11,7 @@ import { codeOf, type Row, ServerConnection, textOf } from "./connection/connect
 import { optionsOf } from "./connection/option-file.ts";
 import { tlsIn } from "./connection/tls.ts";
 import type { CheckTargets, Dialect } from "./dialect.ts";
-import { ANSWER_MS, limitChecks } from "./limits.ts";
+import { ANSWER_MS, askLimits } from "./limits.ts";
 import type { BinlogOptions } from "./options.ts";
 import { DATA_FILES } from "./rebuild/outside.ts";
 import { emptiedTables, MAY_BE_EMPTY, named } from "./rebuild/tables.ts";
@@ -18,6 +20,7 @@ import { replicaStatus } from "./replication/status.ts";
 import { linesOfReplica } from "./replication/tls-clause.ts";
 import { readDefaults } from "./server/defaults.ts";
 import { isWithoutTables } from "./server/metadata.ts";
+import { judgeServer, judgeVersion, type Needs, type Variables } from "./support.ts";
 
 /** With many tables the server takes long to say what they are like, and the whole check must not time out for that. */
 const TABLES_MS = 4_000;
@@ -29,7 +32,7 @@ const MAX_NAMED = 5;
 
 /** What an engine requires in its own way. */
 export interface OwnChecks {
-  version: (version: string) => Verdict;
+  needs: Needs;
   /** The rights that the agent uses. */
   rights: readonly string[];
   /** The rights that the account of replicas needs for a copy, beside `REPLICATION SLAVE`. */
@@ -66,20 +69,25 @@ export const ANSWERS = {
 } as const;
 
 /** The other queries need these. */
-export const FIRST: readonly Requirement<Pick<Checked, "ask" | "own" | "version">>[] = [
-  { code: "version", must: "Interrex was tried with this version.", judge: ({ own, version }) => own.version(version) },
-  {
-    code: "rights-of-the-agent",
-    line: "rights of the agent",
-    must: "`server.user` has the privileges that the agent uses.",
-    setup: "stops",
-    judge: async ({ ask, own }) => {
-      const missing = await lacking(ask, own.rights);
-      if (missing.length === 0) return well("all that it needs");
-      return failing(`it lacks ${missing.join(", ")}`, await grant(ask, missing));
+export const FIRST: readonly Requirement<Pick<Checked, "ask" | "own" | "version"> & { variables: Variables | null }>[] =
+  [
+    {
+      code: "version",
+      must: "The server has the variables and statements that the agent uses, and belongs to no other kind of cluster. An untried version warns.",
+      judge: (server) => judgeServer(server.own.needs, server),
     },
-  },
-];
+    {
+      code: "rights-of-the-agent",
+      line: "rights of the agent",
+      must: "`server.user` has the privileges that the agent uses.",
+      setup: "stops",
+      judge: async ({ ask, own }) => {
+        const missing = await lacking(ask, own.rights);
+        if (missing.length === 0) return well("all that it needs");
+        return failing(`it lacks ${missing.join(", ")}`, await grant(ask, missing));
+      },
+    },
+  ];
 
 export const EMPTY: Requirement<Files> = {
   code: "data-directory",
@@ -91,6 +99,18 @@ export const EMPTY: Requirement<Files> = {
       `${dataDirectory} is empty, and is filled by a copy of another member`,
       `when the agent runs: rex datasource ${applicationName} provision`,
     ),
+};
+
+/** A host without data has no server to ask. */
+export const PROGRAM: Requirement<{ options: BinlogOptions; own: OwnChecks; program: string }> = {
+  code: "version",
+  must: "The server's program is not too old. An untried version warns.",
+  async judge({ options, own, program }) {
+    const command = { file: join(options.binDirectory, program), args: ["--no-defaults", "--version"] };
+    const said = await outputOf(command, { timeoutMs: ANSWER_MS, cwd: "/" });
+    const verdict = judgeVersion(own.needs, /Ver (\S+)/.exec(said)?.[1] ?? said.trim(), said);
+    return verdict.level === "ok" ? [] : verdict;
+  },
 };
 
 export const WILL_LOG = {
@@ -144,15 +164,17 @@ export async function checkServer(
   { dialect, own }: { dialect: Dialect; own: OwnChecks },
 ): Promise<EngineCheck[]> {
   const read = () => readDefaults(options, new Deadline(ANSWER_MS), dialect.program.name);
-  if (isWithoutTables(options.dataDirectory))
-    return judge([EMPTY, ...own.empty, DATA_FILES], { options, defaults: await read() }, failing);
-  const limits = await limitChecks(targets);
+  if (isWithoutTables(options.dataDirectory)) {
+    const files = { options, own, program: dialect.program.name, defaults: await read() };
+    return judge<typeof files>([EMPTY, PROGRAM, ...own.empty, DATA_FILES], files, failing);
+  }
+  const { limits, variables } = await askLimits(targets);
   const connection = new ServerConnection(targets.own);
   const ask = (sql: string, ms = ANSWER_MS) => connection.ask(sql, ms);
   let first: EngineCheck[] = [];
   try {
     const version = textOf((await connection.askOne("SELECT @@version AS value", ANSWER_MS))["value"]);
-    first = await judge(FIRST, { ask, own, version }, failing);
+    first = await judge(FIRST, { ask, own, version, variables }, failing);
     const [defaults, replica] = [await read(), await replicaStatus(ask)];
     const server = { ask, engine: dialect.engine, own, options, targets, version, defaults, replica };
     const lines = [...first, ...limits];

@@ -1,7 +1,7 @@
 /** The variables that the agent does not watch, as lines of `rex agent --check`. */
 import type { EngineCheck } from "../engine.ts";
 import { judge, limitRow, type Requirement } from "../requirements.ts";
-import { codeOf, type ConnectionTarget, withConnection } from "./connection/connection.ts";
+import { codeOf, type ConnectionTarget, textOf, withConnection } from "./connection/connection.ts";
 import { type BinlogEngine, settingsOf } from "./settings.ts";
 
 export const ANSWER_MS = 3_000;
@@ -20,15 +20,26 @@ export function limitRows(engine: BinlogEngine): Requirement<{ settings: Record<
   });
 }
 
+type Targets = Record<"own" | "replicator", ConnectionTarget>;
+
 /** Empty where the server does not answer, which another check reports. */
-export async function limitChecks(targets: Record<"own" | "replicator", ConnectionTarget>): Promise<EngineCheck[]> {
+export async function limitChecks(targets: Targets): Promise<EngineCheck[]> {
+  return (await askLimits(targets)).limits;
+}
+
+/** The same, with the variables that were judged. */
+export async function askLimits(
+  targets: Targets,
+): Promise<{ limits: EngineCheck[]; variables: Record<string, string> | null }> {
   try {
     const rows = await withConnection(targets.own, (own) => own.ask("SHOW GLOBAL VARIABLES", ANSWER_MS));
-    const settings = Object.fromEntries(rows.map((row) => [String(row["Variable_name"]), String(row["Value"])]));
+    const variables = Object.fromEntries(rows.map((row) => [String(row["Variable_name"]), textOf(row["Value"])]));
+    const settings = { ...variables };
     if (targets.replicator.tls?.()) delete settings["require_secure_transport"];
-    return await judge(limitRows("persisted_globals_load" in settings ? "mysql" : "mariadb"), { settings });
+    const limits = await judge(limitRows("persisted_globals_load" in settings ? "mysql" : "mariadb"), { settings });
+    return { limits, variables };
   } catch (error) {
-    if (codeOf(error) !== WRONG_COMPRESSION) return [];
-    return await judge(limitRows("mysql"), { settings: { protocol_compression_algorithms: "zlib or zstd" } });
+    const settings = codeOf(error) === WRONG_COMPRESSION ? { protocol_compression_algorithms: "zlib or zstd" } : {};
+    return { limits: await judge(limitRows("mysql"), { settings }), variables: null };
   }
 }

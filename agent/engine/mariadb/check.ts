@@ -8,11 +8,8 @@ import { relayLogOf } from "../binlog/replication/status.ts";
 import { logsNothing, startsReadOnly } from "../binlog/server/defaults.ts";
 import { checkWriters } from "./accounts.ts";
 import { COPIES } from "./copy-source.ts";
+import { MARIADB_NEEDS } from "./needs.ts";
 import { namesRelayLog } from "./start.ts";
-
-const TRIED = /^(?:10\.11|11\.8)\./;
-/** Before these versions a replica could lose what it had acknowledged. */
-const TOO_OLD = /^(?:[0-9]\.|10\.[0-9]\.|10\.10\.)/;
 
 /** The rights that the agent uses. */
 const RIGHTS = [
@@ -41,7 +38,7 @@ export const SERVICE_TABLE_SQL: readonly string[] = [
 ];
 
 export const MARIADB_CHECKS: OwnChecks = {
-  version: checkVersion,
+  needs: MARIADB_NEEDS,
   rights: RIGHTS,
   // The source's own agent makes a copy.
   copyRights: [],
@@ -86,12 +83,6 @@ export const MARIADB_CHECKS: OwnChecks = {
     },
   ],
 };
-
-export function checkVersion(version: string): Verdict {
-  if (version.includes("MariaDB") && TRIED.test(version)) return well(version);
-  const why = TOO_OLD.test(version) ? "is too old" : "was never tried with Interrex";
-  return failing(`${version} ${version.includes("MariaDB") ? why : "is not MariaDB"}`, "use MariaDB 10.11 or 11.8");
-}
 
 /** Spec: OPEN-4 */
 function checkStart({ defaults }: Checked): Verdict {

@@ -1,7 +1,6 @@
 /** What setup does in its own way for MariaDB. */
 import type { Change } from "../../setup/changes.ts";
 import type { ServerFacts, Software } from "../../setup/server.ts";
-import { isEnabled } from "../binlog/connection/connection.ts";
 import { ask } from "../binlog/setup/administrator.ts";
 import { softwareFor } from "../binlog/setup/software.ts";
 import { MARIADB_CHECKS } from "./check.ts";
@@ -26,10 +25,6 @@ export const MARIADB: Software = softwareFor({
   notWhileApplying: [],
   replicationFile: "90-interrex-replication.cnf",
   startSettings: Object.fromEntries(Object.entries(REQUIRED_SETTINGS).filter(([name]) => name !== OPERATORS)),
-  otherCluster: (variables) =>
-    isEnabled(variables["wsrep_on"])
-      ? "It belongs to a Galera cluster, which has several primaries and no failover"
-      : null,
   unfit: ({ replica }, typed) =>
     replica?.["Using_Gtid"] === "No" ? [{ why: "It replicates without GTIDs. Type", lines: [typed(BY_GTID)] }] : [],
   passwordOf: (given) => given,

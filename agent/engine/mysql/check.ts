@@ -5,11 +5,8 @@ import { type ConnectionTarget, isEnabled, type Row, withConnection } from "../b
 import { ANSWER_MS } from "../binlog/limits.ts";
 import { isOn } from "../binlog/server/defaults.ts";
 import { SERVICE_TABLE_SQL } from "./conditions.ts";
+import { MYSQL_NEEDS, PLUGINS } from "./needs.ts";
 import { MOVE_INSIDE, tablespacesOutside } from "./tablespaces.ts";
-
-/** Older servers know `log_replica_updates` and `skip_replica_start` by other names. */
-const OLDEST = "8.0.26";
-const TRIED = /^(?:8\.[04]|9\.6)\./;
 
 const FILTERS: Requirement<Files> = {
   code: "filters-in-the-option-files",
@@ -19,7 +16,7 @@ const FILTERS: Requirement<Files> = {
 };
 
 export const MYSQL_CHECKS: OwnChecks = {
-  version: checkVersion,
+  needs: MYSQL_NEEDS,
   rights: [
     "SELECT",
     "INSERT",
@@ -58,6 +55,7 @@ export const MYSQL_CHECKS: OwnChecks = {
       setup: "stops",
       judge: checkIds,
     },
+    PLUGINS,
     { code: "x-protocol", line: "X protocol", must: "No client uses the X protocol.", judge: checkXProtocol },
     {
       code: "binlog-encryption",
@@ -68,13 +66,6 @@ export const MYSQL_CHECKS: OwnChecks = {
     { code: "tablespaces", must: "All tablespaces are in the data directory.", judge: checkTablespaces },
   ],
 };
-
-export function checkVersion(version: string): Verdict {
-  const refusal = (why: string): Verdict => failing(`${version} ${why}`, "use MySQL 8.4");
-  if (!/^\d+\.\d+\.\d+/.test(version) || version.includes("MariaDB")) return refusal("is not MySQL");
-  if (version.localeCompare(OLDEST, "en", { numeric: true }) < 0) return refusal(`is older than ${OLDEST}`);
-  return TRIED.test(version) ? well(version) : refusal("was never tried with Interrex");
-}
 
 function checkLog({ defaults }: Files): Verdict {
   const off = ["skip-log-bin", "disable-log-bin"].find((name) => defaults.has(name));

@@ -1,5 +1,6 @@
 /** Which GTIDs a MySQL server has and its primary lacks, and how it forgets them. */
 import { quoted, textOf } from "../binlog/connection/connection.ts";
+import { resetLogSql } from "./log-end.ts";
 import { ask } from "../binlog/control.ts";
 import type { Gtids } from "../binlog/errant/find.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
@@ -40,10 +41,7 @@ export const MYSQL_GTIDS: Gtids = {
       obstacle: async () => null,
       reset: async (control) => {
         const [row] = await ask(control, "SELECT @@version AS version");
-        await ask(
-          control,
-          /^8\.[01]\./.test(textOf(row?.["version"])) ? "RESET MASTER" : "RESET BINARY LOGS AND GTIDS",
-        );
+        await ask(control, resetLogSql(textOf(row?.["version"])));
       },
       restore: async (control) => {
         await ask(control, "UNLOCK TABLES");

@@ -15,8 +15,15 @@ import { type GtidSet, parseGtidSet } from "./gtid.ts";
 /** Positions in an encrypted file do not count its header. Encryption changes no other length. */
 const FILE_HEADER_BYTES = 512;
 
+/** These lack the statements that later versions have alone. */
+const SPEAKS_OF_MASTERS = /^8\.[01]\./;
+
+export function resetLogSql(version: string): string {
+  return SPEAKS_OF_MASTERS.test(version) ? "RESET MASTER" : "RESET BINARY LOGS AND GTIDS";
+}
+
 export function logStatusSql(version: string): string {
-  return /^8\.[01]\./.test(version) ? "SHOW MASTER STATUS" : "SHOW BINARY LOG STATUS";
+  return SPEAKS_OF_MASTERS.test(version) ? "SHOW MASTER STATUS" : "SHOW BINARY LOG STATUS";
 }
 
 /** For a server on which no commit is under way or can begin. False if the file of its log is not known. */

@@ -30,10 +30,6 @@ export const MYSQL: Software = softwareFor({
   // The packages' file is called mysqld.cnf.
   replicationFile: "z-interrex-replication.cnf",
   startSettings: Object.fromEntries(Object.entries(START_SETTINGS).filter(([name]) => !AGENTS_OWN.test(name))),
-  otherCluster: (variables) =>
-    variables["group_replication_group_name"] || variables["wsrep_cluster_address"]
-      ? "It is set up for Group Replication or Galera, which choose their primaries themselves"
-      : null,
   unfit: ({ variables, replica }, typed) => [...withoutGtids(variables, typed), ...byPosition(replica, typed)],
   passwordOf: mysqlPassword,
   makeAccount,

@@ -1,4 +1,4 @@
-/** The driver for one PostgreSQL server, version 13 to 18. */
+/** The driver for one PostgreSQL server. */
 import { MAX_TROUBLES, type Endpoint, type LogNeed, type LogPoint, type SyncSet } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
 import type {
@@ -71,7 +71,8 @@ import { takeTail } from "./replication/take-tail.ts";
 import { FormerSlots, makeSlot } from "./replication/upstream-slot.ts";
 import { askUpstream } from "./replication/upstream-question.ts";
 import { tryPassword } from "./connection/upstream-login.ts";
-import { majorOfCluster, mustBeKnown } from "./server/version.ts";
+import { useControldataOf } from "./files/controldata.ts";
+import { majorOfCluster, mustBeSupported } from "./server/version.ts";
 import type { ServerAccount } from "./connection/authentication.ts";
 import { until } from "../../os/wait.ts";
 import { readProfile } from "./probe/profile.ts";
@@ -98,6 +99,7 @@ const RESTORE_MS = { sync: 120_000, other: 2_000 };
 /** Throws a RangeError on options that cannot work; touches nothing. */
 export function postgresEngine(options: PostgresOptions): Engine {
   assertOptions(options);
+  useControldataOf(options);
   return new Supervisor((supervisor) => new PostgresDriver(options, supervisor));
 }
 
@@ -268,7 +270,7 @@ class PostgresDriver implements Driver {
 
   async start(task: Task): Promise<void> {
     const control = this.#controlOf(task);
-    mustBeKnown(control.options.dataDirectory);
+    mustBeSupported(control.options.dataDirectory);
     await assertOk(startServer({ ...control, onExit: this.#onExit }));
     if (!(await this.#isInRecovery(control)))
       throw new Refusal("writable", "the server runs and accepts writes: fence it first");
@@ -277,7 +279,7 @@ class PostgresDriver implements Driver {
 
   async adopt(task: Task): Promise<void> {
     const control = this.#controlOf(task);
-    mustBeKnown(control.options.dataDirectory);
+    mustBeSupported(control.options.dataDirectory);
     await adopt(control);
     endRestore(control.options.dataDirectory);
   }
@@ -286,7 +288,6 @@ class PostgresDriver implements Driver {
     const control = this.#controlOf(task);
     // From the last look, where there was one: clients are waiting, and each query costs time.
     const known = this.#probe.reached ?? (await this.observe()).position;
-    mustBeKnown(control.options.dataDirectory);
     const isPaused = this.#probe.isReplayPaused;
     this.#keepConninfo();
     const hold = () => holdLog(this.#checkpoint);
@@ -439,7 +440,7 @@ class PostgresDriver implements Driver {
 
   async restart(task: Task): Promise<void> {
     const control = this.#controlOf(task);
-    mustBeKnown(control.options.dataDirectory);
+    mustBeSupported(control.options.dataDirectory);
     await restart({ ...control, onExit: this.#onExit });
     await this.#untilPositioned();
   }

@@ -23,7 +23,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     stage.configure(primary, [
       "wal_level = logical",
       "max_connections = 120",
-      "max_locks_per_transaction = 128",
+      "max_locks_per_transaction = 256",
       "archive_mode = on",
       "archive_command = 'false'",
     ]);

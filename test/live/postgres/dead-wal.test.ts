@@ -6,8 +6,9 @@ import { execFileSync, spawnSync } from "node:child_process";
 import { openSync, closeSync, readdirSync, readSync, rmSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { lsnBytes, lsnOf } from "#shared/domain/position.ts";
+import { lsnBytes, lsnOf, plainLsn } from "#shared/domain/position.ts";
 import { readControlFile } from "../../../agent/engine/postgres/files/control-file.ts";
+import { useControldataOf } from "../../../agent/engine/postgres/files/controldata.ts";
 import { LogPages, segmentFile } from "../../../agent/engine/postgres/wal/pages.ts";
 import { walkedLsn, walkFrom, walkOn } from "../../../agent/engine/postgres/wal/walk.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
@@ -113,6 +114,7 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
     for (const mark of marks) expect(endFrom(mark)).toBe(end);
     const inside = marks.flatMap((mark) => [-3n, 1n, 8_191n].map((step) => lsnOf(lsnBytes(mark) + step)));
     for (const place of inside.filter((lsn) => lsnBytes(lsn) <= lsnBytes(end ?? ""))) expect(endFrom(place)).toBe(end);
+    useControldataOf({ binDirectory, runAs: null });
     const control = readControlFile(member.dataDirectory);
     expect(endFrom(control?.checkpoint.lsn ?? "")).toBe(end);
   });
@@ -152,7 +154,7 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
     const words = ["--path", path, "--timeline", "1", "--start", marks.at(-2) ?? ""];
     const { stderr } = spawnSync(join(binDirectory, "pg_waldump"), words, { encoding: "utf8", maxBuffer: 1 << 28 });
     const [, told] = /error in WAL record at [0-9A-F/]+: .* at ([0-9A-F]+\/[0-9A-F]+)/.exec(stderr) ?? [];
-    expect(told).toBe(endFrom(marks[0] ?? ""));
+    expect(plainLsn(told ?? "")).toBe(endFrom(marks[0] ?? ""));
   });
 
   test("ends where the server's own recovery finds it, as a standby", async () => {
@@ -162,7 +164,9 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
     await until("the replay", { deadlineMs: STEP_MS, everyMs: 10 }, () =>
       withSession({ port: member.port, deadlineMs: STEP_MS }, async (client) => {
         const { rows } = await client.query<{ at: string }>("SELECT pg_last_wal_replay_lsn()::text AS at");
-        return rows[0]?.at === end ? { found: true } : { missing: `it is at ${rows[0]?.at}, not ${end}` };
+        return plainLsn(rows[0]?.at ?? "0/0") === end
+          ? { found: true }
+          : { missing: `it is at ${rows[0]?.at}, not ${end}` };
       }),
     );
     memory.push(sharedMemoryOf(member.dataDirectory));

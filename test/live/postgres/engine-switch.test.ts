@@ -9,7 +9,7 @@ import { Client } from "pg";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { comparePositions, lsnBytes } from "#shared/domain/position.ts";
 import { fenceLimits } from "../../../agent/engine/carry-out.ts";
-import { parseControlFile } from "../../../agent/engine/postgres/files/control-file.ts";
+import { parseControlFile, readControlFile } from "../../../agent/engine/postgres/files/control-file.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal, titleOf } from "../../../agent/os/processes.ts";
 import { remainsOf, type Remains } from "../../../agent/engine/postgres/server/old-processes.ts";
@@ -159,7 +159,10 @@ describe("the control file", () => {
   // Spec: SWITCH-4
   test("of a torn write, another format or another size says nothing", () => {
     const bytes = readFileSync(join(primary.member.dataDirectory, "global", "pg_control"));
-    expect(parseControlFile(bytes)).toMatchObject({ state: "other", systemId: expect.stringMatching(/^\d{19}$/) });
+    expect(readControlFile(primary.member.dataDirectory)).toMatchObject({
+      state: "other",
+      systemId: expect.stringMatching(/^\d{19}$/),
+    });
     for (const at of [0, 16, 40, 200, 291]) {
       const torn = Buffer.from(bytes);
       torn.writeUInt8(torn.readUInt8(at) ^ 0x40, at);

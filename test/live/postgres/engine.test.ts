@@ -439,11 +439,11 @@ describe("a fence", () => {
 });
 
 // Spec: FOUND-7
-test("a server of a version that nobody has tried is not started", async () => {
+test("a server of a version that is too old is not started", async () => {
   const { engine, member } = node(0);
   const file = join(member.dataDirectory, "PG_VERSION");
   const version = readFileSync(file);
-  writeFileSync(file, "19\n");
+  writeFileSync(file, "12\n");
   expect(await engine.start(STEP_MS)).toMatchObject({ ok: false, code: "unsupported-version" });
   expect(serverProcesses(member.dataDirectory)).toEqual([]);
   writeFileSync(file, version);

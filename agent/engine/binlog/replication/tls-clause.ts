@@ -30,11 +30,12 @@ export function tlsOfReplica(slave: Row | undefined): TlsOptions | null {
 
 /**
  * The same as lines of the file that names its account; none where a new replica logs in like that by itself. From MariaDB 11.4 on
- * that is with TLS, and the password proves the server.
+ * that is with TLS, and the password proves the server. From MySQL 9.5 on it is with TLS, and nothing does.
  */
 export function linesOfReplica(slave: Row | undefined, version: string): string[] {
   const tls = [...(tlsOfReplica(slave) ?? [])];
-  const isByDefault = version.localeCompare("11.4", "en", { numeric: true }) >= 0;
-  if (isByDefault && tls.every(([option]) => option === "ssl" || option === VERIFY)) return [];
+  const [since, usual] = version.includes("MariaDB") ? ["11.4", ["ssl", VERIFY]] : ["9.5", ["ssl"]];
+  const isByDefault = version.localeCompare(since, "en", { numeric: true }) >= 0;
+  if (isByDefault && tls.every(([option]) => usual.includes(option))) return [];
   return tls.map(([option, value]) => `${option} = ${value}`);
 }

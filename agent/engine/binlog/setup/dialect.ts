@@ -4,9 +4,9 @@ import type { Host } from "../../../setup/host.ts";
 import type { Arrangement, ServerFacts } from "../../../setup/server.ts";
 import type { OwnChecks } from "../check.ts";
 import type { Row } from "../connection/connection.ts";
+import type { Variables } from "../support.ts";
 
-/** The global variables of a server, as `SHOW` spells them. */
-export type Variables = Readonly<Record<string, string>>;
+export type { Variables };
 
 export interface SetupDialect {
   engine: "mariadb" | "mysql";
@@ -15,7 +15,7 @@ export interface SetupDialect {
   client: string;
   /** The names that packages give its unit. */
   units: readonly string[];
-  checks: Pick<OwnChecks, "version" | "serviceTable" | "copyRights">;
+  checks: Pick<OwnChecks, "needs" | "serviceTable" | "copyRights">;
   /** The table of accounts, and the condition for those that may log in with TLS alone. */
   accounts: { table: string; needsTls: string };
   /** The variables that a replica refuses while its SQL thread runs. */
@@ -24,8 +24,6 @@ export interface SetupDialect {
   replicationFile: string;
   /** What every start needs, whoever starts the server. */
   startSettings: Readonly<Record<string, string>>;
-  /** Why such a server belongs to a cluster of another kind; null if it does not. */
-  otherCluster: (variables: Variables) => string | null;
   /** What else makes a server unfit. `typed` makes the command line for statements. */
   unfit: (server: { variables: Variables; replica: Row | undefined }, typed: (sql: string) => string) => Task[];
   /** The password of the account that `--join` creates, from the one that the coordinator gives. */

@@ -5,6 +5,7 @@ import { isEnabled, type Row } from "../connection/connection.ts";
 import type { EngineCheck } from "../../engine.ts";
 import { loggingSettings, settingsOf } from "../settings.ts";
 import { linesOfReplica } from "../replication/tls-clause.ts";
+import { judgeVariables } from "../support.ts";
 import { isInner } from "../../../setup/address.ts";
 import { type Task, unfitError } from "../../../setup/changes.ts";
 import { passwordsFile, type Host } from "../../../setup/host.ts";
@@ -15,9 +16,9 @@ import type { SetupDialect, Variables } from "./dialect.ts";
 
 /** Why no setting makes this server fit; null if one may. */
 export function unsupported(dialect: SetupDialect, variables: Variables): Task | null {
-  const version = dialect.checks.version(variables["version"] ?? "");
-  const why = version.level === "ok" ? dialect.otherCluster(variables) : `version: ${version.found}: ${version.remedy}`;
-  return why === null ? null : { why, lines: [] };
+  const { level, found, remedy } = judgeVariables(dialect.checks.needs, variables);
+  if (level !== "fail") return null;
+  return { why: remedy === undefined ? found : `version: ${found}: ${remedy}`, lines: [] };
 }
 
 /** `replica`: what the server says of itself as a replica. */
@@ -119,7 +120,9 @@ function locked(host: Host, { trouble }: ServerFacts): Task {
 
 function obstacles(dialect: SetupDialect, host: Host, found: FoundServer, checks: readonly EngineCheck[]): Task[] {
   const { facts } = found;
-  const failed = checks.filter(({ setup, level }) => setup === "stops" && level !== "ok");
+  // Only the check asks for statements.
+  const lacksStatement = ({ code, ok }: EngineCheck) => code === "version" && !ok && facts.unfit.length === 0;
+  const failed = checks.filter((check) => (check.setup === "stops" && check.level !== "ok") || lacksStatement(check));
   // The server was asked over its own socket. If the agent does not reach it, one of these is the cause.
   const others = facts.unfit.length > 0 ? failed.filter(({ code }) => code !== "server-answers") : failed;
   return [

@@ -3,6 +3,7 @@ import type { BackupDriver } from "../../backup-driver.ts";
 import { RepositoryWatch } from "./watch.ts";
 import { ServerConnection } from "../connection/connection.ts";
 import { separateSettings } from "../files/configuration.ts";
+import { useControldataOf } from "../files/controldata.ts";
 import { damagedFilesIn, tablesOfFiles, unloggedWarning } from "../probe/tables.ts";
 import { nameFor, type PostgresOptions } from "../options.ts";
 import { damagedPages, passwordVariables, pgbackrest } from "./pgbackrest.ts";
@@ -13,6 +14,7 @@ const TERMINATE_TIMEOUT_MS = 5_000;
 
 export function postgresBackups(options: PostgresOptions, repository: Repository): BackupDriver {
   const { dataDirectory, socketDirectory: host, port, user, database, runAs } = options;
+  useControldataOf(options);
   const name = nameFor(options.applicationName, "backup");
   const server = new ServerConnection(localTarget(options, "interrex-control"));
   return {

@@ -20,11 +20,21 @@ import { SLOT_COPIES } from "./slot-copies.ts";
 import { SLOTS } from "./slots.ts";
 import { SERVER_ANSWERS, unanswered } from "./unanswered.ts";
 import { UNITS } from "./units.ts";
+import { SERVER_FUNCTIONS } from "./version.ts";
 
 const PROBE_MS = 3_000;
 
 const OF_HOST = [...HOST, OTHER_MANAGER, ...UNITS];
-const OF_SERVER = [...SETTINGS, MANAGERS_LIBRARY, ...REBUILD, ...ARCHIVE, ...SLOTS, ...TLS, ...LOGINS];
+const OF_SERVER = [
+  SERVER_FUNCTIONS,
+  ...SETTINGS,
+  MANAGERS_LIBRARY,
+  ...REBUILD,
+  ...ARCHIVE,
+  ...SLOTS,
+  ...TLS,
+  ...LOGINS,
+];
 const OF_MEMBERS = [...MEMBERS, ...REWIND_SOURCES, ...SLOT_COPIES];
 
 /** By the facts that they need. The conditions belong to it, too. */
@@ -62,7 +72,7 @@ async function checkRunning(
   const server: Server = { ...facts, options, among, ...meetOthers(facts, options, among) };
   return [
     lineOf(SERVER_ANSWERS, well("over its Unix socket")),
-    ...(await judge([...ARCHIVE_SETTINGS, ...OF_SERVER, ...OF_MEMBERS], server)),
+    ...(await judge<Server>([...ARCHIVE_SETTINGS, ...OF_SERVER, ...OF_MEMBERS], server)),
     ...(await checkConditions(server, target)),
   ];
 }

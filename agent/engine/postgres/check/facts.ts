@@ -6,6 +6,7 @@ import { codeOf, type ConnectionTarget, type Row, type ServerConnection } from "
 import { Deadline } from "../../../os/deadline.ts";
 import { FUNCTIONS } from "../rebuild/source.ts";
 import type { HbaRule } from "./hba.ts";
+import { LACKING_FUNCTIONS_SQL } from "./version.ts";
 
 /** For another member's answer. */
 export const ASK_MS = 2_000;
@@ -26,6 +27,7 @@ export interface Slot {
 
 export interface ServerFacts {
   major: number;
+  lackingFunctions: string[];
   /** In the base units of `pg_settings`. */
   settings: Readonly<Record<string, string>>;
   /** The file and line of each setting that comes from a file. */
@@ -85,6 +87,7 @@ const SETTINGS_SQL = `
 
 const STATE_SQL = `
   SELECT current_setting('server_version_num')::int / 10000 AS major, pg_is_in_recovery() AS in_recovery,
+    (${LACKING_FUNCTIONS_SQL}) AS lacking,
     (SELECT system_identifier::text FROM pg_control_system()) AS system_id,
     (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) AS is_superuser, (${READERS_SQL}) AS readers,
     (SELECT count(*)::int FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r') AS unlogged,
@@ -122,6 +125,7 @@ export async function askFacts(connection: ServerConnection): Promise<ServerFact
   const [size] = await connection.askWithin(SIZE_SQL, SIZE_TIMEOUT_MS).catch(() => []);
   return {
     major: Number(state["major"]),
+    lackingFunctions: (state["lacking"] ?? []) as string[],
     settings: settings["settings"] as Record<string, string>,
     sources: (settings["sources"] ?? {}) as Record<string, string>,
     pendingRestart: settings["pending"] as string[],

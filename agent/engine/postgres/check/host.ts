@@ -5,14 +5,16 @@ import { NO_DATA } from "#shared/domain/host-check.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { askProgram, lastOutput, NOT_IN_TIME } from "../../../os/programs.ts";
 import { failing, messageOf, type Requirement, warning, well } from "../../requirements.ts";
+import { isTried, unusable } from "../../versions.ts";
 import { codeOf } from "../connection/connection.ts";
 import { operatorArguments } from "../files/operator-arguments.ts";
 import { uselessLines, whyIgnored } from "../files/password-file.ts";
 import { runProgram } from "../host/programs.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isWithoutData } from "../rebuild/clone.ts";
-import { isKnown, majorOfCluster, NEWEST_MAJOR, OLDEST_MAJOR } from "../server/version.ts";
+import { majorOfCluster, OLDEST_MAJOR, TOO_OLD } from "../server/version.ts";
 import { unreadable } from "./accounts.ts";
+import { judgeUntried } from "./version.ts";
 
 const VERSION_MS = 2_000;
 const START_MS = 3_000;
@@ -21,19 +23,22 @@ export const HOST: Requirement<PostgresOptions>[] = [
   {
     code: "server-program",
     line: "server program",
-    must: "`bin_directory` holds a supported `postgres` of the data directory's version",
+    must: "`bin_directory` holds a `postgres` of the data directory's version, with the settings that the agent uses. An untried version warns",
     // Spec: FOUND-7
-    async judge({ binDirectory, dataDirectory }) {
+    async judge(options) {
+      const { binDirectory, dataDirectory } = options;
       const file = join(binDirectory, "postgres");
       const { ok, how, stdout } = await askProgram({ file, args: ["--version"] }, { timeoutMs: VERSION_MS }).catch(
         (error: unknown) => ({ ok: false, how: messageOf(error), stdout: "" }),
       );
       if (!ok) return failing(`${file} does not run: ${how}`, "set bin_directory to the server's own bin directory");
-      const version = /\(PostgreSQL\) (\S+)/.exec(stdout)?.[1] ?? stdout.trim();
+      const version = /\) (\d\S*)/.exec(stdout)?.[1] ?? stdout.trim();
       const [found, major] = [`${file} is version ${version}`, Number.parseInt(version, 10)];
-      if (!isKnown(major)) return failing(found, `use one of ${OLDEST_MAJOR} to ${NEWEST_MAJOR}`);
+      if (Number.isNaN(major)) return unusable("postgres", found);
+      if (major < OLDEST_MAJOR) return unusable("postgres", `${found}, and ${TOO_OLD}`);
       const cluster = majorOfCluster(dataDirectory) ?? major;
-      if (cluster === major) return well(`${file}, version ${version}`);
+      if (cluster === major && isTried("postgres", String(major))) return well(`${file}, version ${version}`);
+      if (cluster === major) return judgeUntried(options, `PostgreSQL ${version}`);
       return failing(`${found}, the data directory is of ${cluster}`, `set bin_directory to that of ${cluster}`);
     },
   },

@@ -7,7 +7,7 @@ import { changedNames, changesRules, type ConfigTask, type Configurer, type Effe
 import { Refusal, waitFor } from "../../refusal.ts";
 import { type ConnectionTarget, ServerConnection } from "../connection/connection.ts";
 import { operatorArguments } from "../files/operator-arguments.ts";
-import { requiredSettings } from "../files/required-settings.ts";
+import { requiredSettings } from "../files/control-file.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
 import type { PostgresOptions } from "../options.ts";
 import { managedChanges, pathsOf, readManaged } from "./files.ts";

@@ -3,7 +3,7 @@ import { changedNames, type ConfigTask } from "../../config/configurer.ts";
 import { assertFitsMemory } from "../../config/scratch.ts";
 import { Refusal } from "../../refusal.ts";
 import type { Row, ServerConnection } from "../connection/connection.ts";
-import { requiredSettings } from "../files/required-settings.ts";
+import { requiredSettings } from "../files/control-file.ts";
 import type { Trial } from "./trial.ts";
 import { amountOf, ANSWER_MS, type Settings } from "./values.ts";
 

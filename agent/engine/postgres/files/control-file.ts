@@ -1,10 +1,11 @@
 /**
- * What `global/pg_control` says of a server that is down. Its first fields have had the same offsets since PostgreSQL
- * 13. The checksum behind them reveals a torn or foreign file.
+ * What `global/pg_control` says of a server that is down. Its first fields have had the same offsets from PostgreSQL 13 to 18. The
+ * checksum behind them reveals a torn or foreign file. Later formats are read by `controldata.ts`.
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
+import { askControldata, type Controldata, STATES } from "./controldata.ts";
 import { crc32c } from "./crc32c.ts";
 
 export interface ControlFile {
@@ -28,66 +29,81 @@ const CHECKSUM_AT = new Map([
   [1800, 292],
 ]);
 
-const RUNS_AS = new Map<number, "standby" | "primary">([
-  [5, "standby"],
-  [6, "primary"],
-]);
+const NEWEST_FORMAT = Math.max(...CHECKSUM_AT.keys());
 
 /** Null when the file is missing or invalid. Spec: SWITCH-4 */
 export function readControlFile(dataDirectory: string): ControlFile | null {
-  try {
-    return parseControlFile(readFileSync(join(dataDirectory, "global", "pg_control")));
-  } catch {
-    return null;
-  }
-}
-
-const SHUTTING_DOWN = 3;
-
-/** Whether a primary has begun its shutdown checkpoint, and not completed it. Throws if the file cannot be read. */
-export function isInShutdownCheckpoint(dataDirectory: string): boolean {
-  const bytes = readFileSync(join(dataDirectory, "global", "pg_control"));
-  return parseControlFile(bytes) !== null && bytes.readInt32LE(16) === SHUTTING_DOWN;
-}
-
-/** The newest checkpoint or restartpoint: where it is located, when it began, and which transaction came next. */
-export interface Checkpoint {
-  lsn: string;
-  wallMs: number;
-  nextXid: bigint;
-}
-
-/** Null when the file is missing or invalid. */
-export function readCheckpoint(dataDirectory: string): Checkpoint | null {
-  try {
-    const bytes = readFileSync(join(dataDirectory, "global", "pg_control"));
-    if (parseControlFile(bytes) === null) return null;
-    const wallMs = Number(bytes.readBigInt64LE(104)) * 1_000;
-    return { lsn: lsnOf(bytes, 32), wallMs, nextXid: bytes.readBigUInt64LE(64) };
-  } catch {
-    return null;
-  }
+  return summaryOf(readControldata(dataDirectory));
 }
 
 /** Null for an unknown format and for a wrong checksum. */
 export function parseControlFile(bytes: Buffer): ControlFile | null {
+  return summaryOf(parse(bytes));
+}
+
+/** Whether a primary has begun its shutdown checkpoint, and not completed it. */
+export function isInShutdownCheckpoint(dataDirectory: string): boolean {
+  return readControldata(dataDirectory)?.state === "shutting down";
+}
+
+/** The newest checkpoint or restartpoint: where it is located, when it began, and which transaction came next. */
+export type Checkpoint = Omit<Controldata["checkpoint"], "timeline">;
+
+/** Null when the file is missing or invalid. */
+export function readCheckpoint(dataDirectory: string): Checkpoint | null {
+  return readControldata(dataDirectory)?.checkpoint ?? null;
+}
+
+/** The settings that may not be lower on a standby than on its primary, with the primary's values. Null as above. */
+export function requiredSettings(dataDirectory: string): Controldata["limits"] | null {
+  return readControldata(dataDirectory)?.limits ?? null;
+}
+
+function readControldata(dataDirectory: string): Controldata | null {
+  try {
+    const bytes = readFileSync(join(dataDirectory, "global", "pg_control"));
+    return bytes.readUInt32LE(8) > NEWEST_FORMAT ? askControldata(dataDirectory, bytes) : parse(bytes);
+  } catch {
+    return null;
+  }
+}
+
+function parse(bytes: Buffer): Controldata | null {
   const checksumAt = bytes.length < 12 ? undefined : CHECKSUM_AT.get(bytes.readUInt32LE(8));
   if (checksumAt === undefined || bytes.length < checksumAt + 4) return null;
   if (bytes.readUInt32LE(checksumAt) !== crc32c(bytes.subarray(0, checksumAt))) return null;
   return {
     systemId: String(bytes.readBigUInt64LE(0)),
-    state: stateOf(bytes.readInt32LE(16)),
-    runsAs: RUNS_AS.get(bytes.readInt32LE(16)) ?? null,
-    checkpoint: { timeline: bytes.readUInt32LE(48), lsn: lsnOf(bytes, 32) },
-    minRecovery:
-      bytes.readBigUInt64LE(136) === 0n ? null : { timeline: bytes.readUInt32LE(144), lsn: lsnOf(bytes, 136) },
+    state: STATES[bytes.readInt32LE(16)],
+    checkpoint: {
+      timeline: bytes.readUInt32LE(48),
+      lsn: lsnOf(bytes, 32),
+      wallMs: Number(bytes.readBigInt64LE(104)) * 1_000,
+      nextXid: bytes.readBigUInt64LE(64),
+    },
+    minRecovery: { timeline: bytes.readUInt32LE(144), lsn: lsnOf(bytes, 136) },
     isBackup: bytes.readBigUInt64LE(152) !== 0n || bytes.readUInt8(168) !== 0,
+    limits: {
+      max_connections: bytes.readInt32LE(180),
+      max_worker_processes: bytes.readInt32LE(184),
+      max_wal_senders: bytes.readInt32LE(188),
+      max_prepared_transactions: bytes.readInt32LE(192),
+      max_locks_per_transaction: bytes.readInt32LE(196),
+    },
   };
 }
 
-function stateOf(code: number): ControlFile["state"] {
-  if (code === 1) return "stopped";
-  return code === 2 ? "stopped-in-recovery" : "other";
+function summaryOf(data: Controldata | null): ControlFile | null {
+  if (data === null) return null;
+  const { systemId, state, checkpoint, minRecovery, isBackup } = data;
+  return {
+    systemId,
+    state: state === "shut down" ? "stopped" : state === "shut down in recovery" ? "stopped-in-recovery" : "other",
+    runsAs: state === "in production" ? "primary" : state === "in archive recovery" ? "standby" : null,
+    checkpoint: { timeline: checkpoint.timeline, lsn: checkpoint.lsn },
+    minRecovery: minRecovery.lsn === "0/0" ? null : minRecovery,
+    isBackup,
+  };
 }
 
 function lsnOf(bytes: Buffer, at: number): string {

@@ -1,5 +1,5 @@
 /** One look at a running server: the query, and how to read its answer. */
-import type { Lsn } from "#shared/domain/position.ts";
+import { type Lsn, plainLsn } from "#shared/domain/position.ts";
 import type { Row } from "../connection/connection.ts";
 import type { LogFacts, LogPoint } from "../wal/end-of-log.ts";
 
@@ -10,7 +10,7 @@ import type { LogFacts, LogPoint } from "../wal/end-of-log.ts";
 const SILENT_STREAM_MS = 2_000;
 
 /**
- * Every column works on servers 13 to 18, on a primary and on a standby, even if a promotion ends between two of them.
+ * Every column works on every version, on a primary and on a standby, even if a promotion ends between two of them.
  *
  * A receiver reports `streaming` from its start on, even if it is refused a moment later. `last_msg_send_time` and
  * `last_msg_receipt_time` are equal until its first message has come.
@@ -59,14 +59,14 @@ export const PROBE_SQL = `
 
 export function factsOf(row: Row, identified: LogPoint | null): LogFacts {
   const inRecovery = row["in_recovery"] === true;
-  const currentLsn = textOrNull(row["current_lsn"]);
-  const streamLsn = textOrNull(row["stream_lsn"]);
+  const currentLsn = lsnOrNull(row["current_lsn"]);
+  const streamLsn = lsnOrNull(row["stream_lsn"]);
   return {
     inRecovery,
     identified,
     current: currentLsn ? { timeline: Number.parseInt(String(row["current_timeline"]), 16), lsn: currentLsn } : null,
-    received: textOrNull(row["received"]),
-    replayed: textOrNull(row["replayed"]),
+    received: lsnOrNull(row["received"]),
+    replayed: lsnOrNull(row["replayed"]),
     controlTimeline: Number(row["control_timeline"]),
     startupWaitsFor: textOrNull(row["startup_waits_for"]),
     stream: streamLsn ? { timeline: Number(row["stream_timeline"]), lsn: streamLsn } : null,
@@ -75,19 +75,23 @@ export function factsOf(row: Row, identified: LogPoint | null): LogFacts {
 
 /** Whether the look alone says where the log ends, as that at a primary does. */
 export function namesItsEnd(row: Row): boolean {
-  return row["in_recovery"] === false && textOrNull(row["current_lsn"]) !== null;
+  return row["in_recovery"] === false && lsnOrNull(row["current_lsn"]) !== null;
 }
 
 /** The answer to `IDENTIFY_SYSTEM`. */
 export function pointOf([row]: Row[]): LogPoint | null {
-  const lsn = textOrNull(row?.["xlogpos"]);
+  const lsn = lsnOrNull(row?.["xlogpos"]);
   return lsn ? { timeline: Number(row?.["timeline"]), lsn } : null;
 }
 
 /** A primary's insert position, and how far its log is on the disk; null for a standby. */
 export function writtenOf(row: Row): { inserted: Lsn; flushed: Lsn } | null {
-  const [inserted, flushed] = [textOrNull(row["inserted_lsn"]), textOrNull(row["current_lsn"])];
+  const [inserted, flushed] = [lsnOrNull(row["inserted_lsn"]), lsnOrNull(row["current_lsn"])];
   return inserted !== null && flushed !== null ? { inserted, flushed } : null;
+}
+
+function lsnOrNull(value: unknown): Lsn | null {
+  return typeof value === "string" && value !== "" ? plainLsn(value) : null;
 }
 
 export function textOrNull(value: unknown): string | null {

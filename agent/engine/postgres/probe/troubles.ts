@@ -5,7 +5,7 @@ import type { ProblemReport } from "#shared/domain/messages.ts";
 import { problemReport } from "../../engine.ts";
 import { codeOf, isServerRefusal, type Row } from "../connection/connection.ts";
 import { configuredSetting } from "../files/configuration.ts";
-import { requiredSettings } from "../files/required-settings.ts";
+import { requiredSettings } from "../files/control-file.ts";
 import { livingPostmaster, readLockFile } from "../host/postmaster.ts";
 
 const TOO_MANY_CONNECTIONS = "53300";

@@ -5,7 +5,7 @@ import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
 import type { Job } from "../../backup-driver.ts";
 import { RecoveryFailure, type RecoveryWork } from "../../recovery-driver.ts";
-import { isKnown, NEWEST_MAJOR, OLDEST_MAJOR } from "../server/version.ts";
+import { OLDEST_MAJOR } from "../server/version.ts";
 
 export const PORT = 5432;
 const PROGRAMS = ["postgres", "pg_ctl", "pg_controldata", "pg_waldump", "psql"];
@@ -25,8 +25,8 @@ export interface Login {
 
 /** Those of the backup's version, which after an upgrade is not the member's. */
 export async function findPrograms(job: Job, major: number, named: string | undefined): Promise<Programs> {
-  if (!isKnown(major)) {
-    const found = `the backup is of PostgreSQL ${major}, and Interrex knows ${OLDEST_MAJOR} to ${NEWEST_MAJOR}`;
+  if (!(major >= OLDEST_MAJOR)) {
+    const found = `the backup is of PostgreSQL ${major}, and Interrex needs ${OLDEST_MAJOR} or newer`;
     throw new RecoveryFailure("not-installed", found, "restore it by its own tool");
   }
   const packaged = [`/usr/lib/postgresql/${major}/bin`, `/usr/pgsql-${major}/bin`, "/usr/local/pgsql/bin"];

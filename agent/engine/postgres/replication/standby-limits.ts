@@ -8,7 +8,7 @@ import { type Control, askOne } from "../connection/control.ts";
 import { stopInOrder } from "../server/stop.ts";
 import { assertStartable } from "../server/start-refusal.ts";
 import { startServer } from "../server/start.ts";
-import { requiredSettings } from "../files/required-settings.ts";
+import { requiredSettings } from "../files/control-file.ts";
 
 /** A clean stop leaves less log to be read again. */
 const STOP_IDLE_MS = 10_000;

@@ -21,8 +21,7 @@ import { possibleWriters } from "./stopping.ts";
 import { SnapshotWait } from "./awaits-snapshot.ts";
 import { LABEL_ASIDE, putLabelAside } from "./backup-label.ts";
 import { assertStartable } from "./start-refusal.ts";
-import { readControlFile } from "../files/control-file.ts";
-import { requiredSettings } from "../files/required-settings.ts";
+import { readControlFile, requiredSettings } from "../files/control-file.ts";
 import { until } from "../../../os/wait.ts";
 import { startProcess, type ChildProcess } from "../../../os/programs.ts";
 

@@ -1,10 +1,13 @@
-/** The versions of PostgreSQL whose files, settings and messages the engine knows. */
+/** The versions of PostgreSQL that the engine works with. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Refusal } from "../../refusal.ts";
+import { isTried } from "../../versions.ts";
+import { readControlFile } from "../files/control-file.ts";
 
 export const OLDEST_MAJOR = 13;
-export const NEWEST_MAJOR = 18;
+export const TOO_OLD = `before ${OLDEST_MAJOR} a standby needs a restart to follow another primary`;
+export const UNREADABLE = "its pg_controldata is missing, or does not tell what the agent needs of the control file";
 
 /** The major version of a data directory; null when it does not say. */
 export function majorOfCluster(dataDirectory: string): number | null {
@@ -27,19 +30,14 @@ export function isWithoutCluster(dataDirectory: string): boolean {
 }
 
 /**
- * Throws a Refusal (`unsupported-version`) for a data directory of an untested version: its files and messages may
- * differ, and the agent might judge its log wrongly. A directory without a version fails at its start.
+ * Throws a Refusal (`unsupported-version`) for a data directory that is too old, or of an untried version whose control file cannot
+ * be read. A directory without a version fails at its start.
  * Spec: FOUND-7
  */
-export function mustBeKnown(dataDirectory: string): void {
+export function mustBeSupported(dataDirectory: string): void {
   const major = majorOfCluster(dataDirectory);
-  if (major === null || isKnown(major)) return;
-  throw new Refusal(
-    "unsupported-version",
-    `${dataDirectory} is of PostgreSQL ${major}: this agent knows ${OLDEST_MAJOR} to ${NEWEST_MAJOR}`,
-  );
-}
-
-export function isKnown(major: number): boolean {
-  return major >= OLDEST_MAJOR && major <= NEWEST_MAJOR;
+  if (major === null || isTried("postgres", String(major))) return;
+  if (major >= OLDEST_MAJOR && readControlFile(dataDirectory) !== null) return;
+  const why = major < OLDEST_MAJOR ? TOO_OLD : UNREADABLE;
+  throw new Refusal("unsupported-version", `${dataDirectory} is of PostgreSQL ${major}: ${why}`);
 }

@@ -1,14 +1,14 @@
 /** The history of a server's timelines, from the files in its `pg_wal`. */
 import { existsSync, readdirSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
-import type { TimelineEnd } from "#shared/domain/position.ts";
+import { plainLsn, type TimelineEnd } from "#shared/domain/position.ts";
 import { readIfThere, writeDurably, syncDirectory } from "../../../os/files.ts";
 
 /** The entries of a history file, oldest first. */
 export function parseHistory(text: string): TimelineEnd[] {
   return text.split("\n").flatMap((line) => {
     const match = /^\s*(\d+)\s+([0-9A-Fa-f]+\/[0-9A-Fa-f]+)/.exec(line);
-    return match?.[2] ? [{ timeline: Number(match[1]), endLsn: match[2] }] : [];
+    return match?.[2] ? [{ timeline: Number(match[1]), endLsn: plainLsn(match[2]) }] : [];
   });
 }
 

@@ -1,0 +1,100 @@
+/**
+ * Reads a control file whose format the agent does not know with the server's own `pg_controldata`. The fields move between major
+ * versions, and that program's names for them stay.
+ * Spec: FOUND-7
+ */
+import { join } from "node:path";
+import type { LogPoint } from "#shared/domain/messages.ts";
+import { plainLsn } from "#shared/domain/position.ts";
+import { commandAs } from "../../../os/account.ts";
+import { runSync } from "../../../os/programs.ts";
+import type { PostgresOptions } from "../options.ts";
+
+/** The settings that may not be lower on a standby than on its primary, by their names in `pg_controldata`. */
+const LIMITS = {
+  max_connections: "max_connections",
+  max_worker_processes: "max_worker_processes",
+  max_wal_senders: "max_wal_senders",
+  max_prepared_transactions: "max_prepared_xacts",
+  max_locks_per_transaction: "max_locks_per_xact",
+};
+
+/** In the order of their numbers in the file. */
+export const STATES = [
+  "starting up",
+  "shut down",
+  "shut down in recovery",
+  "shutting down",
+  "in crash recovery",
+  "in archive recovery",
+  "in production",
+] as const;
+
+export interface Controldata {
+  systemId: string;
+  state: (typeof STATES)[number] | undefined;
+  checkpoint: LogPoint & { wallMs: number; nextXid: bigint };
+  minRecovery: LogPoint;
+  isBackup: boolean;
+  limits: Record<keyof typeof LIMITS, number>;
+}
+
+const ANSWER_MS = 2_000;
+
+let server: Pick<PostgresOptions, "binDirectory" | "runAs"> | null = null;
+let last: { bytes: Buffer; data: Controldata } | null = null;
+
+/** A process has one server. */
+export function useControldataOf({ binDirectory, runAs }: Pick<PostgresOptions, "binDirectory" | "runAs">): void {
+  server = { binDirectory, runAs };
+}
+
+/** `bytes`: the file as it was just read. The program runs only if they have changed. Null if it does not tell. */
+export function askControldata(dataDirectory: string, bytes: Buffer): Controldata | null {
+  if (last?.bytes.equals(bytes)) return last.data;
+  if (server === null) return null;
+  const program = { path: join(server.binDirectory, "pg_controldata"), args: ["-D", dataDirectory] };
+  const command = commandAs(server.runAs, { ...program, usual: {}, given: {}, own: { LC_ALL: "C", TZ: "UTC0" } });
+  const { status, stdout, stderr } = runSync(command, { timeoutMs: ANSWER_MS, cwd: "/" });
+  // It only warns of a wrong checksum, as of a file of another version, and prints what it finds.
+  const data =
+    status === 0 && !/^(?:pg_controldata: )?warning:/im.test(stdout + stderr) ? parseControldata(stdout) : null;
+  if (data) last = { bytes, data };
+  return data;
+}
+
+/** Null if a line is missing, or has an unknown form. */
+function parseControldata(text: string): Controldata | null {
+  const lines = new Map([...text.matchAll(/^([^:\n]+):\s*(.*)$/gm)].map(([, name, value]) => [name, value]));
+  const field = (name: string, form: RegExp): string => {
+    const value = lines.get(name) ?? "";
+    if (!form.test(value)) throw new Error(name);
+    return value;
+  };
+  const number = (name: string): number => Number(field(name, /^\d+$/));
+  const lsn = (name: string): string => plainLsn(field(name, /./));
+  try {
+    const state = STATES.find((each) => each === lines.get("Database cluster state"));
+    const [epoch = "", xid = ""] = field("Latest checkpoint's NextXID", /^\d+:\d+$/).split(":");
+    const limits = Object.entries(LIMITS).map(([setting, name]) => [setting, number(`${name} setting`)]);
+    return {
+      systemId: field("Database system identifier", /^\d+$/),
+      state,
+      checkpoint: {
+        timeline: number("Latest checkpoint's TimeLineID"),
+        lsn: lsn("Latest checkpoint location"),
+        wallMs: Date.parse(`${field("Time of latest checkpoint", /^\w{3} \w{3} +\d+ [\d:]+ \d{4}$/)} UTC`),
+        nextXid: (BigInt(epoch) << 32n) | BigInt(xid),
+      },
+      minRecovery: {
+        timeline: number("Min recovery ending loc's timeline"),
+        lsn: lsn("Minimum recovery ending location"),
+      },
+      isBackup:
+        lsn("Backup start location") !== "0/0" || field("End-of-backup record required", /^(?:yes|no)$/) === "yes",
+      limits: Object.fromEntries(limits) as Controldata["limits"],
+    };
+  } catch {
+    return null;
+  }
+}
