@@ -182,6 +182,7 @@ describe.skipIf(NODES.size === 0).each(MAJORS)("on Node %i, under an account tha
     for (const words of [
       ["agent", "--check", "--config", "none"],
       ["coordinator", "setup"],
+      ["coordinator", "check", "--url", "none"],
       ["agent", "remove"],
     ]) {
       const said = await rex(...words).catch((error: { stderr: string }) => error.stderr);
