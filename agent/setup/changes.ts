@@ -3,6 +3,7 @@ import { randomUUID } from "node:crypto";
 import { fchmodSync, fchownSync, fsyncSync, mkdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { replaceWhole, syncDirectory } from "../os/files.ts";
+import { restoreLabel } from "../os/selinux.ts";
 import type { Host } from "./host.ts";
 import type { LocalServer } from "./server.ts";
 
@@ -78,6 +79,7 @@ export function putFile({ path, content, mode, owner }: FileContent): void {
   };
   // Whoever owns the directory must not be able to put a link there beforehand.
   replaceWhole(path, { temporary: `${path}.${randomUUID()}`, content, finish });
+  restoreLabel(path);
   syncDirectory(dirname(path));
 }
 
