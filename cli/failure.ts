@@ -84,6 +84,8 @@ export const REMEDIES: Record<ErrorCode, string> = {
   "wrong-system": "correct data_directory in the agent's configuration, or put a copy of the primary there",
   "wrong-incarnation": "`set force true`, `datasource MEMBER recover` readmits an agent that has lost its state file",
   "not-founded": "start the agent of every member: the bootstrap waits until each has reported; `rex ls` says for what",
+  "only-watched": "`rex validate` says what `rex adopt` still lacks",
+  "not-adoptable": "nothing was changed; `rex validate` lists what `rex adopt` lacks",
   "primary-is-healthy":
     "a primary that serves is moved with `rex switch`; to fail it over: `rex datasource PRIMARY fail`",
   "primary-is-live": "move the primary to another member first: `rex switch`",
@@ -125,6 +127,9 @@ export function operationRemedy(code: string, op: number): string {
 /** A code does not say whether a primary serves now. The transcript of a failed switch does. */
 const OPERATION_REMEDIES: Record<string, string> = {
   "no-candidate": REMEDIES["no-candidate"],
+  "not-adoptable": "no server was changed: correct what the lines above name, and type `rex adopt` again",
+  "adoption-incomplete":
+    "Interrex manages the dataservice all the same, so leave the other manager off: `rex ls` says what to type",
   "no-candidate-in-site": "`rex why` says what keeps each member, and which site could take over",
   "loss-not-accepted": "more would be lost than was stated: type it again without --accept-loss to see how much",
   "promotion-failed":

@@ -49,7 +49,7 @@ groups:
         # Every critical problem that has no alert of its own.
         expr: |
           interrex_problem_info{severity="critical", code!~"commits-wait|commit-stalled|own-standby-names|disk-full|writes-lost"} == 1
-            unless on (dataservice) sum by (dataservice) (interrex_primary) == 0
+            unless on (dataservice) (sum by (dataservice) (interrex_primary) == 0 unless on (dataservice) interrex_watched == 1)
         for: 30s
         labels: { severity: critical }
         annotations:

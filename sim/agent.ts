@@ -209,6 +209,9 @@ export class Agent {
         ...(this.#ports.scenario.hasArchive && {
           backup: { ...BACKUP_TOOL, ...checkers.archive.reportOf(newest.state, this.#ports.world.nowMs) },
         }),
+        ...(this.#ports.scenario.isWatched && {
+          watch: { lacks: [], manager: { state: this.#host.otherManager, name: "", remedy: "" } },
+        }),
         jobs: this.#host.jobs.runs,
         streamTag: this.#host.server.streamTag,
         peer: { host: `${name}.example`, port: 7_432 },

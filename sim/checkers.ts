@@ -36,6 +36,7 @@ export interface Violation {
     | "healthy"
     | "power"
     | "online"
+    | "watch"
     | "G1"
     | "G2"
     | "G3"

@@ -103,6 +103,7 @@ export class Coordinator {
       syncPolicy: { ...syncPolicy, k: Math.min(syncPolicy.k, members.length - 1) },
       wallMs: this.clock.read(),
       isRestored,
+      isWatched: this.#ports.scenario.isWatched === true,
     });
     for (const { name, site } of members) if (site) durable.identities[name] = { ...NEW_IDENTITY, site };
     return { ...durable, installation: { ...durable.installation, place: this.#place } };

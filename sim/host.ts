@@ -30,6 +30,8 @@ export class Host {
   terminations = 0;
   /** Until when its server has last streamed; Infinity while it does. */
   streamedUntilMs = -Infinity;
+  /** What its agent sees of another manager, if the dataservice was created to be watched. */
+  otherManager: "acting" | "paused" = "acting";
   isOn = true;
   isPaused = false;
   isAsleep = false;

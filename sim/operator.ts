@@ -101,7 +101,8 @@ export function typeAnyCommand(ports: FaultPorts, host: Host): void {
 /** While no server accepts writes, operators mostly try a failover. */
 function chooseCommand({ random, hosts }: FaultPorts): CommandName {
   if (!hosts.some(({ server }) => server.accepts) && random.chance(0.6)) return "failover";
-  const names = Object.keys(OPERATOR_COMMANDS) as CommandName[];
+  // The operator of other-manager.ts types `adopt`.
+  const names = (Object.keys(OPERATOR_COMMANDS) as CommandName[]).filter((name) => name !== "adopt");
   return random.pick(names.filter((name) => !RARE.has(name) || random.chance(0.1)));
 }
 

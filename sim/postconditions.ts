@@ -47,13 +47,18 @@ export interface Claim {
 export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
   "primary-open": ({ request, hosts, before }) => {
     // Before the bootstrap `failover` only names the first primary.
-    if (before.phase.kind === "founding") return [];
+    if (before.phase.kind === "founding" && request.kind !== "adopt") return [];
     const { to = null, site } = request.kind === "switch" || request.kind === "failover" ? request : {};
     const named = hosts.filter(
       ({ name }) => (to ?? name) === name && (!site || before.identities[name]?.site === site),
     );
     return [{ what: `${to ?? site ?? "a member"} accepts writes`, holds: () => named.some(admitsWriters), of: named }];
   },
+  "all-follow": ({ hosts }) =>
+    hosts.flatMap((host) => [
+      serves(host),
+      { what: `${host.name} is managed`, holds: () => host.isManaged, of: [host] },
+    ]),
   "primary-moved": ({ hosts, before: { phase } }) => {
     const old = hosts.find(({ name }) => "primary" in phase && name === phase.primary);
     const others = hosts.filter((host) => host !== old);

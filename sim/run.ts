@@ -20,6 +20,7 @@ import { CoordinatorPair } from "./standby.ts";
 import { World } from "./world.ts";
 import { leaveLostSite, withSites } from "./sites.ts";
 import { attackTakeover, withTakeover } from "./takeover.ts";
+import { runOtherManager } from "./other-manager.ts";
 
 /** How long the world may take to come to rest after the last fault. */
 const GAP_BACKUP_MS = 100_000;
@@ -74,7 +75,9 @@ export function runSeed(seed: number, { machines = REAL_MACHINES, scenario: alte
   world.chaos = true;
   new Freshness(stage).watch();
   if (scenario.hasArchive) watchArchive(stage);
-  unleash({ ...stage, random: seededRandom(seed).fork("faults") });
+  const strike = (): void => unleash({ ...stage, random: seededRandom(seed).fork("faults") });
+  if (scenario.isWatched) runOtherManager({ ...stage, random: seededRandom(seed).fork("other manager") }, strike);
+  else strike();
   attackTakeover({ ...stage, random: seededRandom(seed).fork("strikes") });
   world.runUntil(scenario.chaosUntilMs, isBroken);
   if (!isBroken()) calm(stage);

@@ -181,6 +181,8 @@ export interface Scenario {
   hasConnectors?: true;
   /** Whether every host has a backup tool, and reports on an archive. */
   hasArchive?: true;
+  /** Whether another manager runs the servers until an operator adopts them. The faults begin only then. */
+  isWatched?: true;
   /** Whether agents can read the end of a dead server's log. */
   readsTails: boolean;
   /** The longest delay of log on its way to a replica. The longer it is, the more only the primary's disk holds. */

@@ -15,6 +15,7 @@ import { SHUT_OUT } from "./shut-out.ts";
 import { SITES } from "./sites.ts";
 import { TAKEOVER } from "./takeover.ts";
 import { COMMANDS, COMMANDS_IN_SITES } from "./operator.ts";
+import { WATCHED } from "./other-manager.ts";
 
 /** The world that the seed itself determines. */
 export const OWN_WORLD = "as-the-seed-says";
@@ -261,6 +262,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
   "config-among-faults": { ...QUIET, ...CHANGING_CONFIG_AMONG_FAULTS },
   takeover: { ...QUIET, ...TAKEOVER },
   commands: { ...QUIET, ...COMMANDS },
+  watched: { ...QUIET, ...WATCHED },
   "commands-mysql": { ...QUIET, ...COMMANDS, engine: "mysql" },
   "commands-in-sites": { ...QUIET, ...COMMANDS_IN_SITES },
   // A gap in the archive lasts through failovers, switches and restarts of the coordinator.

@@ -25,6 +25,7 @@ export function verdictOf(status: Status): Verdict {
   if (problems.some(({ code }) => code === "standby-waits"))
     return { tone: "bad", headline: "The standby cannot take over: writes may have stopped" };
   if (status.coordinator.standing) return UNDECIDED[status.coordinator.standing];
+  if (status.watch) return watchedVerdict(status, status.watch.writable);
   if (!status.founded) return { tone: "busy", headline: `${dataservice} has not started yet` };
   if (problems.some(({ code }) => code === "no-member-heard"))
     return { tone: "bad", headline: "The coordinator hears no member" };
@@ -46,6 +47,13 @@ export function verdictOf(status: Status): Verdict {
   }
   if (problems.some(isOutage)) return { tone: "bad", headline: `Clients may be unable to write to ${primary}` };
   return { tone: "good", headline: `Clients can write to ${primary}` };
+}
+
+/** Never `good`: no failover protects these writes. */
+function watchedVerdict({ primary, problems = [] }: Status, writable: readonly string[]): Verdict {
+  const tone = problems.some(isOutage) ? "bad" : "busy";
+  if (writable.length > 1) return { tone, headline: `Only watching: ${writable.join(" and ")} accept writes` };
+  return { tone, headline: `Only watching: ${primary === null ? "no primary is seen" : `${primary} is the primary`}` };
 }
 
 /**

@@ -19,11 +19,14 @@ export const CREATE: CommandSpec = {
   details: [
     "The primary is the member that is writable now, or that becomes the first primary.",
     "Nothing is touched until the agent of every member has reported.",
+    "With --watch nothing is touched until `adopt`: Interrex runs beside your present manager, shows what it sees, and",
+    "records what it would have done (`events --kind watch`).",
   ],
   example: "create alpha --members db1,db2,db3 --primary db1 --routers app1 --join",
   options: [
     { flags: "--members <names>", summary: "the hosts with a database server, between commas", isRequired: true },
-    { flags: "--primary <name>", summary: "the first primary", isRequired: true },
+    { flags: "--primary <name>", summary: "the first primary; needed unless --watch is given" },
+    { flags: "--watch", summary: "only watch the servers, and change nothing in them until `adopt`" },
     { flags: "--routers <names>", summary: "hosts that carry only a connector, between commas" },
     { flags: "--sync <k>", summary: "so many replicas acknowledge every commit; without it none is waited for" },
     {
@@ -58,16 +61,18 @@ export const CREATE: CommandSpec = {
 function parseCreate(call: Call): CreateRequest {
   const [name, ...extra] = call.operands;
   const [members, primary] = [optionText(call, "members"), optionText(call, "primary")?.toLowerCase()];
-  if (name === undefined || extra.length > 0 || members === undefined || primary === undefined) {
-    throw usageFailure("create wants one name, --members and --primary", usageOf(CREATE));
+  const watch = call.options["watch"] === true;
+  if (name === undefined || extra.length > 0 || members === undefined || (primary === undefined && !watch)) {
+    throw usageFailure("create wants one name, --members and --primary (or --watch)", usageOf(CREATE));
   }
   const names = parseNames(members, "a name in --members");
-  if (!names.includes(primary))
+  if (primary !== undefined && !names.includes(primary))
     throw failure("usage", `--primary is '${primary}'`, `give one of the members: ${names.join(", ")}`);
   return {
     name: parseName(name, "the dataservice"),
     members: names.map((member) => ({ name: member })),
-    primary,
+    ...(primary !== undefined && { primary }),
+    ...(watch && { watch }),
     routers: parseNames(optionText(call, "routers"), "a name in --routers"),
     ...locationOf(call),
     ...durabilityOf(call, names.length - 1),

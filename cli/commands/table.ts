@@ -30,6 +30,7 @@ import { WEBHOOK } from "./webhook.ts";
 import { BACKUP, BACKUPS } from "./backups.ts";
 import { SITE } from "./site.ts";
 import { ROTATE } from "./rotate.ts";
+import { ADOPT } from "./adopt.ts";
 
 /** In the order of the help text. */
 export const COMMANDS: readonly CommandSpec[] = [
@@ -64,6 +65,7 @@ export const COMMANDS: readonly CommandSpec[] = [
   RESTORED,
   TAKEOVER,
   CREATE,
+  ADOPT,
   TOKEN,
   ROTATE,
   WEBHOOK,

@@ -29,7 +29,7 @@ export function renderLs(status: Status, options: LsOptions): string {
   const { name, state, url, standby } = status.coordinator;
   const boxes = status.datasources.map((datasource) => renderDatasource(datasource, status.dataservice, options));
   return [
-    `COORDINATOR[${plain(name)}:${status.policy.toUpperCase()}:${(status.coordinator.standing ?? state).toUpperCase()}]\n`,
+    `COORDINATOR[${plain(name)}:${status.watch ? "WATCHING" : status.policy.toUpperCase()}:${(status.coordinator.standing ?? state).toUpperCase()}]\n`,
     url === undefined ? "" : `DECIDING[${plain(url)}]\n`,
     standby ? `STANDBY[${plain(standby.url)}:${standby.state.toUpperCase()}]\n` : "",
     status.sites ? `\nSITES:\n${lines(box([siteRows(status)], options.width))}` : "",

@@ -6,6 +6,7 @@ import { withCode } from "#shared/protocol/released-checks.ts";
 import { describeOperation } from "#shared/protocol/running-operation.ts";
 import { plain } from "./text.ts";
 import { timeText } from "#shared/domain/copy-progress.ts";
+import { watchText } from "#shared/protocol/watch.ts";
 
 type Problem = NonNullable<Status["problems"]>[number];
 
@@ -55,10 +56,10 @@ export function renderOutlook({ detail, remedy, members }: Outlook, width: numbe
 
 /** The findings, or that there are none, and then the warnings. */
 export function renderReadiness(
-  { dataservice, detail, findings, standby, backups, warnings = [] }: Readiness,
+  { dataservice, detail, findings, standby, backups, warnings = [], isWatched }: Readiness,
   width: number,
 ): string {
-  const ready = `${plain(dataservice)} is ready for a failover. ${plain(detail)}`;
+  const ready = `${plain(dataservice)} is ready for ${isWatched ? "`adopt`" : "a failover"}. ${plain(detail)}`;
   const isUnreached = warnings.some(
     ({ facts, check = "" }) => (facts?.["requirement"] ?? withCode({ name: check }).code) === STANDBY_CHECK,
   );
@@ -67,6 +68,8 @@ export function renderReadiness(
       ? []
       : [`If the coordinator fails, its standby at ${plain(standby)} takes over.`];
   const verdict = findings.length === 0 ? [ready, ...second] : linesOf(findings, width);
+  if (isWatched && findings.length > 0)
+    verdict.unshift(`Interrex only watches ${plain(dataservice)}. Before \`adopt\`:`);
   if (typeof backups?.ageMs === "number") verdict.push(`The last good backup is ${timeText(backups.ageMs)} old.`);
   return [...verdict, ...(warnings.length === 0 ? [] : ["", "WARNINGS:", ...linesOf(warnings, width)]), ""].join("\n");
 }
@@ -93,7 +96,7 @@ export function renderBeside(status: Status, width: number): string {
       : renderProblems(problems ?? [], width);
   // Before the bootstrap there is no commit for which anything could be promised.
   const promised = founding !== null || isPlain(durability) ? "" : `Durability: ${promiseOf(durability)}.\n`;
-  const above = renderUnderWay(status, width) + wrong + renderForecast(status, width);
+  const above = renderWatch(status, width) + renderUnderWay(status, width) + wrong + renderForecast(status, width);
   return above + (above !== "" && promised !== "" ? "\n" : "") + promised;
 }
 
@@ -113,6 +116,10 @@ export function renderUnderWay({ operation, coordinator }: Status, width: number
 function renderForecast({ routers }: Status, width: number): string {
   const sentences = forecastSentences(routers);
   return sentences.length === 0 ? "" : ["", "SESSIONS:", ...bulleted(sentences, width), ""].join("\n");
+}
+
+function renderWatch(status: Status, width: number): string {
+  return status.watch ? ["", ...folded(watchText(status), Math.max(NARROWEST, width)), ""].join("\n") : "";
 }
 
 function isPlain({ mode, goal, settled }: Status["durability"]): boolean {

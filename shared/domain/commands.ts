@@ -13,6 +13,7 @@ import type { LogAmount } from "./position.ts";
  */
 export const POSTCONDITIONS = {
   "primary-open": "A primary accepts writes: the member that was named, or one in the site that was named.",
+  "all-follow": "The primary holds its lease, and every other member replicates from it.",
   "primary-moved": "It is another member than before, and has every write that the old primary acknowledged.",
   "transactions-spared": "With `noKill`, no transaction was terminated.",
   "loss-as-accepted": "If `acceptLoss` names a member, the new primary has all that this member had.",
@@ -85,6 +86,13 @@ export const OPERATOR_COMMANDS = {
     takes: [],
     ensures: ["members-serve"],
     summary: "brings every FAILED or SHUNNED member back as a replica",
+  },
+  adopt: {
+    takes: ["force"],
+    ensures: ["primary-open", "all-follow"],
+    summary:
+      "begins to manage a watched dataservice, and cuts no session. With force you vouch that no other manager acts where that cannot be seen",
+    listedAs: "founding",
   },
   "coordinator-restored": {
     takes: ["force"],
@@ -231,6 +239,7 @@ export const OPERATOR_CHANGES = {
 export type Awaited =
   | { kind: "policy" | "settings" | "sites" | "routes" | "takeover" }
   | { kind: "bar" | "connector"; host: HostName }
+  | { kind: "adoption"; primary: MemberName }
   | { kind: "job-end"; job: ListedKind; host: HostName }
   | { kind: "replicator"; member: MemberName; to: "offline" | "online" };
 

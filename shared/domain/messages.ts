@@ -351,7 +351,7 @@ export interface Poll {
   reach?: Reach[] | undefined;
   /** Absent on a host without a server. Protocol version 4. */
   profile?: ProfileReport | undefined;
-  /** From a member whose agent only observes, if it was set up to watch or its dataservice is watched. Protocol version 4. */
+  /** Whether a member's host is ready to be managed, and who else manages it. Protocol version 4. */
   watch?: WatchReport | undefined;
 }
 

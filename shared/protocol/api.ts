@@ -2,7 +2,7 @@
 import * as z from "zod";
 import { SEVERITIES } from "../domain/problems/declare.ts";
 import { type Settings, SETTING_KEYS, SETTINGS, type SettingRow } from "../domain/settings.ts";
-import { zEndpoint, zName, zPosition, zTransaction } from "./wire.ts";
+import { zEndpoint, zName, zOtherManager, zPosition, zTransaction } from "./wire.ts";
 import { type CommandName, OPERATOR_COMMANDS } from "../domain/commands.ts";
 import { zBackupSummary } from "./backups.ts";
 import { CONFIG_FIELDS } from "./config.ts";
@@ -57,8 +57,10 @@ export const zLocation = z.enum(["wnam", "enam", "sam", "weur", "eeur", "apac", 
 export const zCreate = z.strictObject({
   name: zName,
   members: z.array(zMemberSpec).min(1).max(15),
-  /** The member that is, or becomes, the first primary. */
-  primary: zName,
+  /** The member that is, or becomes, the first primary. Needed unless the dataservice is watched. */
+  primary: zName.optional(),
+  /** Only watch the servers, beside another manager or none, until the command `adopt`. */
+  watch: z.boolean().default(false),
   /** Hosts that carry only a connector. */
   routers: z.array(zName).max(100).default([]),
   durability: zDurability.default("async"),
@@ -184,6 +186,7 @@ export const zStatus = z.strictObject({
           "commits-would-wait",
           "server-id-reset",
           "not-synchronous",
+          "host-only-watches",
         ])
         .nullable(),
       members: z.array(zName),
@@ -312,6 +315,19 @@ export const zStatus = z.strictObject({
   ),
   /** The problems and their remedies, the most urgent first. Missing from an older coordinator. */
   problems: z.array(zProblemLine).optional(),
+  /** Only while the dataservice is watched. `founded` is false then, and `primary` and the datasources are what is observed. */
+  watch: z
+    .strictObject({
+      /** More than one is a split brain, and `primary` is null. */
+      writable: z.array(zName),
+      /** The other manager on each member's host. */
+      managers: z.array(zOtherManager.omit({ remedy: true }).extend({ member: zName })),
+      /** How often the primary was lost or moved, and a server has accepted writes again. */
+      losses: z.int(),
+      /** What `adopt` would refuse now; `manager-unseen` only without force. */
+      lacks: z.array(zProblemLine),
+    })
+    .optional(),
   /** Only once a host names a backup tool. */
   backups: zBackupSummary.optional(),
   /** Only if a host has a site. The active one is that of the present or last primary. */

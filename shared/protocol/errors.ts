@@ -29,6 +29,8 @@ export const ERRORS = {
   "wrong-system": { status: 409, retryable: false, title: "The server is not the one that was bootstrapped" },
   "wrong-incarnation": { status: 409, retryable: false, title: "The agent has lost or changed its state" },
   "not-founded": { status: 409, retryable: true, title: "The dataservice is not bootstrapped yet" },
+  "only-watched": { status: 409, retryable: false, title: "The dataservice is only watched" },
+  "not-adoptable": { status: 409, retryable: false, title: "The dataservice cannot be adopted as it is" },
   "primary-is-healthy": { status: 409, retryable: false, title: "The primary is healthy: use switch" },
   "primary-is-live": { status: 409, retryable: false, title: "The primary is live and would be lost" },
   "no-active-primary": { status: 409, retryable: true, title: "The dataservice has no active primary" },

@@ -1,7 +1,7 @@
 /** Which events a person asks for, in the console and on the page. */
 import type { EventLine } from "./api.ts";
 
-export const TOPICS = ["primary", "members", "durability", "problems", "operators", "coordinator"] as const;
+export const TOPICS = ["primary", "members", "durability", "problems", "operators", "coordinator", "watch"] as const;
 export type Topic = (typeof TOPICS)[number];
 
 /** What is left out does not restrict. */

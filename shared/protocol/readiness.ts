@@ -14,6 +14,8 @@ export const zReadiness = z.strictObject({
   dataservice: zName,
   /** Whether nothing would stop or hurt a failover: `findings` is empty. */
   ready: z.boolean(),
+  /** The dataservice is only watched: `findings` also has what `adopt` lacks, and the rest is what would hold after it. */
+  isWatched: z.literal(true).optional(),
   /** The address of the standby coordinator, if there is one. */
   standby: z.string().optional(),
   /** Only once a host names a backup tool. */

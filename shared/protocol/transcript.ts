@@ -12,10 +12,12 @@ import { warningLines } from "../domain/warnings.ts";
 import type { ConfigEvent } from "../domain/config-change.ts";
 import { CONFIG_WORDS } from "./config.ts";
 import { differenceText, type TargetDiffers } from "../domain/differences.ts";
+import type { AdoptionEvent } from "../domain/watch.ts";
 
 /** The reasons that a transcript shows. Everything else that an operation noted stays in the event log. */
 export type TranscriptEvent =
   | ConfigEvent
+  | AdoptionEvent
   | { kind: "founded"; primary: MemberName; how: "adopt" | "promote" }
   | { kind: "datasource-set"; member: MemberName; to: State }
   | { kind: "replicator-set"; member: MemberName; to: "offline" | "online" }
@@ -113,6 +115,18 @@ type Words = { [K in TranscriptEvent["kind"]]: (reason: EventOf<K>, telling: Tel
 
 const WORDS: Words = {
   ...CONFIG_WORDS,
+  "adoption-begun": ({ member, vouched }, { dataservice: s }) => [
+    ...(vouched.length > 0 ? [`THE OPERATOR VOUCHES THAT NO OTHER MANAGER ACTS ON ${vouched.join(", ")}`] : []),
+    `VERIFYING THAT '${member}@${s}' IS THE ONLY MASTER, AND THAT ALL OTHERS REPLICATE FROM IT`,
+  ],
+  "adoption-withdrawn": ({ reasons }, { dataservice: s }) => [
+    ...reasons,
+    `THE ADOPTION WAS WITHDRAWN. NO SERVER WAS CHANGED, AND '${s}' IS STILL ONLY WATCHED`,
+  ],
+  "adoption-ended": ({ member, lacking }, { dataservice: s }) =>
+    lacking.length > 0
+      ? [`'${s}' IS MANAGED NOW, BUT ${lacking.join(", ")} DID NOT TAKE UP THE ROLE IN TIME: ls SHOWS WHY`]
+      : [`'${member}@${s}' HOLDS ITS LEASE, AND EVERY SLAVE FOLLOWS IT`, `ADOPTION OF '${member}@${s}' WAS SUCCESSFUL`],
   founded: ({ primary, how }, { dataservice: s }) => [
     how === "adopt" ? `ADOPT THE SERVING MASTER '${primary}@${s}'` : `PROMOTE THE FIRST MASTER '${primary}@${s}'`,
   ],

@@ -129,7 +129,7 @@ export interface Cluster {
 }
 
 /** A dataservice that was just created: nobody has polled. */
-export function createdCluster({ isRestored = false } = {}): Cluster {
+export function createdCluster({ isRestored = false, isWatched = false } = {}): Cluster {
   const durable = bootstrapState({
     dataservice: "alpha",
     members: MEMBERS.map((name) => ({ name, priority: 100 })),
@@ -140,6 +140,7 @@ export function createdCluster({ isRestored = false } = {}): Cluster {
     syncPolicy: DEFAULT_SYNC_POLICY,
     wallMs: 0,
     isRestored,
+    isWatched,
   });
   return {
     state: { durable, lease: null, live: freshLive(1, 0) },

@@ -25,7 +25,7 @@ const LAYERS: [folder: string, layers: string][] = [
   ["shared/core/", "member  shell|cluster"],
   [
     "shared/core/cluster/",
-    "context.ts  identity  datasources.ts  lease  durability  jobs  operations  failover  config  requests  reply  problems  step.ts|status.ts",
+    "context.ts  identity  datasources.ts  lease  durability  jobs  operations  failover  watch  config  requests  reply  problems  step.ts|status.ts",
   ],
   ["worker/", "answer.ts  auth|webhooks  object  http  http/routes  index.ts"],
   ["agent/", "os  engine/binlog|engine/postgres  engine/registry.ts"],

@@ -24,6 +24,7 @@ import { EVENTS } from "../../worker/object/events.ts";
 import { ROOT } from "../runner/suites.ts";
 import { BACKUP_WARNINGS, SITE_PROBLEMS } from "#shared/domain/problems/disasters.ts";
 import { DIFFERENCES } from "#shared/domain/problems/differences.ts";
+import { ADOPTION_PROBLEMS, WATCH_PROBLEMS } from "#shared/domain/problems/watch.ts";
 
 const code = (text: string): string => `\`${text}\``;
 
@@ -46,7 +47,7 @@ function stateOnScreen(cause: string): string {
   return `${code(cause)}: ${code(`(${reasonText(datasource, "alpha")})`)}`;
 }
 
-const FOR_SETUP = new Set(["create", "member", "token", "webhook", "agent", "coordinator", "restored", "takeover"]);
+const FOR_SETUP = new Set(["create", "adopt", "member", "token", "webhook", "agent", "coordinator", "restored", "takeover"]);
 
 const FOR_RECOVERY = new Set(["datasource", "replicator", "site", "backup", "backups"]);
 
@@ -97,6 +98,8 @@ const PARTS: Record<string, () => string> = {
   streams: () => problems(STREAM_PROBLEMS),
   refusals: () => problems(REFUSALS),
   servers: () => problems({ ...SERVER_PROBLEMS, ...ERRANT_PROBLEMS, ...UNLOGGED_PROBLEMS }),
+  watched: () => problems(WATCH_PROBLEMS),
+  adoption: () => problems(ADOPTION_PROBLEMS),
   bootstrap: () => problems(BOOTSTRAP_PROBLEMS),
   forecasts: () => problems(FORECASTS),
   risks: () => problems({ ...RISKS, ...DIFFERENCES }),

@@ -10,6 +10,7 @@ import { REACH_FAULTS } from "./reach.ts";
 import { RENEWAL_FAULTS } from "./renewals.ts";
 import { SHELL_FAULTS } from "./shell.ts";
 import { SITE_FAULTS } from "./sites.ts";
+import { WATCH_FAULTS } from "./watch.ts";
 
 const CLOCKS = "shared/domain/clocks.ts";
 const REIGN = "shared/domain/reign.ts";
@@ -2020,4 +2021,5 @@ export const FAULTS: readonly Fault[] = [
   ...REACH_FAULTS,
   ...COMMAND_FAULTS,
   ...AGENT_FAULTS,
+  ...WATCH_FAULTS,
 ];

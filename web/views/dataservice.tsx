@@ -60,7 +60,7 @@ export function Dataservice({ api, service, mayCommand, signOut }: DataservicePr
       <Problems status={status} ask={ask} />
       <Topology status={status} ask={ask} />
       <CutForecast status={status} />
-      {ask ? <Commands status={status} ask={ask} /> : null}
+      {ask && !status.watch ? <Commands status={status} ask={ask} /> : null}
       <Successions events={events} />
       <Charts samples={samples} members={members} unit={unitOf(engine)} />
       <Events events={events} members={members} loadOlder={hasOlder ? () => void live.current?.loadOlder() : null} />

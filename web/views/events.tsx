@@ -9,6 +9,7 @@ import { exactClock } from "../format.ts";
 const LINES = 30;
 
 const TOPICS: Record<Topic, string> = {
+  watch: "Losses while watching",
   primary: "The primary",
   members: "States of members",
   durability: "Durability",

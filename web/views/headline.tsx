@@ -7,6 +7,7 @@ import { duration } from "../format.ts";
 import type { Snapshot } from "../live.ts";
 import { verdictOf, type Verdict } from "../verdict.ts";
 import { Icon } from "./icon.tsx";
+import { watchText } from "#shared/protocol/watch.ts";
 
 export function Headline({ snapshot: { trouble, heardWallMs }, status }: { snapshot: Snapshot; status: Status }) {
   const isOld = trouble !== null && heardWallMs !== null;
@@ -21,6 +22,7 @@ export function Headline({ snapshot: { trouble, heardWallMs }, status }: { snaps
       <p role="status" class="headline">
         {headline}
       </p>
+      {status.watch && !isOld ? <p>{watchText(status).replaceAll("`", "\u0022")}</p> : null}
       {isOld ? (
         <p>
           What you see is {duration(Math.max(0, Date.now() - heardWallMs))} old. A healthy primary continues writing
@@ -59,7 +61,8 @@ function provedText({ proved, hasFailed }: VerificationSummary): string {
   return hasFailed ? `${text}; the last verification has failed` : text;
 }
 
-function factsOf({ policy, durability, epoch, coordinator, sites = [], backups }: Status): [string, string][] {
+function factsOf({ policy, durability, epoch, coordinator, sites = [], backups, watch }: Status): [string, string][] {
+  if (watch) return [["Coordinator", coordinator.standing ?? coordinator.state]];
   const { mode, k, members, doubt } = durability;
   const synchronous = doubt ? DOUBT_WORDS[doubt.kind] : `synchronous: ${k} of ${members.join(", ")}`;
   return [

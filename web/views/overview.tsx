@@ -64,6 +64,6 @@ function rowOf(name: string, status: Answers[string]): Verdict & { name: string;
   const { datasources, policy, durability, problems = [] } = status;
   const { tone, headline } = verdictOf(status);
   const online = datasources.filter(({ state, isUnknown }) => state === "online" && !isUnknown).length;
-  const summary = `${online} of ${datasources.length} members online, ${policy}, ${durability.mode}. ${problems[0]?.detail ?? ""}`;
+  const summary = `${online} of ${datasources.length} members online, ${status.watch ? "only watched" : `${policy}, ${durability.mode}`}. ${problems[0]?.detail ?? ""}`;
   return { name, tone: tone === "good" && problems.length > 0 ? "busy" : tone, headline, summary };
 }

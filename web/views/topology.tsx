@@ -23,7 +23,11 @@ export function Topology({ status, ask }: TopologyProps) {
             <Member datasource={top} status={status} ask={ask} />
           ) : (
             <p class={`card nobody ${status.operation ? "busy" : ""}`}>
-              {status.operation ? "The next primary is being chosen" : "No member is the primary"}
+              {status.operation
+                ? "The next primary is being chosen"
+                : status.watch
+                  ? "No single primary is seen"
+                  : "No member is the primary"}
             </p>
           )}
         </div>
@@ -109,9 +113,11 @@ function UnknownMember({ member }: { member: string }) {
   );
 }
 
-function roleOf({ member, role, replicator }: DatasourceStatus, { primary }: Status): string {
+function roleOf({ member, role, replicator, writable }: DatasourceStatus, { primary, watch }: Status): string {
   if (member === primary) return "Primary";
+  if (watch && writable) return "Accepts writes";
   if (role === "primary") return "Former primary";
+  if (watch && replicator.state === "online" && replicator.upstream === null) return "Replica";
   return replicator.state === "online" && replicator.upstream !== null
     ? `Replica of ${replicator.upstream}`
     : "Replica of nobody";

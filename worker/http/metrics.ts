@@ -32,6 +32,21 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   gauge("founded", "Whether the dataservice is bootstrapped: until then nothing fails over.", ({ status }) =>
     one(status.founded),
   ),
+  gauge(
+    "watched",
+    "Whether Interrex only watches: `primary` and the members' states are then what is observed.",
+    ({ status }) => one(status.watch !== undefined),
+  ),
+  gauge(
+    "watched_writable_members",
+    "While watched: how many servers are seen to accept writes.",
+    ({ status: { watch } }) => (watch ? one(watch.writable.length) : []),
+  ),
+  counter(
+    "watched_losses_total",
+    "While watched: how often the primary was lost or moved, and is back.",
+    ({ status: { watch } }) => (watch ? one(watch.losses) : []),
+  ),
   gauge("policy", "The policy in force.", ({ status }) =>
     oneOf("policy", ["automatic", "manual", "maintenance"], status.policy, {}),
   ),

@@ -105,6 +105,8 @@ import { differencesView } from "#shared/core/cluster/problems/differences.ts";
 import type { Differences } from "#shared/protocol/differences.ts";
 import type { Rotation, RotationRequest } from "#shared/protocol/rotation.ts";
 import { Rotations } from "./rotation.ts";
+import { onlyWatched } from "#shared/core/cluster/watch/gate.ts";
+import { isWatched } from "#shared/core/cluster/watch/observed.ts";
 
 export interface CoordinatorEnv {
   /** Every key of the coordinator is derived from it. It is never stored in an object. */
@@ -531,6 +533,11 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   rotation(caller: Caller, request: RotationRequest | null): Answer<Rotation> {
     const found = this.#find(caller, request?.trust ? "administer" : "read");
     if (!found.ok) return found;
+    // The replicas' password is in the servers. Spec: TRIAL-1
+    if (request?.secrets.includes("replication") && isWatched(found.value.state)) {
+      const { code, detail } = onlyWatched(found.value.state);
+      return refuse(code, `replication: ${detail}. The other secrets can be named and replaced`);
+    }
     const asked = request && this.#manage(caller, ({ by }) => this.#rotations.request(request, by));
     if (asked?.ok === false) return asked;
     const done = found.value.referral ?? found.value.step({ kind: "tick" });

@@ -22,7 +22,10 @@ export function refuseCreation(create: Create): Refused | null {
   if (twice !== undefined) {
     return refuse("invalid-request", `members, routers: '${twice}' is named twice: give every host a name of its own`);
   }
-  if (!members.includes(create.primary)) {
+  if (create.primary === undefined && !create.watch) {
+    return refuse("invalid-request", `primary: it is missing: name one of ${members.join(", ")}, or give watch`);
+  }
+  if (create.primary !== undefined && !members.includes(create.primary)) {
     return refuse("invalid-request", `primary: '${create.primary}' is no member: name one of ${members.join(", ")}`);
   }
   if (create.sync && create.durability !== "sync") {
@@ -67,13 +70,14 @@ export function firstState(create: Create, wallMs: number): DurableState {
   return bootstrapState({
     dataservice: create.name,
     members: create.members,
-    primary: create.primary,
+    primary: create.primary ?? create.members[0]?.name ?? "",
     routers: create.routers,
     settings: settingsOf(create),
     durability: create.durability,
     syncPolicy: syncOf(create),
     wallMs,
     isRestored: create.restored,
+    isWatched: create.watch,
   });
 }
 

@@ -36,6 +36,8 @@ const WARNINGS: ReadonlySet<LoggedEvent["kind"]> = new Set([
   "member-strayed",
   "login-refused",
   "founding-blocked",
+  "watched-loss",
+  "adoption-withdrawn",
   "coordinator-superseded",
   "coordinator-behind-members",
   "forbidden",

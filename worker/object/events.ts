@@ -17,6 +17,7 @@ import { HIDDEN } from "../webhooks/url.ts";
 import { SEVERITY_WORDS, type WebhookEvent, WHY } from "../webhooks/news.ts";
 import { siteFieldsOf } from "#shared/core/cluster/requests/site-failover.ts";
 import { differenceText } from "#shared/domain/differences.ts";
+import { lossText } from "#shared/domain/watch.ts";
 
 type Commanded = Omit<Extract<LogEvent, { kind: "operator-command" }>, "kind">;
 type RefusedEvent = Commanded & { kind: "operator-refused"; code: string };
@@ -84,6 +85,20 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   ],
   "founding-blocked": ["coordinator", (e) => `The bootstrap is blocked: ${words(e.why)} (${listed(e.members)}).`],
   founded: ["coordinator", (e) => `The dataservice was bootstrapped with ${e.primary} as the primary.`],
+  "watched-loss": ["watch", lossText],
+  "watched-loss-over": ["watch", lossText],
+  "adoption-begun": ["operators", (e) => `The adoption of ${e.member} as the primary began.`],
+  "adoption-withdrawn": [
+    "operators",
+    (e) => `The adoption was withdrawn, and no server was changed. ${e.reasons.join(" ")}`,
+  ],
+  "adoption-ended": [
+    "operators",
+    (e) =>
+      e.lacking.length === 0
+        ? `Interrex manages the dataservice: ${e.member} holds its lease, and every replica follows it.`
+        : `Interrex manages the dataservice, but the adoption of ${listed(e.lacking)} was not completed in time.`,
+  ],
   "operation-locked": ["coordinator", (e) => `Operation ${e.op} locked the dataservice.`, INTERNAL],
   "operation-unlocked": ["coordinator", (e) => `Operation ${e.op} unlocked the dataservice.`, INTERNAL],
   "savepoint-created": ["coordinator", (e) => `The ${e.operation} began as operation ${e.op}.`, INTERNAL],

@@ -15,6 +15,7 @@ import { newToken } from "../auth/token.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Store } from "./store.ts";
 import { type Keyring, seedOf } from "../auth/keyring.ts";
+import { asIfManaged, isWatched, observedPrimary } from "#shared/core/cluster/watch/observed.ts";
 
 export function hostsOf({ identities, members }: DurableState): Hosts {
   return {
@@ -81,15 +82,16 @@ function revokeTokensOf(change: Change<Store>, host: string): void {
 }
 
 export function hostViewOf(
-  { durable, live }: ClusterState,
+  state: ClusterState,
   host: string,
   wallMs: number,
   { macs, keyring }: { macs: Macs; keyring: Keyring },
 ): Answer<HostView> {
+  const { durable, live } = state;
   if (!Object.hasOwn(durable.identities, host)) {
     return refuse("unknown-member", `host: '${host}' is no host of '${durable.dataservice}'`);
   }
-  const members = Object.values(durable.members).map(({ name, role, endpoint }) => ({
+  const members = Object.values(asIfManaged(state).durable.members).map(({ name, role, endpoint }) => ({
     member: name,
     role,
     server: endpoint,
@@ -101,8 +103,10 @@ export function hostViewOf(
   const { legacy, startCount, streamTag: reported } = durable.identities[host] ?? {};
   // Another host had this name, and was replaced or removed. Spec: HOSTS-3
   const streamTag = startCount === 0 && isBarred({ durable }, host) ? randomBytes(3).toString("hex") : reported;
+  const primary = isWatched(state) ? observedPrimary(state) : "primary" in durable.phase ? durable.phase.primary : null;
   const more = {
-    ...("primary" in durable.phase && { primary: durable.phase.primary }),
+    ...(isWatched(state) && { watched: true as const }),
+    ...(primary !== null && { primary }),
     ...(engine && { engine }),
     ...(legacy && startCount === 0 && { legacy }),
     ...(isMember && {

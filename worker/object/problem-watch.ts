@@ -45,7 +45,8 @@ export class ProblemWatch implements Beside {
 
   /** When the alarm must fire for the next review; null if only a request can bring news. Spec: PROBLEM-3 */
   dueMs(state: ClusterState, now: Time): number | null {
-    const isIdle = state.durable.phase.kind === "founding" || isSilenceRaised(this.#raised, seenAt(state, now));
+    const { phase, watch } = state.durable;
+    const isIdle = (phase.kind === "founding" && !watch?.primary) || isSilenceRaised(this.#raised, seenAt(state, now));
     return isIdle ? null : now.wallMs + REVIEW_EVERY_MS;
   }
 

@@ -218,7 +218,7 @@ function orderOf(keyring: Keyring, macs: Macs, durable: ClusterState["durable"],
   const { revision, rotation, seeds, trust } = keyring;
   const isBetween = rotation?.secrets.includes("peer-key") && ["offered", "used"].includes(rotation.stage);
   const peerSeeds = isBetween ? [seeds["peer-key"], rotation?.seeds["peer-key"]] : [];
-  const password = Object.hasOwn(members, host) ? passwordOrderOf(keyring, macs, name) : null;
+  const password = Object.hasOwn(members, host) && !durable.watch ? passwordOrderOf(keyring, macs, name) : null;
   const connectorSeed = seedOf(keyring, "connector-ca");
   return {
     revision,

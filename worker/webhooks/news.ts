@@ -11,6 +11,7 @@ import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { OUTAGE, type ProblemEvent } from "#shared/core/cluster/problems/raised.ts";
 import { isSetByOperator, type StateReason } from "#shared/domain/datasource.ts";
 import { sentence, type Severity } from "#shared/domain/problems/declare.ts";
+import { lossText } from "#shared/domain/watch.ts";
 
 /** An outage that was reported to a webhook, and is not over. */
 export interface Outage {
@@ -103,6 +104,10 @@ type Notes = {
 
 /** The messages about everything else that needs attention. */
 const NOTES: Notes = {
+  "watched-loss": (event, s) => `${s} is watched. ${lossText(event)}`,
+  "watched-loss-over": (event, s) => `${s} is watched. ${lossText(event)}`,
+  "adoption-ended": ({ member, lacking }, s) =>
+    `Interrex manages ${s} now${lacking.length === 0 ? `: ${member} is the primary` : `, but the adoption of ${lacking.join(", ")} was not completed`}.`,
   "recovery-rebuilding": ({ member }, s) => `${member} of ${s} is being rebuilt. What only it has is saved first.`,
   "provision-started": ({ member, source, fromBackup }, s) =>
     `${member} of ${s} is being rebuilt ${fromBackup ? "from a backup" : `as a copy of ${source}`}.`,

@@ -9,7 +9,7 @@ import type { ListedKind } from "../../domain/jobs.ts";
 import type { Poll } from "../../domain/messages.ts";
 import type { HostName } from "../../domain/names.ts";
 import { nextOp, newOperation, type StepContext } from "./context.ts";
-import { hasReported, isSilent, livingPrimary, staysFrozen, streamsFrom } from "./datasources.ts";
+import { hasReported, isHeard, isSilent, livingPrimary, staysFrozen, streamsFrom } from "./datasources.ts";
 import { acknowledgersFor } from "./durability/placement.ts";
 import { KNOWS_BARS } from "./identity/barred-hosts.ts";
 import { counterOf } from "./identity/duplicate-agents.ts";
@@ -20,9 +20,12 @@ import type { ClusterRequest } from "./shell.ts";
 import type { ClusterState, Confirmation, OperationRecord } from "./state.ts";
 import { silentSince } from "./silence.ts";
 import { isRestoring } from "./voucher.ts";
+import { isElectable } from "./lease/electorate.ts";
 
 /** For an agent that starts, or whose host is busy, beside the time of two polls. */
 const SLACK_MS = 1_000;
+/** In addition, for replicas to connect anew, and for the primary to learn which of them can succeed it. */
+const ADOPTION_TIMEOUT_MS = 30_000;
 
 export type Wait = Pick<Confirmation, "awaited" | "version">;
 
@@ -62,7 +65,7 @@ export function awaitedBy(state: ClusterState, request: ClusterRequest): Awaited
 }
 
 /** Begins to wait until the hosts have what this step stores. */
-function awaitHosts(ctx: StepContext, awaited: Awaited, operation: OperationRecord | null): void {
+export function awaitHosts(ctx: StepContext, awaited: Awaited, operation: OperationRecord | null): void {
   const { version, confirmations = [] } = ctx.durable;
   const { generation, originAt, at } = ctx.live;
   const added = { awaited, operation, version: version + 1, since: { generation, at: originAt + at } };
@@ -90,15 +93,20 @@ function isVoid(state: ClusterState, { awaited }: Confirmation): boolean {
 function conclude(ctx: StepContext, confirmation: Confirmation): void {
   const { operation, awaited } = confirmation;
   const hosts = unconfirmedHosts(ctx, confirmation);
-  if (hosts.length > 0) {
-    const entry = { kind: "hosts-unconfirmed", hosts, awaited: awaited.kind } as const;
+  const isAdoption = awaited.kind === "adoption";
+  if (hosts.length > 0 || isAdoption) {
+    const entry = isAdoption
+      ? ({ kind: "adoption-ended", member: awaited.primary, lacking: hosts } as const)
+      : ({ kind: "hosts-unconfirmed", hosts, awaited: awaited.kind } as const);
     ctx.events.push(entry);
     if (operation) ctx.effects.push({ kind: "transcript", op: operation.op, entry });
   }
   if (!operation) return;
   const outcome = isVoid(ctx, confirmation)
     ? ({ state: "failed", code: "coordinator-restored" } as const)
-    : ({ state: "succeeded" } as const);
+    : isAdoption && hosts.length > 0
+      ? ({ state: "failed", code: "adoption-incomplete" } as const)
+      : ({ state: "succeeded" } as const);
   const ended = { ...outcome, endedWallMs: ctx.live.wallMs };
   ctx.effects.push({
     kind: "operation",
@@ -147,6 +155,8 @@ function owes(state: ClusterState, host: HostName, { awaited, version }: Wait): 
       if (awaited.to === "offline") return !staysFrozen(state, host);
       return primary === null || !hasHeard || !streamsFrom(state, host, primary);
     }
+    case "adoption":
+      return Object.hasOwn(durable.members, host) && !(primary === awaited.primary && isAdopted(state, host, primary));
     case "bar":
       return host !== awaited.host && (!hasHeard || poll.protocol < KNOWS_BARS);
     case "connector":
@@ -156,6 +166,22 @@ function owes(state: ClusterState, host: HostName, { awaited, version }: Wait): 
     case "takeover":
       return durable.installation.standing !== "confirmed" && host in durable.members && !hasChosen(state, host);
   }
+}
+
+/** Whether the primary writes under its lease as is promised, or a replica follows it and could succeed it. Spec: TRIAL-5 */
+function isAdopted(state: ClusterState, name: HostName, primary: HostName): boolean {
+  const { members, durability, syncTold } = state.durable;
+  const { server, leaseRemainingMs } = state.live.hosts[name]?.poll ?? {};
+  if (!isHeard(state, name) || members[name]?.state !== "online") return false;
+  if (name !== primary)
+    return streamsFrom(state, name, primary) && (members[name].neverPrimary || isElectable(state, name));
+  const waitsAsSet = durability === "async" || ((syncTold[name]?.k ?? 0) > 0 && usesItsSyncSet(state, name));
+  return server?.phase === "open" && (leaseRemainingMs ?? 0) > 0 && waitsAsSet;
+}
+
+/** Whether an adoption waits for the replicas. */
+export function isAdopting({ durable }: ClusterState): boolean {
+  return durable.confirmations?.some(({ awaited }) => awaited.kind === "adoption") === true;
 }
 
 function obeysOrder({ durable }: ClusterState, { host, connector }: Poll): boolean {
@@ -193,10 +219,12 @@ export function confirmationDeadlines(state: ClusterState): number[] {
 }
 
 /** Another instance of the coordinator waits from its own start. */
-function deadlineOf(state: ClusterState, { since }: Confirmation): number {
+function deadlineOf(state: ClusterState, { since, awaited }: Confirmation): number {
   const { generation, originAt, at } = state.live;
   const isOwn = since.generation === generation && since.at <= originAt + at;
-  return (isOwn ? since.at - originAt : 0) + longestWaitMs(state);
+  return (
+    (isOwn ? since.at - originAt : 0) + longestWaitMs(state) + (awaited.kind === "adoption" ? ADOPTION_TIMEOUT_MS : 0)
+  );
 }
 
 /** Agents may still poll at an earlier, longer interval. */

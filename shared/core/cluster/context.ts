@@ -169,7 +169,7 @@ export function endPlan(ctx: StepContext, code: OperationCode, serving: MemberNa
   endOperation(ctx, code);
 }
 
-type OperationCode = AbortCode | SwitchFailure | RecoverFailure | DurabilityFailure | "";
+type OperationCode = AbortCode | SwitchFailure | RecoverFailure | DurabilityFailure | "not-adoptable" | "";
 
 /** Ends the operation under way; `code` is empty if it succeeded. */
 export function endOperation(ctx: StepContext, code: OperationCode): void {

@@ -15,6 +15,7 @@ import type { SettingChanged } from "../../domain/settings-change.ts";
 import type { JobChanged } from "../../domain/jobs.ts";
 import type { ConfigEvent } from "../../domain/config-change.ts";
 import type { TargetDiffers } from "../../domain/differences.ts";
+import type { AdoptionEvent, WatchEvent } from "../../domain/watch.ts";
 
 /** Why a reign is being ended, or has ended by itself. */
 export type FailoverCause =
@@ -130,6 +131,8 @@ export type LogEvent =
   | HostChanged
   | JobChanged
   | ConfigEvent
+  | WatchEvent
+  | AdoptionEvent
   | { kind: "coordinator-started"; generation: number }
   /** It has taken a new number, and waits for members to confirm it. */
   | { kind: "coordinator-taking-over"; installation: number; cause: TakeoverCause }
@@ -343,6 +346,7 @@ export type BootstrapObstacle =
   | "another-member-is-ahead"
   | "commits-would-wait"
   | "server-id-reset"
+  | "host-only-watches"
   | "not-synchronous";
 
 /** Why a member cannot be elected. */

@@ -4,13 +4,25 @@
  */
 import { isSetByOperator } from "../../domain/datasource.ts";
 import { hasNoExpiry } from "./lease/lease.ts";
-import type { ClusterState, DurableState } from "./state.ts";
+import type { ClusterState, DurableState, ReplyBody } from "./state.ts";
+import { isWatched } from "./watch/observed.ts";
 
 /** Throws when `after` may not follow `before`. Spec: ID-11 */
 export function assertClusterInvariants(before: ClusterState, after: ClusterState): void {
   for (const [rule, holds] of RULES) {
     if (!holds(before, after)) throw new Error(`invariant broken: ${rule}`);
   }
+}
+
+/** Throws if a reply of a watched dataservice orders anything but an operator's adoption, or gives a route. Spec: TRIAL-1 */
+export function assertReplyInvariants(state: ClusterState, reply: ReplyBody): void {
+  if (!isWatched(state)) return;
+  const { commands, lease, sync, logNeeds, config, diverged, jobs = {}, routes } = reply;
+  const isAdopting = state.durable.operation?.kind === "adopt" && state.durable.phase.kind === "reigning";
+  const isLed = routes.some((route) => ("target" in route ? route.target !== null : route.targets.length > 0));
+  const orders = isAdopting ? commands.find(({ kind }) => kind !== "adopt") : (commands[0] ?? lease ?? logNeeds);
+  if (isLed || (orders ?? sync ?? config ?? diverged) || Object.keys(jobs).some((kind) => kind !== "check"))
+    throw new Error("invariant broken: a watched dataservice orders nothing and gives no route");
 }
 
 /** Whether the state is being rebuilt from numbers that members remember. */
@@ -35,8 +47,21 @@ const clusterInvariants: Record<string, Rule> = {
     ((isRebuiltFromMembers(a, b) || a.installation.past.length > 0) && b.version > a.version),
   "the newest reign is the newest epoch's": (_, { durable }) => (durable.reigns.at(-1)?.epoch ?? 0) === durable.epoch,
   "every epoch has one reign": (_, { durable }) => durable.reigns.every((reign, index) => reign.epoch === index + 1),
-  "only the newest epoch reigns": (_, { durable: { phase, epoch } }) =>
-    phase.kind === "founding" ? epoch === 0 : phase.epoch === epoch,
+  "only the newest epoch reigns": (_, { durable: { phase, epoch, watch } }) =>
+    phase.kind === "founding" ? epoch === 0 || watch !== undefined : phase.epoch === epoch,
+  // Spec: TRIAL-1
+  "a watched dataservice has no primary of its own, and no work but its adoption": (_, { durable }) =>
+    !isWatched({ durable }) ||
+    (durable.plan === null &&
+      durable.durabilityChange === null &&
+      (durable.operation?.kind ?? "adopt") === "adopt" &&
+      Object.keys(durable.syncTold).length === 0 &&
+      durable.reigns.every(({ opened }) => !opened)),
+  "only an adoption ends a watch": ({ durable: a }, { durable: b }) =>
+    !isWatched({ durable: a }) ||
+    a.operation !== null ||
+    isRebuiltFromMembers(a, b) ||
+    (isWatched({ durable: b }) && b.epoch === a.epoch),
   // Spec: PROOF-5
   "an epoch is followed only after its end was proved": (before, after) => {
     if (after.durable.epoch === before.durable.epoch) return true;
@@ -44,7 +69,9 @@ const clusterInvariants: Record<string, Rule> = {
     if (isRebuiltFromMembers(before.durable, after.durable)) return true;
     const { phase } = before.durable;
     const proof = after.durable.reigns.at(-1)?.proof;
-    if (before.durable.epoch === 0) return phase.kind === "founding" && proof === "founded";
+    // An adoption that was withdrawn has left an epoch that nobody attempted.
+    if (before.durable.epoch === 0 || phase.kind === "founding")
+      return phase.kind === "founding" && proof === "founded";
     return proof === "released" || proof === "expired" || proof === "revoked" || proof === "asserted";
   },
   "a lease is of the newest epoch or an ended one": (_, { durable, lease }) => !lease || lease.epoch <= durable.epoch,

@@ -5,6 +5,7 @@ import { livingPrimary } from "./datasources.ts";
 import type { FailoverTimes } from "../../domain/failover-times.ts";
 import { hasNoExpiry } from "./lease/lease.ts";
 import type { ClusterState } from "./state.ts";
+import { asIfManaged } from "./watch/observed.ts";
 
 export interface Measures {
   /** How long the primary may still write, as the coordinator counts it: infinite in MAINTENANCE, 0 without a primary. */
@@ -18,7 +19,8 @@ export interface Measures {
   failoverTimes: Omit<FailoverTimes, "current">;
 }
 
-export function measuresOf(state: ClusterState): Measures {
+export function measuresOf(stored: ClusterState): Measures {
+  const state = asIfManaged(stored);
   const { durable, live } = state;
   const primary = livingPrimary(state);
   const { current: _, ...failoverTimes } = durable.failoverTimes;

@@ -50,7 +50,11 @@ export function copyOf(state: ClusterState): { copy?: CopyView } {
   return { copy: { member: plan.member, copiedBytes, totalBytes, leftMs: copyLeftMs(progress) } };
 }
 
-function awaitedBy({ plan, durabilityChange, phase }: DurableState): string | null {
+function awaitedBy({ plan, durabilityChange, phase, watch }: DurableState): string | null {
+  if (watch)
+    return phase.kind === "reigning"
+      ? `the agent of ${phase.primary} to take its server over`
+      : "every agent to look at its server again";
   const succession = awaitedInPhase(phase);
   if (succession !== null) return succession;
   if (plan) return plan.kind === "switch" ? awaitedInSwitch(plan) : awaitedInRecovery(plan);

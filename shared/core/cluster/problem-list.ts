@@ -14,6 +14,8 @@ import { risksOf } from "./problems/risks.ts";
 import { type CoordinatorSite, placementOf } from "./problems/sites.ts";
 import type { ClusterState } from "./state.ts";
 import { differenceProblems } from "./problems/differences.ts";
+import { forOwner } from "./problems/watched.ts";
+import { asIfManaged, isWatched } from "./watch/observed.ts";
 
 /** What the coordinator knows beside the state of its machine. */
 export interface Beside {
@@ -32,15 +34,17 @@ export interface ProblemList {
 }
 
 export function problemListOf(
-  state: ClusterState,
+  stored: ClusterState,
   failures: readonly FailedRecovery[],
   { coordinatorSite, raised }: Beside,
 ): ProblemList {
-  const { checks } = state.live;
-  const present = problemsOf(state, failures);
-  if (installationProblem(state) ?? isolationProblem(state))
+  const { checks } = stored.live;
+  const present = problemsOf(stored, failures);
+  if (installationProblem(stored) ?? isolationProblem(stored))
     return { listed: present, found: present, unlisted: { problems: [], unchecked: [] } };
-  const risks = [...forecastsOf(state), ...risksOf(state), ...placementOf(state, coordinatorSite).findings];
+  const state = asIfManaged(stored);
+  const foreseen = [...forecastsOf(state), ...risksOf(state), ...placementOf(state, coordinatorSite).findings];
+  const risks = isWatched(stored) ? foreseen.map(forOwner) : foreseen;
   const news = present.some(isOutage) ? [] : risks.filter((risk) => !isExplained(state, risk, present));
   const differing = differenceProblems(state).failures;
   const failed = checkedOf(state, confirmedIn(checks), [...present, ...risks, ...differing]).failures.map(withoutCheck);

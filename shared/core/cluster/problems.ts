@@ -31,6 +31,9 @@ import { type Problem, problemOf } from "../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "../../domain/problems/members.ts";
 import { syncSiteProblem } from "./problems/sites.ts";
 import { configProblems } from "./config/view.ts";
+import { watchedProblems } from "./problems/watched.ts";
+import { isWatched } from "./watch/observed.ts";
+import { hostObstacles } from "./watch/obstacles.ts";
 
 /**
  * All present problems, the most urgent first: what keeps clients from writing, then those of each member.
@@ -43,6 +46,13 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
   const isSuperseded = state.durable.installation.supersededBy !== null;
   if (undecided)
     return [undecided, ...refused.filter(({ code }) => !isSuperseded || code !== "coordinator-superseded")];
+  if (isWatched(state)) {
+    const watched = watchedProblems(state).filter(
+      ({ code, member }) => code !== "watched-silent" || !isNamed(refused, member ?? ""),
+    );
+    const beside = [...refused, ...connectorProblems(state), standbyProblem(state)];
+    return [restorationProblem(state), ...watched, ...beside].filter((problem) => problem !== null);
+  }
   const primary = livingPrimary(state);
   const durability = primary !== null && mayHaveDied(state, primary) ? null : durabilityProblem(state);
   const succession = successionProblem(state);
@@ -65,6 +75,7 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     ...refused,
     ...others.flatMap((record) => withLag(state, record, memberProblems(state, record, { refused, failures }))),
     ...Object.values(state.durable.members).map((record) => lostWritesProblem(state, record)),
+    ...hostObstacles(state),
     ...configProblems(state),
     syncSiteProblem(state),
     ...connectorProblems(state),

@@ -13,11 +13,16 @@ import type { BackupSummary } from "../../domain/backup.ts";
 import { backupSummary } from "./problems/backups.ts";
 import { type CoordinatorSite, placementOf } from "./problems/sites.ts";
 import { differenceProblems, isProfilePending } from "./problems/differences.ts";
+import { forOwner } from "./problems/watched.ts";
+import { asIfManaged, isWatched } from "./watch/observed.ts";
+import { adoptionObstacles, unseenManagers } from "./watch/obstacles.ts";
 
 export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedView, "failures"> {
   dataservice: string;
   /** Whether there are no findings. */
   ready: boolean;
+  /** The outlook is then what would hold after `adopt`. */
+  isWatched?: true;
   /** The address of the standby coordinator, if there is one. */
   standby?: string;
   backups?: BackupSummary;
@@ -45,6 +50,29 @@ export function readinessOf(
   coordinatorSite: CoordinatorSite = null,
 ): ReadinessView {
   const listed = problemsOf(state, failures);
+  const view = readinessWith(asIfManaged(state), listed, coordinatorSite);
+  return isWatched(state) ? beforeAdoption(state, view) : view;
+}
+
+/** A watched dataservice is ready when `adopt` would be accepted, and a failover would then succeed. Spec: TRIAL-2 */
+function beforeAdoption(state: ClusterState, view: ReadinessView): ReadinessView {
+  const isNew = ({ code, member }: Problem) =>
+    !view.findings.some((each) => each.code === code && each.member === member);
+  const lacks = adoptionObstacles(state).filter(isNew);
+  const findings = [...view.findings.map(forOwner), ...lacks];
+  const warnings = [...unseenManagers(state), ...view.warnings.map(forOwner)];
+  const outlook =
+    view.members.length === 0
+      ? { code: "only-watched", detail: "No primary is seen, and Interrex only watches.", remedy: "" }
+      : {
+          detail: `Interrex only watches, and would do nothing. After \`adopt\`: ${view.detail}`,
+          remedy: "",
+          members: view.members.map((each) => Object.assign(each, { remedy: "" })),
+        };
+  return { ...view, ...outlook, ready: findings.length === 0, findings, warnings, isWatched: true };
+}
+
+function readinessWith(state: ClusterState, listed: Problem[], coordinatorSite: CoordinatorSite): ReadinessView {
   const problems = listed.filter(hurtsFailover);
   const { obstacle: _, ...outlook } = outlookOf(state, problems);
   const forecasts = forecastsOf(state).filter((forecast) => !problems.some(({ code }) => code === forecast.code));

@@ -29,6 +29,7 @@ import type { JobEvent } from "../../domain/jobs.ts";
 import type { ConfigState } from "../../domain/config-change.ts";
 import type { ConfigEdit } from "../../domain/config-rules.ts";
 import { noProfiles, type Profiles } from "../../domain/server-profile.ts";
+import { NEW_WATCH, type Watch } from "../../domain/watch.ts";
 
 /** The proofs that can end a reign. */
 export type EndProof = Exclude<ProofKind, "founded">;
@@ -410,6 +411,8 @@ export interface DurableState {
   isSiteLost?: true;
   /** The hosts that are shut out, oldest first (identity/barred-hosts.ts); absent while there are none. */
   barred?: HostName[];
+  /** While the dataservice is only watched (watch/). The primary of the phase `founding` is then the one that was observed last. */
+  watch?: Watch;
 }
 
 /** This coordinator among its copies (identity/installation.ts). */
@@ -654,6 +657,8 @@ export type OperatorRequest =
     }
   | { kind: "switch"; to: MemberName | null; site?: SiteName | undefined; noKill?: boolean | undefined }
   | { kind: "recover" }
+  /** Begins to manage a watched dataservice. */
+  | { kind: "adopt" }
   /** The operator says that the storage was restored, or ends the wait for members that have not reported. */
   | { kind: "coordinator-restored" }
   /** This coordinator is to decide in place of its copies. `random` is at least 0 and less than 1. */
@@ -699,6 +704,8 @@ export interface Refusal {
     | "wrong-incarnation"
     | "forked-identity"
     | "not-founded"
+    | "only-watched"
+    | "not-adoptable"
     | "primary-is-healthy"
     | "operation-under-way"
     | "primary-is-live"
@@ -763,6 +770,8 @@ export interface Founding {
   wallMs: number;
   /** Its members were bootstrapped by a coordinator whose storage is lost: they report first. */
   isRestored?: boolean;
+  /** There is no bootstrap until an operator adopts it. */
+  isWatched?: boolean;
 }
 
 /** A host of which nothing is known yet. */
@@ -836,6 +845,7 @@ export function bootstrapState(founding: Founding): DurableState {
     failoverTimes: NO_FAILOVERS,
     restoration: founding.isRestored === true ? { kind: "reporting", ownVersion: 0, known: NOTHING_KNOWN } : null,
     installation: FIRST_INSTALLATION,
+    ...(founding.isWatched === true && { watch: NEW_WATCH }),
   };
 }
 

@@ -34,6 +34,8 @@ import type { Problem } from "../../domain/problems/declare.ts";
 import type { BackupSummary } from "../../domain/backup.ts";
 import { backupSummary } from "./problems/backups.ts";
 import { type SiteView, siteViews } from "./problems/sites.ts";
+import { type WatchView, watchView } from "./problems/watched.ts";
+import { asIfManaged, isWatched, sourceOf } from "./watch/observed.ts";
 
 export interface DatasourceView {
   member: MemberName;
@@ -97,6 +99,8 @@ export interface DataserviceView {
   problems: Problem[];
   backups?: BackupSummary;
   sites?: SiteView[];
+  /** While the dataservice is only watched. `primary` and the datasources are then what is observed. */
+  watch?: WatchView;
 }
 
 export interface CoordinatorView {
@@ -167,6 +171,29 @@ export function statusOf(
     problems: problemListOf(state, failures, beside).listed,
     ...backupSummary(state),
     ...siteViews(state),
+    ...(isWatched(state) && observedView(state)),
+  };
+}
+
+/** Spec: TRIAL-2 */
+function observedView(state: ClusterState): Partial<DataserviceView> {
+  const seen = asIfManaged(state);
+  const heard = pollsHeard(seen);
+  const datasources = Object.values(seen.durable.members).map((record) => {
+    const view = datasourceView(seen, record, heard);
+    const isUnknown = isolationProblem(state) !== null && { isUnknown: true as const };
+    // Only an address that is known to be a member's names it.
+    const upstream = view.replicator.upstream && sourceOf(state, record.name);
+    return Object.assign(view, isUnknown, { replicator: { ...view.replicator, upstream } });
+  });
+  return {
+    founded: false,
+    founding: { waitsFor: [], obstacle: null, members: [], detail: "Interrex only watches it until `adopt`" },
+    primary: livingPrimary(seen),
+    lease: null,
+    durability: durabilityView(seen),
+    datasources,
+    ...watchView(state),
   };
 }
 

@@ -34,7 +34,7 @@ import { failoverTimesAfter } from "./failover-times.ts";
 import { nextDeadlineAt } from "./reply/deadlines.ts";
 import { announceRestart } from "./lease/agent-restart.ts";
 import { removeFromElectorate } from "./lease/electorate.ts";
-import { assertClusterInvariants } from "./invariants.ts";
+import { assertClusterInvariants, assertReplyInvariants } from "./invariants.ts";
 import { restartExpiryWait, hasNoExpiry, witnessAfter } from "./lease/lease.ts";
 import { recordReplacedStart, isReplacedStart, releasedBy } from "./lease/relocated-agents.ts";
 import { noteRepairs, unansweredAfter } from "./durability/observed.ts";
@@ -56,6 +56,9 @@ import { advanceJobs, noteJobs, requestJob } from "./jobs/jobs.ts";
 import { advanceConfirmations, awaitChange } from "./confirmations.ts";
 import { abandonConfig, advanceConfig } from "./config/rollout.ts";
 import { noteProfile } from "./profiles.ts";
+import { advanceWatch } from "./watch/adoption.ts";
+import { refuseWhileWatched } from "./watch/gate.ts";
+import { isWatched } from "./watch/observed.ts";
 
 type PollEvent = Extract<ClusterEvent, { kind: "poll" }>;
 
@@ -88,7 +91,7 @@ export function step(before: ClusterState, given: ClusterEvent): ClusterStep {
   }
   const ctx = newContext(state);
   passTime(ctx, event);
-  const answer = handle(ctx, event);
+  const answer = refuseWhileWatched(ctx, event) ?? handle(ctx, event);
   if (answer.kind === "none" && ctx.durable !== state.durable) awaitChange(ctx, event);
   if (event.kind !== "placed") advanceConfirmations(ctx);
   // An object that cannot even start would answer nobody.
@@ -228,6 +231,7 @@ function reconcile(ctx: StepContext): void {
   if (isRestoring(ctx)) abandonConfig(ctx);
   // A restored coordinator decides nothing until its members have reported what it has missed.
   if (isRestoring(ctx) && !restoreFromMembers(ctx)) return;
+  if (advanceWatch(ctx)) return;
   observeDatasources(ctx);
   const before = ctx.durable;
   advance(ctx);
@@ -328,7 +332,8 @@ function updateIdentity(ctx: StepContext, poll: Poll): void {
   if (identity(ctx, poll.host).place === null && poll.place !== null)
     setIdentity(ctx, poll.host, { place: poll.place });
   const systemId = poll.server?.systemId ?? null;
-  if (before.systemId === null && systemId !== null) setIdentity(ctx, poll.host, { systemId });
+  // Another manager may make its servers anew.
+  if (before.systemId === null && systemId !== null && !isWatched(ctx)) setIdentity(ctx, poll.host, { systemId });
   if (poll.incarnation !== identity(ctx, poll.host).incarnation) {
     // A rebuilt data directory holds no writes of its own. Of a member's first one that is known only if setup has just copied it.
     const isRebuilt = identity(ctx, poll.host).incarnation !== null || isFreshCopy(poll);
@@ -411,6 +416,7 @@ function finish(before: ClusterState, ctx: StepContext, answer: ClusterStep["ans
   const durable = changed ? { ...ctx.durable, version } : before.durable;
   const state = { durable, lease: ctx.lease, live: ctx.live };
   assertClusterInvariants(before, state);
+  if (answer.kind === "reply") assertReplyInvariants(state, answer.reply);
   const confirm = ctx.confirm || changed;
   const vouched = { version: durable.version, voucher: voucherOf(durable) };
   const final = answer.kind === "reply" ? { ...answer, reply: { ...answer.reply, ...vouched } } : answer;

@@ -76,7 +76,7 @@ export function pollOf(state: MemberState, sending: Sending): Poll {
     ...(sending.streamTag !== undefined && { streamTag: sending.streamTag }),
     ...(sending.profile && { profile: sending.profile }),
     ...(sending.hostOrder && { hostOrder: sending.hostOrder }),
-    ...(sending.watch && phase.kind === "observing" && { watch: watchOf(state, sending.watch) }),
+    ...(sending.watch && { watch: watchOf(state, sending.watch) }),
   };
 }
 

@@ -63,6 +63,10 @@ export const BOOTSTRAP_PROBLEMS = {
       `the binary log of ${primary} holds what an earlier dataservice wrote, and ${primary} now writes under a server_id of its own, so its replicas would be taken for diverged. Run \`SET GLOBAL read_only = 1\` there: it is then made primary under a new server_id, and clients reconnect`,
     "MariaDB.",
   ),
+  "host-only-watches": bootstrap(
+    (members) => `another manager acts on ${members}, or the agent there was set up only to watch`,
+    "To try Interrex beside another manager, create the dataservice with `--watch`.",
+  ),
   "not-synchronous": bootstrap(
     () =>
       "a commit of MariaDB can wait for one replica only: delete the dataservice, and create it again with `--sync 1`. On MySQL, upgrade the agents that are older than 0.3.0",

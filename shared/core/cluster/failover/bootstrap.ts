@@ -29,9 +29,16 @@ export function judgeBootstrap(state: ClusterState, { primary, isForced }: Phase
   const namesOf = (isIt: (member: (typeof servers)[number]) => boolean) => servers.filter(isIt).map(({ name }) => name);
   const missing = namesOf(({ name, server }) => !server?.systemId || !server.position || !isFresh(state, name));
   if (missing.length > 0) return { kind: "waiting", missing };
+  const foreign = namesOf(
+    ({ poll }) => !!poll?.watch && (poll.watch.lacks.length > 0 || poll.watch.manager.state === "acting"),
+  );
+  if (foreign.length > 0) return { kind: "blocked", why: "host-only-watches", members: foreign };
   const systems = new Set(servers.map(({ server }) => server?.systemId));
   if (systems.size > 1) return { kind: "blocked", why: "several-systems", members: names };
-  const reigned = namesOf(({ poll }) => !!poll && (poll.epochSeen > 0 || poll.attempted > 0 || poll.opSeen > 0));
+  // An adoption that was withdrawn has used an epoch, which nobody has attempted.
+  const { epoch } = state.durable;
+  const op = epoch === 0 ? 0 : state.durable.op;
+  const reigned = namesOf(({ poll }) => !!poll && (poll.epochSeen > epoch || poll.attempted > 0 || poll.opSeen > op));
   if (reigned.length > 0) return { kind: "blocked", why: "member-has-an-epoch", members: reigned };
   const writable = namesOf(
     ({ name, server }) => name !== primary && server?.report.state === "running" && server.report.writable,

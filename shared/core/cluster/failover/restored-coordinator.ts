@@ -331,7 +331,8 @@ function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; maySt
     ({ reason, isKeptOut }) => isKeptOut ?? isSetByOperator(reason),
   );
   const holder = holderFromMembers(ctx, waived);
-  if (known.epoch > 0 && holder === null) vacate(ctx, known.epoch, waived);
+  if (isStillWatched(ctx)) resumeWatch(ctx, known.epoch);
+  else if (known.epoch > 0 && holder === null) vacate(ctx, known.epoch, waived);
   for (const name of Object.keys(ctx.durable.members)) restoreMember(ctx, name, { holder, aside: known.aside });
   for (const { name, replicator, reason } of Object.values(ctx.durable.members)) {
     if (known.stopped?.includes(name)) setMember(ctx, name, { replicator: "offline" });
@@ -391,6 +392,22 @@ function holderFromMembers(ctx: StepContext, waived: readonly MemberName[]): Mem
   if (primary !== null && waived.includes(primary)) return null;
   const poll = primary === null ? undefined : ctx.live.hosts[primary]?.poll;
   return poll && isHolder(ctx, poll) ? primary : null;
+}
+
+/** Whether no agent has taken a server over, although an adoption may have used an epoch. Spec: TRIAL-5 */
+function isStillWatched({ durable, live }: StepContext): boolean {
+  const isUntouched = (name: MemberName) => (live.hosts[name]?.poll.server?.phase ?? "observing") === "observing";
+  return (
+    durable.watch !== undefined &&
+    livingPrimary({ durable, live, lease: null }) === null &&
+    Object.keys(durable.members).every(isUntouched)
+  );
+}
+
+function resumeWatch(ctx: StepContext, epoch: Epoch): void {
+  fillReigns(ctx, epoch);
+  ctx.durable = { ...ctx.durable, syncSets: [] };
+  setPhase(ctx, { kind: "founding", primary: subjectOf(ctx), isForced: false });
 }
 
 /** Records that no member reigns. The member that wrote last counts as the last primary. */

@@ -37,9 +37,9 @@ export function installationProblem(state: ClusterState): Problem | null {
  * force against a primary that may serve. An agent that is refused does reach the coordinator.
  */
 export function isolationProblem(state: ClusterState): Problem | null {
-  const { phase, restoration, members } = state.durable;
+  const { phase, restoration, members, watch } = state.durable;
   const awaited = Object.keys(members);
-  if (phase.kind === "founding" || restoration !== null || awaited.length < 2) return null;
+  if ((phase.kind === "founding" && !watch?.primary) || restoration !== null || awaited.length < 2) return null;
   if (awaited.some((name) => isHeard(state, name)) || refusedNow(state).length > 0) return null;
   return problemOf(COORDINATOR_PROBLEMS, "no-member-heard", { awaited });
 }
@@ -53,8 +53,8 @@ export function standbyProblem(state: ClusterState): Problem | null {
 }
 
 export function bootstrapProblem(state: ClusterState): Problem | null {
-  const { phase, dataservice, restoration } = state.durable;
-  if (phase.kind !== "founding" || restoration !== null) return null;
+  const { phase, dataservice, restoration, watch } = state.durable;
+  if (phase.kind !== "founding" || restoration !== null || watch) return null;
   const { waitsFor, obstacle, members } = bootstrapOf(state, phase);
   const facts = { dataservice, primary: phase.primary, members: obstacle === null ? waitsFor : members };
   return problemOf(BOOTSTRAP_PROBLEMS, obstacle ?? "not-founded", facts);

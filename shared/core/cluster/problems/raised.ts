@@ -11,6 +11,7 @@ import { isHeard, livingPrimary } from "../datasources.ts";
 import { recentMs } from "../replication.ts";
 import type { ClusterState } from "../state.ts";
 import { installationProblem, isolationProblem } from "./dataservice.ts";
+import { asIfManaged } from "../watch/observed.ts";
 
 /** How long a problem must last. A failover, a switch and the restart of a server take less. */
 const RAISE_AFTER_MS: Record<Severity, number> = { critical: 15_000, warning: 30_000, info: 30_000 };
@@ -85,6 +86,9 @@ export const OF_SERVICE: ReadonlySet<string> = new Set([
   "replica-behind",
   "replicator-offline",
   "errant-transactions",
+  "watched-silent",
+  "watched-server-down",
+  "watched-not-replicating",
 ]);
 
 /** Found in the reports of the member's agent. So is every problem for which an agent gives advice. */
@@ -213,10 +217,13 @@ function mayLast({ problems, unchecked }: Unlisted, { cause, checked = [] }: Ann
 function isHidden(state: ClusterState, cause: string, reporter: MemberName | null): boolean {
   if (installationProblem(state) ?? isolationProblem(state)) return true;
   if (reporter !== null && Object.hasOwn(state.durable.members, reporter) && !isHeard(state, reporter)) return true;
-  const primary = livingPrimary(state);
+  const primary = livingPrimary(asIfManaged(state));
   if (primary !== null && isHeard(state, primary)) return false;
   // Most problems are defined by the primary. A loss ends by an operator's command alone.
-  return cause === OUTAGE || (state.durable.phase.kind !== "founding" && !cause.startsWith("writes-lost"));
+  return (
+    cause === OUTAGE ||
+    ((state.durable.phase.kind !== "founding" || !!state.durable.watch?.primary) && !cause.startsWith("writes-lost"))
+  );
 }
 
 function resolve({ events }: Review, { code, member, severity, detail, cause }: Announced, how = {}): void {

@@ -37,6 +37,7 @@ import { logTrouble } from "../identity/lost-log.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
 import { type StepContext, emit, emitOnce, member, setHost, setIdentity, identity } from "../context.ts";
 import { mayWin } from "../sites.ts";
+import { isAdopting } from "../confirmations.ts";
 
 /** A command that was sent, and that no poll lists yet, is repeated after this long. */
 const REPEAT_MS = 500;
@@ -228,6 +229,8 @@ function openingGoal(ctx: StepContext, phase: PhaseOf<"reigning">, { report }: M
  */
 function fenceIfWritable(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
   if (server.report.state !== "running" || !server.report.writable) return null;
+  // Another manager has promoted it at the moment of the adoption. Spec: TRIAL-5
+  if (isAdopting(ctx)) return { kind: "fence", patienceMs: 0 };
   if (server.phase === "observing" && !isOwedARelease(ctx, name)) return null;
   return { kind: "fence", patienceMs: 0 };
 }

@@ -9,6 +9,7 @@ import { switchDeadlines } from "../operations/switchover.ts";
 import { silentSince } from "../silence.ts";
 import { confirmationDeadlines } from "../confirmations.ts";
 import { configDeadline } from "../config/steps.ts";
+import { adoptionDeadline } from "../watch/adoption.ts";
 
 /** The next moment, in `at`, at which time alone can change something; null if there is none. Spec: POLL-7 */
 export function nextDeadlineAt(state: ClusterState): number | null {
@@ -19,6 +20,7 @@ export function nextDeadlineAt(state: ClusterState): number | null {
   if (state.durable.confirmations) for (const moment of confirmationDeadlines(state)) consider(moment);
   if (!isDeciding(state)) return next === Infinity ? null : next;
   consider(phaseDeadline(state));
+  consider(adoptionDeadline(state));
   for (const moment of planned(state)) consider(moment);
   consider(durabilityDeadline(state));
   consider(configDeadline(state));

@@ -28,13 +28,68 @@ import { reachOrdersFor } from "../reach.ts";
 import { isSilent } from "../datasources.ts";
 import { mayStop } from "../requests/host-order.ts";
 import { syncFor } from "../durability/sync-sets.ts";
-import { member, setHost, type StepContext } from "../context.ts";
+import { member, newContext, setHost, type StepContext } from "../context.ts";
 import { jobOrders } from "../jobs/jobs.ts";
 import { configOrder } from "../config/orders.ts";
 import { profileOrder } from "../profiles.ts";
+import { isOfferedTo } from "../watch/adoption.ts";
+import { asIfManaged, isWatched } from "../watch/observed.ts";
 
 /** Builds the reply. With a lease or a command in it, it may leave only after a write to the storage. Spec: POLL-8 */
 export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
+  const isOffered = (): boolean => isDeciding(ctx) && !isRestoring(ctx) && isOfferedTo(ctx, poll.host);
+  return isWatched(ctx) && !isOffered() ? watchedReply(ctx, poll) : fullReply(ctx, poll);
+}
+
+/** The first protocol version with `watched`. */
+const KNOWS_WATCH = 4;
+
+/** The reply of a watched dataservice. It has only the fields that are named here, and none of them orders a change. Spec: TRIAL-1 */
+function watchedReply(ctx: StepContext, poll: Poll): ReplyBody {
+  const decides = isDeciding(ctx);
+  const { number } = ctx.durable.installation;
+  const [orders, coordinators] = [ordersFor(ctx, poll), coordinatorsFor(ctx, poll)];
+  const seen = newContext(asIfManaged(ctx));
+  const own = decides ? ownDatasource(seen, poll)?.datasource : undefined;
+  const check = jobOrders(ctx, poll)?.jobs.check;
+  const { live, nonce } = issueNonce(ctx.live, poll.host, ctx.lease?.serial ?? 0);
+  ctx.live = live;
+  const { epoch, version, policy, policyVersion, settings } = ctx.durable;
+  const shut: Route[] = [
+    { service: "read-write", epoch, target: null, hold: false, validMs: 0 },
+    { service: "read-only", epoch, targets: [], maxLatencyMs: settings.maxLatencyMs, validMs: settings.ttlMs },
+  ];
+  return {
+    protocol: poll.protocol,
+    answersSeq: poll.seq,
+    nonce,
+    version,
+    voucher: voucherOf(ctx.durable),
+    nextPollMs: paceOf(ctx, poll),
+    policy,
+    policyVersion,
+    lease: null,
+    leaseEndedEpoch: null,
+    commands: [],
+    sync: null,
+    // A restored coordinator may have forgotten an adoption, and must not close a route that connectors still use.
+    routes: poll.connector && decides && !isRestoring(ctx) ? shut : [],
+    ...(poll.protocol >= KNOWS_WATCH && !isRestoring(ctx) && { watched: true }),
+    ...(own && { datasource: { ...own, isReadable: false } }),
+    ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),
+    ...(coordinators && { coordinators }),
+    ...(orders && { connector: orders }),
+    ...(check !== undefined && { jobs: { check } }),
+    ...(mayStop(ctx, poll.host) && { mayStop: true }),
+    ...reachOrdersFor(seen, poll.host),
+    ...barredFor(ctx, poll),
+    ...profileOrder(ctx, poll),
+    call: [],
+    peers: peersOf(ctx, poll.host),
+  };
+}
+
+function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
   const decides = isDeciding(ctx);
   const { commands, lease, leaseEndedEpoch, sync, logNeeds, writers } = decides ? decide(ctx, poll) : NOTHING_DECIDED;
   const { number } = ctx.durable.installation;

@@ -49,6 +49,7 @@ import { hasSeveralDomains } from "../gtid-domains.ts";
 import { unloggedOf } from "../unlogged.ts";
 import { cancelConfig, changeConfig, refuseDuringConfig } from "../config/requests.ts";
 import { mostAlike } from "../operations/alike-target.ts";
+import { adopt } from "../watch/adoption.ts";
 
 /** Who gives a command, for the event log, and whether guards are overridden (`set force true`). */
 export interface Asking {
@@ -81,6 +82,7 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
     return restoreDuringTakeover(ctx, () => coordinatorRestored(ctx, { force, tell }));
   }
   if (isRestoring(ctx) && request.kind !== "coordinator-restored") return restoring(ctx);
+  if (request.kind === "adopt") return adopt(ctx, { force, tell });
   const { phase } = ctx.durable;
   if (phase.kind === "founding" && !isAlways) return beforeBootstrap(ctx, phase, request, { force, tell });
   if (request.kind === "cancel")

@@ -1,0 +1,27 @@
+import { carryOut, forceOf } from "../order.ts";
+import { ORDINARY, type CommandSpec } from "./command.ts";
+import { expectNoOperands } from "./operands.ts";
+
+/** Begins to manage a watched dataservice. */
+export const ADOPT: CommandSpec = {
+  ...ORDINARY,
+  name: "adopt",
+  summary: "begin to manage a dataservice that was created with --watch",
+  details: [
+    "The server that accepts writes becomes the primary as it is. No session is cut, and no server is restarted.",
+    "It is refused while another manager acts on a member's host, while a member is silent or its host is not ready,",
+    "and unless one server is writable and all others replicate from it. `validate` lists what is missing.",
+    "It has succeeded when the primary holds its lease and every replica follows it.",
+  ],
+  example: "adopt",
+  options: [
+    {
+      flags: "--force",
+      summary: "vouch that no other manager acts where that cannot be seen; it overrides nothing else",
+    },
+  ],
+  run: async (call, session) => {
+    expectNoOperands(call, ADOPT);
+    await carryOut(session, { words: "adopt --force", command: { command: "adopt", ...forceOf(call, session) } });
+  },
+};

@@ -1,0 +1,145 @@
+/**
+ * `adopt`: from watching to managing.
+ *
+ *   asked -> (every agent has looked again) -> offered -> (the primary's agent has begun) -> managed
+ *
+ * Until the last step no server is touched, and the adoption is withdrawn if the other manager moves anything. After it the
+ * operation waits for the lease and for the replicas (confirmations.ts).
+ * Spec: TRIAL-4, TRIAL-5
+ */
+import type { Problem } from "../../../domain/problems/declare.ts";
+import { awaitHosts, longestWaitMs } from "../confirmations.ts";
+import {
+  beginOperation,
+  emit,
+  endOperation,
+  nextOp,
+  setIdentity,
+  setPhase,
+  setState,
+  type StepContext,
+} from "../context.ts";
+import { startEpoch } from "../failover/new-epoch.ts";
+import { counterOf } from "../identity/duplicate-agents.ts";
+import { type Answer, type CommandOptions, refused, underWay } from "../responses.ts";
+import type { ClusterState, PhaseOf } from "../state.ts";
+import { followMembers, setWatch } from "./losses.ts";
+import { isWatched, observedPrimary } from "./observed.ts";
+import { adoptionObstacles, unseenManagers } from "./obstacles.ts";
+
+export function adopt(ctx: StepContext, { force, tell }: CommandOptions): Answer {
+  const { dataservice, operation } = ctx.durable;
+  if (!isWatched(ctx)) return refused("wrong-state", `'${dataservice}' is not watched, so there is nothing to adopt`);
+  if (operation !== null) return underWay(ctx);
+  const [obstacles, member] = [adoptionObstacles(ctx), observedPrimary(ctx)];
+  if (obstacles.length > 0 || member === null)
+    return refused("not-adoptable", `'${dataservice}' cannot be adopted now. ${obstacles.map(told).join(" ")}`);
+  const vouched = unseenManagers(ctx).flatMap((problem) => problem.member ?? []);
+  if (vouched.length > 0 && !force) {
+    return refused(
+      "needs-force",
+      `whether another manager acts on ${vouched.join(", ")} cannot be seen: stop every other manager, wherever it runs, and vouch for that with \`adopt --force\``,
+    );
+  }
+  tell();
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, "adopt", true);
+  setWatch(ctx, { isVouched: force });
+  emit(ctx, { kind: "adoption-begun", member, vouched }, op);
+  const { at, nonceCounter } = ctx.live;
+  ctx.live = { ...ctx.live, phaseAt: at, stepAt: at, stepNonce: nonceCounter };
+  return { kind: "accepted", op };
+}
+
+function told({ detail, remedy }: Problem): string {
+  return `${detail} ${remedy}`.trim();
+}
+
+/** All that the coordinator does for a watched dataservice. Returns false if it is managed, or has just become so. */
+export function advanceWatch(ctx: StepContext): boolean {
+  const { watch, phase, operation } = ctx.durable;
+  if (watch === undefined) return false;
+  const hasBegun = phase.kind === "reigning" && (ctx.live.hosts[phase.primary]?.poll.attempted ?? 0) >= phase.epoch;
+  if (hasBegun || !isWatched(ctx)) {
+    endWatch(ctx);
+    return false;
+  }
+  if (phase.kind === "reigning") withdrawIfOvertaken(ctx, phase);
+  if (ctx.durable.phase.kind === "founding") followMembers(ctx);
+  if (phase.kind === "founding" && operation !== null) offer(ctx, phase, operation.op);
+  return true;
+}
+
+/** When an adoption gives up waiting for the agents' next reports, in `at`. */
+export function adoptionDeadline(state: ClusterState): number | null {
+  const { watch, phase, operation } = state.durable;
+  return watch && phase.kind === "founding" && operation !== null ? state.live.stepAt + 2 * longestWaitMs(state) : null;
+}
+
+function obstaclesNow(state: ClusterState): string[] {
+  return [...adoptionObstacles(state), ...(state.durable.watch?.isVouched ? [] : unseenManagers(state))].map(told);
+}
+
+/** Whether the reply to the primary's poll may tell its agent to take the server over. */
+export function isOfferedTo(state: ClusterState, host: string): boolean {
+  const { phase } = state.durable;
+  if (phase.kind !== "reigning" || phase.primary !== host) return false;
+  return observedPrimary(state) === host && obstaclesNow(state).length === 0;
+}
+
+/** The epoch starts at a poll of the primary, so that its order leaves with the reply. `primary` is the one before this step. */
+function offer(ctx: StepContext, { primary }: PhaseOf<"founding">, op: number): void {
+  const late = Object.keys(ctx.durable.members).filter((name) => !hasLookedAgain(ctx, name));
+  const isOver = ctx.live.at >= (adoptionDeadline(ctx) ?? 0);
+  const now = observedPrimary(ctx);
+  if (now !== null && now !== primary) return withdraw(ctx, [`The primary has moved from ${primary} to ${now}.`]);
+  if (late.length > 0 && !isOver) return;
+  const reasons = obstaclesNow(ctx);
+  if (reasons.length > 0) return withdraw(ctx, reasons);
+  if (isOver) return withdraw(ctx, [`No new report of ${late.join(", ") || primary} has come in time.`]);
+  if (ctx.live.hosts[primary]?.handledAt !== ctx.live.at) return;
+  emit(ctx, { kind: "founded", primary, how: "adopt" }, op);
+  startEpoch(ctx, { member: primary, parent: 0, op, how: "adopt", proof: "founded" });
+}
+
+/** Agents of the first release do not say when they have looked. */
+function hasLookedAgain({ live }: ClusterState, name: string): boolean {
+  const poll = live.hosts[name]?.poll;
+  const nonce = poll?.protocol === 1 ? poll.nonce : poll?.server?.lookedAfter;
+  return (counterOf(live, nonce ?? null) ?? 0) > live.stepNonce;
+}
+
+/**
+ * An agent has one poll under way at a time. So one that has heard this instance, and has attempted nothing, will never obey an
+ * earlier reply. Its epoch stays unopened.
+ */
+function withdrawIfOvertaken(ctx: StepContext, { primary }: PhaseOf<"reigning">): void {
+  const host = ctx.live.hosts[primary];
+  if (host?.handledAt !== ctx.live.at || counterOf(ctx.live, host.poll.nonce) === null || isOfferedTo(ctx, primary))
+    return;
+  const reasons = obstaclesNow(ctx);
+  withdraw(ctx, reasons.length > 0 ? reasons : [`${primary} is the primary no longer.`]);
+  ctx.durable = { ...ctx.durable, commands: {}, syncSets: [] };
+  setPhase(ctx, { kind: "founding", primary, isForced: false });
+}
+
+function withdraw(ctx: StepContext, reasons: string[]): void {
+  emit(ctx, { kind: "adoption-withdrawn", reasons }, ctx.durable.op);
+  endOperation(ctx, "not-adoptable");
+}
+
+/** From now on each member is bound to the system that it has reported. */
+function endWatch(ctx: StepContext): void {
+  const { watch: _, ...durable } = ctx.durable;
+  const { operation, phase, policy } = durable;
+  ctx.durable = durable;
+  for (const name of Object.keys(durable.members))
+    setIdentity(ctx, name, { systemId: ctx.live.hosts[name]?.poll.server?.systemId ?? null });
+  if (operation?.kind !== "adopt" || phase.kind !== "reigning") return;
+  ctx.durable = { ...ctx.durable, operation: null };
+  awaitHosts(ctx, { kind: "adoption", primary: phase.primary }, operation);
+  // Only AUTOMATIC takes a replica in by itself.
+  if (policy === "automatic") return;
+  for (const name of Object.keys(durable.members))
+    if (name !== phase.primary) setState(ctx, name, "online", { kind: "none" });
+}

@@ -1,0 +1,74 @@
+/** Which requests a watched dataservice takes. Whatever is not named here is refused. Spec: TRIAL-1 */
+import type { HostChange } from "../../../domain/host-change.ts";
+import type { StepContext } from "../context.ts";
+import { type Answer, refused } from "../responses.ts";
+import type { ClusterEvent, ClusterState, OperatorRequest, Refusal } from "../state.ts";
+import { designate, setWatch } from "./losses.ts";
+import { isWatched, writableMembers } from "./observed.ts";
+
+/** They change only what the coordinator stores. */
+const COMMANDS: ReadonlySet<OperatorRequest["kind"]> = new Set([
+  "adopt",
+  "set-policy",
+  "coordinator-restored",
+  "coordinator-takeover",
+]);
+const HOST_CHANGES: ReadonlySet<HostChange["kind"]> = new Set([
+  "add-member",
+  "set-member",
+  "remove-member",
+  "replace-member",
+  "add-router",
+  "remove-router",
+  "order-connector",
+  "set-site",
+  "bar-host",
+]);
+const EVENTS: ReadonlySet<ClusterEvent["kind"]> = new Set([
+  "poll",
+  "tick",
+  "placed",
+  "paired",
+  "settings",
+  "agent-restart",
+]);
+
+export function onlyWatched({ durable: { dataservice } }: Pick<ClusterState, "durable">): Refusal {
+  return {
+    code: "only-watched",
+    detail: `Interrex only watches '${dataservice}', and changes nothing in its servers: use your present manager, or type \`adopt\` first`,
+  };
+}
+
+/** Null if the event may be handled. */
+export function refuseWhileWatched(ctx: StepContext, event: ClusterEvent): Answer | null {
+  if (!isWatched(ctx)) return null;
+  if (!isHarmless(ctx, event)) return { kind: "refused", refusal: onlyWatched(ctx) };
+  const change = event.kind === "hosts" ? event.change : null;
+  return change?.kind === "remove-member" || change?.kind === "replace-member" ? release(ctx, change.name) : null;
+}
+
+function isHarmless({ durable: { phase } }: ClusterState, event: ClusterEvent): boolean {
+  if (event.kind === "hosts") return HOST_CHANGES.has(event.change.kind);
+  if (event.kind === "job") return event.request.kind === "check" || event.request.kind === "checked";
+  if (event.kind !== "command") return EVENTS.has(event.kind);
+  // By force the first readmits an agent that has lost its state, and the second ends an adoption whose primary has died.
+  const forcible = phase.kind === "founding" ? "datasource-recover" : "failover";
+  return COMMANDS.has(event.command.kind) || (event.force && event.command.kind === forcible);
+}
+
+/** The role of the primary keeps no member in a watched dataservice, unless its server accepts writes. */
+function release(ctx: StepContext, name: string): Answer | null {
+  const { phase, members, dataservice } = ctx.durable;
+  if (phase.kind !== "founding" || phase.primary !== name) return null;
+  const other = Object.keys(members).find((each) => each !== name);
+  if (other === undefined) return refused("primary-is-live", `'${name}' is the only member of '${dataservice}'`);
+  if (writableMembers(ctx).includes(name))
+    return refused(
+      "primary-is-live",
+      `'${name}@${dataservice}' is the primary: move that with your present manager first`,
+    );
+  setWatch(ctx, { primary: null, loss: null });
+  designate(ctx, other);
+  return null;
+}

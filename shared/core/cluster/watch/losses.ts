@@ -1,0 +1,145 @@
+/** Follows the primary of a watched dataservice, and records for each loss what a failover would have done. Spec: TRIAL-3 */
+import type { MemberName } from "../../../domain/names.ts";
+import { expiryWaitMs } from "../../../domain/settings.ts";
+import { type LossKind, mayBePlanned, type OpenLoss, type Watch, type WatchedLoss } from "../../../domain/watch.ts";
+import { emit, newContext, setHost, setMember, setPhase, type StepContext } from "../context.ts";
+import { isHeard, livingPrimary, recordReports } from "../datasources.ts";
+import { candidatesOf, choose, presentCandidates, reachedAmong, winnerInSite } from "../failover/candidates.ts";
+import { isBeyondLimit, logLost } from "../failover/loss.ts";
+import { whyNobodySucceeds } from "../failover/policy.ts";
+import { noteReplay, recentMs } from "../replication.ts";
+import { silentSince } from "../silence.ts";
+import type { ClusterState } from "../state.ts";
+import { asIfManaged, keyOf, writableMembers } from "./observed.ts";
+
+export function setWatch(ctx: StepContext, change: Partial<Watch>): void {
+  const { watch } = ctx.durable;
+  if (watch) ctx.durable = { ...ctx.durable, watch: { ...watch, ...change } };
+}
+
+/** Takes in what the members report. It writes only when a role or a state changes. */
+export function followMembers(ctx: StepContext): void {
+  followPrimary(ctx);
+  recordReports(ctx);
+  const seen = newContext(asIfManaged(ctx));
+  const primary = livingPrimary(seen);
+  const records = Object.values(seen.durable.members);
+  for (const { name } of records) {
+    if (primary === null || ctx.live.hosts[name]?.handledAt !== ctx.live.at) continue;
+    noteReplay(seen, name, name === primary ? null : primary);
+    setHost(ctx, name, { replay: seen.live.hosts[name]?.replay ?? null });
+  }
+  // A new instance of the coordinator has not heard everybody yet.
+  if (ctx.live.at < recentMs(ctx) && records.some(({ name }) => !ctx.live.hosts[name])) return;
+  if (records.every((record) => ctx.durable.watch?.since[record.name]?.as === keyOf(record))) return;
+  const since = records.map((record) => [record.name, { as: keyOf(record), wallMs: record.sinceWallMs }] as const);
+  setWatch(ctx, { since: Object.fromEntries(since) });
+}
+
+function followPrimary(ctx: StepContext): void {
+  const writable = writableMembers(ctx);
+  const { primary: last = null, loss = null } = ctx.durable.watch ?? {};
+  const [only] = writable;
+  if (writable.length > 1 || (only === last && loss === null)) return;
+  if (only === undefined) return last === null ? undefined : followLoss(ctx, last, loss);
+  // The last primary may only not have reported to this instance of the coordinator yet.
+  if (last !== null && loss === null && !ctx.live.hosts[last] && ctx.live.at < recentMs(ctx)) return;
+  if (last !== null) {
+    const { isAnnounced: _, ...over } = withEvidence(ctx, loss ?? newLoss(ctx, last, kindOf(ctx, last) ?? "silent"));
+    emit(ctx, { kind: "watched-loss-over", ...over, successor: only, doneWallMs: heardWallMs(ctx, only) });
+  }
+  setWatch(ctx, { primary: only, loss: null, losses: (ctx.durable.watch?.losses ?? 0) + Number(last !== null) });
+  if (only !== last) designate(ctx, only);
+}
+
+/** Gives a member the role of the primary. What was measured against another one no longer counts. */
+export function designate(ctx: StepContext, primary: MemberName): void {
+  for (const { name, role } of Object.values(ctx.durable.members)) {
+    if ((role === "primary") !== (name === primary))
+      setMember(ctx, name, { role: name === primary ? "primary" : "replica" });
+    if (ctx.live.hosts[name]) setHost(ctx, name, { replay: null });
+  }
+  if (ctx.durable.phase.kind === "founding") setPhase(ctx, { kind: "founding", primary, isForced: false });
+}
+
+function followLoss(ctx: StepContext, member: MemberName, known: OpenLoss | null): void {
+  const how = known?.how ?? kindOf(ctx, member);
+  if (how === null || (known === null && how === "silent" && !wouldHaveExpired(ctx, member))) return;
+  let loss = withEvidence(ctx, known ?? newLoss(ctx, member, how));
+  const lastedMs = ctx.live.wallMs - loss.seenWallMs;
+  if (loss.couldActWallMs === null && (arePositionsFinal(ctx, loss) || lastedMs >= recentMs(ctx)))
+    loss = { ...loss, couldActWallMs: ctx.live.wallMs, ...forecast(ctx, member) };
+  // A switchover that takes its usual time is told once, when it is over.
+  const isNews = !mayBePlanned(loss) || lastedMs >= ctx.durable.settings.silentMs;
+  if (!loss.isAnnounced && loss.couldActWallMs !== null && isNews) {
+    const { isAnnounced: _, ...told } = loss;
+    emit(ctx, { kind: "watched-loss", ...told });
+    loss = { ...loss, isAnnounced: true };
+  }
+  if (loss !== known) setWatch(ctx, { loss });
+  // Agents poll faster for a while, so that the end is timed well.
+  if (known === null) ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
+}
+
+function newLoss(state: ClusterState, member: MemberName, how: LossKind): OpenLoss {
+  const undecided = { couldActWallMs: null, wouldChoose: null, whyNobody: "" } as const;
+  return { member, how, seenWallMs: heardWallMs(state, member), ...undecided, isAnnounced: false };
+}
+
+/** An agent may need a moment to read that its server has stopped in good order. */
+function withEvidence(state: ClusterState, loss: OpenLoss): OpenLoss {
+  const isCorrected = loss.how === "stopped" && kindOf(state, loss.member) === "shut-down";
+  return isCorrected ? { ...loss, how: "shut-down" } : loss;
+}
+
+/** Null while its server may accept writes: one that does not answer its agent may still serve clients. */
+function kindOf(state: ClusterState, name: MemberName): LossKind | null {
+  const server = state.live.hosts[name]?.poll.server;
+  if (!server || !isHeard(state, name)) return "silent";
+  const { report, shutdownLsn, health } = server;
+  if (report.state === "running") return report.writable ? null : "read-only";
+  if (shutdownLsn !== null || health.troubles.some(({ code }) => code === "server-stopping")) return "shut-down";
+  return report.state === "unresponsive" ? null : report.state === "stopped" ? "stopped" : "restarting";
+}
+
+/** Whether a lease would have expired. If no member is heard, the coordinator itself may be cut off. */
+function wouldHaveExpired(state: ClusterState, name: MemberName): boolean {
+  const { settings, members } = state.durable;
+  const sinceAt = Math.max(silentSince(state, name), state.live.awayUntil ?? 0);
+  const isWitnessed = Object.keys(members).some((other) => isHeard(state, other));
+  return isWitnessed && state.live.at - sinceAt >= expiryWaitMs(settings, settings);
+}
+
+function heardWallMs({ live }: ClusterState, name: MemberName): number {
+  return Math.round(live.wallMs - (live.at - (live.hosts[name]?.handledAt ?? 0)));
+}
+
+/** After the end of a server the election waits until the replicas' streams have ended. Otherwise it would end them itself. */
+function arePositionsFinal(state: ClusterState, { member, how }: WatchedLoss): boolean {
+  if (how === "silent" || how === "read-only") return true;
+  return Object.keys(state.durable.members).every(
+    (name) =>
+      name === member || !isHeard(state, name) || state.live.hosts[name]?.poll.server?.receiver.state !== "streaming",
+  );
+}
+
+/** The verdict of the election's own rules. */
+function forecast(state: ClusterState, deposed: MemberName): Pick<WatchedLoss, "wouldChoose" | "whyNobody"> {
+  const nobody = (whyNobody: WatchedLoss["whyNobody"]) => ({ wouldChoose: null, whyNobody });
+  const seen = asIfManaged(state, deposed);
+  const names = presentCandidates(seen, { epoch: seen.durable.epoch }).filter((name) => name !== deposed);
+  const candidates = candidatesOf(seen, names, null);
+  const choice = choose(candidates);
+  if (choice.kind === "none" || reachedAmong(candidates).length === 0) return nobody("no-candidate");
+  if (whyNobodySucceeds(seen, "server-died") !== null) return nobody("not-automatic");
+  if (choice.kind === "diverged") return nobody("candidates-diverged");
+  // A member in the active site would first fetch what one in another site has more.
+  const local = candidates.map((candidate) => Object.assign({}, candidate, { position: choice.winner.position }));
+  const winner = winnerInSite(seen, {}, choice.winner, local);
+  if (winner === null) return nobody("no-candidate-in-site");
+  // The end of a dead server's log would have been fetched, and synchronous commits are not lost.
+  const mayLose = state.durable.durability === "async" && !state.live.hosts[deposed]?.poll.server?.tail;
+  if (mayLose && isBeyondLimit(seen, winner.position, logLost(seen, winner, { candidates, deposed })))
+    return nobody("loss-exceeds-limit");
+  return { wouldChoose: winner.member, whyNobody: "" };
+}

@@ -1,0 +1,90 @@
+/** What is wrong with the servers of a watched dataservice, and what keeps it from being adopted. Spec: TRIAL-4 */
+import type { MemberName } from "../../../domain/names.ts";
+import { BOOTSTRAP_PROBLEMS } from "../../../domain/problems/dataservice.ts";
+import { type Problem, problemOf, sentence } from "../../../domain/problems/declare.ts";
+import { ADOPTION_PROBLEMS, WATCH_PROBLEMS } from "../../../domain/problems/watch.ts";
+import { hasReported, isHeard } from "../datasources.ts";
+import { judgeBootstrap } from "../failover/bootstrap.ts";
+import { recentMs } from "../replication.ts";
+import type { ClusterState, MemberRecord } from "../state.ts";
+import { asIfManaged, observedPrimary, sourceOf, writableMembers } from "./observed.ts";
+
+/** With `isStrict` also what may pass in a moment. */
+export function observedProblems(state: ClusterState, { isStrict = false } = {}): Problem[] {
+  const [members, primary] = [writableMembers(state), observedPrimary(state)];
+  const records = Object.values(asIfManaged(state).durable.members);
+  // Until every agent is set up, the primary may be among the others.
+  const isKnown = state.durable.watch?.primary !== null || records.every(({ name }) => isHeard(state, name));
+  const code = members.length > 1 ? "several-writable" : "watched-no-primary";
+  return [
+    ...(primary === null && (isKnown || members.length > 1) ? [problemOf(WATCH_PROBLEMS, code, { members })] : []),
+    ...records.flatMap((record) => memberProblem(state, record, { primary, isStrict }) ?? []),
+  ];
+}
+
+function memberProblem(
+  state: ClusterState,
+  { name: member, role, reason }: MemberRecord,
+  { primary, isStrict }: { primary: MemberName | null; isStrict: boolean },
+): Problem | null {
+  const found = (code: Exclude<keyof typeof WATCH_PROBLEMS, "watched-no-primary" | "several-writable">, said = "") =>
+    problemOf(WATCH_PROBLEMS, code, { member, said });
+  const server = state.live.hosts[member]?.poll.server;
+  if (!hasReported(state, member)) return found("watched-unreported");
+  if (!server || !isHeard(state, member))
+    return isStrict || state.live.at >= recentMs(state) ? found("watched-silent") : null;
+  const { report, receiver } = server;
+  if (report.state !== "running")
+    return found("watched-server-down", report.state === "unresponsive" ? "not answering its agent" : report.state);
+  if (role === "primary" || primary === null) return null;
+  if (reason.kind === "diverged") return found("watched-not-replicating", "it has writes that the primary lacks");
+  const isStreaming = receiver.state === "streaming";
+  if (reason.kind !== "not-replicating" && (isStreaming || !isStrict)) return null;
+  return found("watched-not-replicating", isStreaming ? "it makes no progress" : "it receives nothing");
+}
+
+/** What the members' agents say against being managed. */
+export function hostObstacles(state: ClusterState): Problem[] {
+  return Object.keys(state.durable.members).flatMap((member) => {
+    const report = state.live.hosts[member]?.poll.watch;
+    if (!report || !isHeard(state, member)) return [];
+    const { lacks, manager } = report;
+    const acting = { member, name: manager.name, said: manager.remedy };
+    const lacking = { member, said: lacks.map(sentence).join(" ") };
+    return [
+      manager.state === "acting" ? problemOf(ADOPTION_PROBLEMS, "other-manager", acting) : null,
+      lacks.length > 0 ? problemOf(ADOPTION_PROBLEMS, "host-not-ready", lacking) : null,
+    ].filter((problem) => problem !== null);
+  });
+}
+
+/** The members for which the operator must vouch. */
+export function unseenManagers(state: ClusterState): Problem[] {
+  return Object.keys(state.durable.members)
+    .filter(
+      (name) => isHeard(state, name) && (state.live.hosts[name]?.poll.watch?.manager.state ?? "unknown") === "unknown",
+    )
+    .map((member) => problemOf(ADOPTION_PROBLEMS, "manager-unseen", { member, name: "", said: "" }));
+}
+
+/** Everything that no operator can vouch for. Empty only if one server is writable, and all others replicate from it. */
+export function adoptionObstacles(state: ClusterState): Problem[] {
+  const observed = observedProblems(state, { isStrict: true });
+  const primary = observedPrimary(state);
+  if (primary === null || observed.length > 0) return [...observed, ...hostObstacles(state)];
+  const cascades = Object.keys(state.durable.members).flatMap((member) => {
+    const said = member === primary ? primary : (sourceOf(state, member) ?? primary);
+    return said === primary ? [] : problemOf(ADOPTION_PROBLEMS, "replica-cascades", { member, said });
+  });
+  const known = [...cascades, ...hostObstacles(state)];
+  return known.length > 0 ? known : bootstrapObstacles(state, primary);
+}
+
+function bootstrapObstacles(state: ClusterState, primary: MemberName): Problem[] {
+  const verdict = judgeBootstrap(state, { kind: "founding", primary, isForced: false });
+  if (verdict.kind === "ready" && verdict.how === "adopt") return [];
+  const members = verdict.kind === "ready" ? [primary] : verdict.kind === "waiting" ? verdict.missing : verdict.members;
+  const { why } = BOOTSTRAP_PROBLEMS[verdict.kind === "blocked" ? verdict.why : "not-founded"];
+  const said = why({ dataservice: state.durable.dataservice, primary, members });
+  return [problemOf(ADOPTION_PROBLEMS, "adoption-blocked", { said })];
+}

@@ -1,0 +1,20 @@
+/** What `ls` and the status page say of a watched dataservice. */
+import { listed } from "../domain/problems/declare.ts";
+import type { Status } from "./api.ts";
+
+/** Empty unless it is watched. */
+export function watchText({ dataservice, watch }: Status): string {
+  if (!watch) return "";
+  const { managers, losses, lacks } = watch;
+  const others = managers.flatMap(({ name, state }) =>
+    state === "acting" || state === "paused" ? [`${name || "another manager"} (${state})`] : [],
+  );
+  const beside = others.length === 0 ? "" : `, beside ${listed([...new Set(others)])}`;
+  return [
+    `Interrex only watches ${dataservice}${beside}: nothing fails over, and connectors are shut.`,
+    ...(losses === 0
+      ? []
+      : [`The primary was lost or moved ${losses === 1 ? "once" : `${losses} times`}: \`events --kind watch\`.`]),
+    lacks.length === 0 ? "`adopt` takes it over." : "`validate` lists what `adopt` still lacks.",
+  ].join(" ");
+}
