@@ -14,7 +14,14 @@ export const WATCHED: Partial<Scenario> = {
   hasConnectors: true,
   isUntimely: false,
   chaosUntilMs: 70_000,
-  faults: ["server-crash", "machine-reboot", "agent-partition", "coordinator-crash", "operator-switch", "operator-recover"],
+  faults: [
+    "server-crash",
+    "machine-reboot",
+    "agent-partition",
+    "coordinator-crash",
+    "operator-switch",
+    "operator-recover",
+  ],
   faultEveryMs: 5_000,
 };
 
@@ -56,14 +63,19 @@ export function runOtherManager(ports: FaultPorts, then: () => void): void {
       lateMoves -= 1;
       later(random.between(0, 1_500), move);
     }
-    if (isAccepted && random.chance(0.2)) later(random.between(0, 1_500), () => coordinator.crash(random.between(0, 500)));
+    if (isAccepted && random.chance(0.2))
+      later(random.between(0, 1_500), () => coordinator.crash(random.between(0, 500)));
     world.after(random.between(500, 2_000), adopt);
   };
   act();
 }
 
 /** A failover, a switchover or a restart. Whatever cannot follow the next primary is copied anew. */
-function movePrimary({ world, random, hosts }: FaultPorts, later: (ms: number, act: () => void) => void, done: () => void): void {
+function movePrimary(
+  { world, random, hosts }: FaultPorts,
+  later: (ms: number, act: () => void) => void,
+  done: () => void,
+): void {
   const old = hosts.find(({ server }) => server.accepts);
   if (!old) return done();
   world.note("other-manager", `ends ${old.name}`);

@@ -122,7 +122,9 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
         of: [host],
       },
     ]),
-  "commits-wait-as-set": ({ request, hosts, before: { phase } }) => {
+  "commits-wait-as-set": ({ request, hosts, before: { phase, watch } }) => {
+    // While it is watched this only says what the adoption will bring.
+    if (watch) return [];
     const k = request.kind === "set-durability" ? (request.sync?.k ?? 0) : 0;
     const primary = hosts.filter(({ name }) => "primary" in phase && name === phase.primary);
     return [

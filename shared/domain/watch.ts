@@ -73,6 +73,8 @@ export type WatchEvent =
   | ({ kind: "watched-loss-over"; successor: MemberName; doneWallMs: number } & WatchedLoss);
 
 export type AdoptionEvent =
+  /** From the adoption on commits wait for `k` replicas. */
+  | { kind: "durability-planned"; k: number }
   /** `vouched`: the hosts on which another manager cannot be seen. */
   | { kind: "adoption-begun"; member: MemberName; vouched: MemberName[] }
   /** No server was touched, and the dataservice is still watched. */

@@ -115,6 +115,9 @@ type Words = { [K in TranscriptEvent["kind"]]: (reason: EventOf<K>, telling: Tel
 
 const WORDS: Words = {
   ...CONFIG_WORDS,
+  "durability-planned": ({ k }, { dataservice: s }) => [
+    `'${s}' IS ONLY WATCHED, SO NO SERVER WAS CHANGED. AFTER adopt ITS DURABILITY IS ${k === 0 ? "ASYNC" : `SYNC ${k}`}`,
+  ],
   "adoption-begun": ({ member, vouched }, { dataservice: s }) => [
     ...(vouched.length > 0 ? [`THE OPERATOR VOUCHES THAT NO OTHER MANAGER ACTS ON ${vouched.join(", ")}`] : []),
     `VERIFYING THAT '${member}@${s}' IS THE ONLY MASTER, AND THAT ALL OTHERS REPLICATE FROM IT`,

@@ -11,6 +11,7 @@ import { assertMemberInvariants } from "#shared/core/member/invariants.ts";
 import type { MemberDurable, MemberPhase, MemberState } from "#shared/core/member/state.ts";
 import { phases } from "./tables/cluster-events.ts";
 import { memberPhases } from "./member-events.ts";
+import { NEW_WATCH } from "#shared/domain/watch.ts";
 
 type Pair<S> = [before: S, after: S];
 
@@ -67,6 +68,9 @@ function operationOf(kind: OperationRecord["kind"]): OperationRecord {
 
 const [, deposing] = changed({ phase: { kind: "deposing", epoch, primary: "db2", op, cause: "operator-failed" } });
 
+const created = phases.founding().state;
+const watched = { ...created, durable: { ...created.durable, watch: NEW_WATCH } };
+
 const clusterViolations: Record<string, Pair<ClusterState>> = {
   "epochs only grow, by one": changed({ epoch: epoch + 2 }),
   "operation numbers only grow": changed({ op: op - 1 }),
@@ -74,6 +78,11 @@ const clusterViolations: Record<string, Pair<ClusterState>> = {
   "the newest reign is the newest epoch's": changed({ reigns: reigns.slice(0, -1) }),
   "every epoch has one reign": changed({ reigns: [newest, newest] }),
   "only the newest epoch reigns": changed({ phase: { ...phase, epoch: epoch - 1 } }),
+  "a watched dataservice has no primary of its own, and no work but its adoption": changed(
+    { operation: operationOf("switch") },
+    watched,
+  ),
+  "only an adoption ends a watch": [watched, changed({}, created)[1]],
   "an epoch is followed only after its end was proved": changed({
     epoch: epoch + 1,
     reigns: [...reigns, next],

@@ -77,7 +77,9 @@ const lossesOf = (steps: ClusterStep[]) =>
 const endsOf = (steps: ClusterStep[]) =>
   steps.flatMap(({ effects }) =>
     effects.flatMap((each) =>
-      each.kind === "operation" && each.record.state !== "running" ? [`${each.record.state} ${each.record.code}`.trim()] : [],
+      each.kind === "operation" && each.record.state !== "running"
+        ? [`${each.record.state} ${each.record.code}`.trim()]
+        : [],
     ),
   );
 
@@ -113,7 +115,7 @@ describe("while it is watched", () => {
 
   test("every command is refused that is not known to be harmless, and so is a backup", () => {
     const refusals = Object.keys(OPERATOR_COMMANDS).map((kind) => {
-      const request = { kind, member: "db2", to: null, policy: "manual", random: 0.5 } as OperatorRequest;
+      const request = { kind, member: "db2", to: null, policy: "manual", sync: null, random: 0.5 } as OperatorRequest;
       return [kind, refusalOf(ask(watchedCluster(), request))];
     });
     expect(refusals.filter(([, code]) => code !== "only-watched").map(([kind]) => kind)).toEqual([
@@ -121,6 +123,7 @@ describe("while it is watched", () => {
       "coordinator-restored",
       "coordinator-takeover",
       "set-policy",
+      "set-durability",
     ]);
     const request = { kind: "begin", job: "backup", member: null } as const;
     expect(refusalOf(send(watchedCluster(), { kind: "job", request, by: "operator" }))).toBe("only-watched");
@@ -130,7 +133,11 @@ describe("while it is watched", () => {
     { commands: [{ kind: "start", id: "1", op: 0, epoch: 0, deadlineMs: 1 }] },
     { sync: { version: 1, k: 1, members: [] } },
     { jobs: { backup: "1" } },
-    { routes: [{ service: "read-write", epoch: 0, target: { member: "db1", host: "a", port: 1 }, hold: false, validMs: 1 }] },
+    {
+      routes: [
+        { service: "read-write", epoch: 0, target: { member: "db1", host: "a", port: 1 }, hold: false, validMs: 1 },
+      ],
+    },
   ])("a reply with %j breaks an invariant", (more) => {
     const cluster = watchedCluster();
     const [reply] = repliesOf([poll(cluster, ROUTER)]) as [ReplyBody];
@@ -177,7 +184,8 @@ describe("while it is watched", () => {
 
   test("a member that has never reported can be removed, also if it is named first", () => {
     const cluster = createdCluster({ isWatched: true });
-    const remove = (name: string) => refusalOf(send(cluster, { kind: "hosts", change: { kind: "remove-member", name }, by: "x" }));
+    const remove = (name: string) =>
+      refusalOf(send(cluster, { kind: "hosts", change: { kind: "remove-member", name }, by: "x" }));
     expect(remove("db1")).toBe("none");
     poll(cluster, "db2", watching(null));
     expect(remove("db2")).toBe("primary-is-live");
@@ -276,7 +284,9 @@ describe("adopt", () => {
     const steps = [poll(cluster, "db1", openPatch(1))];
     const round = (): void => {
       steps.push(...passWithout(cluster, 1_000, []));
-      steps.push(poll(cluster, "db1", { ...openPatch(1), electorateVersion: cluster.state.durable.electorate.version }));
+      steps.push(
+        poll(cluster, "db1", { ...openPatch(1), electorateVersion: cluster.state.durable.electorate.version }),
+      );
     };
     round();
     expect(ordersOf(steps)).toEqual(["follow", "follow", "follow"]);
@@ -292,6 +302,18 @@ describe("adopt", () => {
     expect(statusNow(cluster).watch).toBeUndefined();
   });
 
+  test("brings the durability that was set while it was watched, and nothing before", () => {
+    const cluster = watchedCluster();
+    ask(cluster, { kind: "set-durability", sync: { k: 1, onLoss: "block" } });
+    expect(statusNow(cluster).durability).toMatchObject({ mode: "async", goal: "sync", k: 0 });
+    ask(cluster, { kind: "adopt" });
+    expect(repliesOf(confirm(cluster)).filter(({ sync }) => sync !== null)).toEqual([]);
+    poll(cluster, "db1", openPatch(1));
+    for (const name of REPLICAS) poll(cluster, name, streamingPatch("db1"));
+    passWithout(cluster, 2_000, []);
+    expect(repliesOf([poll(cluster, "db1")])[0]?.sync?.k).toBe(1);
+  });
+
   test("fails if a replica never follows", () => {
     const cluster = offeredCluster();
     poll(cluster, "db1", openPatch(1));
@@ -301,7 +323,12 @@ describe("adopt", () => {
   test("is withdrawn if a report after the command shows a failover", () => {
     const cluster = watchedCluster();
     ask(cluster, { kind: "adopt" });
-    const steps = [poll(cluster, "db1"), poll(cluster, "db1"), poll(cluster, "db2", watching(null)), ...confirm(cluster)];
+    const steps = [
+      poll(cluster, "db1"),
+      poll(cluster, "db1"),
+      poll(cluster, "db2", watching(null)),
+      ...confirm(cluster),
+    ];
     expect([ordersOf(steps), endsOf(steps), cluster.state.durable.epoch]).toEqual([[], ["failed not-adoptable"], 0]);
   });
 

@@ -47,7 +47,17 @@ function stateOnScreen(cause: string): string {
   return `${code(cause)}: ${code(`(${reasonText(datasource, "alpha")})`)}`;
 }
 
-const FOR_SETUP = new Set(["create", "adopt", "member", "token", "webhook", "agent", "coordinator", "restored", "takeover"]);
+const FOR_SETUP = new Set([
+  "create",
+  "adopt",
+  "member",
+  "token",
+  "webhook",
+  "agent",
+  "coordinator",
+  "restored",
+  "takeover",
+]);
 
 const FOR_RECOVERY = new Set(["datasource", "replicator", "site", "backup", "backups"]);
 

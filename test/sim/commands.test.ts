@@ -4,7 +4,14 @@ import { OPERATOR_CHANGES, OPERATOR_COMMANDS } from "#shared/domain/commands.ts"
 import { runSeed } from "../../sim/run.ts";
 import { WORLDS } from "../../sim/worlds.ts";
 
-const SEEDS = { commands: 50, "provisions-and-restarts": 8, "major-upgrades": 3, "replaced-hosts": 3, config: 8, watched: 3 };
+const SEEDS = {
+  commands: 50,
+  "provisions-and-restarts": 8,
+  "major-upgrades": 3,
+  "replaced-hosts": 3,
+  config: 8,
+  watched: 3,
+};
 
 test("every command succeeds in some world, and then what it declares holds", { timeout: 0 }, () => {
   const outcomes = Object.entries(SEEDS).flatMap(([world, seeds]) =>

@@ -87,6 +87,10 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   founded: ["coordinator", (e) => `The dataservice was bootstrapped with ${e.primary} as the primary.`],
   "watched-loss": ["watch", lossText],
   "watched-loss-over": ["watch", lossText],
+  "durability-planned": [
+    "durability",
+    (e) => `After the adoption the durability is ${e.k === 0 ? "async" : `sync ${e.k}`}.`,
+  ],
   "adoption-begun": ["operators", (e) => `The adoption of ${e.member} as the primary began.`],
   "adoption-withdrawn": [
     "operators",

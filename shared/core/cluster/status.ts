@@ -191,7 +191,7 @@ function observedView(state: ClusterState): Partial<DataserviceView> {
     founding: { waitsFor: [], obstacle: null, members: [], detail: "Interrex only watches it until `adopt`" },
     primary: livingPrimary(seen),
     lease: null,
-    durability: durabilityView(seen),
+    durability: { ...durabilityView(seen), goal: state.durable.durability },
     datasources,
     ...watchView(state),
   };

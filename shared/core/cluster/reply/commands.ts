@@ -229,13 +229,13 @@ function openingGoal(ctx: StepContext, phase: PhaseOf<"reigning">, { report }: M
  */
 function fenceIfWritable(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
   if (server.report.state !== "running" || !server.report.writable) return null;
-  // Another manager has promoted it at the moment of the adoption. Spec: TRIAL-5
-  if (isAdopting(ctx)) return { kind: "fence", patienceMs: 0 };
   if (server.phase === "observing" && !isOwedARelease(ctx, name)) return null;
   return { kind: "fence", patienceMs: 0 };
 }
 
 function isOwedARelease(ctx: StepContext, name: MemberName): boolean {
+  // Another manager may have promoted its server at the moment of an adoption. Spec: TRIAL-5
+  if (isAdopting(ctx)) return true;
   const { reigns, phase } = ctx.durable;
   const last = reigns.findLast((reign) => reign.member === name)?.epoch ?? 0;
   const hasEnded = phase.kind === "collecting" || phase.kind === "vacant" || ctx.durable.epoch > last;

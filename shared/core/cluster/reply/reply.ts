@@ -82,7 +82,7 @@ function watchedReply(ctx: StepContext, poll: Poll): ReplyBody {
     ...(check !== undefined && { jobs: { check } }),
     ...(mayStop(ctx, poll.host) && { mayStop: true }),
     ...reachOrdersFor(seen, poll.host),
-    ...barredFor(ctx, poll),
+    ...barredFor(seen, poll),
     ...profileOrder(ctx, poll),
     call: [],
     peers: peersOf(ctx, poll.host),

@@ -49,7 +49,8 @@ import { hasSeveralDomains } from "../gtid-domains.ts";
 import { unloggedOf } from "../unlogged.ts";
 import { cancelConfig, changeConfig, refuseDuringConfig } from "../config/requests.ts";
 import { mostAlike } from "../operations/alike-target.ts";
-import { adopt } from "../watch/adoption.ts";
+import { adopt, planDurability } from "../watch/adoption.ts";
+import { isWatched } from "../watch/observed.ts";
 
 /** Who gives a command, for the event log, and whether guards are overridden (`set force true`). */
 export interface Asking {
@@ -83,6 +84,7 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
   }
   if (isRestoring(ctx) && request.kind !== "coordinator-restored") return restoring(ctx);
   if (request.kind === "adopt") return adopt(ctx, { force, tell });
+  if (request.kind === "set-durability" && isWatched(ctx)) return planDurability(ctx, request.sync, tell);
   const { phase } = ctx.durable;
   if (phase.kind === "founding" && !isAlways) return beforeBootstrap(ctx, phase, request, { force, tell });
   if (request.kind === "cancel")

@@ -21,8 +21,8 @@ import {
 } from "../context.ts";
 import { startEpoch } from "../failover/new-epoch.ts";
 import { counterOf } from "../identity/duplicate-agents.ts";
-import { type Answer, type CommandOptions, refused, underWay } from "../responses.ts";
-import type { ClusterState, PhaseOf } from "../state.ts";
+import { type Answer, type CommandOptions, refused, setAtOnce, underWay } from "../responses.ts";
+import type { ClusterState, PhaseOf, SyncPolicy } from "../state.ts";
 import { followMembers, setWatch } from "./losses.ts";
 import { isWatched, observedPrimary } from "./observed.ts";
 import { adoptionObstacles, unseenManagers } from "./obstacles.ts";
@@ -49,6 +49,20 @@ export function adopt(ctx: StepContext, { force, tell }: CommandOptions): Answer
   const { at, nonceCounter } = ctx.live;
   ctx.live = { ...ctx.live, phaseAt: at, stepAt: at, stepNonce: nonceCounter };
   return { kind: "accepted", op };
+}
+
+/** Sets the durability that the adoption will bring, as `create --sync` does. */
+export function planDurability(ctx: StepContext, sync: SyncPolicy | null, tell: () => void): Answer {
+  const { members, operation, syncPolicy } = ctx.durable;
+  if (operation !== null) return underWay(ctx);
+  const replicas = Object.values(members).filter(({ neverPrimary }) => !neverPrimary).length - 1;
+  if (sync !== null && sync.k > replicas)
+    return refused("wrong-state", `${sync.k} of ${replicas} replicas cannot acknowledge: use a smaller number`);
+  tell();
+  return setAtOnce(ctx, "set-durability", (op) => {
+    ctx.durable = { ...ctx.durable, durability: sync ? "sync" : "async", syncPolicy: sync ?? syncPolicy };
+    emit(ctx, { kind: "durability-planned", k: sync?.k ?? 0 }, op);
+  });
 }
 
 function told({ detail, remedy }: Problem): string {

@@ -10,6 +10,7 @@ import { isWatched, writableMembers } from "./observed.ts";
 const COMMANDS: ReadonlySet<OperatorRequest["kind"]> = new Set([
   "adopt",
   "set-policy",
+  "set-durability",
   "coordinator-restored",
   "coordinator-takeover",
 ]);
