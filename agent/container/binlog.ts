@@ -33,7 +33,7 @@ export function binlogImage(engine: "mariadb" | "mysql", program: string, { host
     initialising: { args: [basename(program), `--datadir=${volume.data}`, "--skip-networking"], env: {} },
     // The agent's own starts name that file, and MariaDB names its logs after it.
     startArgs: [`--datadir=${volume.data}`, `--pid-file=${pidFile}`],
-    settings: options.map(([name]) => variableOf(name)),
+    ownSettings: options.map(([name]) => variableOf(name)),
     keys: {},
     mustBeFit: () => {
       if (new OwnOptions(host, null, { file: COMMAND_FILE, title: "" }).path === join(volume.options, COMMAND_FILE))

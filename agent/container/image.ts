@@ -16,8 +16,8 @@ export interface Image {
   initialising: { args: string[]; env: Record<string, string> };
   /** The arguments of a start before the bootstrap. */
   startArgs: string[];
-  /** The settings that the container's command names. */
-  settings: string[];
+  /** What a copy cannot take from the primary's configuration, because the container's command sets it. */
+  ownSettings: string[];
   /** The keys of `[server]` that the command decides. */
   keys: Table;
   /** Throws a SetupError if the agent could not run a server of this image, or of this data directory. */

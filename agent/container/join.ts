@@ -5,6 +5,7 @@ import type { HostView } from "#shared/protocol/hosts.ts";
 import { Deadline } from "../os/deadline.ts";
 import { retry } from "../os/wait.ts";
 import { SetupError, textOf } from "../setup/changes.ts";
+import type { Table } from "../setup/config-text.ts";
 import type { Host } from "../setup/host.ts";
 import { joiningBy } from "../setup/join.ts";
 import { setupMain } from "../setup/main.ts";
@@ -27,6 +28,13 @@ export interface Container {
   server: ContainerServer | null;
   /** By which the other hosts reach this one. */
   address: string;
+  /** Whether it has `nft`, and may use it. */
+  hasFirewall: boolean;
+}
+
+/** The keys of `[server]` that each start decides: a new container may have another address, command and capabilities. */
+export function serverKeysOf({ address, hasFirewall }: Container, image: Image): Table {
+  return { ...image.keys, host: address, kernel_door: hasFirewall ? "auto" : "off" };
 }
 
 /** Throws a SetupError. */
@@ -44,8 +52,8 @@ export async function joinDataservice(container: Container, typed: SetupOptions)
     address,
     engine: image.engine,
     dataDirectory: volume.data,
-    ownSettings: [...image.settings, ...(typed.ownSettings ?? [])],
-    serverKeys: image.keys,
+    ownSettings: [...image.ownSettings, ...(typed.ownSettings ?? [])],
+    serverKeys: serverKeysOf(container, image),
   };
   const source = sourceOfData(volume, image, view);
   if (source === "copy") return copy(host, volume, server, members);

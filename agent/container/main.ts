@@ -19,7 +19,7 @@ import { StateFileError } from "../state/state-file.ts";
 import { KeptAgent } from "./agent.ts";
 import { binlogImage } from "./binlog.ts";
 import { programNamed, type Image } from "./image.ts";
-import { joinDataservice, type Container } from "./join.ts";
+import { joinDataservice, serverKeysOf, type Container } from "./join.ts";
 import { postgresImage } from "./postgres.ts";
 import { ContainerServer } from "./server.ts";
 import { ownVolume, type Volume } from "./volume.ts";
@@ -59,7 +59,11 @@ async function runContainer(host: Host, { typed, command, stopped }: Call): Prom
     await volume.open();
     const image = imageOf(host, volume, command);
     server = image && new ContainerServer(image, volume);
-    const container = { host, volume, server, address: typed.address ?? (process.env["REX_ADDRESS"] || hostname()) };
+    const address = typed.address ?? (process.env["REX_ADDRESS"] || hostname());
+    const hasFirewall = mayChangeFirewall() && programNamed("nft") !== null;
+    // The lease firewall cannot close a Unix socket.
+    if (image && hasFirewall) chmodSync(image.socketDirectory, 0o700);
+    const container = { host, volume, server, address, hasFirewall };
     const configured = await Promise.race([prepare(container, typed), stopped]);
     if (configured) await supervise(container, configured, { stopped, switchMs });
     return 0;
@@ -108,17 +112,13 @@ function isFounded(values: ConfigValues): boolean {
   return readState(values)?.founded === true;
 }
 
-/** A new container may have another address, command and capabilities. */
-function updateConfiguration({ host, address }: Container, image: Image, before: ConfigValues): ConfigValues {
+function updateConfiguration(container: Container, image: Image, before: ConfigValues): ConfigValues {
   const table = before.tables["server"] ?? {};
-  const hasFirewall = mayChangeFirewall() && programNamed("nft") !== null;
-  // The lease firewall cannot close a Unix socket.
-  if (hasFirewall) chmodSync(image.socketDirectory, 0o700);
-  const door = table["kernel_door"] === "require" ? "require" : hasFirewall ? "auto" : "off";
-  const server = { ...table, ...image.keys, host: address, kernel_door: door };
+  const isRequired = table["kernel_door"] === "require";
+  const server = { ...table, ...serverKeysOf(container, image), ...(isRequired && { kernel_door: "require" }) };
   const values = { ...before, tables: { ...before.tables, server } };
   if (differences(before, values).length > 0)
-    putFile({ path: agentFile(host), content: renderConfig(values), mode: 0o600 });
+    putFile({ path: agentFile(container.host), content: renderConfig(values), mode: 0o600 });
   return values;
 }
 

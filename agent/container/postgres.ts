@@ -18,8 +18,7 @@ const SINGLE_USER_MS = 3_600_000;
 const ADMINISTRATOR_SQL = `DO $$ BEGIN IF to_regrole('postgres') IS NULL THEN CREATE ROLE postgres SUPERUSER LOGIN; END IF; END $$\n`;
 
 export function postgresImage(program: string, { data }: Volume, command: string[]): Image {
-  const settings = settingsIn(command);
-  const port = Number(settings.get("port") ?? process.env["PGPORT"] ?? 5432);
+  const port = Number(settingsIn(command).get("port") ?? process.env["PGPORT"] ?? 5432);
   // For pg_rewind. Setup then need not write to a configuration file that is mounted read-only.
   const args = ["-c", "wal_log_hints=on", ...command];
   const startArgs = ["-D", data, ...args, "-p", String(port)];
@@ -31,7 +30,7 @@ export function postgresImage(program: string, { data }: Volume, command: string
     marks: { data: "PG_VERSION", running: "postmaster.pid" },
     initialising: { args: ["postgres", ...args, "-c", "listen_addresses="], env: { PGDATA: data } },
     startArgs,
-    settings: [...settings.keys()],
+    ownSettings: [],
     keys: { port },
     mustBeFit: (directory) => mustBeSameVersion(program, directory),
     beforeStart: () => {
