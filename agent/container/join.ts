@@ -45,6 +45,8 @@ export async function joinDataservice(container: Container, typed: SetupOptions)
   if (!view.isMember) return setUp(host, { ...(typed.connectorPort === undefined && ROUTERS_PORTS), ...words });
   if (server === null)
     throw new SetupError([`${view.host} is a member, and this image has no server: build member.Containerfile`]);
+  if (view.watched)
+    refuse("the dataservice is only watched, and a container starts and stops its server", "Create one without --watch.");
   const { image } = server;
   const members: SetupOptions = {
     allow: ["all"],
