@@ -46,7 +46,10 @@ export async function joinDataservice(container: Container, typed: SetupOptions)
   if (server === null)
     throw new SetupError([`${view.host} is a member, and this image has no server: build member.Containerfile`]);
   if (view.watched)
-    refuse("the dataservice is only watched, and a container starts and stops its server", "Create one without --watch.");
+    refuse(
+      "the dataservice is only watched, and a container starts and stops its server",
+      "Create one without --watch.",
+    );
   const { image } = server;
   const members: SetupOptions = {
     allow: ["all"],

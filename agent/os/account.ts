@@ -55,8 +55,10 @@ export function commandAs(
   { path, args, usual, given, own }: AccountCommand,
 ): Command & { env: Record<string, string> } {
   const env = { ...environmentOf(runAs), ...usual };
-  if (runAs === null) {
-    const taken = process.getuid?.() === 0 ? {} : given;
+  const uid = process.getuid?.();
+  // Only root may change its account, even to the one that it has.
+  if (runAs === null || (uid !== 0 && uid === runAs.uid)) {
+    const taken = uid === 0 ? {} : given;
     return { file: path, args: [...args], env: { ...env, ...taken, ...own } };
   }
   const exports = Object.entries(given)

@@ -100,15 +100,20 @@ describe("the container's command", () => {
     writeFileSync(lockFile, ["1", volume.data, "0", "5433", join(volume.path, "run")].join("\n"));
     const image = postgresImage("/bin/postgres", volume, ["-c", "search_path=a, b", "--work-mem=8MB", "-p5433"]);
     image.beforeStart();
-    const settings = operatorArguments({ dataDirectory: volume.data, configFile: null }).filter((each) => each !== "-c");
+    const settings = operatorArguments({ dataDirectory: volume.data, configFile: null }).filter(
+      (each) => each !== "-c",
+    );
     expect(settings).toEqual(["wal_log_hints=on", "search_path=a, b", "work_mem=8MB"]);
     expect(image.keys).toEqual({ port: 5433 });
     expect([existsSync(lockFile), readdirSync(join(volume.path, "run"))]).toEqual([false, []]);
   });
 
-  test.each([[["-p", "1"]], [["-c", "port=1"]], [["-cport=1"]], [["-p2", "--port=1"]]])("names a port in %j", (words) => {
-    expect(settingsIn(words).get("port")).toBe("1");
-  });
+  test.each([[["-p", "1"]], [["-c", "port=1"]], [["-cport=1"]], [["-p2", "--port=1"]]])(
+    "names a port in %j",
+    (words) => {
+      expect(settingsIn(words).get("port")).toBe("1");
+    },
+  );
 
   test("becomes options of MariaDB and MySQL", () => {
     expect(optionsIn(["--a=b=c", "--skip-x", "--max-connections", "9"])).toEqual([
