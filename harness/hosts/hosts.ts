@@ -35,6 +35,8 @@ export interface HostOptions {
   hasFourth?: boolean;
   /** Each host has a file system of its own, and the database hosts share another. All can fail. */
   hasDisks?: boolean;
+  /** No other hosts than these. */
+  only?: HostName[];
 }
 
 export class Hosts {
@@ -48,7 +50,7 @@ export class Hosts {
   readonly #site: Site;
   readonly #replaced: Machine[] = [];
 
-  constructor({ hasStandby = false, hasFourth = false, hasDisks = false }: HostOptions = {}) {
+  constructor({ hasStandby = false, hasFourth = false, hasDisks = false, only = [...NAMES] }: HostOptions = {}) {
     const image = hostImage();
     // An overlay needs a disk.
     const directory = mkdtempSync("/var/tmp/interrex-hosts-");
@@ -63,7 +65,7 @@ export class Hosts {
     const machines = NAMES.map((name, index) => [name, new Machine(this.#site, name, `10.77.0.${10 + index}`)]);
     this.at = Object.fromEntries(machines) as Record<HostName, Machine>;
     this.all = Object.values(this.at).filter(
-      ({ name }) => (hasStandby || name !== "mon2") && (hasFourth || name !== "db4"),
+      ({ name }) => only.includes(name as HostName) && (hasStandby || name !== "mon2") && (hasFourth || name !== "db4"),
     );
     ip("netns", "add", this.#site.name);
     ip("-n", this.#site.name, "link", "add", "br0", "up", "type", "bridge");

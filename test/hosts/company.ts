@@ -17,6 +17,8 @@ export class Company extends Installation {
   readonly engine: Engine;
   /** Whether all members have been ONLINE. */
   isInstalled = false;
+  /** The host through whose connector the application writes. */
+  application: HostName = "app1";
   #writer: ChildProcess | null = null;
   readonly #rows: { id: number; atMs: number }[] = [];
 
@@ -65,9 +67,13 @@ export class Company extends Installation {
       PORTS[this.engine],
       address,
     ];
-    const child = spawn("nsenter", [`--net=/run/netns/${this.at.app1.namespace}`, process.execPath, ...writer], {
-      stdio: ["pipe", "pipe", "inherit"],
-    });
+    const child = spawn(
+      "nsenter",
+      [`--net=/run/netns/${this.at[this.application].namespace}`, process.execPath, ...writer],
+      {
+        stdio: ["pipe", "pipe", "inherit"],
+      },
+    );
     this.#writer = child;
     createInterface({ input: child.stdout }).on("line", (line) => {
       const [id = 0, atMs = 0] = line.split(" ").map(Number);
@@ -87,7 +93,9 @@ export class Company extends Installation {
       this.engine === "postgres"
         ? "PGPASSWORD=secret psql -h 127.0.0.1 -p 6432 -U app app -Atc"
         : "MYSQL_PWD=secret mariadb -h 127.0.0.1 -P 3306 -u app app -BNe";
-    const stored = new Set((await this.at.app1.type(`${select} 'SELECT id FROM t'`)).split("\n").map(Number));
+    const stored = new Set(
+      (await this.at[this.application].type(`${select} 'SELECT id FROM t'`)).split("\n").map(Number),
+    );
     const lost = rows.filter(({ id }) => !stored.has(id));
     if (lost.length > 0) throw new Error(`${what}: ${lost.length} of ${rows.length} acknowledged rows are lost`);
     const pauses = rows.slice(from + 1).map(({ atMs }, index) => atMs - (rows[from + index]?.atMs ?? atMs));
