@@ -39,6 +39,9 @@ export { Registry } from "./object/registry.ts";
 
 const BODY_LIMIT_BYTES = 262_144;
 
+/** A copy is passed on to its object unread. */
+const isCopy = (path: string): boolean => /^\/v1\/copies\/[^/]+$/.test(path);
+
 const DOCUMENT = {
   openapi: "3.1.0",
   info: { title: "Interrex coordinator", version: "1", description: "Who is primary, and who may write." },
@@ -66,13 +69,13 @@ app.use("/v1/*", authenticated);
 app.use(
   "/v1/*",
   (c, next) => {
-    const maxSize = c.req.path.startsWith("/v1/copies/") ? MAX_COPY_BYTES : BODY_LIMIT_BYTES;
+    const maxSize = isCopy(c.req.path) ? MAX_COPY_BYTES : BODY_LIMIT_BYTES;
     const onError = (): never => {
       throw new Refusal("payload-too-large", `the body is larger than ${maxSize} bytes: send less`);
     };
     return bodyLimit({ maxSize, onError })(c, next);
   },
-  shallowBody,
+  (c, next) => (isCopy(c.req.path) ? next() : shallowBody(c, next)),
 );
 
 // `/docs` and `/openapi.json` list the routes in this order.

@@ -5,7 +5,7 @@ import type { Wanted } from "../check/run.ts";
 import { failure, usageFailure } from "../failure.ts";
 import type { Session } from "../session.ts";
 import type { Call, OptionSpec } from "./command.ts";
-import { locationOf } from "./create.ts";
+import { locationOf } from "./location.ts";
 import { optionText, parseName, parseValue } from "./operands.ts";
 
 const USAGE = "rex coordinator check [--timing NAME | --like DATASERVICE] [--location PLACE] [--duration TIME]";
@@ -14,7 +14,7 @@ const DURATION_MS = { min: 1_000, max: 1_800_000 };
 export const CHECK_OPTIONS: OptionSpec[] = [
   { flags: "--timing <name>", summary: `check: the settings to judge, as \`set timing\`: ${TIMING_NAMES.join(", ")}` },
   { flags: "--like <dataservice>", summary: "check: judge the settings of this dataservice, which is only read" },
-  { flags: "--location <place>", summary: "check: on Cloudflare, near which place it runs, as for `create`" },
+  { flags: "--location <place>", summary: "check, restore: on Cloudflare, near which place it runs, as for `create`" },
   {
     flags: "--duration <time>",
     summary: "check: how long polls are measured at rest (default: two leases; up to 30min)",
@@ -36,7 +36,7 @@ export const CHECK_HELP = {
 };
 
 export async function runCheck(call: Call, session: Session, loadAgents: () => Promise<StartAgents>): Promise<number> {
-  const wanted = parseCheck(call);
+  const wanted = parseCheck(call, session);
   const [{ checkCoordinator }, startAgents] = await Promise.all([import("../check/run.ts"), loadAgents()]);
   return checkCoordinator(session, wanted, startAgents);
 }
@@ -49,7 +49,7 @@ export function givenFlags({ options }: Call, whose: "check" | "others"): string
     .filter((flag) => isOwn(flag) === (whose === "check"));
 }
 
-function parseCheck(call: Call): Wanted {
+function parseCheck(call: Call, session: Session): Wanted {
   const [foreign] = givenFlags(call, "others");
   if (foreign) throw usageFailure(`check takes no ${foreign}: it asks the running coordinator, like \`ls\``, USAGE);
   if (call.operands.length > 1) throw usageFailure(`'${call.operands.at(-1)}' is one word too many`, USAGE);
@@ -60,5 +60,5 @@ function parseCheck(call: Call): Wanted {
   const restMs = duration === undefined ? null : parseValue("duration", duration, "--duration");
   if (restMs !== null && (restMs < DURATION_MS.min || restMs > DURATION_MS.max))
     throw failure("usage", `--duration is '${duration}'`, "give 1s to 30min, with its unit");
-  return { timing, like: like === undefined ? null : parseName(like, "--like"), restMs, ...locationOf(call) };
+  return { timing, like: like === undefined ? null : parseName(like, "--like"), restMs, ...locationOf(call, session) };
 }

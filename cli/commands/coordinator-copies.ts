@@ -5,6 +5,7 @@ import { removeStandby, seedOf } from "../copies/standby.ts";
 import { failure, usageFailure } from "../failure.ts";
 import type { Session } from "../session.ts";
 import type { Call } from "./command.ts";
+import { locationOf } from "./location.ts";
 import { optionText } from "./operands.ts";
 
 interface Verb {
@@ -23,12 +24,18 @@ export const COPY_VERBS: Record<string, Verb> = {
     run: (session, { operands: [file = ""] }) => backUp(session, file),
   },
   restore: {
-    usage: "FILE [DATASERVICE] [--move | --force]",
+    usage: "FILE [DATASERVICE] [--move | --force] [--location PLACE]",
     operands: [1, 2],
-    options: ["move", "force"],
-    run: (session, { operands: [file = "", only], options: { move, force } }) => {
+    options: ["move", "force", "location"],
+    run: (session, call) => {
+      const [[file = "", only], { move, force }] = [call.operands, call.options];
       if (move && force) throw failure("usage", "a move cannot be forced", "leave --force out");
-      return restore(session, file, { only, isMoved: move === true, isForced: force === true });
+      return restore(session, file, {
+        only,
+        isMoved: move === true,
+        isForced: force === true,
+        ...locationOf(call, session),
+      });
     },
   },
   "remove-standby": { usage: "", operands: [0, 0], options: [], run: removeStandby },

@@ -1,4 +1,3 @@
-import { zLocation } from "#shared/protocol/api.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { EXPIRES, hintAtJoin, JOIN, joinerOf } from "../join.ts";
 import { withProgress } from "../progress.ts";
@@ -6,9 +5,8 @@ import { renderCreated } from "../render/lists.ts";
 import type { CreateRequest } from "../client.ts";
 import { clientOf, writeJson } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
+import { locationOf, PLACES } from "./location.ts";
 import { optionText, parseName, parseNames } from "./operands.ts";
-
-const PLACES = zLocation.options;
 
 /** Creates a dataservice. */
 export const CREATE: CommandSpec = {
@@ -43,7 +41,7 @@ export const CREATE: CommandSpec = {
     EXPIRES,
   ],
   run: async (call, session) => {
-    const wanted = parseCreate(call);
+    const wanted = { ...parseCreate(call), ...locationOf(call, session) };
     const joiner = await joinerOf(call, session);
     const created = await withProgress(session, `creating ${wanted.name}`, clientOf(session).create(wanted));
     const tokens = await Promise.all(
@@ -74,19 +72,10 @@ function parseCreate(call: Call): CreateRequest {
     ...(primary !== undefined && { primary }),
     ...(watch && { watch }),
     routers: parseNames(optionText(call, "routers"), "a name in --routers"),
-    ...locationOf(call),
     ...durabilityOf(call, names.length - 1),
     ...(call.options["restored"] === true ? { restored: true } : {}),
     ...(call.options["autoRejoin"] === true ? { autoRejoin: true } : {}),
   };
-}
-
-export function locationOf(call: Call): Pick<CreateRequest, "location"> {
-  const text = optionText(call, "location");
-  if (text === undefined) return {};
-  const location = PLACES.find((place) => place === text.trim().toLowerCase());
-  if (location) return { location };
-  throw failure("usage", `--location is '${text}'`, `give one of ${PLACES.join(", ")}`);
 }
 
 /** Synchronous durability if `--sync` is given. Impossible values are refused before any request is sent. */

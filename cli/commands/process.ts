@@ -146,7 +146,12 @@ export const COORDINATOR: CommandSpec = {
     const copying = runCopyVerb(call, session);
     if (copying) return copying;
     const [misplaced] = givenFlags(call, "check");
-    if (misplaced) throw failure("usage", `${misplaced} belongs to 'coordinator check'`, "leave it out");
+    if (misplaced)
+      throw failure(
+        "usage",
+        `${misplaced} belongs to 'coordinator check'${misplaced === "--location" ? " and 'restore'" : ""}`,
+        "leave it out",
+      );
     if (call.operands[0] === "remove") return removeCoordinator(call, session);
     const isSetup = call.operands[0] === "setup";
     expectNoOperands({ ...call, operands: call.operands.slice(Number(isSetup)) }, COORDINATOR);

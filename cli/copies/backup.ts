@@ -3,6 +3,7 @@ import { randomUUID } from "node:crypto";
 import { existsSync, realpathSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { type Address, isInForce, type Pair } from "#shared/domain/standby.ts";
 import { addressOf } from "#shared/net/way.ts";
+import type { Create } from "#shared/protocol/api.ts";
 import type { Copy } from "#shared/protocol/copies.ts";
 import { wayOf } from "../client.ts";
 import { Failure, failure, REMEDIES } from "../failure.ts";
@@ -83,13 +84,18 @@ export interface Restoring {
   only: string | undefined;
   isMoved: boolean;
   isForced: boolean;
+  location?: Create["location"];
 }
 
-export async function restore(session: Session, path: string, { only, isMoved, isForced }: Restoring): Promise<void> {
+export async function restore(
+  session: Session,
+  path: string,
+  { only, isMoved, isForced, location }: Restoring,
+): Promise<void> {
   const backup = await readBackup(path);
   const copies = chosen(backup, only);
   const access = { ...session.settings(), isPinned: true } as const;
-  const target = new CopyClient(access, session.signal);
+  const target = new CopyClient(access, session.signal, location);
   const here: Address = { url: addressOf(wayOf(access).url), ca: access.ca ?? null };
   if ((await target.secrets()).secret !== backup.secret) throw wrongSecret(here, path);
   if (isForced) await confirmExpert(session, "coordinator restore");
@@ -102,7 +108,7 @@ export async function restore(session: Session, path: string, { only, isMoved, i
   const withoutStandby: string[] = [];
   for (const copy of copies) {
     const name = copy.dataservice;
-    if (isMoved) unheard.push(...(await move(session, { name, backup, here, access })));
+    if (isMoved) unheard.push(...(await move(session, { name, backup, here, access, target })));
     else {
       const side = await withProgress(
         session,

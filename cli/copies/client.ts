@@ -1,6 +1,6 @@
 /** The administrator's requests for copies of what a coordinator stores. They throw a Failure, like those of `Client`. */
 import type { Address } from "#shared/domain/standby.ts";
-import { type Dataservices, zDataservices } from "#shared/protocol/api.ts";
+import { type Create, type Dataservices, zDataservices } from "#shared/protocol/api.ts";
 import {
   type CoordinatorSecrets,
   type Copy,
@@ -24,8 +24,11 @@ export function accessTo({ url, ca }: Address, token: string): Access {
 export class CopyClient {
   readonly #access: Access;
   readonly #signal: AbortSignal;
+  readonly #placed: string;
 
-  constructor(access: Access, signal: AbortSignal) {
+  /** `location`: where Cloudflare is to start the object of a dataservice that it does not have yet. */
+  constructor(access: Access, signal: AbortSignal, location?: Create["location"]) {
+    this.#placed = location === undefined ? "" : `location=${location}`;
     this.#access = access;
     this.#signal = signal;
   }
@@ -41,7 +44,8 @@ export class CopyClient {
   /** Null if it has no such dataservice. */
   async side(name: string): Promise<Side | null> {
     try {
-      return checked(zSide, await this.#ask({ method: "GET", path: `/v1/copies/${name}/pair` }));
+      const path = `/v1/copies/${name}/pair${this.#placed && `?${this.#placed}`}`;
+      return checked(zSide, await this.#ask({ method: "GET", path }));
     } catch (error) {
       if (error instanceof Failure && error.parts.code === "unknown-dataservice") return null;
       throw error;
@@ -62,7 +66,7 @@ export class CopyClient {
   }
 
   async take(body: Copy, to: "follow" | "restore" | "replace"): Promise<Side> {
-    const path = `/v1/copies/${body.dataservice}?to=${to}`;
+    const path = `/v1/copies/${body.dataservice}?to=${to}${this.#placed && `&${this.#placed}`}`;
     return checked(
       zSide,
       await this.#ask({ method: "PUT", path, body }, body.since === "" ? WHOLE_COPY_TIMEOUT_MS : 0),

@@ -21,16 +21,18 @@ interface Move {
   /** The new coordinator. */
   here: Address;
   access: Access;
+  /** It knows the location, so it must be the first to ask the new coordinator. */
+  target: CopyClient;
 }
 
 /** Returns the hosts that have not followed. None of them is a possible successor. Spec: STORAGE-2 */
-export async function move(session: Session, { name, backup, here, access }: Move): Promise<string[]> {
+export async function move(session: Session, { name, backup, here, access, target }: Move): Promise<string[]> {
   const { signal } = session;
   const there = backup.coordinator;
   mustBeApart(here.url, there.url);
   const oldAccess = accessTo(there, backup.adminToken);
   const [atNew, atOld] = [createClient(access, signal), createClient(oldAccess, signal)];
-  const clients = { own: new CopyClient(access, signal), other: new CopyClient(oldAccess, signal) };
+  const clients = { own: target, other: new CopyClient(oldAccess, signal) };
   let sides = await sidesOf(clients, name);
   if (sides.own && sides.own.role !== "superseded" && sides.own.creation !== sides.other?.creation)
     throw failure("operation-failed", `${here.url} has another dataservice named '${name}'`, "delete that first");

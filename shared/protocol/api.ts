@@ -51,7 +51,9 @@ const zSync = z.strictObject({
 });
 
 /** Cloudflare's names: western and eastern North America, South America, western and eastern Europe ... */
-export const zLocation = z.enum(["wnam", "enam", "sam", "weur", "eeur", "apac", "oc", "afr", "me"]);
+export const zLocation = z
+  .enum(["wnam", "enam", "sam", "weur", "eeur", "apac", "oc", "afr", "me"])
+  .describe("Cloudflare starts no object in sam, afr and me, and takes a region nearby");
 
 /** `POST /v1/dataservices` */
 export const zCreate = z.strictObject({

@@ -4,7 +4,7 @@ import { zAddress, zName } from "./wire.ts";
 
 /** A request with this header is refused by a standby, which would otherwise answer from its copy. */
 export const DECIDING_HEADER = "interrex-deciding";
-/** The most that the platform passes to an object. */
+/** Of its JSON. The object holds all its rows in memory at once. */
 export const MAX_COPY_BYTES = 32 * 1_048_576;
 
 const zCount = z.int().min(0);

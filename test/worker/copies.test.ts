@@ -1,9 +1,13 @@
 /** Copies of a dataservice. One object plays both coordinators, one after the other. */
-import { evictDurableObject } from "cloudflare:test";
-import { describe, expect } from "vitest";
-import { type Copy, DECIDING_HEADER, zCopy } from "#shared/protocol/copies.ts";
+import { evictDurableObject, runInDurableObject } from "cloudflare:test";
+import { env } from "cloudflare:workers";
+import { describe, expect, vi } from "vitest";
+import { type Copy, DECIDING_HEADER, MAX_COPY_BYTES, zCopy } from "#shared/protocol/copies.ts";
+import { copyIn } from "../../worker/object/copy-text.ts";
+import worker from "../../worker/index.ts";
 import { it } from "./fixtures.ts";
 import {
+  ADMIN,
   ask,
   foundedService,
   isWhole,
@@ -149,5 +153,62 @@ describe("a backup", () => {
     });
     expect((await give()).tables["answered_requests"]?.rows).toEqual([]);
     expect(await (await ask("/v1/dataservices")).json()).toMatchObject({ dataservices: [{ name: "alpha" }] });
+  });
+});
+
+describe("a copy", () => {
+  const inPieces = (text: string, size: number): ReadableStream<Uint8Array> => {
+    const bytes = new TextEncoder().encode(text);
+    return new ReadableStream({
+      start(stream) {
+        for (let at = 0; at < bytes.length; at += size) stream.enqueue(bytes.slice(at, at + size));
+        stream.close();
+      },
+    });
+  };
+  const addLines = (count: number, text: string) =>
+    runInDurableObject(stub(), (_, { storage }) => {
+      for (let line = 0; line < count; line += 1)
+        storage.sql.exec("INSERT INTO transcript (op, line, body) VALUES (999, ?, ?)", line, text);
+    });
+
+  it("is read the same however it is laid out, and wherever its pieces end", async () => {
+    await foundedService();
+    await addLines(3, '\\"],[{ \u00e4\u{1F418}\\');
+    const copy = await give();
+    for (const text of [JSON.stringify(copy), JSON.stringify(copy, null, 1)])
+      for (const size of [1, 7, 100, 1_000_000])
+        expect(await copyIn(inPieces(text, size), "alpha")).toEqual({ ok: true, value: copy });
+  });
+
+  it("is refused if it is cut off, too deep, of another shape or of another name", async () => {
+    await foundedService();
+    const copy = await give();
+    const text = JSON.stringify(copy);
+    const bad = ["", "[", "[]", "]", "[".repeat(10_000), text.slice(0, -1), text.slice(0, -9), `${text}[]`];
+    bad.push(text.replace('"rows":[[', '"rows":[[{},'), JSON.stringify({ ...copy, dataservice: "beta" }));
+    for (const each of bad)
+      expect(await copyIn(inPieces(each, 100), "alpha")).toMatchObject({ code: "invalid-request" });
+  });
+
+  it("is not given if no coordinator would take it", async () => {
+    await foundedService();
+    await addLines(MAX_COPY_BYTES / 1_048_576, '"'.repeat(524_288));
+    expect(await refusedWith(await ask(COPY), "payload-too-large")).toContain("webhook ls");
+  });
+
+  it("is stored near the place that was asked for, from the first question on", async () => {
+    await foundedService();
+    const body = JSON.stringify(await give());
+    await forget();
+    const reached = vi.spyOn(Object.getPrototypeOf(env.COORDINATOR) as typeof env.COORDINATOR, "getByName");
+    const headers = { Authorization: `Bearer ${ADMIN}`, "Content-Type": "application/json" };
+    const send = (path: string, init = {}) =>
+      worker.fetch(new Request(`http://coordinator${COPY}${path}`, { headers, ...init }), env);
+    expect((await send("/pair?location=oc")).status).toBe(404);
+    expect((await send("?to=restore&location=oc", { method: "PUT", body })).status).toBe(200);
+    const asked = reached.mock.calls.filter(([name]) => name === "alpha");
+    expect(asked.map(([, options]) => options?.locationHint)).toEqual(["oc", "oc"]);
+    reached.mockRestore();
   });
 });

@@ -38,7 +38,7 @@ import type {
   WebhookSpec,
 } from "#shared/protocol/api.ts";
 import type { AuthorityCertificate, CertificateRequest } from "#shared/protocol/certificates.ts";
-import type { Copy, Pairing, Side } from "#shared/protocol/copies.ts";
+import type { Pairing, Side } from "#shared/protocol/copies.ts";
 import type { HostView, Hosts } from "#shared/protocol/hosts.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
 import { Clock } from "#shared/core/cluster/shell.ts";
@@ -63,6 +63,7 @@ import type { Backlog, DeliveriesPage } from "../webhooks/outbox.ts";
 import { allowsInsecureWebhooks } from "../webhooks/url.ts";
 import { AnsweredRequests, type KeyedRequest } from "./answered-requests.ts";
 import { Copies, type CopyPurpose } from "./copies.ts";
+import { copyIn, streamOf } from "./copy-text.ts";
 import { firstState, warningsOf, refuseSettingsChange } from "./creation.ts";
 import { type Confirmed, Dataservice, type Made } from "./dataservice.ts";
 import { EventPrinter } from "./event-printer.ts";
@@ -585,12 +586,12 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   /** What has changed since an earlier copy, as soon as anything has, or after `waitMs`. */
-  async giveCopy(caller: Caller, since: string, waitMs: number): Promise<Answer<Copy>> {
+  async giveCopy(caller: Caller, since: string, waitMs: number): Promise<Answer<ReadableStream<Uint8Array>>> {
     const before = this.#find(caller, "administer");
     if (!before.ok) return before;
     await this.#copies.untilChanged(before.value, since, waitMs);
     const found = this.#find(caller, "administer");
-    return found.ok ? { ok: true, value: this.#copies.give(found.value, since) } : found;
+    return found.ok ? streamOf(this.#copies.give(found.value, since)) : found;
   }
 
   /** A standby's events are the other's, so it records none. */
@@ -604,8 +605,10 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   /** The Worker lets only the administrator ask for this. */
-  takeCopy(copy: Copy, purpose: CopyPurpose): Answer<Side> {
-    const taken = this.#copies.take(this.#dataservice, copy, purpose);
+  async takeCopy(name: string, text: ReadableStream<Uint8Array> | null, purpose: CopyPurpose): Promise<Answer<Side>> {
+    const copy = await copyIn(text, name);
+    if (!copy.ok) return copy;
+    const taken = this.#copies.take(this.#dataservice, copy.value, purpose);
     if (taken.ok) this.#streams.end();
     return taken;
   }

@@ -102,7 +102,7 @@ test("a dataservice moves to Cloudflare and back, and no write fails", { timeout
   const unchanged = { policy: "automatic", epoch, primary: "db1" };
   const viewer = await cluster.createToken("viewer");
 
-  await typed(cloudflare, "coordinator", "restore", before, "--move");
+  await typed(cloudflare, "coordinator", "restore", before, "--move", "--location", "weur");
   expect(await untilShown({ ...cloudflare, adminToken: viewer }, "Cloudflare decides", hearsAll)).toMatchObject(
     unchanged,
   );

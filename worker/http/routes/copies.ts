@@ -1,13 +1,21 @@
 /** `/v1/secrets` and `/v1/copies`: what a backup, a move and a standby are made of. Only the administrator reaches these paths. */
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
+import { zLocation } from "#shared/protocol/api.ts";
 import { zCopy, zPairing, zSecrets, zSide } from "#shared/protocol/copies.ts";
 import type { App } from "../env.ts";
 import { coordinator, registry } from "../objects.ts";
-import { Refusal, valueOf } from "../problems.ts";
+import { valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, zPath } from "./parts.ts";
 import { authorityOf } from "../own-secrets.ts";
 
 const ADMINISTRATOR = "Needs the administrator's token.";
+
+/** The first request for a name decides where its object is, even one that stores nothing. */
+const zPlaced = z.object({
+  location: zLocation
+    .optional()
+    .describe("on Cloudflare: as at a creation. It counts only in the first request that names this dataservice"),
+});
 
 const showSecrets = createRoute({
   operationId: "showSecrets",
@@ -43,7 +51,7 @@ const takeCopy = createRoute({
   summary: "Store a copy of a dataservice",
   description: `${ADMINISTRATOR} With \`follow\` this coordinator decides nothing. With \`restore\` it takes over, and with \`replace\` also in place of a dataservice that is in use here.`,
   security: SECURITY,
-  request: { params: zPath, query: z.object({ to: z.enum(["follow", "restore", "replace"]) }), body: body(zCopy) },
+  request: { params: zPath, query: zPlaced.extend({ to: z.enum(["follow", "restore", "replace"]) }) },
   responses: { 200: json(zSide, "Stored"), ...refused },
 });
 
@@ -65,7 +73,7 @@ const showSide = createRoute({
   summary: "This coordinator's role in a pair",
   description: ADMINISTRATOR,
   security: SECURITY,
-  request: { params: zPath },
+  request: { params: zPath, query: zPlaced },
   responses: { 200: json(zSide, "Its role"), ...refused },
 });
 
@@ -87,15 +95,15 @@ export function serveCopies(app: OpenAPIHono<App>): void {
 
   app.openapi(giveCopy, async (c) => {
     const { since, waitMs } = c.req.valid("query");
-    const copy: unknown = valueOf(await coordinator(c, c.req.valid("param").s).giveCopy(c.var.caller, since, waitMs));
-    return c.json(copy as z.infer<typeof zCopy>, 200, { "Cache-Control": "no-store" });
+    const text = valueOf(await coordinator(c, c.req.valid("param").s).giveCopy(c.var.caller, since, waitMs));
+    return c.body(text, 200, { "Content-Type": "application/json", "Cache-Control": "no-store" }) as never;
   });
 
-  app.openapi(takeCopy, async (c) => {
-    const [{ s }, copy] = [c.req.valid("param"), c.req.valid("json")];
-    if (copy.dataservice !== s)
-      throw new Refusal("invalid-request", `dataservice: '${copy.dataservice}' is not '${s}': a copy keeps its name`);
-    const side = valueOf(await coordinator(c, s).takeCopy(copy, c.req.valid("query").to));
+  // The body is documented here, and checked by the object, which reads it as a stream.
+  app.openAPIRegistry.registerPath({ ...takeCopy, request: { ...takeCopy.request, body: body(zCopy) } });
+  app.openapi({ ...takeCopy, hide: true }, async (c) => {
+    const [{ s }, { to, location }] = [c.req.valid("param"), c.req.valid("query")];
+    const side = valueOf(await coordinator(c, s, location).takeCopy(s, c.req.raw.body, to));
     await registry(c).add(s);
     return c.json(side, 200);
   });
@@ -105,9 +113,10 @@ export function serveCopies(app: OpenAPIHono<App>): void {
     return c.json({}, 200);
   });
 
-  app.openapi(showSide, async (c) =>
-    c.json(valueOf(await coordinator(c, c.req.valid("param").s).side(c.var.caller, null)), 200),
-  );
+  app.openapi(showSide, async (c) => {
+    const object = coordinator(c, c.req.valid("param").s, c.req.valid("query").location);
+    return c.json(valueOf(await object.side(c.var.caller, null)), 200);
+  });
 
   app.openapi(tellSide, async (c) =>
     c.json(valueOf(await coordinator(c, c.req.valid("param").s).side(c.var.caller, c.req.valid("json"))), 200),

@@ -1,0 +1,123 @@
+/**
+ * A copy as a stream of JSON. An isolate of Cloudflare has 128 MB for the Worker and all its objects, so a copy is held only once, as
+ * rows in its object, and never as one text.
+ */
+import { type Copy, MAX_COPY_BYTES, zCopy } from "#shared/protocol/copies.ts";
+import { withoutSecrets } from "#shared/domain/secret-text.ts";
+import { type Answer, refuse } from "../answer.ts";
+
+const PIECE_CHARS = 65_536;
+/** That of a value in a row. */
+const MAX_DEPTH = 5;
+
+/** Refuses a copy that no coordinator would take. */
+export function streamOf(copy: Copy): Answer<ReadableStream<Uint8Array>> {
+  let bytes = 0;
+  for (const piece of piecesOf(copy)) bytes += piece.length;
+  if (bytes > MAX_COPY_BYTES) {
+    const detail = `a copy of '${copy.dataservice}' would have ${bytes} bytes, and may have ${MAX_COPY_BYTES}: \`webhook ls\` shows whose deliveries have piled up; delete that webhook`;
+    return refuse("payload-too-large", detail);
+  }
+  const pieces = piecesOf(copy);
+  const value = new ReadableStream<Uint8Array>({
+    pull(stream) {
+      const next = pieces.next();
+      if (next.done) stream.close();
+      else stream.enqueue(next.value);
+    },
+  });
+  return { ok: true, value };
+}
+
+function* piecesOf({ tables, ...head }: Copy): Generator<Uint8Array, void> {
+  const encoder = new TextEncoder();
+  const unclosed = (fields: object): string => JSON.stringify(fields).slice(0, -1);
+  let text = `${unclosed(head)},"tables":{`;
+  for (const [index, [name, { rows, ...table }]] of Object.entries(tables).entries()) {
+    text += `${index === 0 ? "" : ","}"${name}":${unclosed(table)},"rows":[`;
+    for (const [number, row] of rows.entries()) {
+      text += `${number === 0 ? "" : ","}${JSON.stringify(row)}`;
+      if (text.length < PIECE_CHARS) continue;
+      yield encoder.encode(text);
+      text = "";
+    }
+    text += "]}";
+  }
+  yield encoder.encode(`${text}}}`);
+}
+
+/** Reads the copy of the dataservice `name`. The size of the body must have been limited before. */
+export async function copyIn(body: ReadableStream<Uint8Array> | null, name: string): Promise<Answer<Copy>> {
+  const parser = new PiecewiseParser();
+  let parsed: unknown;
+  try {
+    const decoder = new TextDecoder();
+    for await (const bytes of body ?? []) parser.add(decoder.decode(bytes, { stream: true }));
+    parsed = parser.end();
+  } catch (error) {
+    // A parser's message may quote a secret.
+    if (error instanceof SyntaxError)
+      return refuse("invalid-request", "the whole body: it is no JSON of a copy: send what /docs describes");
+    throw error;
+  }
+  const [issue] = zCopy.safeParse(parsed).error?.issues ?? [];
+  const copy = parsed as Copy;
+  if (issue) {
+    const detail = `${issue.path.join(".") || "the whole body"}: it is not accepted: ${issue.message}`;
+    return refuse("invalid-request", withoutSecrets(detail).slice(0, 300));
+  }
+  if (copy.dataservice === name) return { ok: true, value: copy };
+  return refuse("invalid-request", `dataservice: '${copy.dataservice}' is not '${name}': a copy keeps its name`);
+}
+
+/** Parses JSON whose bulk is in arrays: their elements as they come, and the rest at the end. Throws a SyntaxError. */
+class PiecewiseParser {
+  /** The text outside of arrays. In place of each array it has one with its index in `#lists`. */
+  #frame = "";
+  readonly #lists: unknown[][] = [];
+  /** What was read, and is neither parsed nor in `#frame`. */
+  #pending = "";
+  /** The array that is being read, and the depth of its elements. */
+  #open: { list: unknown[]; depth: number } | null = null;
+  #depth = 0;
+  #string: "outside" | "inside" | "escaped" = "outside";
+
+  add(text: string): void {
+    let from = 0;
+    const takeUpTo = (at: number): string => {
+      const taken = this.#pending + text.slice(from, at);
+      [this.#pending, from] = ["", at + 1];
+      return taken;
+    };
+    for (let at = 0; at < text.length; at += 1) {
+      const sign = text.charAt(at);
+      if (this.#isOfString(sign)) continue;
+      if ((sign === "[" || sign === "{") && (this.#depth += 1) > MAX_DEPTH) throw new SyntaxError("too deep");
+      const open = this.#open;
+      if (open === null && sign === "[") {
+        this.#open = { list: [], depth: this.#depth };
+        this.#frame += `${takeUpTo(at)}[${this.#lists.push(this.#open.list) - 1}]`;
+      } else if (open?.depth === this.#depth && (sign === "]" || (sign === "," && this.#pending !== ""))) {
+        for (const element of JSON.parse(`[${takeUpTo(at)}]`) as unknown[]) open.list.push(element);
+        if (sign === "]") this.#open = null;
+      }
+      if (sign === "]" || sign === "}") this.#depth -= 1;
+    }
+    this.#pending += text.slice(from);
+  }
+
+  end(): unknown {
+    if (this.#open) throw new SyntaxError("cut off");
+    return JSON.parse(this.#frame + this.#pending, (_, value: unknown) =>
+      Array.isArray(value) ? this.#lists[value[0] as number] : value,
+    );
+  }
+
+  #isOfString(sign: string): boolean {
+    const before = this.#string;
+    if (before === "escaped") this.#string = "inside";
+    else if (sign === '"') this.#string = before === "inside" ? "outside" : "inside";
+    else if (before === "inside" && sign === "\\") this.#string = "escaped";
+    return before !== "outside";
+  }
+}
