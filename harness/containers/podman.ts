@@ -14,11 +14,17 @@ const COMMAND_TIMEOUT_MS = 300_000;
 const ROOT = join(import.meta.dirname, "..", "..");
 const CGROUPS = "/sys/fs/cgroup";
 
+/** A machine's udev gives each bridge a hardware address. Without one it changes as containers come and go, and the others lose their gateway. */
+const BRIDGE_ADDRESS = "02:00:00:00:00:01";
+
 /** The first process of the namespaces. It ends with its input, and the kernel then kills all others. */
 const HOLD = `set -e
 mount --bind "$0" /etc/resolv.conf
 for place in /run /dev/shm /var/lib; do mount -t tmpfs tmpfs $place; done
 ip link set lo up
+ip -oneline monitor link | while read -r _ name rest; do
+  case "$name $rest" in *${BRIDGE_ADDRESS}*) ;; podman*) ip link set "\${name%:}" address ${BRIDGE_ADDRESS} || true ;; esac
+done >/dev/null 2>&1 &
 echo ready
 exec catatonit -- cat`;
 
