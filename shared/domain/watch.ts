@@ -50,7 +50,7 @@ export const NEW_WATCH: Watch = { primary: null, loss: null, losses: 0, since: {
  * What was seen of a primary that no longer accepts writes. `stopped`: without a sign of an orderly shutdown. `restarting`: its
  * end was not seen. `silent`: only its agent, so the server may have run on.
  */
-export type LossKind = "stopped" | "shut-down" | "restarting" | "read-only" | "silent";
+export type LossKind = "stopped" | "shut-down" | "restarting" | "read-only" | "unresponsive" | "silent";
 
 /** A loss of the primary, and what Interrex would have done. Times are wall times of the coordinator. Spec: TRIAL-3 */
 export interface WatchedLoss {
@@ -96,12 +96,13 @@ const SEEN: Record<LossKind, (member: string, time: string) => string> = {
     `The server of the primary ${member} was shut down in good order at ${time}, as in a planned switchover or restart.`,
   restarting: (member, time) => `The server of the primary ${member} was found restarting at ${time}.`,
   "read-only": (member, time) => `The primary ${member} was found read-only at ${time}, as in a planned switchover.`,
+  unresponsive: (member, time) => `The server of the primary ${member} did not answer its agent at ${time}.`,
   silent: (member, time) => `The agent of the primary ${member} fell silent at ${time}; its server was not seen.`,
 };
 
 /** Whether nothing shows that the primary has failed: somebody may have moved it on purpose. */
 export function mayBePlanned({ how }: WatchedLoss): boolean {
-  return how !== "stopped" && how !== "silent";
+  return how === "shut-down" || how === "restarting" || how === "read-only";
 }
 
 /** The event in sentences. Times are compared only after a failure. */
@@ -112,7 +113,7 @@ export function lossText(event: WatchEvent): string {
   const { successor, doneWallMs } = event;
   const who =
     successor === member ? `${member} was seen to accept writes again` : `${successor} was seen as the new primary`;
-  const done = `${who} ${after(event, doneWallMs)}.`;
+  const done = `${who} ${doneWallMs > seenWallMs ? after(event, doneWallMs) : "by then"}.`;
   return mayBePlanned(event) ? `${seen} ${done}` : `${seen} ${done} ${forecastText(event)}`;
 }
 

@@ -234,6 +234,10 @@ describe("a loss of the primary", () => {
     expect(lossesOf(passWithout(cluster, 100, ["db1"]))).toMatchObject([
       { how: "silent", seenWallMs: 5_000, couldActWallMs: 5_000 + WAIT_MS, wouldChoose: "db2" },
     ]);
+    // While replicas stream from it, only its agent may be gone.
+    expect(codes(cluster)).toEqual(["watched-silent"]);
+    for (const name of REPLICAS) poll(cluster, name, ENDED);
+    expect(codes(cluster)).toEqual(["watched-no-primary", "watched-silent"]);
   });
 
   test("neither the absence nor a restart of the coordinator is one", () => {

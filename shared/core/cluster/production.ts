@@ -42,7 +42,9 @@ function durability({ durable }: ClusterState): Verdict {
   const { syncPolicy, members } = durable;
   if (durable.durability === "sync" && syncPolicy) {
     const limit = syncPolicy.onLoss === "degrade" ? ", while there are enough" : "";
-    return met(`Every commit waits for ${syncPolicy.k} of the replicas${limit}.`);
+    return met(
+      `${durable.watch ? "After `adopt` every" : "Every"} commit waits for ${syncPolicy.k} of the replicas${limit}.`,
+    );
   }
   const count = Object.keys(members).length;
   if (count < 2) return lacking("no-replica", "There is no replica.", rex("member add NAME --join"));

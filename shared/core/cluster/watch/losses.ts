@@ -45,7 +45,10 @@ function followPrimary(ctx: StepContext): void {
   // The last primary may only not have reported to this instance of the coordinator yet.
   if (last !== null && loss === null && !ctx.live.hosts[last] && ctx.live.at < recentMs(ctx)) return;
   if (last !== null) {
-    const { isAnnounced: _, ...over } = withEvidence(ctx, loss ?? newLoss(ctx, last, kindOf(ctx, last) ?? "silent"));
+    const { isAnnounced: _, ...over } = withEvidence(
+      ctx,
+      loss ?? newLoss(ctx, last, kindOf(ctx, last) ?? "unresponsive"),
+    );
     emit(ctx, { kind: "watched-loss-over", ...over, successor: only, doneWallMs: heardWallMs(ctx, only) });
   }
   setWatch(ctx, { primary: only, loss: null, losses: (ctx.durable.watch?.losses ?? 0) + Number(last !== null) });

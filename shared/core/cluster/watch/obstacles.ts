@@ -15,9 +15,16 @@ export function observedProblems(state: ClusterState, { isStrict = false } = {})
   const records = Object.values(asIfManaged(state).durable.members);
   // Until every agent is set up, the primary may be among the others.
   const isKnown = state.durable.watch?.primary !== null || records.every(({ name }) => isHeard(state, name));
+  // Only the primary's agent may be gone, which is a problem of its own.
+  const isFed = records.some(
+    ({ name }) => isHeard(state, name) && state.live.hosts[name]?.poll.server?.receiver.state === "streaming",
+  );
+  const mayServe = isFed && state.durable.watch?.loss?.how === "silent";
   const code = members.length > 1 ? "several-writable" : "watched-no-primary";
   return [
-    ...(primary === null && (isKnown || members.length > 1) ? [problemOf(WATCH_PROBLEMS, code, { members })] : []),
+    ...(primary === null && ((isKnown && !mayServe) || members.length > 1)
+      ? [problemOf(WATCH_PROBLEMS, code, { members })]
+      : []),
     ...records.flatMap((record) => memberProblem(state, record, { primary, isStrict }) ?? []),
   ];
 }
