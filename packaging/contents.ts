@@ -1,16 +1,16 @@
 /** What the two packages hold. Each is staged as a prefix: `bin`, `lib` and `share`. */
 import { chmodSync, copyFileSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
-import { createRequire } from "node:module";
 import { basename, dirname, join } from "node:path";
 import { rootCertificates } from "node:tls";
 import { gzipSync } from "node:zlib";
 import { bashCompletion, fishCompletion, zshCompletion } from "./completion.ts";
-import { glibcFor, oldestGlibcFor } from "./libraries.ts";
+import { assertOnlyFor, glibcFor, oldestGlibcIn } from "./libraries.ts";
 import { manualPage } from "./manual-page.ts";
 import type { PackagedNode } from "./node.ts";
+import { installed, nativePackage, ROOT } from "./npm.ts";
+import { runOn, type Processor } from "./processors.ts";
 import { CannotPackage } from "./run.ts";
 
-export const ROOT = dirname(import.meta.dirname);
 export const MANIFEST = JSON.parse(textOf("package.json")) as {
   version: string;
   license: string;
@@ -22,6 +22,7 @@ export type Name = (typeof NAMES)[number];
 
 export interface Staged {
   name: Name;
+  processor: Processor;
   summary: string;
   description: string[];
   prefix: string;
@@ -32,21 +33,25 @@ export interface Staged {
 const TREE = "lib/interrex";
 /** What `require("koffi")` loads. The rest of that package is its source code. */
 const KOFFI = ["package.json", "index.cjs", "src/koffi/index.cjs", "src/koffi/src/static.cjs"];
-const KOFFI_NATIVE = `@koromix/koffi-linux-${process.arch}`;
-const WORKERD_NATIVE = `@cloudflare/workerd-linux-${process.arch === "x64" ? "64" : process.arch}`;
 
-export function stageInterrex(prefix: string, node: PackagedNode): Staged {
+export function stageInterrex(prefix: string, node: PackagedNode, revision: string): Staged {
+  const { processor } = node;
   const stage = new Stage(prefix);
   for (const path of ["package.json", ...MANIFEST.files.flatMap(matching)])
     stage.copy(`${TREE}/${path}`, join(ROOT, path));
   stage.copy(`${TREE}/bin/node`, node.path, PROGRAM);
+  for (const [name, content] of node.libraries) stage.write(`${TREE}/lib/${name}`, content);
+  stage.write(
+    `${TREE}/BUILD`,
+    `package ${MANIFEST.version}-${revision} for ${processor.node}, with Node.js ${node.version}\n`,
+  );
   stage.write(`${TREE}/bin/rex`, textOf("packaging/files/rex"), PROGRAM);
   stage.link("bin/rex", `../${TREE}/bin/rex`);
 
-  const addon = `${KOFFI_NATIVE}/linux_${process.arch}/koffi.node`;
-  const native = [`${KOFFI_NATIVE}/package.json`, `${KOFFI_NATIVE}/index.js`, addon];
-  for (const path of [...KOFFI.map((file) => `koffi/${file}`), ...native])
-    stage.copy(`${TREE}/node_modules/${path}`, installed(path));
+  for (const file of KOFFI) stage.copy(`${TREE}/node_modules/koffi/${file}`, installed(`koffi/${file}`));
+  const addon = `@koromix/koffi-linux-${processor.node}`;
+  for (const file of ["package.json", "index.js", `linux_${processor.node}/koffi.node`])
+    stage.copy(`${TREE}/node_modules/${addon}/${file}`, join(nativePackage(addon), file));
 
   stage.write("share/man/man1/rex.1.gz", gzipSync(manualPage(MANIFEST.version), { level: 9 }));
   stage.write("share/bash-completion/completions/rex", bashCompletion());
@@ -58,8 +63,12 @@ export function stageInterrex(prefix: string, node: PackagedNode): Staged {
     "share/doc/interrex/NOTICES",
     textOf("dist/NOTICES") +
       notice("koffi", koffi.map((file) => readFileSync(installed(`koffi/${file}`), "utf8").trim()).join("\n\n")) +
-      notice(`Node.js ${node.version}`, node.licence),
+      node.licences.map(({ title, text }) => notice(title, text)).join(""),
   );
+  assertOnlyFor(prefix, processor);
+  const answer = runOn(processor, join(prefix, TREE, "bin/node"), [join(prefix, TREE, "cli/rex.mjs"), "--version"]);
+  if (answer.trim() !== MANIFEST.version)
+    throw new CannotPackage(`the packed rex --version printed "${answer.trim()}"`);
   return {
     name: "interrex",
     summary: "automatic failover for PostgreSQL, MariaDB and MySQL",
@@ -68,19 +77,21 @@ export function stageInterrex(prefix: string, node: PackagedNode): Staged {
       "The package brings its own Node.js, and starts nothing: see rex(1).",
     ],
     prefix,
-    glibc: oldestGlibcFor([node.path, installed(addon)]),
+    processor,
+    glibc: oldestGlibcIn(prefix),
   };
 }
 
 /** workerd is where npm would put it, behind a script that chooses its C library. */
-export function stageCoordinator(prefix: string): Staged {
+export function stageCoordinator(prefix: string, processor: Processor): Staged {
   const stage = new Stage(prefix);
-  const [workerd, folder] = [installed(`${WORKERD_NATIVE}/bin/workerd`), `${TREE}/node_modules/${WORKERD_NATIVE}`];
+  const native = `@cloudflare/workerd-${processor.workerd}`;
+  const [workerd, folder] = [join(nativePackage(native), "bin/workerd"), `${TREE}/node_modules/${native}`];
   stage.copy(`${TREE}/node_modules/workerd/package.json`, installed("workerd/package.json"));
   stage.write(`${folder}/bin/workerd`, textOf("packaging/files/workerd"), PROGRAM);
   stage.copy(`${folder}/libexec/workerd`, workerd, PROGRAM);
   stage.write(`${folder}/authorities.pem`, `${rootCertificates.join("\n")}\n`);
-  const glibc = glibcFor(workerd);
+  const glibc = glibcFor(workerd, processor);
   for (const [name, path] of glibc.files)
     stage.copy(`${folder}/glibc/${name}`, path, name === "ld.so" ? PROGRAM : DATA);
 
@@ -97,20 +108,39 @@ export function stageCoordinator(prefix: string): Staged {
       ) +
       notice("GNU C Library (LGPL-2.1-or-later)", glibc.notice),
   );
+  assertOnlyFor(prefix, processor);
+  const carried = join(prefix, folder, "glibc");
+  runOn(processor, join(carried, "ld.so"), [
+    "--library-path",
+    carried,
+    join(prefix, folder, "libexec/workerd"),
+    "--version",
+  ]);
   return {
     name: "interrex-coordinator",
     summary: "self-hosted coordinator of Interrex",
     description: ["Adds workerd, on which `rex coordinator` runs. Database hosts do not need it."],
     prefix,
+    processor,
     glibc: null,
   };
 }
 
-/** What a package runs after it is installed or upgraded, before it is removed, and when it is purged. */
-export function scriptsOf(name: Name): { installed: string; removing: string; purged: string | null } {
+export interface Scripts {
+  /** After an installation or an upgrade. */
+  installed: string;
+  /** Before a removal, which it may refuse. */
+  removing: string;
+  /** In its place, where nothing can be refused. */
+  erasing: string;
+  purged: string | null;
+}
+
+export function scriptsOf(name: Name): Scripts {
   return {
     installed: textOf(`packaging/files/${name}.installed`),
     removing: textOf(`packaging/files/${name}.removing`),
+    erasing: textOf(`packaging/files/${name}.erasing`),
     purged: name === "interrex" ? null : textOf(`packaging/files/${name}.purged`),
   };
 }
@@ -134,14 +164,6 @@ function matching(pattern: string): string[] {
   return readdirSync(join(ROOT, dirname(pattern)))
     .filter((name) => name.endsWith(basename(pattern).slice(1)))
     .map((name) => join(dirname(pattern), name));
-}
-
-function installed(path: string): string {
-  try {
-    return createRequire(import.meta.url).resolve(join(ROOT, "node_modules", path));
-  } catch {
-    throw new CannotPackage(`node_modules/${path} is missing: run \`npm ci\`, with npm's optional packages`);
-  }
 }
 
 const [DATA, PROGRAM] = [0o644, 0o755];

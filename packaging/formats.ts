@@ -2,8 +2,9 @@
 import { createHash } from "node:crypto";
 import { lstatSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { MANIFEST, scriptsOf, type Staged } from "./contents.ts";
-import { run } from "./run.ts";
+import { MANIFEST, scriptsOf, type Name, type Staged } from "./contents.ts";
+import type { Processor } from "./processors.ts";
+import { lines, run } from "./run.ts";
 
 export interface Packing {
   /** An empty directory, on the file system of the staged files. */
@@ -11,27 +12,44 @@ export interface Packing {
   /** Compress hardly or not at all. */
   isFast: boolean;
   maintainer: string;
+  revision: string;
 }
 
 export interface Format {
   /** The program that makes it, and the Debian package that has that. */
   tool: [program: string, from: string];
+  /** Matches the file of any version and revision, and captures these. */
+  anyBuild: (name: Name, processor: Processor) => RegExp;
   /** Returns the path of the file, in `work`. */
   pack: (staged: Staged, packing: Packing) => string;
 }
 
-export const FORMATS: Record<string, Format> = {
-  deb: { tool: ["dpkg-deb", "dpkg"], pack: deb },
-  rpm: { tool: ["rpmbuild", "rpm"], pack: rpm },
-  "tar.gz": { tool: ["tar", "tar"], pack: archive },
+export const FORMAT_NAMES = ["deb", "rpm", "tar.gz"] as const;
+export type FormatName = (typeof FORMAT_NAMES)[number];
+
+export const FORMATS: Record<FormatName, Format> = {
+  deb: {
+    tool: ["dpkg-deb", "dpkg"],
+    anyBuild: (name, cpu) => new RegExp(`^${name}_(.+)_${cpu.deb}\\.deb$`),
+    pack: deb,
+  },
+  rpm: {
+    tool: ["rpmbuild", "rpm"],
+    anyBuild: (name, cpu) => new RegExp(`^${name}-(\\d.*)\\.${cpu.rpm}\\.rpm$`),
+    pack: rpm,
+  },
+  "tar.gz": {
+    tool: ["tar", "tar"],
+    anyBuild: (name, cpu) => new RegExp(`^${name}-(\\d.*)-linux-${cpu.node}\\.tar\\.gz$`),
+    pack: archive,
+  },
 };
 
 const { version: VERSION } = MANIFEST;
-const IS_X64 = process.arch === "x64";
 
-/** Nothing is recommended: without a network apt would fail to fetch it, and install nothing. */
-function deb({ name, summary, description, prefix, glibc }: Staged, { work, isFast, maintainer }: Packing): string {
-  const [root, architecture] = [join(work, "root"), IS_X64 ? "amd64" : "arm64"];
+function deb(staged: Staged, { work, isFast, maintainer, revision }: Packing): string {
+  const { name, summary, description, prefix, processor, glibc } = staged;
+  const [root, architecture, version] = [join(work, "root"), processor.deb, `${VERSION}-${revision}`];
   const usr = linkedCopy(prefix, root);
   // Debian's zsh does not look where others do.
   if (name === "interrex") renameSync(join(usr, "share/zsh/site-functions"), join(usr, "share/zsh/vendor-completions"));
@@ -39,14 +57,14 @@ function deb({ name, summary, description, prefix, glibc }: Staged, { work, isFa
   const kibibytes = files.reduce((sum, path) => sum + Math.ceil(lstatSync(join(usr, path)).size / 1_024), 0);
   const relations =
     glibc === null
-      ? [`Depends: interrex (= ${VERSION}), libc6`, "Suggests: ca-certificates"]
+      ? [`Depends: interrex (= ${version}), libc6`, "Suggests: ca-certificates"]
       : // The package `rex`, a deployment tool, has a /usr/bin/rex too.
         [`Depends: libc6 (>= ${glibc}), libstdc++6`, "Recommends: nftables", "Suggests: zstd", "Conflicts: rex"];
   const { installed, removing, purged } = scriptsOf(name);
   const control = {
     control: lines([
       `Package: ${name}`,
-      `Version: ${VERSION}`,
+      `Version: ${version}`,
       `Architecture: ${architecture}`,
       `Maintainer: ${maintainer}`,
       `Installed-Size: ${kibibytes}`,
@@ -64,72 +82,84 @@ function deb({ name, summary, description, prefix, glibc }: Staged, { work, isFa
   mkdirSync(join(root, "DEBIAN"));
   for (const [file, text] of Object.entries(control))
     writeFileSync(join(root, "DEBIAN", file), text, { mode: text.startsWith("#!") ? 0o755 : 0o644 });
-  const made = join(work, `${name}_${VERSION}_${architecture}.deb`);
+  const made = join(work, `${name}_${version}_${architecture}.deb`);
   run("dpkg-deb", ["--root-owner-group", isFast ? "-Znone" : "-Zxz", "--build", root, made]);
   return made;
 }
 
-function rpm({ name, summary, description, prefix, glibc }: Staged, { work, isFast, maintainer }: Packing): string {
-  const architecture = IS_X64 ? "x86_64" : "aarch64";
+function rpm(staged: Staged, { work, isFast, maintainer, revision }: Packing): string {
+  const { name, summary, description, prefix, processor, glibc } = staged;
   const relations =
     glibc === null
-      ? [`Requires: interrex = ${VERSION}-1`, "Requires: /usr/bin/flock", "Suggests: ca-certificates"]
+      ? [`Requires: interrex = ${VERSION}-${revision}`, "Suggests: ca-certificates"]
       : [
           `Requires: glibc >= ${glibc}`,
-          "Requires: libstdc++.so.6()(64bit)",
-          "Requires: /usr/bin/flock",
+          "Requires: libstdc++",
+          // Small images have only util-linux-core: flock, but no runuser.
+          "Requires: util-linux",
+          "Requires: coreutils",
           "Recommends: nftables",
           "Suggests: tar",
           "Suggests: zstd",
         ];
   // Directories of the system belong to its own packages.
   const listed = pathsIn(prefix).flatMap((path) => {
+    // Hosts that leave out documentation keep these.
+    if (/^share\/doc\/.*\//.test(path)) return [`%license "/usr/${path}"`];
     if (!lstatSync(join(prefix, path)).isDirectory()) return [`"/usr/${path}"`];
     return path.includes("interrex") ? [`%dir "/usr/${path}"`] : [];
   });
-  const { installed, removing } = scriptsOf(name);
+  const { installed, erasing } = scriptsOf(name);
+  // A %preun that fails keeps only its own package: dnf still removes the others, also those that it needs.
+  const protection = `/etc/dnf/protected.d/${name}.conf`;
   const spec = [
     // Programs are packed as they are: not stripped, and not searched for what they need or offer.
     "%global __os_install_post %{nil}",
     "%global debug_package %{nil}",
     "%global _build_id_links none",
+    // SHA-256. A host in FIPS mode refuses MD5.
+    "%global _binary_filedigest_algorithm 8",
     `%global _binary_payload ${isFast ? "w0.gzdio" : "w6T.xzdio"}`,
     `Name: ${name}`,
     `Version: ${VERSION}`,
-    "Release: 1",
+    `Release: ${revision}`,
     `Summary: ${summary}`,
     `License: ${MANIFEST.license}`,
-    `Packager: ${maintainer.replaceAll("%", "%%")}`,
+    `Packager: ${literal(maintainer)}`,
     "AutoReqProv: no",
     ...relations,
+    "Requires(post,preun): grep",
     "%description",
     ...description,
     "%install",
     `cp -al "${prefix}" "%{buildroot}/usr"`,
+    `echo ${name} | install -D -m 644 /dev/stdin "%{buildroot}${protection}"`,
     "%post",
-    installed,
+    literal(installed),
     "exit 0",
     "%preun",
+    // In an upgrade it runs too, with 1, and after the new package's %post.
     '[ "$1" = 0 ] || exit 0',
-    removing,
+    literal(erasing),
     "exit 0",
     "%files",
     "%defattr(-,root,root,-)",
+    `%config(noreplace) ${protection}`,
     ...listed,
   ];
   writeFileSync(join(work, "spec"), lines(spec));
-  const file = `${name}-${VERSION}-1.${architecture}.rpm`;
+  const file = `${name}-${VERSION}-${revision}.${processor.rpm}.rpm`;
   const macros = { _topdir: work, _rpmdir: work, _tmppath: work, _dbpath: join(work, "db"), _rpmfilename: file };
   const defined = Object.entries(macros).flatMap(([macro, value]) => ["--define", `${macro} ${value}`]);
-  run("rpmbuild", ["-bb", "--quiet", "--target", architecture, ...defined, join(work, "spec")]);
+  run("rpmbuild", ["-bb", "--quiet", "--target", `${processor.rpm}-linux`, ...defined, join(work, "spec")]);
   return join(work, file);
 }
 
 /** Both archives have the same top directory, so that one unpacks into the other. */
-function archive({ name, prefix }: Staged, { work, isFast }: Packing): string {
+function archive({ name, prefix, processor }: Staged, { work, isFast }: Packing): string {
   const top = `interrex-${VERSION}`;
   run("cp", ["-al", prefix, join(work, top)]);
-  const made = join(work, `${name}-${VERSION}-linux-${process.arch}.tar.gz`);
+  const made = join(work, `${name}-${VERSION}-linux-${processor.node}.tar.gz`);
   const asRoot = ["--owner=0", "--group=0", "--numeric-owner", "--sort=name"];
   run("tar", [
     "--create",
@@ -160,6 +190,7 @@ function md5Of(path: string): string {
   return createHash("md5").update(readFileSync(path)).digest("hex");
 }
 
-function lines(texts: string[]): string {
-  return texts.map((text) => `${text.trimEnd()}\n`).join("");
+/** rpmbuild expands macros everywhere, also in a script's comments. */
+function literal(text: string): string {
+  return text.replaceAll("%", "%%");
 }

@@ -11,16 +11,24 @@ export function findConda() {
   return managers.find((program) => program && isInstalled(program));
 }
 
-/** Returns the directory that holds `bin`. Throws NotFetched. */
-export function fromConda(spec) {
-  const there = cached(condaName(spec));
+/**
+ * Returns the directory that holds `bin`. Throws NotFetched.
+ * @param {string} spec
+ * @param {{ name?: string, beside?: string[], variables?: Record<string, string> }} how its name in the cache, the specs of
+ *   packages that it needs, and settings of conda
+ */
+export function fromConda(spec, { name = condaName(spec), beside = [], variables = {} } = {}) {
+  const there = cached(name);
   if (there) return there;
   const manager = findConda();
   if (!manager) throw new NotFetched("there is no micromamba, mamba or conda");
-  return fetchOnce(condaName(spec), (prefix) => {
+  return fetchOnce(name, (prefix) => {
     process.stderr.write(`Fetching ${spec} from conda-forge with ${manager} into ${prefix} ...\n`);
     const words = ["create", "--yes", "--prefix", prefix, "--override-channels", "--channel", "conda-forge", spec];
     // Files are linked from there with their modes: those of the user's own downloads may be closed to the servers' account.
-    runShown(manager, words, { CONDA_PKGS_DIRS: join(dirname(prefix), "conda-packages") });
+    runShown(manager, [...words, ...beside], {
+      ...variables,
+      CONDA_PKGS_DIRS: join(dirname(prefix), "conda-packages"),
+    });
   });
 }

@@ -13,20 +13,21 @@ import type { Created, Status } from "#shared/protocol/api.ts";
 import { RELEASE } from "#shared/domain/version.ts";
 import { LAYOUT } from "../../agent/connector/carrier/slots.ts";
 import { commandsIn } from "../../cli/commands/table.ts";
-import { isInstalled } from "../../harness/fetch/cache.mjs";
+import { cacheDirectory, isInstalled } from "../../harness/fetch/cache.mjs";
+import { findConda, fromConda } from "../../harness/fetch/conda.mjs";
 import { until } from "../../harness/until.ts";
-import { unusualLibrariesOf } from "../../packaging/libraries.ts";
+import { endOfLife } from "../../packaging/node.ts";
+import { PINNED_VERSION } from "../../packaging/pinned-node.ts";
 import { ROOT } from "../runner/suites.ts";
 
 const LONG_MS = 300_000;
 const LOOK = { deadlineMs: 60_000, everyMs: 100 };
 const NOBODY = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : {};
-/** npm's own. A distribution's build cannot be packed; CI has one that can. */
-const NODE = process.env["npm_node_execpath"] ?? process.execPath;
-const CAN_PACK = ["dpkg-deb", "rpmbuild", "cpio"].every(isInstalled) && unusualLibrariesOf(NODE).length === 0;
+const CAN_PACK = ["dpkg-deb", "rpmbuild", "cpio", "readelf"].every(isInstalled) && findConda() !== undefined;
 
 let scratch: string;
 let made: { package: string; format: string; path: string }[];
+let said: string;
 const started: ChildProcess[] = [];
 
 function run(program: string, words: string[], options: object = {}): Promise<{ stdout: string; stderr: string }> {
@@ -50,9 +51,8 @@ async function unpackArchive(path: string): Promise<void> {
 describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
   beforeAll(async () => {
     scratch = fs.mkdtempSync(join(tmpdir(), "interrex-packages-"));
-    made = JSON.parse(
-      (await pack("--fast", "--json", "--node", NODE, "--out", join(scratch, "out"))).stdout,
-    ) as typeof made;
+    const { stdout, stderr } = await pack("--fast", "--json", "--revision", "7", "--out", join(scratch, "out"));
+    [made, said] = [JSON.parse(stdout) as typeof made, stderr];
     for (const path of ["deb/var/lib/dpkg", "rpm", "tar.gz/usr"])
       fs.mkdirSync(join(scratch, path), { recursive: true });
     await dpkg("--install", ...filesOf("deb"));
@@ -89,7 +89,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
   test("have the licences of what is in them", () => {
     const notices = (name: string) => fs.readFileSync(join(prefixOf("rpm"), "share/doc", name, "NOTICES"), "utf8");
     // One of each build: the agent, the console, the Worker and the page.
-    for (const name of ["mysql2", "commander", "hono", "uplot", "Node.js", "koffi"])
+    for (const name of ["mysql2", "commander", "hono", "uplot", "Node.js", "koffi", "libuv"])
       expect(notices("interrex")).toMatch(new RegExp(`=\\n${name}\\b.*\\n\\n[^=]*Copyright`, "i"));
     expect(notices("interrex-coordinator")).toMatch(/^workerd [^]*Apache License[^]*source package glibc[^]*LESSER/m);
   });
@@ -248,6 +248,34 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     },
   );
 
+  test("hold the pinned Node, which takes nothing from the builder's directories", async () => {
+    const tree = join(prefixOf("tar.gz"), "lib/interrex");
+    expect(await run(join(prefixOf("tar.gz"), "bin/rex"), ["--version"])).toEqual({
+      stdout: `${RELEASE}\n`,
+      stderr: `package ${RELEASE}-7 for ${process.arch}, with Node.js ${PINNED_VERSION}\n`,
+    });
+    const program = `JSON.stringify({ authorities: tls.getCACertificates().length, maps: fs.readFileSync("/proc/self/maps", "utf8") })`;
+    const { stdout } = await run(join(tree, "bin/node"), ["--print", program], { env: {} });
+    const { authorities, maps } = JSON.parse(stdout) as { authorities: number; maps: string };
+    expect(authorities).toBeGreaterThan(100);
+    const loaded = maps.match(/\/\S*\.so\S*/g) ?? [];
+    expect(loaded).toContain(`${tree}/lib/libcrypto.so.3`);
+    expect(
+      loaded.filter((path) => !path.startsWith(tree) && !/\/(?:ld-linux.*|lib(?:c|m|dl|rt|pthread))\.so/.test(path)),
+    ).toEqual([]);
+    expect(fs.readFileSync(`${tree}/lib/libcrypto.so.3`).includes('OPENSSLDIR: "/etc/ssl"')).toBe(true);
+    await expect(run("grep", ["-rlF", cacheDirectory(), tree])).rejects.toMatchObject({ code: 1 });
+    // Red Hat 8 has it.
+    expect((await run("dpkg-deb", ["--field", filesOf("deb")[0]!, "Depends"])).stdout).toContain("libc6 (>= 2.28)");
+  });
+
+  test("have checksums, and without a key no signature and no repository", async () => {
+    const out = join(scratch, "out");
+    expect((await run("sha256sum", ["--check", "SHA256SUMS"], { cwd: out })).stdout.match(/: OK$/gm)).toHaveLength(6);
+    expect(fs.readdirSync(out)).toHaveLength(7);
+    expect(said).toContain("Nothing is signed, and no repository was made");
+  });
+
   test("a carrier's thread finds its native part", async () => {
     const tree = join(prefixOf("rpm"), "lib/interrex");
     // With no time to idle, it ends as soon as it is ready.
@@ -308,15 +336,24 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     expect(fs.existsSync(join(prefixOf("deb"), "lib/interrex"))).toBe(false);
   });
 
-  // The tests' own Node is such a one where it was fetched from conda-forge.
-  test.skipIf(unusualLibrariesOf(process.execPath).length === 0)(
-    "a Node that needs other libraries is refused",
-    async () => {
-      const out = join(scratch, "refused");
-      await expect(pack("--node", process.execPath, "--out", out)).rejects.toThrow(
-        /needs files that a host may lack \(lib.*--node/,
-      );
-      expect(fs.existsSync(out)).toBe(false);
-    },
-  );
+  test("a Node past its end of life is refused, and so is one that needs other libraries", async () => {
+    expect([20, 23, 24, 25, 26, 27].map(endOfLife)).toEqual([
+      "2026-04-30",
+      "2025-06-01",
+      "2028-04-30",
+      "2026-06-01",
+      "2029-04-30",
+      "2030-04-30",
+    ]);
+    const [out, old, alone] = [
+      join(scratch, "refused"),
+      join(fromConda("nodejs=20"), "bin/node"),
+      join(scratch, "node"),
+    ];
+    fs.copyFileSync(old, alone);
+    await expect(pack("--node", old, "--out", out)).rejects.toThrow(/no security fixes since 2026-04-30.*--node/);
+    await expect(pack("--node", alone, "--out", out)).rejects.toThrow(/needs files that a host may lack \(lib.*--node/);
+    await expect(pack("--node", "package.json", "--out", out)).rejects.toThrow("is no program for Linux");
+    expect(fs.existsSync(out)).toBe(false);
+  });
 });
