@@ -1,7 +1,9 @@
 /** Test hosts on which Interrex is installed from its packages, by the commands of its manual. */
 import { execFile } from "node:child_process";
+import { dirname } from "node:path";
 import { promisify } from "node:util";
 import type { Status } from "#shared/protocol/api.ts";
+import { Signer } from "../signer.ts";
 import type { HostName, Hosts } from "./hosts.ts";
 import type { Machine } from "./machine.ts";
 import { blocksOf, ROOT } from "./page.ts";
@@ -13,28 +15,51 @@ export class Installation {
   readonly typed: Partial<Record<HostName, string[]>> = {};
   /** What `rex create --join` has printed. */
   lines = "";
+  /** Of the latest packages. */
+  revision = 0;
+  #signer: Signer | undefined;
 
   constructor(hosts: Hosts) {
     this.hosts = hosts;
     this.at = hosts.at;
   }
 
-  /** The packages are made of `sources`, and lie in root's home on every host. */
+  /** The packages are made of `sources`, and every host knows their repository. */
   async powerOn(sources = ROOT): Promise<void> {
-    const words = ["run", "-s", "package", "--", "--format", "deb", "--fast", "--out", this.hosts.share];
-    // The Node that runs the tests may need libraries of its own.
-    words.push("--node", process.env["npm_node_execpath"] ?? process.execPath);
-    // Runs of one checkout share its bundles.
-    await promisify(execFile)("flock", ["packaging", "npm", ...words], { cwd: sources, timeout: 600_000 });
+    await this.publish(sources);
     await this.hosts.powerOn();
-    for (const host of this.hosts.all) await this.prepare(host);
+    await Promise.all(this.hosts.all.map((host) => this.prepare(host)));
   }
 
-  /** Puts the packages on a bare host. */
+  /** Adds the next revision of the packages to the repository. */
+  async publish(sources = ROOT): Promise<void> {
+    const signer = (this.#signer ??= new Signer(dirname(this.hosts.share)));
+    const words = ["run", "-s", "package", "--", "--format", "deb", "--fast", "--out", this.hosts.share];
+    words.push("--key", signer.key, "--url", "file:///share", "--revision", String(++this.revision));
+    try {
+      // Runs of one checkout share its bundles.
+      await promisify(execFile)("flock", ["packaging", "npm", ...words], {
+        cwd: sources,
+        env: signer.env,
+        timeout: 600_000,
+      });
+    } finally {
+      signer.rest();
+    }
+  }
+
+  /** `apt-get update`, without Debian's repository, which the hosts cannot reach. */
+  async update(host: Machine): Promise<void> {
+    await host.type("apt-get update --error-on=any --no-list-cleanup -o Dir::Etc::SourceList=/dev/null");
+  }
+
+  /** Gives a bare host the repository, and the latest packages as files in root's home. */
   async prepare(host: Machine): Promise<void> {
     // An operator answers apt's question.
     await host.type(`echo 'APT::Get::Assume-Yes "true";' > /etc/apt/apt.conf.d/yes`);
-    await host.type(`ln -s /share/interrex${host.name.startsWith("mon") ? "*" : "_*"}.deb .`);
+    await host.type("cp /share/apt/interrex.sources /etc/apt/sources.list.d/");
+    await this.update(host);
+    await host.type(`ln -s /share/apt/interrex${host.name.startsWith("mon") ? "*" : "_*"}-${this.revision}_*.deb .`);
   }
 
   /** Types a section of a page: each block on all its hosts at once. Setup gets the host's join line, as if pasted. */

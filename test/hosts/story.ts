@@ -149,8 +149,11 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
       await primary.type(
         `mkdir ${dropIns}; printf '[Service]\\nExecStartPre=sleep ${seconds}\\n' > ${dropIns}/slow.conf`,
       );
+      await company.publish();
+      await company.update(primary);
       await company.losesNothing("upgrade of Interrex", async () => {
-        await primary.type("apt-get install --reinstall ./interrex_*.deb");
+        await primary.type("apt-get install interrex");
+        expect(await primary.type("rex --version")).toContain(`-${company.revision} for `);
         expect(await primary.type("rex agent setup --apply")).toContain("restart interrex-agent.service");
       });
       await primary.type(`rm -r ${dropIns}; systemctl daemon-reload`);

@@ -41,7 +41,8 @@ export async function removeInterrex(company: Company): Promise<void> {
   for (const command of ON_COORDINATOR) await at.mon1.type(command);
 
   for (const host of company.hosts.all) {
-    const left = await host.type(`find /etc /var/lib /usr/lib/systemd -iname '*interrex*' -not -path '/var/lib/dpkg/*'
+    const left =
+      await host.type(`find /etc /var/lib /usr/lib/systemd -iname '*interrex*' -not -path '/var/lib/dpkg/*' -not -path '/etc/apt/*'
       nft list tables; pgrep -af 'rex[.]mjs|worker[d]|guardia[n]' || true`);
     expect(left.split("\n").filter((line) => !/^$|-interrex-replication\.cnf$/.test(line))).toEqual([]);
   }
