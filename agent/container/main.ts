@@ -17,6 +17,7 @@ import { findServer } from "../setup/setup.ts";
 import { LockError } from "../state/lock.ts";
 import { StateFileError } from "../state/state-file.ts";
 import { KeptAgent } from "./agent.ts";
+import { askForBackups } from "./backups.ts";
 import { binlogImage } from "./binlog.ts";
 import { programNamed, type Image } from "./image.ts";
 import { joinDataservice, serverKeysOf, type Container } from "./join.ts";
@@ -136,6 +137,7 @@ async function supervise(
   const server = values.tables["server"] === undefined ? null : installed;
   const stopping = new AbortController();
   if (server) void orderStart(new OrderFiles(volume.state), stopping.signal);
+  if (server) void askForBackups(host, stopping.signal);
   const agent = new KeptAgent(host, () => server?.isRunning === true);
   const bootstrap = server ? awaitBootstrap(host, server, values, stopping.signal) : Promise.resolve();
   await Promise.race([stopped, agent.kept, bootstrap.then(() => stopped)]);

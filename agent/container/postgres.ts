@@ -1,5 +1,5 @@
 /** The image `postgres`, and those that are built on it. */
-import { existsSync, rmSync } from "node:fs";
+import { appendFileSync, existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { Readable } from "node:stream";
 import { lockFileSocket } from "../engine/postgres/host/postmaster.ts";
@@ -17,7 +17,7 @@ const SINGLE_USER_MS = 3_600_000;
 /** With POSTGRES_USER the image makes no such role. Without a password it cannot log in from elsewhere. */
 const ADMINISTRATOR_SQL = `DO $$ BEGIN IF to_regrole('postgres') IS NULL THEN CREATE ROLE postgres SUPERUSER LOGIN; END IF; END $$\n`;
 
-export function postgresImage(program: string, { data }: Volume, command: string[]): Image {
+export function postgresImage(program: string, { data, configuration }: Volume, command: string[]): Image {
   const port = Number(settingsIn(command).get("port") ?? process.env["PGPORT"] ?? 5432);
   // For pg_rewind. Setup then need not write to a configuration file that is mounted read-only.
   const args = ["-c", "wal_log_hints=on", ...command];
@@ -37,6 +37,8 @@ export function postgresImage(program: string, { data }: Volume, command: string
       const socket = lockFileSocket(data);
       if (socket) rmSync(join(socket.socketDirectory, `.s.PGSQL.${socket.port}.lock`), { force: true });
       rmSync(join(data, "postmaster.pid"), { force: true });
+      // The image's /etc/pgbackrest.conf leads here.
+      appendFileSync(join(configuration, "pgbackrest.conf"), "", { mode: 0o600 });
       if (!existsSync(join(data, "PG_VERSION"))) return;
       // The agent starts the server with the arguments of its last start.
       writeDurably(join(data, "postmaster.opts"), `${program} ${startArgs.map((each) => `"${each}"`).join(" ")}\n`);

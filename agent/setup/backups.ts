@@ -7,7 +7,7 @@ import { type Change, putFile, SetupError, systemctl, type Task, unitIs } from "
 import { readConfigured } from "./config-files.ts";
 import type { Table } from "./config-text.ts";
 import { readState } from "./guards.ts";
-import { agentFile, type Host, on } from "./host.ts";
+import { agentFile, type Host, on, runAs } from "./host.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 import { findServer, type Plan, planSetup } from "./setup.ts";
 
@@ -68,7 +68,7 @@ async function storageChanges(
   if (`${directory}/`.startsWith(join(server.dataDirectory, "/"))) refuse("that is in the data directory");
   const path = on(host, directory);
   const [test, tested] = existsSync(path) ? ["-w", path] : ["-x", on(host, storage)];
-  if ((await host.run("runuser", ["-u", account.name, "--", "test", test, tested])).status !== 0)
+  if ((await runAs(host, account.name, ["test", test, tested])).status !== 0)
     refuse(`${account.name} may not use ${tested}. That account needs the same uid on all members`);
   if (existsSync(path)) return [];
   const apply = (): void => {
@@ -94,7 +94,7 @@ function firstBackup(dueFile: string): Change {
 }
 
 function withoutTimer(host: Host, dueFile: string): Task[] {
-  return host.hasSystemd
+  return host.hasSystemd || host.container
     ? []
     : [{ why: "No systemd runs here. Have cron run this daily", lines: [`touch ${dueFile}`] }];
 }

@@ -69,6 +69,11 @@ export async function runProgram(file: string, args: readonly string[]): Promise
   return { status, stdout, stderr: stderr || (status === null ? `${file}: ${how}` : "") };
 }
 
+/** Runs a program as the server's account. In a container this process has that already. */
+export function runAs(host: Host, account: string, [program = "", ...args]: readonly string[]): Promise<Ended> {
+  return host.container ? host.run(program, args) : host.run("runuser", ["-u", account, "--", program, ...args]);
+}
+
 /** Where to read a path that the host's packages define. */
 export function on(host: Pick<Host, "root">, path: string): string {
   return host.root === "" ? path : join(host.root, path);

@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { blockIn, putBlock } from "../../../setup/blocks.ts";
 import { type Change, restartOrAsk, SetupError, type Task, textOf } from "../../../setup/changes.ts";
-import { type Host, on } from "../../../setup/host.ts";
+import { type Host, on, runAs } from "../../../setup/host.ts";
 import type { FoundServer } from "../../../setup/server.ts";
 import { settingIn, settingsFiles } from "../files/setting-files.ts";
 import { withReload } from "./arrange.ts";
@@ -60,7 +60,7 @@ function stanzaChanges(host: Host, { facts }: FoundServer, { stanza, directory }
   const words = ["pgbackrest", `--stanza=${stanza}`, "--no-online", "stanza-create"];
   if (existsSync(on(host, join(directory, "backup", stanza, "backup.info")))) return [];
   const apply = async (): Promise<void> => {
-    const { status, stdout, stderr } = await host.run("runuser", ["-u", facts.account.name, "--", ...words]);
+    const { status, stdout, stderr } = await runAs(host, facts.account.name, words);
     if (status !== 0) throw new SetupError([`${words.join(" ")}: ${`${stdout}${stderr}`.trim()}`]);
   };
   return [{ what: `create the stanza ${stanza}`, details: [], apply }];
