@@ -4,6 +4,7 @@ import { hostname } from "node:os";
 import { parseDuration } from "#shared/domain/values.ts";
 import { Deadline } from "../os/deadline.ts";
 import { until } from "../os/wait.ts";
+import { staySmall } from "../process/memory.ts";
 import { OrderFiles } from "../service/order.ts";
 import { putFile, SetupError } from "../setup/changes.ts";
 import { readConfigured } from "../setup/config-files.ts";
@@ -139,6 +140,7 @@ async function supervise(
   if (server) void orderStart(new OrderFiles(volume.state), stopping.signal);
   if (server) void askForBackups(host, stopping.signal);
   const agent = new KeptAgent(host, () => server?.isRunning === true);
+  staySmall({ hasConnector: false, hasServer: false });
   const bootstrap = server ? awaitBootstrap(host, server, values, stopping.signal) : Promise.resolve();
   await Promise.race([stopped, agent.kept, bootstrap.then(() => stopped)]);
   stopping.abort();
