@@ -63,8 +63,6 @@ async function runContainer(host: Host, { typed, command, stopped }: Call): Prom
     server = image && new ContainerServer(image, volume);
     const address = typed.address ?? (process.env["REX_ADDRESS"] || hostname());
     const hasFirewall = mayChangeFirewall() && programNamed("nft") !== null;
-    // The lease firewall cannot close a Unix socket.
-    if (image && hasFirewall) chmodSync(image.socketDirectory, 0o700);
     const container = { host, volume, server, address, hasFirewall };
     const configured = await Promise.race([prepare(container, typed), stopped]);
     if (configured) await supervise(container, configured, { stopped, switchMs });
@@ -97,7 +95,10 @@ async function prepare(container: Container, typed: SetupOptions): Promise<Confi
   const { host, volume, server } = container;
   server?.image.mustBeFit(volume.hasData ? volume.data : null);
   server?.showLog();
+  closeSocket(container);
   if (readConfigured(host) === null) await joinDataservice(container, typed);
+  // The base image's entry point opens it again.
+  closeSocket(container);
   volume.finish();
   const configured = readConfigured(host);
   if (configured === null) throw new SetupError([`setup has not written ${agentFile(host)}`]);
@@ -108,6 +109,11 @@ async function prepare(container: Container, typed: SetupOptions): Promise<Confi
   if (isFounded(values)) server.image.beforeStart();
   else await server.start();
   return values;
+}
+
+/** The lease firewall cannot close a Unix socket. Spec: KERNEL-5 */
+function closeSocket({ server, hasFirewall }: Container): void {
+  if (server && hasFirewall) chmodSync(server.image.socketDirectory, 0o700);
 }
 
 function isFounded(values: ConfigValues): boolean {

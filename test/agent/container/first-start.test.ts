@@ -95,7 +95,11 @@ describe("a volume of the base image", () => {
 
 describe("the container's command", () => {
   test("reaches the agent's starts of PostgreSQL, and the files that name old processes are gone", () => {
-    const volume = volumeWith({ "server-data/PG_VERSION": "17", "agent-config/token": "", "run/.s.PGSQL.5433.lock": "1\n" });
+    const volume = volumeWith({
+      "server-data/PG_VERSION": "17",
+      "agent-config/token": "",
+      "run/.s.PGSQL.5433.lock": "1\n",
+    });
     const lockFile = join(volume.data, "postmaster.pid");
     writeFileSync(lockFile, ["1", volume.data, "0", "5433", join(volume.path, "run")].join("\n"));
     const image = postgresImage("/bin/postgres", volume, ["-c", "search_path=a, b", "--work-mem=8MB", "-p5433"]);

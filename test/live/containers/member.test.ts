@@ -27,7 +27,8 @@ function untilSays(line: string, wanted: string): Promise<string> {
     return output.includes(wanted) ? { found: output } : { missing: output.slice(-2_000) };
   });
 }
-const untilHealthy = (name: string) => untilSays(`podman exec ${name} interrex-health && echo is healthy`, "is healthy");
+const untilHealthy = (name: string) =>
+  untilSays(`podman exec ${name} interrex-health && echo is healthy`, "is healthy");
 
 /** Its join line is in a file that only root may read. */
 function run(name: string, dataservice: string, { options = "", command = "" } = {}): Promise<string> {
