@@ -66,7 +66,7 @@ function aptHost(
 ) {
   const root = join(scratch, name);
   const stanza = (each: string) =>
-    `Package: ${each}\nStatus: install ok installed\nVersion: 2.28\nArchitecture: ${architecture}\nMaintainer: x\nDescription: x\n`;
+    `Package: ${each}\nStatus: install ok installed\nVersion: 2.41\nArchitecture: ${architecture}\nMaintainer: x\nDescription: x\n`;
   write(join(root, "var/lib/dpkg/status"), ["libc6", "libstdc++6"].map(stanza).join("\n"));
   write(join(root, "etc/apt/sources.list.d/interrex.sources"), sources);
   for (const path of [
