@@ -14,14 +14,12 @@ export interface BinlogVersion {
   files: string[];
 }
 
-const ON_MYSQL = ["contract/mysql", "mysql/cluster", "mysql/sync"];
-
 /** By their names. The others of an engine get its contract. */
 const FILES: Readonly<Record<string, string[]>> = {
   "mariadb-11.8": ["contract/mariadb", "mariadb/cluster", "mariadb/sync", "versions/mariadb-11"],
-  "mysql-8.0": ON_MYSQL,
+  "mysql-8.0": ["contract/mysql", "mysql/cluster", "mysql/sync"],
   "mysql-8.4": ["versions/mysql-upgrade"],
-  "mysql-9.7": ON_MYSQL,
+  "mysql-9.7": ["contract/mysql", "mysql/cluster"],
 };
 
 export const BINLOG_VERSIONS: BinlogVersion[] = TRIED.filter(

@@ -121,8 +121,10 @@ function filesOf({ files }: BinlogVersion): string[] {
   return files.map(pathOf);
 }
 
+/** A file that is called after its engine goes by its folder. */
 function nameOf(file: string): string {
-  return basename(file).replace(/\.test\.ts$/, "");
+  const name = basename(file).replace(/\.test\.ts$/, "");
+  return ["postgres", "mariadb", "mysql"].includes(name) ? basename(dirname(file)) : name;
 }
 
 function isOfPostgres(name: string): boolean {
@@ -180,7 +182,7 @@ function testFile(major: Version, file: string, environment: NodeJS.ProcessEnv):
       timeout: FILE_TIMEOUT_MS,
     });
     const written = existsSync(report) ? (JSON.parse(readFileSync(report, "utf8")) as Report) : null;
-    return outcomeOfFile(major, file, written);
+    return { ...outcomeOfFile(major, file, written), what: nameOf(file) };
   } finally {
     rmSync(scratch, { recursive: true, force: true });
   }

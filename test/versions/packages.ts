@@ -9,9 +9,11 @@ const VERSIONS = TRIED.filter(({ engine }) => engine === "postgres");
 
 export const MAJORS = VERSIONS.map(({ series }) => Number(series));
 
-/** The other files compare with texts and defaults of released versions. Paths under test/live/, without their ending. */
+/** Other files expect texts and defaults of released versions. Paths under test/live/, without their ending. */
 export const ON_PRERELEASE = [
   "contract/postgres",
+  "guarantees/postgres",
+  "histories/postgres",
   "postgres/check",
   "postgres/dead-wal",
   "postgres/engine-switch",
