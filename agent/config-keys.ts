@@ -186,6 +186,11 @@ export const zServer = z.strictObject({
     .default(60_000)
     .describe("MariaDB and MySQL: how long statements may wait for a backup's lock before the backup is ended"),
   probe_timeout_ms: duration(50, 60_000).default(500).describe("how long the agent waits for an answer of its server"),
+  watch_only: zBoolean
+    .optional()
+    .describe(
+      "the agent only [watches](../install/watching.md) the server, and cannot act on it. `rex agent setup --take-over` removes the key",
+    ),
   kernel_door: choice("auto", "off", "require")
     .default("auto")
     .describe(

@@ -24,7 +24,7 @@ import { pause } from "./os/wait.ts";
 import { checkAgent } from "./check/check.ts";
 import { checkWork } from "./check/on-request.ts";
 import { bootNowMs, readBootId, readClocks, readStateLocation } from "./os/clocks.ts";
-import { ConfigError, readConfig, type AgentConfig } from "./config.ts";
+import { ConfigError, readConfig, type AgentConfig, type ServerConfig } from "./config.ts";
 import { Carrier } from "./connector/carrier/carrier.ts";
 import { endsTls } from "./connector/certificate/identity.ts";
 import { ConnectorCertificate } from "./connector/certificate/renewal.ts";
@@ -69,6 +69,7 @@ import { staySmall } from "./process/memory.ts";
 import { StateFile, StateFileError } from "./state/state-file.ts";
 import { makeDirectory } from "./os/files.ts";
 import { undoExchange } from "./engine/exchange.ts";
+import { ManagerWatch } from "./watch/other-manager.ts";
 import { Secrets } from "./secrets/secrets.ts";
 
 const ENDING = ["SIGTERM", "SIGINT"] as const;
@@ -115,7 +116,8 @@ async function runLogged(config: AgentConfig, configPath: string, log: Logger): 
   if (!isAhead) log.info("this account may not put the agent before other processes: CAP_SYS_NICE would let it");
   const durable = countStart(file, config);
   const engine = config.server ? await makeEngine(config.server, config.host, log) : null;
-  const firewall = config.server ? await findFirewall(config, config.server, { lease: durable.lease, log }) : null;
+  const managed = managedServer(config);
+  const firewall = managed ? await findFirewall(config, managed, { lease: durable.lease, log }) : null;
   const view = engine ? await engine.observe() : UNSEEN;
   if (engine && durable.founded) await startReadOnlyNext(engine, view, log);
   const live = { ...liveFor(config, engine, view), leaseFirewall: firewall?.asFound ?? NO_LEASE_FIREWALL };
@@ -124,6 +126,11 @@ async function runLogged(config: AgentConfig, configPath: string, log: Logger): 
   const check = checkWork({ config, configPath, isAhead });
   const agentKeys = keysToPassOn(configPath);
   return serve({ config, agentKeys, check, log, file, onKeepFailure, engine, firewall: firewall?.port ?? null, first });
+}
+
+/** The server, unless the agent only watches it. Whatever can act on a server is made for this one alone. Spec: FOUND-13 */
+function managedServer({ server }: AgentConfig): ServerConfig | undefined {
+  return server?.watch_only ? undefined : server;
 }
 
 function makeStateDirectory(path: string): void {
@@ -143,7 +150,8 @@ function makeStateDirectory(path: string): void {
  * Spec: ID-7
  */
 async function lockDirectories(config: AgentConfig, log: Logger): Promise<boolean> {
-  const { state_directory: state, server } = config;
+  const { state_directory: state } = config;
+  const server = managedServer(config);
   const ending = new AbortController();
   const end = (): void => ending.abort();
   const onWait = (holder: string): void => {
@@ -197,6 +205,11 @@ function refuseForeign(kept: MemberDurable | null, { state_directory, dataservic
 function countStart(file: StateFile, config: AgentConfig): MemberDurable {
   const kept = file.read();
   refuseForeign(kept, config);
+  if (kept?.founded && config.server?.watch_only) {
+    throw new ConfigError([
+      "server.watch_only = true: this agent has managed its server, and must be able to stop it: remove the key, or type `rex agent remove`",
+    ]);
+  }
   const before = kept ?? freshDurable({ dataservice: config.dataservice, host: config.host }, randomUUID());
   const durable = { ...before, startCount: before.startCount + 1 };
   file.write(durable, true);
@@ -227,6 +240,8 @@ async function serve(parts: {
   first: ReturnType<typeof begin>;
 }): Promise<number> {
   const { config, check, log, file, onKeepFailure, engine, firewall, first } = parts;
+  const server = managedServer(config);
+  const watchesOnly = config.server?.watch_only === true;
   const names = nameService(log);
   const { lookup } = names;
   const client = new CoordinatorClients(config, lookup, log);
@@ -239,11 +254,10 @@ async function serve(parts: {
     requestCertificate(configuredFor(config, client.addresses.current), wanted, lookup);
   const certificate = endsTls(config) ? new ConnectorCertificate({ config, certify, ...waiting }) : undefined;
   const connector = await startConnector(config, waiting, { pollSoon, lookup, certificate });
-  const backups = await BackupHost.open(config, log);
+  const backups = watchesOnly ? null : await BackupHost.open(config, log);
   const secrets = new Secrets({
     config,
-    login:
-      config.server && engine ? await makeReplicationLogin(config.server, engine, { host: config.host, log }) : null,
+    login: server && engine ? await makeReplicationLogin(server, engine, { host: config.host, log }) : null,
     renewCertificate: certificate ? () => certificate.renewNow() : null,
     onCredentials: () => client.addresses.renew(),
     onNews: pollSoon,
@@ -257,7 +271,7 @@ async function serve(parts: {
   backups?.watchArchive(() => shell?.state ?? null);
   const peers = await openPeerChannel(config, waiting, {
     copySource: await copySourceOf(config, jobs, log),
-    configuration: config.server ? await makeConfigurationSource(config.server, config.host, log) : null,
+    configuration: server ? await makeConfigurationSource(server, config.host, log) : null,
     lookup,
     coordinator: () => destinationOf(client.addresses.current.url, config.proxy),
     onNudge: () => shell?.pollForPeer(),
@@ -286,9 +300,9 @@ async function serve(parts: {
         log,
       })
     : null;
-  const service = config.server ? new ServiceLink(config.state_directory, log, pollSoon) : null;
-  const tidy = config.server ? keepUnitTidy(config.server, config.state_directory, log) : null;
-  const membership = config.server && engine && new Membership(config.server, engine, log);
+  const service = server ? new ServiceLink(config.state_directory, log, pollSoon) : null;
+  const tidy = server ? keepUnitTidy(server, config.state_directory, log) : null;
+  const membership = server && engine && new Membership(server, engine, log);
   let hasPolled = false;
   let end: (status: number) => void = () => {};
   const ended = new Promise<number>((resolve) => {
@@ -297,7 +311,9 @@ async function serve(parts: {
   shell = startShell(
     {
       engine,
-      rebuilds: config.server ? rebuildsOf(config.server, log) : undefined,
+      rebuilds: server ? rebuildsOf(server, log) : undefined,
+      managers: config.server && new ManagerWatch(config.server),
+      watchesOnly,
       backups,
       jobs,
       agentKeys: parts.agentKeys,
@@ -307,7 +323,10 @@ async function serve(parts: {
         return peers.channel;
       },
       service,
-      hook: config.hooks && new RoleHook({ ...config.hooks, dataservice: config.dataservice, host: config.host }, log),
+      hook:
+        server &&
+        config.hooks &&
+        new RoleHook({ ...config.hooks, dataservice: config.dataservice, host: config.host }, log),
       guard: (state) => {
         guardian?.tell(state);
         tidy?.(state.live.view.report.state);
@@ -324,6 +343,7 @@ async function serve(parts: {
       onPollOutcome: (outcome) => {
         tell(outcome);
         if (outcome.kind === "reply") secrets.hear(outcome.reply);
+        if (connector && outcome.kind === "reply") connector.isWatched = outcome.reply.watched === true;
         membership?.hear(outcome, shell?.state);
         monitoring?.recordPoll(outcome);
         // What the reply asks for comes first.
@@ -372,7 +392,8 @@ async function serve(parts: {
 
 /** A server allows one copy at a time, and commits may be waiting for the replica that asks for this one. */
 async function copySourceOf(config: AgentConfig, jobs: JobRunner, log: Logger): Promise<CopySource | null> {
-  const source = config.server ? await makeCopySource(config.server, config.host, log) : null;
+  const server = managedServer(config);
+  const source = server ? await makeCopySource(server, config.host, log) : null;
   return source && { ...source, write: (...request) => jobs.giveWayTo("copy", () => source.write(...request)) };
 }
 
@@ -435,9 +456,10 @@ async function meetGuardian(
   log: Logger,
   { isUrgent, onLook }: { isUrgent: boolean; onLook: () => void },
 ): Promise<GuardianLink | null> {
-  if (!config.server) return null;
+  const server = managedServer(config);
+  if (!server) return null;
   const { state_directory: stateDirectory, fence_ms: fenceMs } = config;
-  const { data_directory: dataDirectory } = config.server;
+  const { data_directory: dataDirectory } = server;
   const guardian = new GuardianLink({ stateDirectory, dataDirectory, fenceMs, onLook, log });
   if (!isUrgent && !(await guardian.met(GUARDIAN_TIMEOUT_MS))) log.error("no guardian yet: continuing without");
   return guardian;

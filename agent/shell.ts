@@ -23,6 +23,8 @@ import { Routes } from "./coordinator/routes.ts";
 import type { ServiceLink } from "./service/link.ts";
 import { StateFileError } from "./state/state-file.ts";
 import { ProfileWatch } from "./profile.ts";
+import { withoutOrders } from "./watch/orders.ts";
+import type { ManagerWatch } from "./watch/other-manager.ts";
 
 const NO_SERVER: EngineOutcome = { ok: false, code: "no-server", detail: "this host carries no server" };
 const NO_FIREWALL: EngineOutcome = { ok: false, code: "no-door", detail: "this host has no lease firewall" };
@@ -40,6 +42,9 @@ export interface HostPorts {
   /** The orders of the server's service unit; null on a host without a server. */
   service?: Pick<ServiceLink, "order" | "hear"> | null;
   hook?: RoleHook | undefined;
+  managers?: ManagerWatch | undefined;
+  /** The agent takes no orders, and logs in to no other server. */
+  watchesOnly?: boolean;
   /** `isAlone`: the coordinator has not answered for a while, so the poll also goes through peers. */
   poll: (poll: Poll, isAlone: boolean) => Promise<PollOutcome>;
   /** Of the coordinators' addresses that are stored. */
@@ -64,7 +69,7 @@ export interface HostPorts {
 
 /** `first` is the result of the state machine's `begin`; its durable part has been stored already. */
 export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
-  const { engine, firewall, service, hook, connectorReport } = ports;
+  const { engine, firewall, service, hook, managers, connectorReport } = ports;
   let starts = 0;
   let diverged: Reply["diverged"];
   const orders = () => ordersOf(shell.state);
@@ -91,6 +96,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
             orders,
             divergedFrom: diverged?.primary,
           })
+          .then((view) => managers?.withTrouble(view, shell.state) ?? view)
           .then((view) => then(hook?.withFailure(view) ?? view)),
       run: (task, { mayOpen, mayReplace, onProgress }, then) => {
         const count = Number(task.kind === "start" || task.kind === "restart");
@@ -118,13 +124,15 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         profile: profile?.report(),
         agentKeys: ports.agentKeys,
         streamTag: ports.streamTag,
+        watch: managers?.report(shell.state),
         coordinatorsId: ports.coordinatorsId?.(),
       }),
       poll: (poll, isAlone, then) => void sendPoll(poll, isAlone, then),
       letsClientsThrough: () => routes.letsClientsThrough,
       nudge: (hosts) => ports.peers?.nudge(hosts),
       askPromises: (of, request, onPromise) => ports.peers?.askPromises(of, request, onPromise),
-      reach: engine ? (server, then) => void isReached(engine, server).then(then) : undefined,
+      reach:
+        engine && ports.watchesOnly !== true ? (server, then) => void isReached(engine, server).then(then) : undefined,
       config: engine?.config && configPort(engine.config),
       onLogEvent: ports.onLogEvent,
       onBroken: ports.onBroken,
@@ -141,7 +149,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
       void routes.askPeers();
       return then(null);
     }
-    const { reply } = outcome;
+    const reply = ports.watchesOnly === true ? withoutOrders(outcome.reply) : outcome.reply;
     ({ diverged } = reply);
     // Before the routes, so that no client is let in whom an operator keeps out.
     ports.onConnectorOrders(reply.connector ?? NO_ORDERS);

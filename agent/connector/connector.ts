@@ -65,6 +65,8 @@ const DEFAULT_HOLD_TIMEOUT_MS = 15_000;
 const TROUBLE_SPACING_MS = 50;
 
 export class Connector {
+  /** Whether the last reply said that the dataservice is only watched. Refusals then say so. */
+  isWatched = false;
   readonly #options: ConnectorOptions;
   readonly #trouble: SpacedSignal;
   readonly #readWrite: Listener<RouteState, ReadWriteRoute>;
@@ -98,7 +100,7 @@ export class Connector {
       service: "read-write",
       rules: READ_WRITE,
       listenPort,
-      refusals: refusalsOf(options.dataservice, "no primary", holdTimeoutMs),
+      refusals: refusalsOf({ ...options, holdTimeoutMs }, "no primary", () => this.isWatched),
     });
     this.#readOnly =
       readOnlyPort === undefined
@@ -109,7 +111,7 @@ export class Connector {
             rules: READ_ONLY_OR_PRIMARY,
             listenPort: readOnlyPort,
             isSticky: options.readOnlySticky,
-            refusals: refusalsOf(options.dataservice, nobodyToRead(options), holdTimeoutMs),
+            refusals: refusalsOf({ ...options, holdTimeoutMs }, nobodyToRead(options), () => this.isWatched),
           });
   }
 
@@ -265,14 +267,20 @@ function nobodyToRead({ readOnlyFallback }: ConnectorOptions): string {
 
 /** `nobody` names the kind of server that is missing, as in "no primary". */
 function refusalsOf(
-  dataservice: DataserviceName,
+  { dataservice, holdTimeoutMs }: { dataservice: DataserviceName; holdTimeoutMs: number },
   nobody: string,
-  holdTimeoutMs: number,
+  isWatched: () => boolean,
 ): { unavailable: Refusal; offline: Refusal; unproxied: Refusal } {
   return {
-    unavailable: {
-      message: `${nobody} of dataservice '${dataservice}' is available: held for ${holdTimeoutMs / 1_000} s`,
-      hint: "Nothing was executed: connecting again is safe. `ls` in the console shows what the dataservice waits for.",
+    get unavailable() {
+      if (isWatched()) {
+        const hint = "Connect as before. Connectors let clients through after `adopt` in the console.";
+        return { message: `dataservice '${dataservice}' is only watched`, hint };
+      }
+      return {
+        message: `${nobody} of dataservice '${dataservice}' is available: held for ${holdTimeoutMs / 1_000} s`,
+        hint: "Nothing was executed: connecting again is safe. `ls` in the console shows what the dataservice waits for.",
+      };
     },
     offline: {
       message: `the connector of dataservice '${dataservice}' is offline`,

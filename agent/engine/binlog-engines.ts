@@ -1,7 +1,7 @@
 /** The entry of a bundle of its own: an agent for PostgreSQL does without the memory that MariaDB's client takes. */
-export { mariadbEngine } from "./mariadb/engine.ts";
+export { mariadbEngine, mariadbWatcher } from "./mariadb/engine.ts";
 export { mariadbCopySource } from "./mariadb/copy-source.ts";
-export { mysqlEngine } from "./mysql/engine.ts";
+export { mysqlEngine, mysqlWatcher } from "./mysql/engine.ts";
 export { mariadbBackups } from "./mariadb/backup-driver.ts";
 export { mysqlBackups, mysqlCopySource } from "./mysql/backup-driver.ts";
 export { mariadbRecovery } from "./mariadb/recovery.ts";

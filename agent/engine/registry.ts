@@ -14,6 +14,7 @@ import { CannotSeeProcesses, serverProcesses } from "../os/processes.ts";
 import { postgresBackups } from "./postgres/backup/driver.ts";
 import { postgresConfiguration } from "./postgres/configuration-source.ts";
 import { postgresEngine } from "./postgres/driver.ts";
+import { postgresWatcher } from "./postgres/watcher.ts";
 import { socketDirectories } from "./postgres/server/socket-directories.ts";
 import { partsOfOld } from "./postgres/rebuild/parts.ts";
 import type { Rebuilds } from "./carry-out.ts";
@@ -32,8 +33,15 @@ const FACTORIES: Readonly<Record<EngineName, Factory>> = {
   mysql: async (...config) => (await binlogEngines()).mysqlEngine(binlogOptionsOf(...config)),
 };
 
+const WATCHERS: Readonly<Record<EngineName, Factory>> = {
+  postgres: async (...config) => postgresWatcher(optionsOf(...config)),
+  mariadb: async (...config) => (await binlogEngines()).mariadbWatcher(binlogOptionsOf(...config)),
+  mysql: async (...config) => (await binlogEngines()).mysqlWatcher(binlogOptionsOf(...config)),
+};
+
 /** `host`: the name of this member on its upstream. */
-export const makeEngine: Factory = (server, host, log) => FACTORIES[server.engine](server, host, log);
+export const makeEngine: Factory = (server, host, log) =>
+  (server.watch_only ? WATCHERS : FACTORIES)[server.engine](server, host, log);
 
 /** Null for PostgreSQL, whose servers send copies and describe them by themselves. */
 export async function makeCopySource(server: ServerConfig, host: string, log: Logger): Promise<CopySource | null> {

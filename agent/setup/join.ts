@@ -21,6 +21,7 @@ import type { Arrangement, FoundServer, SetupOptions } from "./server.ts";
 import { findServer, planSetup, valuesFor, type Plan } from "./setup.ts";
 import { ALL, findServers, softwareOf } from "./software.ts";
 import { lookAtDataservice } from "./trial.ts";
+import { watchKeys } from "./watch.ts";
 import { fetchCa } from "../coordinator/fetch-ca.ts";
 import { parseJoin, type Join } from "#shared/protocol/join.ts";
 import { until } from "../os/wait.ts";
@@ -68,6 +69,7 @@ export async function planJoin(host: Host, typed: SetupOptions, text: string): P
   // A host that has joined before only gets the new address and token.
   if (configured !== null) return then(host, { found: [], changes: files() }, words);
   await mustBeVacant(host, view);
+  if (view.isMember && view.watched === true) return planWatcher(host, joining);
   return view.isMember ? planMember(host, joining, view) : planRouter(host, joining, view);
 }
 
@@ -103,7 +105,7 @@ function lineIn(text: string, wanted = hostname().split(".")[0]?.toLowerCase()):
 }
 
 /** The agent is planned when the server is as it should be. */
-async function then(
+export async function then(
   host: Host,
   first: Omit<Plan, "tasks"> & Partial<Plan>,
   words: SetupOptions | (() => Promise<SetupOptions>),
@@ -125,6 +127,18 @@ async function planRouter(host: Host, { words, files, look }: Joining, first: Ho
   const ports = !hasPorts ? { connectorPort: port, readOnlyPort: port + 1 } : {};
   const found = [`This host is the router ${words.host} of ${words.dataservice}.`];
   return then(host, { found, changes: files() }, { ...ports, ...words, engine, isWithoutServer: true });
+}
+
+/** Spec: FOUND-13 */
+async function planWatcher(host: Host, { words, files }: Joining): Promise<Plan> {
+  const found = await findServer(host, words, null);
+  if (found === null)
+    throw new SetupError([`${words.host} is a member, and needs a server: leave --without-server out`]);
+  const more = { ...words, serverKeys: watchKeys(found, words) };
+  // An address that must be asked for is asked for before anything is changed.
+  valuesFor(host, more, { found, configured: null });
+  const intro = `This host is ${words.host} of ${words.dataservice}, which is only watched.`;
+  return then(host, { found: [intro], changes: files() }, more);
 }
 
 async function planMember(host: Host, joining: Joining, view: HostView): Promise<Plan> {
@@ -194,14 +208,14 @@ function awaitPrimary(host: Host, joining: Joining, primary: string): Pick<Plan,
 }
 
 /** Whether a rebuild can put a copy beside the data. That mends more than a rewind does, and gives nothing up. */
-async function fitsTwice(dataDirectory: string): Promise<boolean> {
+export async function fitsTwice(dataDirectory: string): Promise<boolean> {
   const directory = realpathSync(dataDirectory);
   if (statSync(directory).dev !== statSync(dirname(directory)).dev) return false;
   const { bavail, blocks, bsize } = statfsSync(directory);
   return (await sizeOf(directory)) + lowBytesOf(blocks * bsize) < bavail * bsize;
 }
 
-function passwordIn({ replicationPassword }: HostView): string {
+export function passwordIn({ replicationPassword }: HostView): string {
   if (replicationPassword !== undefined) return replicationPassword;
   throw new SetupError(["the coordinator is of an earlier version: upgrade it, or give --replication-user"]);
 }

@@ -9,6 +9,7 @@ import { planCoordinatorRemoval, type CoordinatorRemoval } from "./coordinator-r
 import { thisHost, type Host } from "./host.ts";
 import { planJoin } from "./join.ts";
 import { serve, type ServiceVerb } from "./service.ts";
+import { planTakeOver } from "./take-over.ts";
 import { confirm, hasTerminal, readJoinLine } from "./terminal.ts";
 import { rehearseUpgrade, type RehearsalOptions } from "./rehearse.ts";
 import { planRemoval } from "./remove.ts";
@@ -26,6 +27,7 @@ interface How {
 export function setupMain(words: SetupOptions, how: How, host: Host = ownHost()): Promise<number> {
   const { join, backups } = words;
   if (backups !== undefined) return carryOut(host, how, () => planBackups(host, words, backups));
+  if (words.isTakenOver === true) return carryOut(host, how, () => planTakeOver(host, words));
   if (join === undefined) return carryOut(host, how, () => planSetup(host, words));
   // The line was pasted once, and should not be needed twice.
   const mayAsk = !how.apply && !how.json && hasTerminal();

@@ -9,6 +9,8 @@ import { engineIn, readConfigured } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { backupTimerChanges } from "./backup-timer.ts";
 import { endAgent, endGuardian, openPort } from "./end-agent.ts";
+import { formerManagerFile, formerManagerTasks } from "./former-manager.ts";
+import { isWatching } from "./watch.ts";
 import { readState } from "./guards.ts";
 import { agentFile, caFile, passwordsFile, proxyFile, tokenFile, type Host } from "./host.ts";
 import { deleteKeys, deleteState, keptIn, mayLeave, removeIfEmpty } from "./purge.ts";
@@ -30,7 +32,8 @@ export async function planRemoval(host: Host, isPurged = false): Promise<Plan> {
     return { found: [`No agent is set up on this host: there is no ${agentFile(host)}.`], changes: [], tasks: [] };
   const stateDirectory = String(configured.top["state_directory"]);
   const state = readState(configured);
-  const found = await findServer(host, configured);
+  // An agent that has only watched has nothing to give back.
+  const found = isWatching(configured) ? null : await findServer(host, configured);
   mustNotReign(configured, state, found);
   const isLast = isPurged && found !== null && (await mayLeave(host, state, found.facts.role === "primary"));
   const member = String(configured.top["host"]);
@@ -48,9 +51,21 @@ export async function planRemoval(host: Host, isPurged = false): Promise<Plan> {
     ...(found ? await softwareOf(found.server).giveBack(host, found, leaving) : []),
     ...unitFiles(host),
     ...(isPurged ? [...deleteState(stateDirectory), ...deleteFile(passwordsFile(host))] : deleteKeys(stateDirectory)),
-    ...[tokenFile(host), caFile(host), proxyFile(host), beforeFile(host), agentFile(host)].flatMap(deleteFile),
+    ...[
+      tokenFile(host),
+      caFile(host),
+      proxyFile(host),
+      beforeFile(host),
+      formerManagerFile(host),
+      agentFile(host),
+    ].flatMap(deleteFile),
   ];
-  const tasks = [...tasksAfter(state, found, leaving), ...stateTasks(stateDirectory, isPurged)];
+  const former = formerManagerTasks(host);
+  const tasks = [
+    ...former,
+    ...tasksAfter(state, found, { ...leaving, hasManager: former.length > 0 }),
+    ...stateTasks(stateDirectory, isPurged),
+  ];
   const finish = async (): Promise<void> => (isPurged ? removeIfEmpty(host.configuration) : undefined);
   return { found: sentences(configured, found), changes, tasks, finish };
 }
@@ -115,6 +130,7 @@ function sentences({ top, tables }: ConfigValues, found: FoundServer | null): st
       : []),
     ...(tables["server"]?.["backup_tool"] ? ["It makes no more backups. Those that exist stay."] : []),
   ];
+  if (isWatching({ top, tables })) return [whose, "Its agent has only watched: the server is not touched.", ...ending];
   if (found === null) return [whose, ...ending];
   const { server, facts } = found;
   const state =
@@ -124,10 +140,19 @@ function sentences({ top, tables }: ConfigValues, found: FoundServer | null): st
   return [whose, `Its ${softwareOf(server).title} ${server.name} ${state}.`, ...ending];
 }
 
-function tasksAfter(state: MemberDurable | null, found: FoundServer | null, leaving: Leaving): Task[] {
+function tasksAfter(
+  state: MemberDurable | null,
+  found: FoundServer | null,
+  leaving: Leaving & { hasManager: boolean },
+): Task[] {
   const software = found && softwareOf(found.server);
   const tasks = (found && software?.tasksAfter(found, leaving.isFounded, leaving.isLast)) ?? [];
-  if (found && found.server.mainProcess !== null && unitOf(found.server.mainProcess) === units.AGENT_UNIT) {
+  if (
+    found &&
+    !leaving.hasManager &&
+    found.server.mainProcess !== null &&
+    unitOf(found.server.mainProcess) === units.AGENT_UNIT
+  ) {
     const { starter, mainProcess } = found.server;
     const why =
       "The server still runs as the agent started it. To put it back under its own service, restart it when that suits you";

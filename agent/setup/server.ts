@@ -118,6 +118,8 @@ export interface Software {
   create: (host: Host) => Change | null;
   /** Whether nobody has stored anything in the server, and nobody is connected. */
   isUnused: (host: Host, found: FoundServer) => Promise<boolean>;
+  /** What the server needs without its former manager. Throws a SetupError if a person must decide first. */
+  inherit?: (host: Host, found: FoundServer, isSynchronous: boolean) => Promise<Inheritance>;
   /** Settings, rules and the login, so that any member can replicate from any other. */
   arrange: (host: Host, found: FoundServer, wanted: Arrangement) => Promise<Arranged>;
   /** What becomes of the primary's configuration on this host, which is about to be copied. */
@@ -141,6 +143,13 @@ export interface Leaving {
   isFounded: boolean;
   /** The dataservice ends with this host. */
   isLast: boolean;
+}
+
+export interface Inheritance {
+  changes: Change[];
+  tasks: Task[];
+  /** The file for passwords from now on. */
+  passwordFile: string | null;
 }
 
 export interface Arrangement {
@@ -205,6 +214,10 @@ export interface SetupOptions {
   /** The software of the dataservice's servers, where the host does not show it. */
   engine?: EngineName | undefined;
   monitoringPort?: number | undefined;
+  /** The account with which an agent that only watches logs in. */
+  watchUser?: string | undefined;
+  /** The agent has only watched, and is to manage its server. */
+  isTakenOver?: boolean;
   /** The storage for backups that all members mount. */
   backups?: string | undefined;
   /** Further keys of `[server]`, which override those of the file. */

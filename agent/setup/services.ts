@@ -26,11 +26,12 @@ export async function services(
 ): Promise<Services> {
   if (host.container) return { changes: [], tasks: isChanged ? inContainer(values) : [] };
   const account = await routerAccount(host, values);
-  const facts = { ...unitFacts(values, found), confinement: account.lines };
+  const watchesOnly = values.tables["server"]?.["watch_only"] === true;
+  const facts = { ...unitFacts(values, found), confinement: account.lines, watchesOnly };
   const addresses = socketAddresses(values);
   const texts = [
     { name: units.AGENT_UNIT, content: units.agentUnit(host, facts, addresses.length > 0) },
-    ...(found ? [{ name: units.SHUTDOWN_UNIT, content: units.shutdownUnit(host, facts) }] : []),
+    ...(found && !watchesOnly ? [{ name: units.SHUTDOWN_UNIT, content: units.shutdownUnit(host, facts) }] : []),
   ];
   const files = texts.flatMap(({ name, content }) => unitFile(host, name, content));
   files.push(...(await socketChanges(host, addresses)));

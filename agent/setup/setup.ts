@@ -4,7 +4,7 @@ import { establishedLinks, findAddresses, ownAddresses, takenPorts, type FoundAd
 import { tasksOf, tryOut } from "./trial.ts";
 import { trustTasks, mustBeSame, mustNotFence, readState } from "./guards.ts";
 import { ownStarter } from "./before.ts";
-import type { Change, Task } from "./changes.ts";
+import { SetupError, type Change, type Task } from "./changes.ts";
 import { chooseServer, findServers, softwareOf } from "./software.ts";
 import { configFiles, engineIn, keepBefore, readConfigured, readToken } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
@@ -17,7 +17,8 @@ import { services } from "./services.ts";
 import { startOf, takeOverAfterBootstrap } from "./takeover.ts";
 import { unitOf } from "../os/processes.ts";
 import { chooseValues } from "./values.ts";
-import { isManagersUnit } from "../engine/postgres/check/managers.ts";
+import { isManagersUnit } from "../os/managers.ts";
+import { isWatching, planWatch } from "./watch.ts";
 import { isOwnUnit } from "./unit-files.ts";
 
 export interface Plan {
@@ -40,6 +41,18 @@ export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> 
   const configured = readConfigured(host);
   const found = await findServer(host, words, configured);
   mustBeSame(host, configured, found);
+  const watches = words.isTakenOver !== true && (isWatching(configured) || words.serverKeys?.["watch_only"] === true);
+  if (found !== null && watches) {
+    const values = valuesFor(host, words, { found, configured });
+    return planWatch(host, words, {
+      found,
+      values,
+      configured,
+      sentences: sentences(found, values, addressesOf(found)),
+    });
+  }
+  if (words.watchUser !== undefined)
+    throw new SetupError(["--watch-user is for a member that only watches: leave it out"]);
   const rules = found === null ? [] : await rulesFor(host, found, words);
   if (rules.length > 0) {
     // An agent judges at its start whether it can have a firewall.
@@ -146,12 +159,14 @@ function sentences({ server, facts }: FoundServer, { tables }: ConfigValues, add
   const unit = starter.kind === "nobody" ? null : starter.unit;
   const around = mainProcess === null ? null : unitOf(mainProcess);
   const isOthers = unit === null && around !== null && !isOwnUnit(around) && !isManagersUnit(around);
+  const isManagers = around !== null && isManagersUnit(around);
+  const starts = isManagers ? "" : `, and ${unit ?? "no service unit"} starts it`;
   return [
     `${softwareOf(server).title} ${name} ${role}. Its data: ${dataDirectory}.${facts.configFile ? ` Its configuration: ${facts.configFile}.` : ""}`,
-    `It runs as ${facts.account.name}, and ${unit === null ? "no service unit starts it" : `${unit} starts it`}.`,
+    `It runs as ${facts.account.name}${starts}.`,
     `The other hosts reach it at ${host}, port ${facts.port}${from === undefined ? "" : ` (${from})`}.`,
     `Open between the hosts: ports ${[facts.port, tables["peer"]?.["port"]].filter(Boolean).join(" and ")} (TCP).`,
-    ...(user ? [`Replicas log in as ${user.name} (${user.from}).`] : []),
+    ...(user && !isWatching({ top: {}, tables }) ? [`Replicas log in as ${user.name} (${user.from}).`] : []),
     ...(isOthers
       ? [
           `It runs in ${around}, whose main process is another program. If that starts the server, have it stop doing so.`,

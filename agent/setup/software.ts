@@ -2,7 +2,7 @@
 import { readdirSync, readlinkSync } from "node:fs";
 import { basename, dirname, resolve } from "node:path";
 import type { EngineName } from "#shared/domain/position.ts";
-import { isManagersUnit } from "../engine/postgres/check/managers.ts";
+import { isManagersUnit } from "../os/managers.ts";
 import { parentOf, unitOf } from "../os/processes.ts";
 import { SetupError } from "./changes.ts";
 import { identityOf, type Host } from "./host.ts";

@@ -40,6 +40,13 @@ export async function lookAtDataservice(
   throw new SetupError([`${name} cannot join ${dataservice}. Nothing was changed.`, ...taskLines(tasksOf(checks))]);
 }
 
+/** The same for a host that has one. */
+export async function askDataservice(host: Host, configured: ConfigValues, token: string): Promise<HostView> {
+  const { view, checks } = await withTrialFile(host, configured, token, (file) => askCoordinator(readConfig(file)));
+  if (view !== null) return view;
+  throw new SetupError(["the coordinator cannot be asked. Nothing was changed.", ...taskLines(tasksOf(checks))]);
+}
+
 /** `use` gets a configuration file with these values. Its ConfigError becomes a SetupError. */
 export async function withTrialFile<T>(
   host: Host,

@@ -43,7 +43,12 @@ export function chooseValues(host: Host, { words, configured, found, addresses, 
   if (found === null) delete tables["server"];
   else {
     const server = serverTable(host, found, String(address), words.rebuild);
-    tables["server"] = { ...server, ...keptOf(before["server"], server), ...typed(words), ...words.serverKeys };
+    tables["server"] = {
+      ...server,
+      ...keptOf(afterWatching(before["server"], words), server),
+      ...typed(words),
+      ...words.serverKeys,
+    };
     tables["peer"] = before["peer"] ?? { port: firstFree(PEER_PORT, taken) };
   }
   const connector = connectorTable(words, before["connector"]);
@@ -122,14 +127,23 @@ function keptOf(before: Table | undefined, found: Table): Table {
   return Object.fromEntries(entries.filter(([key]) => !THE_SERVERS_OWN.has(key) || found[key] === undefined));
 }
 
+/** The logins of an agent that only watches are not those with which it manages its server. */
+const FOR_WATCHING = new Set(["watch_only", "user", "replication_user", "password_file"]);
+
+function afterWatching(before: Table | undefined, { isTakenOver }: SetupOptions): Table | undefined {
+  if (isTakenOver !== true || before?.["watch_only"] !== true) return before;
+  return Object.fromEntries(Object.entries(before).filter(([key]) => !FOR_WATCHING.has(key)));
+}
+
 /** What was typed overrides what the file has. */
-function typed({ address, rebuild, replicationUser, passwordFile, streamTag }: SetupOptions): Table {
+function typed({ address, rebuild, replicationUser, passwordFile, streamTag, watchUser }: SetupOptions): Table {
   const values = {
     host: address,
     rebuild,
     replication_user: replicationUser,
     password_file: passwordFile,
     stream_tag: streamTag,
+    user: watchUser,
   };
   return Object.fromEntries(
     Object.entries(values).filter((entry): entry is [string, string] => entry[1] !== undefined),

@@ -21,12 +21,17 @@ export const SETUP_DETAILS = [
   "with the primary's configuration. If you manage these files yourself, give --own-settings all.",
   "With --dataservice, --host, --coordinator and --token-file instead, all that is left to you. Later setups need none of them.",
   "",
+  "With the line of a dataservice that is only watched (`rex create --watch`), --join changes nothing in the server, and accepts",
+  "its present manager. When that is paused or stopped, --take-over on each member makes it ready for `rex adopt`.",
+  "",
   "--keep-sessions without a file is the usual way to keep sessions: TLS then ends in the connector, with a certificate",
   "from the dataservice's CA. Clients that verify it need what `rex router ca` prints.",
 ];
 
 export const SETUP_OPTIONS: OptionSpec[] = [
   { flags: "--join [file]", summary: "setup: this host's line of `rex create --join`; by default from standard input" },
+  { flags: "--watch-user <name>", summary: "setup: the account with which an agent that only watches logs in" },
+  { flags: "--take-over", summary: "setup: end the watching and a paused Patroni, and get ready for `rex adopt`" },
   { flags: "--dataservice <name>", summary: "setup: the dataservice that this host belongs to" },
   { flags: "--host <name>", summary: "setup: this host's name in it" },
   { flags: "--coordinator <url>", summary: "setup: the coordinator's address" },
@@ -91,7 +96,15 @@ export function parseSetup(call: Call): Record<string, string | number | boolean
     optionsOf("setup").map(({ flags }) => nameOf(flags)),
   );
   const words: ReturnType<typeof parseSetup> = {};
-  for (const name of ["coordinator", "tokenFile", "cluster", "dataDirectory", "address", "replicationUser"]) {
+  for (const name of [
+    "coordinator",
+    "tokenFile",
+    "cluster",
+    "dataDirectory",
+    "address",
+    "replicationUser",
+    "watchUser",
+  ]) {
     const text = optionText(call, name);
     if (text !== undefined) words[name] = text;
   }
@@ -120,6 +133,15 @@ export function parseSetup(call: Call): Record<string, string | number | boolean
   const { join, caFile, allow } = call.options;
   if (join !== undefined) words["join"] = join === true ? "-" : join;
   const backups = optionText(call, "backups");
+  if (call.options["takeOver"] === true) {
+    if ((join ?? backups ?? words["watchUser"]) !== undefined)
+      throw failure(
+        "usage",
+        "--take-over is for a member that watches",
+        "type it without --join, --backups and --watch-user",
+      );
+    words["isTakenOver"] = true;
+  }
   if (backups !== undefined) words["backups"] = parseStorage(backups, join !== undefined);
   const ownSettings = optionText(call, "ownSettings");
   if (ownSettings !== undefined) words["ownSettings"] = parseOwnSettings(ownSettings, join !== undefined);

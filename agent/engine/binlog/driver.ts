@@ -26,8 +26,6 @@ import { LogTail } from "./log/tail.ts";
 import type { Look, Means, Survey } from "./conditions/table.ts";
 import { watchConditions } from "./conditions/watch.ts";
 import { codeOf, isServerRefusal, ServerConnection, textOf, type ConnectionTarget } from "./connection/connection.ts";
-import { literalPasswordOf, optionsOf, passwordOf } from "./connection/option-file.ts";
-import { tlsIn } from "./connection/tls.ts";
 import { type Control, isReadOnly, mustBeReadOnly } from "./control.ts";
 import type { Dialect } from "./dialect.ts";
 import { type Comparing, findErrant } from "./errant/find.ts";
@@ -56,7 +54,7 @@ import { startServer } from "./server/start.ts";
 import { until } from "../../os/wait.ts";
 import { readProfile } from "./probe/profile.ts";
 import type { Reading } from "../reading.ts";
-import { localTarget } from "./connection/targets.ts";
+import { localTarget, remoteTarget } from "./connection/targets.ts";
 
 /** The time for each step after a promotion. */
 const AFTERWARDS_MS = 10_000;
@@ -691,16 +689,7 @@ class BinlogDriver implements Driver {
     return localTarget(this.#options, this.#dialect.engine === "mysql");
   }
 
-  /** All accounts of replicas have the password and the TLS of the common one. */
-  #remote({ host, port }: Endpoint, user = this.#options.replicationUser): ConnectionTarget {
-    const { replicationUser, passwordFile } = this.#options;
-    return {
-      at: { host, port },
-      user,
-      password: () => passwordOf(passwordFile, replicationUser),
-      otherPassword: () => literalPasswordOf(passwordFile, replicationUser),
-      tls: () => tlsIn(optionsOf(passwordFile, replicationUser)),
-      takesKey: this.#dialect.engine === "mysql",
-    };
+  #remote(server: Endpoint, user = this.#options.replicationUser): ConnectionTarget {
+    return remoteTarget(server, this.#options, { user, takesKey: this.#dialect.engine === "mysql" });
   }
 }

@@ -19,10 +19,15 @@ import { freeStreams } from "./stuck-streams.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
 import type { Engine } from "../engine.ts";
 import { binlogEngine } from "../binlog/driver.ts";
+import { binlogWatcher } from "../binlog/watcher.ts";
 import { MARIADB_BACKUP } from "./backup.ts";
 
 export function mariadbEngine(options: BinlogOptions): Engine {
   return binlogEngine(options, MARIADB);
+}
+
+export function mariadbWatcher(options: BinlogOptions): Engine {
+  return binlogWatcher(options, MARIADB);
 }
 
 export const MARIADB: Dialect = {

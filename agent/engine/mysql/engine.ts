@@ -20,9 +20,14 @@ import { endAllSessions, endCommits } from "./stop.ts";
 import { adopt, follow, promote, equipPrimary } from "./replication.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
 import { binlogEngine } from "../binlog/driver.ts";
+import { binlogWatcher } from "../binlog/watcher.ts";
 
 export function mysqlEngine(options: BinlogOptions): Engine {
   return binlogEngine(options, MYSQL);
+}
+
+export function mysqlWatcher(options: BinlogOptions): Engine {
+  return binlogWatcher(options, MYSQL);
 }
 
 export const MYSQL: Dialect = {

@@ -43,7 +43,8 @@ export class MysqlLogReader implements LogReader {
     const received = isReadOnly && replica ? parseGtidSet(textOf(replica["Retrieved_Gtid_Set"])) : NONE;
     const foreignIn = (set: GtidSet) => this.#foreignIn(set);
     const findings =
-      isReadOnly || this.#reign?.server !== this.#uuid
+      // Without a reign nothing is foreign, and no primary is asked.
+      this.#reign !== null && (isReadOnly || this.#reign.server !== this.#uuid)
         ? this.#comparison.ofReplica({
             dataDirectory,
             uuid: this.#uuid,

@@ -182,6 +182,15 @@ export const SERVER_PROBLEMS = {
     },
     { names: ["backup"] },
   ),
+  "other-manager-back": server(
+    {
+      detail: ({ member, said }) => `${member} has a second manager: ${said}. Each can undo what the other decides.`,
+      remedy: ({ advice }) => `Type ${advice}. To go back to it, remove the agents first.`,
+      severity: "critical",
+      note: "It may promote, demote or rewind a server that Interrex manages. [Going back](../install/watching.md#3-go-back) has the right order.",
+    },
+    { said: "Patroni runs", advice: "`patronictl pause --wait`, then `systemctl disable --now patroni` on every host" },
+  ),
   "hook-failed": server(
     {
       detail: ({ member, said }) => `The hook of ${member} has failed: ${said}`,

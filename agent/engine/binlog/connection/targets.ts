@@ -1,7 +1,9 @@
-/** How the agent logs in to its own server. */
+/** How the agent logs in to its own server, and to those of the other members. */
+import type { Endpoint } from "#shared/domain/messages.ts";
 import { type BinlogOptions, socketPathOf } from "../options.ts";
 import type { ConnectionTarget } from "./connection.ts";
-import { literalPasswordOf, passwordOf } from "./option-file.ts";
+import { literalPasswordOf, optionsOf, passwordOf } from "./option-file.ts";
+import { tlsIn } from "./tls.ts";
 
 export function localTarget(options: BinlogOptions, takesKey: boolean): ConnectionTarget {
   const { user, passwordFile } = options;
@@ -10,6 +12,22 @@ export function localTarget(options: BinlogOptions, takesKey: boolean): Connecti
     user,
     password: () => passwordOf(passwordFile, user),
     otherPassword: () => literalPasswordOf(passwordFile, user),
+    takesKey,
+  };
+}
+
+/** All accounts of replicas have the password and the TLS of the common one. */
+export function remoteTarget(
+  { host, port }: Endpoint,
+  { replicationUser, passwordFile }: BinlogOptions,
+  { user = replicationUser, takesKey }: { user?: string; takesKey: boolean },
+): ConnectionTarget {
+  return {
+    at: { host, port },
+    user,
+    password: () => passwordOf(passwordFile, replicationUser),
+    otherPassword: () => literalPasswordOf(passwordFile, replicationUser),
+    tls: () => tlsIn(optionsOf(passwordFile, replicationUser)),
     takesKey,
   };
 }

@@ -66,6 +66,8 @@ export interface ProbeOptions {
   onLost: () => void;
   /** Whether the agent has run no task on the server since this time of `performance.now`. */
   isAtRestSince: (ms: number) => boolean;
+  /** The server is only watched, and has no table that says what it belongs to. */
+  isWatched?: boolean;
 }
 
 export class Probe {
@@ -268,7 +270,10 @@ export class Probe {
     if (this.#hasLogStopped && isReadOnly) updateMetadata(dataDirectory, { hasLogGap: true });
     this.acknowledgesAlone = this.#hasLogStopped && semiSync !== null;
     const isUnsteered = isReadOnly && connections.named.some(isRunning);
-    const position = systemId !== null && logsAll && !this.#hasLogStopped && !isUnsteered ? log.position : null;
+    // A MySQL server that is only watched may replicate without GTIDs.
+    const isCounted = this.#options.isWatched !== true || (log.position !== null && positionNumber(log.position) > 0);
+    const isKnown = systemId !== null && logsAll && isCounted && !this.#hasLogStopped && !isUnsteered;
+    const position = isKnown ? log.position : null;
     missing.push(...namedTroubles(connections, this.#options.member));
     if (!isReadOnly) missing.push(...outsideTroubles(connections));
     if (this.#hasLogStopped) missing.push(problemReport("log-stopped", "the server could not rotate it"));
@@ -311,6 +316,7 @@ export class Probe {
 
   /** Reads which cluster the server belongs to. That never changes while it runs. */
   async #identify(): Promise<ProblemReport[]> {
+    if (this.#options.isWatched === true) this.#systemId = "0";
     if (this.#systemId !== null) return [];
     try {
       const [row] = await this.#connection.ask("SELECT id FROM interrex.service");

@@ -48,8 +48,18 @@ const NOTHING: Metadata = {
   endedDelayS: 0,
 };
 
+/** By data directory. */
+const inMemory = new Map<string, Metadata>();
+
+/** From now on this process neither reads nor writes the file: the data directory is somebody else's. */
+export function keepMetadataInMemory(dataDirectory: string): void {
+  inMemory.set(dataDirectory, NOTHING);
+}
+
 /** An unreadable file counts as none: the coordinator then says whom to follow. */
 export function readMetadata(dataDirectory: string): Metadata {
+  const kept = inMemory.get(dataDirectory);
+  if (kept) return kept;
   try {
     return { ...NOTHING, ...(JSON.parse(readIfThere(join(dataDirectory, FILE)) ?? "{}") as Partial<Metadata>) };
   } catch {
@@ -61,7 +71,9 @@ export function readMetadata(dataDirectory: string): Metadata {
 export function updateMetadata(dataDirectory: string, change: Partial<Metadata>): Metadata {
   const before = readMetadata(dataDirectory);
   const after = { ...before, ...change };
-  if (JSON.stringify(after) !== JSON.stringify(before)) writeDurably(join(dataDirectory, FILE), JSON.stringify(after));
+  if (inMemory.has(dataDirectory)) inMemory.set(dataDirectory, after);
+  else if (JSON.stringify(after) !== JSON.stringify(before))
+    writeDurably(join(dataDirectory, FILE), JSON.stringify(after));
   return after;
 }
 

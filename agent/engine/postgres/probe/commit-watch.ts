@@ -40,7 +40,11 @@ export class CommitWatch {
   #wantedMs: number | null = null;
   #isTrying = false;
 
-  constructor(target: ConnectionTarget) {
+  readonly #mayCommit: boolean;
+
+  /** Without `mayCommit` only silence counts: log of a transaction that is still open may wait for the disk as well. */
+  constructor(target: ConnectionTarget, mayCommit = true) {
+    this.#mayCommit = mayCommit;
     this.connection = new ServerConnection(target);
   }
 
@@ -54,7 +58,7 @@ export class CommitWatch {
       if (!this.#isTrying) this.#wantedMs = null;
     } else {
       this.#isPrimary = true;
-      if (this.#isStuck(sign)) this.#want();
+      if (this.#mayCommit && this.#isStuck(sign)) this.#want();
       else this.#wantedMs = null;
     }
     return this.#wantedMs === null ? null : Math.round(performance.now() - this.#wantedMs);
@@ -81,7 +85,7 @@ export class CommitWatch {
 
   #want(): void {
     this.#wantedMs ??= performance.now();
-    if (!this.#isTrying) void this.#try();
+    if (this.#mayCommit && !this.#isTrying) void this.#try();
   }
 
   async #try(): Promise<void> {

@@ -101,6 +101,8 @@ export class Probe {
     target: ConnectionTarget;
     timeoutMs: number;
     onLost: () => void;
+    /** Whether it may try a commit of its own; by default it may. */
+    mayCommit?: boolean;
   }) {
     this.#dataDirectory = options.dataDirectory;
     this.#stateDirectory = options.stateDirectory;
@@ -113,7 +115,7 @@ export class Probe {
     this.#restores = new RestoreWatch(options.dataDirectory);
     this.#rest = new ReplayRest(options.dataDirectory);
     this.#target = options.target;
-    this.#commits = new CommitWatch({ ...options.target, applicationName: "interrex-commit" });
+    this.#commits = new CommitWatch({ ...options.target, applicationName: "interrex-commit" }, options.mayCommit);
     const socketPath = socketPathOf({ socketDirectory: options.target.host, port: options.target.port });
     this.#accepts = watchPostmaster(options.dataDirectory, socketPath);
     const onLost = () => {

@@ -18,6 +18,7 @@ import { configuredSetting, writeSetting } from "../files/configuration.ts";
 import { readIfThere, writeDurably } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 import { problemReport } from "../../engine.ts";
+import { inheritedSlots, keepInheritedSlots } from "./inherited-slots.ts";
 import { KeptRows } from "./kept-rows.ts";
 import { pause, retry } from "../../../os/wait.ts";
 
@@ -91,7 +92,7 @@ export interface SlotServer {
 }
 
 export interface SlotKeeperOptions {
-  options: Pick<PostgresOptions, "dataDirectory" | "memberSlots" | "foreignSlots" | "log">;
+  options: Pick<PostgresOptions, "dataDirectory" | "stateDirectory" | "memberSlots" | "foreignSlots" | "log">;
   /** Runs `work` with connections of its own to the server. */
   withServer: (work: (server: SlotServer) => Promise<void>) => Promise<void>;
 }
@@ -172,7 +173,7 @@ export class SlotKeeper {
     // A failure for one member is no reason to leave out the next.
     for (const need of wanted) own.push(await this.#keepFor(need, round).catch(() => null));
     await this.#releaseRows(round);
-    const foreign = await this.#keepForeign(round);
+    const foreign = await this.#keepForeign({ ...round, slots: await this.#dropInherited(round, needs) });
     if (memberSlots === true && round.copiesSlots) await this.#awaitReplicas(wanted, round);
     this.#troubles = [...own, ...foreign].filter((trouble) => trouble !== null);
   }
@@ -241,6 +242,23 @@ export class SlotKeeper {
       if (codeOf(error) === "42710") return null;
       return problemReport("slot-refused", `${name}: ${error instanceof Error ? error.message : String(error)}`);
     }
+  }
+
+  /**
+   * Drops the former manager's slots when every member is known to continue, or before they fill the disk. Returns the
+   * slots that are left. Spec: FOUND-14
+   */
+  async #dropInherited({ ask, slots, mostBytes }: Round, needs: readonly LogNeed[]): Promise<Slot[]> {
+    const { stateDirectory } = this.#context.options;
+    const inherited = stateDirectory === undefined ? [] : inheritedSlots(stateDirectory);
+    if (stateDirectory === undefined || inherited.length === 0) return slots;
+    const isNeedless = ({ name, isActive, heldBytes }: Slot): boolean =>
+      inherited.includes(name) && !isActive && (needs.every(({ from }) => from !== null) || heldBytes > mostBytes);
+    for (const { name } of slots.filter(isNeedless)) await this.#drop(ask, name);
+    const left = slots.filter((slot) => !isNeedless(slot));
+    const names = inherited.filter((name) => left.some((slot) => slot.name === name));
+    if (names.length < inherited.length) keepInheritedSlots(stateDirectory, names);
+    return left;
   }
 
   /** Looks after foreign slots, such as those of a backup tool or a logical consumer. */

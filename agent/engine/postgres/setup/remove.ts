@@ -38,14 +38,18 @@ export function giveSettingsBack(now: Setting[], before: Setting[], isPrimary: b
   ];
 }
 
+/** `hasOwnSlot`: whether `postgresql.conf` names a slot, as Patroni has it. That was dropped, and must stay overridden. */
 export function giveServerBack(
   dataDirectory: string,
   before: Setting[],
-  role: "primary" | "replica" | "down",
+  { role, hasOwnSlot = false }: { role: "primary" | "replica" | "down"; hasOwnSlot?: boolean },
 ): Change[] {
   const path = join(dataDirectory, "postgresql.auto.conf");
   const now = readSettings(dataDirectory);
   const after = giveSettingsBack(now, before, role === "primary");
+  const slot = { name: "primary_slot_name", value: "" };
+  if (hasOwnSlot && !after.some(({ name }) => name === slot.name) && now.some(({ name }) => name === slot.name))
+    after.push(slot);
   const changes: Change[] = [];
   const signalFile = join(dataDirectory, "standby.signal");
   if (role === "primary" && existsSync(signalFile)) {

@@ -3,16 +3,18 @@ import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { parseSettings } from "../files/configuration.ts";
 import { findPassword } from "../files/password-file.ts";
+import { settingIn, settingsFiles } from "../files/setting-files.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
 import { textOf, unfitError } from "../../../setup/changes.ts";
-import { on } from "../../../setup/host.ts";
-import type { Software } from "../../../setup/server.ts";
+import { on, type Host } from "../../../setup/host.ts";
+import type { FoundServer, Software } from "../../../setup/server.ts";
 import { tasksOf } from "../../../setup/trial.ts";
 import { factsOf } from "./facts.ts";
 import { adopt } from "./adopt.ts";
 import { admit, arrange, closeSocket, holdLog, isUnused, openSocket } from "./arrange.ts";
 import { createCluster, packagedServers, serverAt } from "./find.ts";
 import { leaveManagedAsPlain } from "../config/files.ts";
+import { inherit } from "./patroni.ts";
 import { leavePlain } from "./plain.ts";
 import { giveServerBack } from "./remove.ts";
 import { replicationTasks } from "./requirements.ts";
@@ -58,12 +60,16 @@ export const POSTGRES: Software = {
       configFile: found.facts.configFile && on(host, found.facts.configFile),
     }),
     ...(isFounded
-      ? giveServerBack(on(host, found.server.dataDirectory), before?.settings ?? [], found.facts.role)
+      ? giveServerBack(on(host, found.server.dataDirectory), before?.settings ?? [], {
+          role: found.facts.role,
+          hasOwnSlot: namesSlot(host, found),
+        })
       : []),
     ...(isFounded ? await leavePlain(host, found, member) : []),
   ],
   create: createCluster,
   isUnused,
+  inherit,
   arrange,
   adopt,
   passwordFor: ({ facts: { passwordFile } }, { user, given, server }) =>
@@ -83,3 +89,8 @@ export const POSTGRES: Software = {
     return [{ why, lines: [`rm ${signalFile}`] }];
   },
 };
+
+function namesSlot(host: Host, { server, facts }: FoundServer): boolean {
+  const files = settingsFiles(on(host, facts.configFile ?? join(server.dataDirectory, "postgresql.conf")));
+  return facts.role !== "primary" && Boolean(settingIn(files, "primary_slot_name"));
+}

@@ -6,8 +6,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { titleOf } from "../../../../agent/os/processes.ts";
-import { isManagersUnit, MANAGERS_LIBRARY, OTHER_MANAGER } from "../../../../agent/engine/postgres/check/managers.ts";
+import { isManagersUnit } from "../../../../agent/os/managers.ts";
+import { MANAGERS_LIBRARY, OTHER_MANAGER } from "../../../../agent/engine/postgres/check/managers.ts";
 import type { Verdict } from "../../../../agent/engine/requirements.ts";
+import { lookForManager } from "../../../../agent/watch/other-manager.ts";
 
 const checkManagers = (dataDirectory: string, units: string) =>
   OTHER_MANAGER.judge({ dataDirectory, units }) as Verdict;
@@ -92,4 +94,52 @@ test("a program in Python is recognised behind its interpreter", async () => {
   expect(findsManager(checkManagers(directory, directory))).toBe(true);
   running.stdin.end();
   await once(running, "close");
+});
+
+const stateOf = () => lookForManager({ engine: "postgres", data_directory: directory }, directory).manager.state;
+
+/** What `look` finds beside a program with this configuration. */
+async function beside<T>(program: string, configuration: string, look: () => T): Promise<T> {
+  copyFileSync("/bin/sh", join(directory, program));
+  writeFileSync(join(directory, "config.yml"), configuration);
+  const running = spawn(join(directory, program), ["-c", "read line", join(directory, "config.yml")]);
+  await untilNamed(running, program);
+  const seen = look();
+  running.stdin.end();
+  await once(running, "close");
+  return seen;
+}
+
+// Spec: FOUND-13
+test("Patroni acts unless its copy of the store says that it is paused", async () => {
+  const own = `postgresql:\n  # data_dir: /old\n  data_dir: "${directory}/"\n`;
+  // While it makes the data directory again, nothing of it is there.
+  expect(await beside("patroni", own, stateOf)).toBe("acting");
+  for (const [text, state] of [
+    ['{"pause": true}', "paused"],
+    ['{"pause": false}', "acting"],
+    ['{"pau', "acting"],
+  ] as const) {
+    writeFileSync(join(directory, "patroni.dynamic.json"), text);
+    expect(await beside("patroni", own, stateOf)).toBe(state);
+  }
+});
+
+// Spec: FOUND-14
+test("the Patroni of another server, and a unit that would not start, are not this server's", async () => {
+  writeFileSync(join(directory, "patroni.dynamic.json"), "{}");
+  mkdirSync(join(directory, "multi-user.target.wants"));
+  const unit = (name: string, text: string) => writeFileSync(join(directory, "multi-user.target.wants", name), text);
+  unit("patroni.service", `ConditionPathExists=${directory}/none.yml\n`);
+  unit("patroni@config.service", `ExecStart=/usr/bin/patroni ${directory}/%i.yml\n`);
+  expect(await beside("patroni", "postgresql:\n  data_dir: /srv/other\n", stateOf)).toBe("none");
+  writeFileSync(join(directory, "config.yml"), `postgresql:\n  data_dir: ${directory}\n`);
+  expect(checkManagers(directory, directory).remedy).toContain("disable --now patroni@config.service`");
+});
+
+// Spec: FOUND-13
+test("of a manager that acts from any host, a process proves nothing", async () => {
+  const look = () => lookForManager({ engine: "mysql", data_directory: directory }).manager;
+  expect(look()).toMatchObject({ state: "unknown", name: "" });
+  expect(await beside("orchestrator", "", look)).toMatchObject({ state: "unknown", name: "orchestrator" });
 });

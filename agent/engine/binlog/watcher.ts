@@ -1,0 +1,58 @@
+/** Watches a MariaDB or MySQL server that somebody else manages. */
+import type { Endpoint } from "#shared/domain/messages.ts";
+import { SpaceWatch } from "../../os/disks.ts";
+import { UNFOUNDED } from "../conditions.ts";
+import type { Engine } from "../engine.ts";
+import { refuse, watcher } from "../watcher.ts";
+import { watchConditions } from "./conditions/watch.ts";
+import { withConnection } from "./connection/connection.ts";
+import { localTarget, remoteTarget } from "./connection/targets.ts";
+import type { Dialect } from "./dialect.ts";
+import { assertOptions, type BinlogOptions } from "./options.ts";
+import { PendingSettings } from "./probe/pending-settings.ts";
+import { Probe } from "./probe/probe.ts";
+import { readProfile } from "./probe/profile.ts";
+import { keepMetadataInMemory } from "./server/metadata.ts";
+
+export function binlogWatcher(options: BinlogOptions, dialect: Dialect): Engine {
+  assertOptions(options);
+  const { dataDirectory, stateDirectory } = options;
+  keepMetadataInMemory(dataDirectory);
+  const takesKey = dialect.engine === "mysql";
+  const own = localTarget(options, takesKey);
+  const remote = (server: Endpoint) => remoteTarget(server, options, { takesKey });
+  const endpoint = { host: options.listenHost, port: options.port };
+  return watcher((onLost) => {
+    const probe = new Probe({
+      dialect,
+      member: options.applicationName,
+      dataDirectory,
+      stateDirectory,
+      pending: new PendingSettings(options, dialect),
+      target: own,
+      remote,
+      timeoutMs: options.probeTimeoutMs,
+      onLost,
+      isAtRestSince: () => true,
+      isWatched: true,
+    });
+    const conditions = watchConditions({
+      dialect,
+      options,
+      probe,
+      isAtRest: () => true,
+      apart: (use) => withConnection(own, (connection) => use((sql) => connection.ask(sql))),
+      means: { run: refuse, follow: refuse, wake: refuse },
+    });
+    const space = new SpaceWatch();
+    const observe = async () => space.after(await probe.observe(), dataDirectory);
+    return {
+      endpoint,
+      observe: () => conditions.observe(observe, () => UNFOUNDED),
+      forget: () => probe.forget(),
+      check: (among) => dialect.check(options, { own, replicator: remote(endpoint), among }),
+      readProfile: (ms) => withConnection(own, (connection) => readProfile(connection, dialect.engine, ms)),
+      close: () => probe.close(),
+    };
+  });
+}

@@ -1,0 +1,54 @@
+/** Watches a PostgreSQL server that somebody else manages. */
+import { SpaceWatch } from "../../os/disks.ts";
+import { Conditions, UNFOUNDED } from "../conditions.ts";
+import type { Engine } from "../engine.ts";
+import { refuse, watcher } from "../watcher.ts";
+import { checkServer } from "./check/check.ts";
+import { POSTGRES_CONDITIONS } from "./conditions.ts";
+import type { ConnectionTarget } from "./connection/connection.ts";
+import { assertOptions, type PostgresOptions } from "./options.ts";
+import { Probe } from "./probe/probe.ts";
+import { readProfile } from "./probe/profile.ts";
+import { localTarget } from "./server/targets.ts";
+import { majorOfCluster } from "./server/version.ts";
+
+const NO_MEANS = { sync: refuse, follow: refuse, freeze: refuse, settle: refuse, reload: refuse };
+
+export function postgresWatcher(options: PostgresOptions): Engine {
+  assertOptions(options);
+  const { dataDirectory, stateDirectory, applicationName: member, probeTimeoutMs: timeoutMs } = options;
+  const forCheck = localTarget(options, "interrex-check");
+  return watcher((onLost) => {
+    const target = readOnly(localTarget(options, "interrex-probe"));
+    const probe = new Probe({ dataDirectory, stateDirectory, target, timeoutMs, onLost, mayCommit: false });
+    const look = () => probe.facts && { ...probe.facts, member };
+    const survey = async () => look() ?? Promise.reject(new Error("the server has not answered"));
+    const conditions = new Conditions({
+      table: POSTGRES_CONDITIONS,
+      means: NO_MEANS,
+      look,
+      survey,
+      isAtRest: () => true,
+    });
+    const space = new SpaceWatch();
+    const observe = async () => {
+      const seen = space.after(await probe.observe(), dataDirectory);
+      // Its manager names the synchronous standbys.
+      const troubles = seen.health.troubles.filter(({ code }) => code !== "own-standby-names");
+      return { ...seen, health: { ...seen.health, troubles } };
+    };
+    return {
+      endpoint: { host: options.listenHost, port: options.port },
+      observe: () => conditions.observe(observe, () => UNFOUNDED),
+      forget: () => probe.forget(),
+      check: (among) => checkServer(options, readOnly(forCheck), among),
+      // It compares the defaults of sessions, and so must have them.
+      readProfile: (ms) => readProfile(forCheck, { options, major: majorOfCluster(dataDirectory), ms }),
+      close: () => probe.close(),
+    };
+  });
+}
+
+function readOnly(target: ConnectionTarget): ConnectionTarget {
+  return { ...target, options: () => `${target.options?.() ?? ""} -c default_transaction_read_only=on` };
+}

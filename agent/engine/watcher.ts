@@ -1,0 +1,82 @@
+/**
+ * The engine of an agent that only watches. It is made of a probe, and holds no driver: nothing in it could change the server.
+ * Spec: FOUND-13
+ */
+import type { Engine, EngineCheck, EngineHint, EngineOutcome, Observation } from "./engine.ts";
+import { foundBy } from "./requirements.ts";
+
+export interface Observer extends Pick<Engine, "endpoint" | "check" | "readProfile"> {
+  observe(): Promise<Observation>;
+  /** Nothing that was seen of the data directory is reported again. */
+  forget(): void;
+  close(): void;
+}
+
+/** For restorations, which the conditions of an unfounded member never ask for. */
+export const refuse = (): Promise<never> => Promise.reject(new Error("this agent only watches"));
+
+const refused = async (): Promise<EngineOutcome> => ({
+  ok: false,
+  code: "only-watches",
+  detail: "this agent only watches: server.watch_only is set",
+});
+
+/** `make` gets what is to be called when the server ends the probe's connection. */
+export function watcher(make: (onLost: () => void) => Observer): Engine {
+  const listeners = new Set<(hint: EngineHint) => void>();
+  let wasLost = false;
+  const observer = make(() => {
+    wasLost = true;
+    for (const listener of listeners) listener("server-lost");
+  });
+  return {
+    endpoint: observer.endpoint,
+    async observe() {
+      const seen = await observer.observe();
+      if (!wasLost || seen.report.state !== "running") return seen;
+      // Its manager may have rewound or replaced the data meanwhile.
+      wasLost = false;
+      observer.forget();
+      return observer.observe();
+    },
+    onHint: (listener) => void listeners.add(listener),
+    check: async (among) => (await observer.check(among)).map(whileWatched),
+    readProfile: (deadlineMs) => observer.readProfile(deadlineMs),
+    close: async () => {
+      listeners.clear();
+      observer.close();
+    },
+    start: refused,
+    adopt: refused,
+    promote: refused,
+    follow: refused,
+    freeze: refused,
+    fence: refused,
+    awaitOldProcesses: refused,
+    prepareStop: refused,
+    blockSessions: refused,
+    unblockSessions: refused,
+    askUpstream: refused,
+    rebuild: refused,
+    provision: refused,
+    restart: refused,
+    sync: refused,
+    takeTail: refused,
+    readTail: refuse,
+    cancelCopy: () => {},
+    keepLog: () => {},
+  };
+}
+
+/** Another manager is what is expected. */
+const EXPECTED = new Set(["other-manager", "other-managers-library"]);
+/** Their remedies would have the operator change by hand what the takeover changes. */
+const MET_BY_TAKEOVER = new Set(["interrex-service", "replication-account"]);
+
+function whileWatched(check: EngineCheck): EngineCheck {
+  const { code, level, setup } = check;
+  if (level === "ok" || !(EXPECTED.has(code) || MET_BY_TAKEOVER.has(code) || setup === "meets")) return check;
+  const { remedy: _remedy, ...line } = check;
+  const why = EXPECTED.has(code) ? "Interrex only watches" : "`rex agent setup --take-over` sees to that";
+  return { ...line, ok: true, level: "ok", detail: `${foundBy(check)}; ${why}` };
+}

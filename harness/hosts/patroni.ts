@@ -1,0 +1,37 @@
+/** Debian's packages of Patroni and etcd for the test hosts, which reach no mirror. */
+import { mkdirSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { fetchOnce, runShown } from "../fetch/cache.mjs";
+import { ENVIRONMENT, hostImage } from "./image.ts";
+
+const WANTED = { patroni: "patroni python3-etcd", etcd: "etcd-server" };
+
+/** In a mount namespace of its own. The image stays as it is, under an overlay. */
+const DOWNLOAD = `set -e
+mount -t overlay overlay -o "lowerdir=$IMAGE,upperdir=$WORK/upper,workdir=$WORK/work" "$WORK/root"
+mount --bind "$OUT" "$WORK/root/mnt"
+cp /etc/hosts /etc/resolv.conf "$WORK/root/etc"
+rm -f "$WORK"/root/var/lib/apt/lists/*_*
+chroot "$WORK/root" apt-get update -qq -o Acquire::Languages=none
+${Object.entries(WANTED)
+  .map(
+    ([name, packages]) =>
+      `mkdir -p "$OUT/${name}/partial"; chroot "$WORK/root" apt-get install -y -qq --download-only -o Dir::Cache::Archives=/mnt/${name} ${packages}`,
+  )
+  .join("\n")}`;
+
+/** Returns a directory in which `patroni/` and `etcd/` hold the packages, with all that the image lacks for them. */
+export function patroniPackages(): string {
+  const image = hostImage();
+  return fetchOnce("patroni-trixie-1", (directory: string) => {
+    const work = join(directory, "overlay");
+    for (const part of ["upper", "work", "root"]) mkdirSync(join(work, part), { recursive: true });
+    runShown("unshare", ["--mount", "sh", "-c", DOWNLOAD], {
+      ...ENVIRONMENT,
+      IMAGE: image,
+      WORK: work,
+      OUT: directory,
+    });
+    rmSync(work, { recursive: true });
+  });
+}

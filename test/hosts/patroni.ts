@@ -1,0 +1,99 @@
+/** Debian's Patroni on db1 and db2, with etcd and an application on mon1. */
+import { spawn, type ChildProcess } from "node:child_process";
+import { cpSync } from "node:fs";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import type { Machine } from "../../harness/hosts/machine.ts";
+import { ROOT } from "../../harness/hosts/page.ts";
+import { patroniPackages } from "../../harness/hosts/patroni.ts";
+import { until } from "../../harness/until.ts";
+import { Company } from "./company.ts";
+
+export const PATRONICTL = "patronictl -c /etc/patroni/17-main.yml";
+export const UNIT = "patroni@17-main";
+
+const ETCD = `apt-get install /share/etcd/*.deb
+printf 'ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379\\nETCD_ADVERTISE_CLIENT_URLS=http://10.77.0.10:2379\\n' >> /etc/default/etcd
+systemctl restart etcd`;
+
+/** Only Patroni's store has these. It passes the first on the server's command line. */
+const STORED = `
+config = yaml.safe_load(open(path))
+dcs = config["bootstrap"]["dcs"]
+dcs.update(ttl=20, loop_wait=2, retry_timeout=5, primary_start_timeout=0)
+dcs["postgresql"]["parameters"] = {"max_connections": 137, "work_mem": "7MB", "shared_buffers": "16MB", "wal_keep_size": "256MB"}
+dcs["postgresql"]["pg_hba"].append("host all app,rewinder 10.77.0.0/24 scram-sha-256")
+config["postgresql"]["pgpass"] = "/tmp/pgpass"
+config["postgresql"]["authentication"]["rewind"] = {"username": "rewinder", "password": "secret"}
+yaml.safe_dump(config, open(path, "w"))`;
+
+const installation = ({ address }: Machine): string => `mkdir -p /etc/postgresql-common/createcluster.d
+echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.d/patroni.conf
+apt-get install postgresql /share/patroni/*.deb
+printf 'etcd3:\\n  hosts: 10.77.0.10:2379\\n' > /etc/patroni/dcs.yml
+pg_createconfig_patroni --hostip=${address} --network=10.77.0.0/24 --port=5432 17 main
+python3 -c 'import yaml; path = "/etc/patroni/17-main.yml"${STORED}'`;
+
+export function sql(host: Machine, statement: string, database = "postgres"): Promise<string> {
+  return host.type(`cd /; runuser -u postgres -- psql -XAtq -v ON_ERROR_STOP=1 ${database}`, statement);
+}
+
+export class PatroniCompany extends Company {
+  /** What the application has had acknowledged. */
+  readonly rows: { id: number; session: string }[] = [];
+  writer: ChildProcess | null = null;
+
+  constructor() {
+    super("postgres");
+    this.hosts.all.splice(3);
+  }
+
+  async install(): Promise<void> {
+    const { mon1, db1, db2 } = this.at;
+    cpSync(patroniPackages(), this.hosts.share, { recursive: true });
+    await this.powerOn();
+    await Promise.all([mon1.type(ETCD), db1.type(installation(db1)), db2.type(installation(db2))]);
+    await db1.type(`systemctl enable --now ${UNIT}`);
+    await this.shows(db1, `${PATRONICTL} list`, /db1 .*Leader .*running/);
+    await sql(db1, "CREATE ROLE app LOGIN PASSWORD 'secret'; CREATE DATABASE app OWNER app;");
+    await sql(db1, "SET ROLE app; CREATE TABLE t (id int PRIMARY KEY);", "app");
+    await db2.type(`systemctl enable --now ${UNIT}`);
+    await this.patroniHas("db1", "db2");
+    const program = [join(ROOT, "scripts/run.mjs"), join(import.meta.dirname, "patroni-writer.ts")];
+    const words = [`--net=/run/netns/${mon1.namespace}`, process.execPath, ...program, db1.address, db2.address];
+    const writer = spawn("nsenter", words, { stdio: ["pipe", "pipe", "inherit"] });
+    this.writer = writer;
+    createInterface({ input: writer.stdout }).on("line", (line) => {
+      const [id, session = ""] = line.split(" ");
+      this.rows.push({ id: Number(id), session });
+    });
+    await this.session();
+  }
+
+  patroniHas(leader: string, replica: string): Promise<void> {
+    const both = new RegExp(`^(?=[^]*${leader} .*Leader .*running)(?=[^]*${replica} .*Replica .*streaming)`);
+    return this.shows(this.at.db1, `${PATRONICTL} list`, both);
+  }
+
+  /** Waits until the application has written more, and returns its session. */
+  session(): Promise<string> {
+    const wanted = this.rows.length + 10;
+    return until("the application's writes", { deadlineMs: 120_000, everyMs: 50 }, () =>
+      this.rows.length >= wanted ? { found: this.rows.at(-1)?.session ?? "" } : { missing: `${this.rows.length} rows` },
+    );
+  }
+
+  /** The acknowledged rows that the server lacks on which the application writes now. */
+  async lostRows(): Promise<number[]> {
+    const session = await this.session();
+    const rows = this.rows.map(({ id }) => id);
+    const primary = session.startsWith(`${this.at.db1.address}/`) ? this.at.db1 : this.at.db2;
+    const stored = new Set((await sql(primary, "SELECT id FROM t", "app")).split("\n").map(Number));
+    return rows.filter((id) => !stored.has(id));
+  }
+
+  override async remove(): Promise<void> {
+    this.writer?.stdin?.end();
+    await super.remove();
+  }
+}
