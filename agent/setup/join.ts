@@ -67,7 +67,7 @@ export async function planJoin(host: Host, typed: SetupOptions, text: string): P
   const view = await joining.look();
   Object.assign(words, wordsOfLegacy(view, typed));
   // A host that has joined before only gets the new address and token.
-  if (configured !== null) return then(host, { found: [], changes: files() }, words);
+  if (configured !== null) return beforeSetup(host, { found: [], changes: files() }, words);
   await mustBeVacant(host, view);
   if (view.isMember && view.watched === true) return planWatcher(host, joining);
   return view.isMember ? planMember(host, joining, view) : planRouter(host, joining, view);
@@ -105,7 +105,7 @@ function lineIn(text: string, wanted = hostname().split(".")[0]?.toLowerCase()):
 }
 
 /** The agent is planned when the server is as it should be. */
-export async function then(
+export async function beforeSetup(
   host: Host,
   first: Omit<Plan, "tasks"> & Partial<Plan>,
   words: SetupOptions | (() => Promise<SetupOptions>),
@@ -126,7 +126,7 @@ async function planRouter(host: Host, { words, files, look }: Joining, first: Ho
   const hasPorts = (words.connectorPort ?? words.legacy?.keys["connector.port"]) !== undefined;
   const ports = !hasPorts ? { connectorPort: port, readOnlyPort: port + 1 } : {};
   const found = [`This host is the router ${words.host} of ${words.dataservice}.`];
-  return then(host, { found, changes: files() }, { ...ports, ...words, engine, isWithoutServer: true });
+  return beforeSetup(host, { found, changes: files() }, { ...ports, ...words, engine, isWithoutServer: true });
 }
 
 /** Spec: FOUND-13 */
@@ -138,7 +138,7 @@ async function planWatcher(host: Host, { words, files }: Joining): Promise<Plan>
   // An address that must be asked for is asked for before anything is changed.
   valuesFor(host, more, { found, configured: null });
   const intro = `This host is ${words.host} of ${words.dataservice}, which is only watched.`;
-  return then(host, { found: [intro], changes: files() }, more);
+  return beforeSetup(host, { found: [intro], changes: files() }, more);
 }
 
 async function planMember(host: Host, joining: Joining, view: HostView): Promise<Plan> {
@@ -189,7 +189,7 @@ async function planMember(host: Host, joining: Joining, view: HostView): Promise
     ...(adopted ? [copyPrimary(host, { found, values, token, view, adopted })] : []),
   ];
   const tasks = [...arranged.tasks, ...(adopted?.tasks ?? [])];
-  return then(host, { found: seen, changes, tasks, mayBegin }, async () => {
+  return beforeSetup(host, { found: seen, changes, tasks, mayBegin }, async () => {
     const isCloned = words.rebuild === undefined && (await fitsTwice(on(host, found.server.dataDirectory)));
     return isCloned ? { ...more, rebuild: "clone" } : more;
   });

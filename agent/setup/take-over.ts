@@ -5,7 +5,7 @@ import { readConfigured, readToken } from "./config-files.ts";
 import { endManager } from "./former-manager.ts";
 import { readState } from "./guards.ts";
 import type { Host } from "./host.ts";
-import { fitsTwice, passwordIn, then } from "./join.ts";
+import { fitsTwice, passwordIn, beforeSetup } from "./join.ts";
 import type { SetupOptions } from "./server.ts";
 import { findServer, planSetup, type Plan } from "./setup.ts";
 import { softwareOf } from "./software.ts";
@@ -22,7 +22,7 @@ export async function planTakeOver(host: Host, words: SetupOptions): Promise<Pla
   const { server } = seen;
   const software = softwareOf(server);
   const ending = endManager(host, server);
-  if (!isWatching(configured)) return then(host, { found: [], changes: ending }, words);
+  if (!isWatching(configured)) return beforeSetup(host, { found: [], changes: ending }, words);
   if (seen.facts.role === "down")
     throw new SetupError([`${software.title} ${server.name} is down: have it started, then type this again`]);
   const view = await askDataservice(host, configured, readToken(host, words));
@@ -61,7 +61,7 @@ export async function planTakeOver(host: Host, words: SetupOptions): Promise<Pla
     ],
     tasks: [...(inherited?.tasks ?? []), ...arranged.tasks, ADOPT],
   };
-  return then(host, first, async () => ({
+  return beforeSetup(host, first, async () => ({
     ...words,
     hasFirewall: false,
     ...(inherited?.passwordFile && { passwordFile: inherited.passwordFile }),

@@ -49,7 +49,7 @@ export async function planWatch(host: Host, words: SetupOptions, watched: Watche
   // The agent's unit may write nowhere else.
   const apply = (): void => void mkdirSync(state, { recursive: true, mode: 0o700 });
   const directory: Change[] = existsSync(state) ? [] : [{ what: `create ${state}`, details: [], apply }];
-  const advice = [...found.facts.unfit, ...tasksOf(checks)].map((task) => ({ ...task, isAdvice: true }));
+  const advice = [...found.facts.unfit, ...tasksOf(checks)].map(({ why, lines }) => ({ why, lines, isAdvice: true }));
   return {
     found: [...watched.sentences, managerSentence(host, found), "Its agent only watches, and changes nothing in it."],
     changes: [...files, ...directory, ...service.changes],

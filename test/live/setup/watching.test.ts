@@ -83,7 +83,7 @@ class Site {
   async setUp(words: SetupOptions): Promise<void> {
     this.#said = "";
     const status = await setupMain(words, { apply: true, json: false }, this.host);
-    expect({ status, said: this.#said }).toMatchObject({ status: 0 });
+    if (status !== 0) throw new Error(this.#said);
     await this.agent.end();
     const starts = () => this.agent.log.split("agent started").length;
     const before = starts();
