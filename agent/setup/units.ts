@@ -30,6 +30,7 @@ export interface UnitFacts {
   dataDirectory: string | null;
   /** The lines with which a router's agent runs without root. */
   confinement?: string[] | null;
+  watchesOnly?: boolean;
 }
 
 export function agentUnit(host: Host, facts: UnitFacts, hasSocket = false): string {
@@ -41,7 +42,8 @@ export function agentUnit(host: Host, facts: UnitFacts, hasSocket = false): stri
     "Wants=network-online.target",
     "After=network-online.target",
     ...(hasSocket ? [`Wants=${SOCKET_UNIT}`, `After=${SOCKET_UNIT}`] : []),
-    mountsOf(facts),
+    // A unit that requires a mount would mount it, and the server's is its manager's.
+    mountsOf(facts.watchesOnly === true ? { ...facts, dataDirectory: null } : facts),
     "# Restarted without a limit: without the agent the server stops when the lease ends.",
     "StartLimitIntervalSec=0",
     "",
@@ -61,8 +63,16 @@ export function agentUnit(host: Host, facts: UnitFacts, hasSocket = false): stri
           "KillMode=process",
         ]),
     "OOMPolicy=continue",
-    "# The kernel ends the agent late when memory runs out. Processes that it starts get their own score.",
-    "OOMScoreAdjust=-900",
+    ...(facts.watchesOnly === true
+      ? [
+          "# It only watches: the server's files are read-only for it.",
+          "ProtectSystem=strict",
+          `ReadWritePaths=/tmp ${quoted(facts.stateDirectory)}`,
+        ]
+      : [
+          "# The kernel ends the agent late when memory runs out. Processes that it starts get their own score.",
+          "OOMScoreAdjust=-900",
+        ]),
     "TimeoutStopSec=10s",
     "# The server's connections and the connector's.",
     "LimitNOFILE=524288",

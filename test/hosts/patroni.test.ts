@@ -58,7 +58,7 @@ async function patroniFailsOver(): Promise<void> {
   await company.patroniHas("db2", "db1");
   await untilSeen("db2");
   expect(await db1.type(`journalctl -u ${UNIT} -o cat`)).toContain("pg_rewind exit code=0");
-  expect(await company.rex("losses")).toMatch(/db1[^]*db2/);
+  expect(await company.rex("events --kind watch")).toMatch(/db1[^]*db2/);
   await db1.type(`${PATRONICTL} reinit 17-main db1 --force --wait`);
   await company.patroniHas("db2", "db1");
   await untilSeen("db2");
@@ -68,7 +68,7 @@ async function patroniFailsOver(): Promise<void> {
   expect(await sql(db1, ROLES)).toBe(roles);
   expect(await company.lostRows()).toEqual([]);
 
-  expect(await mon1.run("rex adopt --force")).toMatchObject({ status: 1, output: expect.stringContaining("Patroni") });
+  expect(await mon1.run("rex adopt --force --yes")).toMatchObject({ status: 1, output: expect.stringContaining("Patroni") });
   const refusal = { status: 1, output: expect.stringContaining("is not paused. Nothing was changed.") };
   expect(await db1.run("rex agent setup --take-over --apply")).toMatchObject(refusal);
 }

@@ -158,7 +158,7 @@ async function story(engine: keyof typeof ENGINES): Promise<void> {
 
   process.kill(db1.server.pid ?? Number.NaN, "SIGKILL");
   await until("the loss", PATIENCE, async () => {
-    const { stdout } = await rex("losses");
+    const { stdout } = await rex("events --kind watch");
     return /db1[^]*db2/.test(stdout) ? { found: true } : { missing: stdout };
   });
   expect(await db2.server.sql("SELECT @@read_only + 0 AS value")).toMatchObject([
@@ -176,10 +176,10 @@ async function story(engine: keyof typeof ENGINES): Promise<void> {
   );
   onTestFinished(() => session.destroy());
   await session.query("INSERT INTO orders VALUES (2)");
-  expect(await rex("adopt --force")).toMatchObject({ status: 1 });
+  expect(await rex("adopt --force --yes")).toMatchObject({ status: 1 });
   for (const site of [db2, db1]) await site.setUp({ isTakenOver: true });
   expect(await rex("adopt")).toMatchObject({ status: 1, stderr: expect.stringContaining("--force") });
-  expect(await rex("adopt --force")).toMatchObject({ status: 0 });
+  expect(await rex("adopt --force --yes")).toMatchObject({ status: 0 });
   await session.query("INSERT INTO orders VALUES (3)");
   await seen(db2);
   expect(await rex("switch to db1")).toMatchObject({ status: 0 });
