@@ -211,7 +211,9 @@ function countStart(file: StateFile, config: AgentConfig): MemberDurable {
     ]);
   }
   const before = kept ?? freshDurable({ dataservice: config.dataservice, host: config.host }, randomUUID());
-  const durable = { ...before, startCount: before.startCount + 1 };
+  // What an agent has noted that only watched need not be the system that it is to manage.
+  const systemId = before.founded ? before.systemId : null;
+  const durable = { ...before, systemId, startCount: before.startCount + 1 };
   file.write(durable, true);
   return durable;
 }

@@ -71,7 +71,7 @@ export function watcher(make: (onLost: () => void) => Observer): Engine {
 /** Another manager is what is expected. */
 const EXPECTED = new Set(["other-manager", "other-managers-library"]);
 /** Their remedies would have the operator change by hand what the takeover changes. */
-const MET_BY_TAKEOVER = new Set(["interrex-service", "replication-account"]);
+const MET_BY_TAKEOVER = new Set(["interrex-service", "replication-account", "rebuild", "superuser", "rights-of-the-agent"]);
 
 function whileWatched(check: EngineCheck): EngineCheck {
   const { code, level, setup } = check;

@@ -1,6 +1,6 @@
 /** `rex agent setup --take-over`: makes a host that has only watched ready for `rex adopt`. Spec: FOUND-14 */
 import { LOGIN } from "../engine/configuration.ts";
-import { SetupError } from "./changes.ts";
+import { SetupError, taskLines } from "./changes.ts";
 import { readConfigured, readToken } from "./config-files.ts";
 import { endManager } from "./former-manager.ts";
 import { readState } from "./guards.ts";
@@ -47,8 +47,10 @@ export async function planTakeOver(host: Host, words: SetupOptions): Promise<Pla
     allow: words.allow,
   });
   // Its manager is still needed for the restart that these ask for.
-  if (arranged.tasks.some(({ isAdvice }) => isAdvice !== true))
-    return { found: ["This host is not ready yet."], changes: arranged.changes, tasks: arranged.tasks };
+  if (arranged.tasks.some(({ isAdvice }) => isAdvice !== true)) {
+    const unready = new SetupError(["this host is not ready, and its agent still only watches:", ...taskLines(arranged.tasks)]);
+    return { found: [], changes: arranged.changes, tasks: arranged.tasks, finish: () => Promise.reject(unready) };
+  }
   const first = {
     found: [
       `This host is ${view.host} of ${words.dataservice ?? String(configured.top["dataservice"])}, and its server keeps its data.`,

@@ -62,7 +62,7 @@ export class ManagerWatch {
     const { watch_only: watchesOnly } = this.#server;
     if (durable.founded || (!watchesOnly && live.isWatched === false)) return undefined;
     const { manager, present } = this.#look(LOOK_EVERY_MS.watched);
-    if (watchesOnly) return { manager, lacks: [`its agent only watches: type \`${TAKE_OVER}\` there`] };
+    if (watchesOnly) return { manager, lacks: [`Its agent only watches: type \`${TAKE_OVER}\` there`] };
     const isInTheWay = present !== null && live.isWatched === true;
     return { manager, lacks: isInTheWay ? [`${present.how}: type \`${TAKE_OVER}\` there`] : [] };
   }
