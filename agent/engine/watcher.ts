@@ -74,8 +74,10 @@ const EXPECTED = new Set(["other-manager", "other-managers-library"]);
 const MET_BY_TAKEOVER = new Set(["interrex-service", "replication-account", "rebuild", "superuser", "rights-of-the-agent"]);
 
 function whileWatched(check: EngineCheck): EngineCheck {
-  const { code, level, setup } = check;
-  if (level === "ok" || !(EXPECTED.has(code) || MET_BY_TAKEOVER.has(code) || setup === "meets")) return check;
+  const { code, level, setup, detail } = check;
+  // The primary has no password until it gets the login `interrex`.
+  const isMet = MET_BY_TAKEOVER.has(code) || setup === "meets" || (code === "streaming-from" && detail.includes("password_file"));
+  if (level === "ok" || !(EXPECTED.has(code) || isMet)) return check;
   const { remedy: _remedy, ...line } = check;
   const why = EXPECTED.has(code) ? "Interrex only watches" : "`rex agent setup --take-over` sees to that";
   return { ...line, ok: true, level: "ok", detail: `${foundBy(check)}; ${why}` };

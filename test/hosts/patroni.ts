@@ -21,7 +21,8 @@ const STORED = `
 config = yaml.safe_load(open(path))
 dcs = config["bootstrap"]["dcs"]
 dcs.update(ttl=20, loop_wait=2, retry_timeout=5, primary_start_timeout=0)
-dcs["postgresql"]["parameters"] = {"max_connections": 137, "work_mem": "7MB", "shared_buffers": "16MB", "wal_keep_size": "256MB"}
+dcs["postgresql"]["parameters"] = {"max_connections": 137, "work_mem": "7MB", "shared_buffers": "16MB", "wal_keep_size": "256MB",
+  "checkpoint_completion_target": 0}
 dcs["postgresql"]["pg_hba"].append("host all app,rewinder 10.77.0.0/24 scram-sha-256")
 config["postgresql"]["pgpass"] = "/tmp/pgpass"
 config["postgresql"]["authentication"]["rewind"] = {"username": "rewinder", "password": "secret"}
@@ -41,7 +42,8 @@ export function sql(host: Machine, statement: string, database = "postgres"): Pr
 export class PatroniCompany extends Company {
   /** What the application has had acknowledged. */
   readonly rows: { id: number; session: string }[] = [];
-  writer: ChildProcess | null = null;
+  #writer: ChildProcess | null = null;
+  #onRest = (): void => {};
 
   constructor() {
     super("postgres");
@@ -62,12 +64,22 @@ export class PatroniCompany extends Company {
     const program = [join(ROOT, "scripts/run.mjs"), join(import.meta.dirname, "patroni-writer.ts")];
     const words = [`--net=/run/netns/${mon1.namespace}`, process.execPath, ...program, db1.address, db2.address];
     const writer = spawn("nsenter", words, { stdio: ["pipe", "pipe", "inherit"] });
-    this.writer = writer;
+    this.#writer = writer;
     createInterface({ input: writer.stdout }).on("line", (line) => {
       const [id, session = ""] = line.split(" ");
-      this.rows.push({ id: Number(id), session });
+      if (line === "resting") this.#onRest();
+      else this.rows.push({ id: Number(id), session });
     });
     await this.session();
+  }
+
+  async withoutWrites(deed: () => Promise<unknown>): Promise<void> {
+    await new Promise<void>((resolve) => {
+      this.#onRest = resolve;
+      this.#writer?.stdin?.write("\n");
+    });
+    await deed();
+    this.#writer?.stdin?.write("\n");
   }
 
   patroniHas(leader: string, replica: string): Promise<void> {
@@ -93,7 +105,7 @@ export class PatroniCompany extends Company {
   }
 
   override async remove(): Promise<void> {
-    this.writer?.stdin?.end();
+    this.#writer?.stdin?.end();
     await super.remove();
   }
 }
