@@ -71,12 +71,19 @@ export function watcher(make: (onLost: () => void) => Observer): Engine {
 /** Another manager is what is expected. */
 const EXPECTED = new Set(["other-manager", "other-managers-library"]);
 /** Their remedies would have the operator change by hand what the takeover changes. */
-const MET_BY_TAKEOVER = new Set(["interrex-service", "replication-account", "rebuild", "superuser", "rights-of-the-agent"]);
+const MET_BY_TAKEOVER = new Set([
+  "interrex-service",
+  "replication-account",
+  "rebuild",
+  "superuser",
+  "rights-of-the-agent",
+]);
 
 function whileWatched(check: EngineCheck): EngineCheck {
   const { code, level, setup, detail } = check;
   // The primary has no password until it gets the login `interrex`.
-  const isMet = MET_BY_TAKEOVER.has(code) || setup === "meets" || (code === "streaming-from" && detail.includes("password_file"));
+  const isMet =
+    MET_BY_TAKEOVER.has(code) || setup === "meets" || (code === "streaming-from" && detail.includes("password_file"));
   if (level === "ok" || !(EXPECTED.has(code) || isMet)) return check;
   const { remedy: _remedy, ...line } = check;
   const why = EXPECTED.has(code) ? "Interrex only watches" : "`rex agent setup --take-over` sees to that";

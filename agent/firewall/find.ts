@@ -126,7 +126,7 @@ function whySocketOpen(server: ServerConfig): Fault | null {
 
 function whyOpen(directory: string, { data_directory, socket_directory }: ServerConfig): Fault | null {
   const remedy =
-    directory === socket_directory
+    resolve(directory) === resolve(socket_directory)
       ? "`rex agent setup --firewall --apply` leaves the socket to administrators; or give the server's account a directory of mode 700"
       : `take it out of unix_socket_directories, or set kernel_door = "require": then the server listens in ${socket_directory} alone`;
   if (directory.startsWith("@")) return { found: `${directory} can be reached by others, who would bypass it`, remedy };

@@ -48,7 +48,10 @@ export async function planTakeOver(host: Host, words: SetupOptions): Promise<Pla
   });
   // Its manager is still needed for the restart that these ask for.
   if (arranged.tasks.some(({ isAdvice }) => isAdvice !== true)) {
-    const unready = new SetupError(["this host is not ready, and its agent still only watches:", ...taskLines(arranged.tasks)]);
+    const unready = new SetupError([
+      "this host is not ready, and its agent still only watches:",
+      ...taskLines(arranged.tasks),
+    ]);
     return { found: [], changes: arranged.changes, tasks: arranged.tasks, finish: () => Promise.reject(unready) };
   }
   const first = {

@@ -49,16 +49,18 @@ async function patroniFailsOver(): Promise<void> {
   const roles = await sql(db1, ROLES);
   // Patroni replicates asynchronously. The primary dies with a transaction that is not the application's, and is rewound.
   await company.withoutWrites(async () => {
-  await sql(db1, "CREATE TABLE shared ()");
-  await company.shows(db2, "cd /; runuser -u postgres -- psql -c 'TABLE shared'", /0 rows/);
-  await db1.type("pkill -STOP -f '^postgres: .*walsender replicator'");
-  await sql(db1, "CREATE TABLE alone ()");
-  await db1.type("pkill -KILL -x postgres");
+    await sql(db1, "CREATE TABLE shared ()");
+    await company.shows(db2, "cd /; runuser -u postgres -- psql -c 'TABLE shared'", /0 rows/);
+    await db1.type("pkill -STOP -f '^postgres: .*walsender replicator'");
+    await sql(db1, "CREATE TABLE alone ()");
+    await db1.type("pkill -KILL -x postgres");
   });
   await company.patroniHas("db2", "db1");
   await untilSeen("db2");
   expect(await db1.type(`journalctl -u ${UNIT} -o cat`)).toContain("pg_rewind exit code=0");
-  expect(await company.rex("events --kind watch")).toMatch(/watched-loss-over .*member=db1 .*successor=db2 .*wouldChoose=db2/);
+  expect(await company.rex("events --kind watch")).toMatch(
+    /watched-loss-over .*member=db1 .*successor=db2 .*wouldChoose=db2/,
+  );
   await db1.type(`${PATRONICTL} reinit 17-main db1 --force --wait`);
   await company.patroniHas("db2", "db1");
   await untilSeen("db2");
@@ -68,7 +70,10 @@ async function patroniFailsOver(): Promise<void> {
   expect(await sql(db1, ROLES)).toBe(roles);
   expect(await company.lostRows()).toEqual([]);
 
-  expect(await mon1.run("rex adopt --force --yes")).toMatchObject({ status: 1, output: expect.stringContaining("Patroni") });
+  expect(await mon1.run("rex adopt --force --yes")).toMatchObject({
+    status: 1,
+    output: expect.stringContaining("Patroni"),
+  });
   const refusal = { status: 1, output: expect.stringContaining("is not paused. Nothing was changed.") };
   expect(await db1.run("rex agent setup --take-over --apply")).toMatchObject(refusal);
 }
