@@ -8,7 +8,7 @@ import type { ConfigValues } from "./config-text.ts";
 import { agentFile, tokenFile, type Host } from "./host.ts";
 import { keepLease, leaseLeftMs } from "./keep-lease.ts";
 import type { FoundServer } from "./server.ts";
-import { unitOf } from "../os/processes.ts";
+import { signal, unitOf } from "../os/processes.ts";
 import { socketAddresses, socketChanges } from "./socket-unit.ts";
 import * as units from "./units.ts";
 import { until } from "../os/wait.ts";
@@ -24,7 +24,7 @@ export async function services(
   host: Host,
   { values, found, isChanged }: { values: ConfigValues; found: FoundServer | null; isChanged: boolean },
 ): Promise<Services> {
-  if (host.container) return { changes: [], tasks: isChanged ? inContainer(values) : [] };
+  if (host.container) return { changes: restartInContainer(host, values, isChanged), tasks: [] };
   const account = await routerAccount(host, values);
   const watchesOnly = values.tables["server"]?.["watch_only"] === true;
   const facts = { ...unitFacts(values, found), confinement: account.lines, watchesOnly };
@@ -90,10 +90,19 @@ async function mustBeOwn(host: Host, stateDirectory: string): Promise<void> {
   ]);
 }
 
-function inContainer(values: ConfigValues): Task[] {
-  const pid = agentPid(String(values.top["state_directory"]));
-  const why = `So that the agent uses the changed file, end it in the container, which starts it again: ${effectOfRestart(values)}`;
-  return pid === null ? [] : [{ why, lines: [`bash -c 'kill ${pid}'`] }];
+/** The container's entry point starts the next one. */
+function restartInContainer(host: Host, values: ConfigValues, isChanged: boolean): Change[] {
+  const stateDirectory = String(values.top["state_directory"]);
+  const pid = agentPid(stateDirectory);
+  if (pid === null || !(isChanged || isOlder(host, stateDirectory))) return [];
+  const apply = async (): Promise<void> => {
+    await keepLease(host, stateDirectory);
+    signal(pid, "SIGTERM");
+    const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(host.patienceMs) };
+    if (!(await until(patience, () => ![null, pid].includes(agentPid(stateDirectory)))))
+      throw new SetupError(["the agent does not come up: the container's log says why"]);
+  };
+  return [{ what: `restart the agent: ${effectOfRestart(values)}`, details: [], apply }];
 }
 
 /** Without systemd, the operator's own service manager must start the agent. */

@@ -121,3 +121,9 @@ test("the init reaps a server whose agent has ended", async () => {
   await untilSays(`podman exec db2 test -e /proc/${pid} || echo reaped`, "reaped");
   await untilHealthy("db2");
 });
+
+test("setup changes a running container, and restarts its agent", async () => {
+  expect(await type("podman exec db1 rex agent setup --connector-port 6432 --apply")).toContain("restart the agent");
+  const ask = "podman exec -e PGPASSWORD=secret db2 psql -h db1 -p 6432 -U app -Atc 'SELECT id + 700 FROM old'";
+  await untilSays(ask, "707");
+});
