@@ -55,10 +55,11 @@ const WAITING = [
   "test/live/cluster/{alone,failed-operations,guardian,hooks,moved-coordinator,older-data,operations-end,ordinary-faults}.test.ts",
   "test/live/cluster/{problems,replicating,restarted-alone,standby-coordinator,upgrade,validate}.test.ts",
   "test/live/guarantees/{postgres,mariadb}.test.ts",
-  "test/hosts/{chaos,postgres}.test.ts",
+  "test/hosts/{chaos,postgres,patroni,cloudflare}.test.ts",
   "test/live/cluster/{bad-input,cut-from-site,hanging-disk,harmless-disks,observed-durability,sites}.test.ts",
   "test/live/{connector/frozen,connector/read-only-fallback,firewall/failover,firewall/rules,stories/states}.test.ts",
   "test/worker/selfhost.test.ts",
+  "test/live/interfaces/coordinator-check.test.ts",
   "test/live/postgres/{archive-backlog,conditions,old-primary,slots,slow-consumer,slow-stop,standby-feedback}.test.ts",
 ];
 
@@ -67,7 +68,7 @@ const LOCKS = {
   /** They keep both cores busy, or build the packages in dist/. */
   cores: [
     "test/{hosts,package}/*.test.ts",
-    "test/live/{applications/*,*/bulk-load,cluster/restarted-under-load,interfaces/status-page}.test.ts",
+    "test/live/{applications/*,containers/*,*/bulk-load,cluster/restarted-under-load,interfaces/status-page}.test.ts",
   ],
   /** Debian's clusters, accounts and directories. */
   debian: ["test/live/{setup/*,postgres/packaged*,stories/installed,mariadb/tls}.test.ts"],
