@@ -20,7 +20,8 @@ const ADMINISTRATOR_SQL = `DO $$ BEGIN IF to_regrole('postgres') IS NULL THEN CR
 export function postgresImage(program: string, { data, configuration }: Volume, command: string[]): Image {
   const port = Number(settingsIn(command).get("port") ?? process.env["PGPORT"] ?? 5432);
   // For pg_rewind. Setup then need not write to a configuration file that is mounted read-only.
-  const args = ["-c", "wal_log_hints=on", ...command];
+  // A copy would listen at its advertised address, which behind a published port is none of the container's.
+  const args = ["-c", "wal_log_hints=on", "-c", "listen_addresses=*", ...command];
   const startArgs = ["-D", data, ...args, "-p", String(port)];
   return {
     engine: "postgres",

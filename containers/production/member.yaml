@@ -9,6 +9,7 @@ services:
     shm_size: 1g
     # For the agent's priority.
     cap_add: [SYS_NICE]
+    extra_hosts: ["coordinator:${REX_COORDINATOR:?give the IP address of the coordinator}"]
     environment:
       REX_ADDRESS: ${REX_ADDRESS:?give the IP address of this machine}
       REX_JOIN_FILE: /run/secrets/join

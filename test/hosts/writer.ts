@@ -5,13 +5,14 @@ import { Client } from "pg";
 
 const [engine, port, host = ""] = process.argv.slice(2);
 const login = { host, port: Number(port), user: "app", password: process.env["PASSWORD"] ?? "secret", database: "app" };
+const CONNECT_MS = Number(process.env["CONNECT_MS"] ?? 20_000);
 /** A connector's host that loses its power closes no connection. */
 const KEEPALIVE = { keepAlive: true, keepAliveInitialDelayMillis: 1_000 };
 
 async function connect(): Promise<{ query: (sql: string) => Promise<unknown>; end: () => Promise<void> }> {
   if (engine !== "postgres")
-    return (await createConnection({ ...login, connectTimeout: 20_000 })).on("error", () => {});
-  const client = new Client({ ...login, connectionTimeoutMillis: 20_000, ...KEEPALIVE }).on("error", () => {});
+    return (await createConnection({ ...login, connectTimeout: CONNECT_MS })).on("error", () => {});
+  const client = new Client({ ...login, connectionTimeoutMillis: CONNECT_MS, ...KEEPALIVE }).on("error", () => {});
   await client.connect();
   return client;
 }

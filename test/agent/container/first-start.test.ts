@@ -107,7 +107,7 @@ describe("the container's command", () => {
     const settings = operatorArguments({ dataDirectory: volume.data, configFile: null }).filter(
       (each) => each !== "-c",
     );
-    expect(settings).toEqual(["wal_log_hints=on", "search_path=a, b", "work_mem=8MB"]);
+    expect(settings).toEqual(["wal_log_hints=on", "listen_addresses=*", "search_path=a, b", "work_mem=8MB"]);
     expect(image.keys).toEqual({ port: 5433 });
     expect([existsSync(lockFile), readdirSync(join(volume.path, "run"))]).toEqual([false, []]);
   });

@@ -45,7 +45,7 @@ test.each(["compose.yaml", ...["coordinator", "member", "router"].map((each) => 
   "Docker Compose understands %s",
   async (file) => {
     const checked = await podman.attempt(`${DOCKER_COMPOSE} --file ${file} config --quiet`, {
-      env: { REX_ADDRESS: "10.77.0.10" },
+      env: { REX_ADDRESS: "10.77.0.11", REX_COORDINATOR: "10.77.0.10" },
     });
     expect(checked).toMatchObject({ status: 0, output: "" });
   },
@@ -222,7 +222,7 @@ test("the production files make a dataservice of five machines' addresses", asyn
   const observer = new Observer(podman, { url: "https://10.77.0.10:8787", ca, token });
   await observer.settled();
   const advice = await on("mon1").type(validate, { mayFail: true });
-  process.stdout.write(`${advice}\n`);
+  expect(advice).not.toMatch(/No other member can connect/);
   expect(advice).toMatch(/backup/i);
 
   const psql = "podman exec --env PGPASSWORD=secret db1_member_1 psql -h 127.0.0.1";

@@ -102,7 +102,8 @@ export class Writer {
 
   constructor(podman: Podman, engine: string, password: string) {
     const words = [process.execPath, "test/hosts/writer.ts", engine, "6432", "127.0.0.1"];
-    this.#child = podman.spawn(words, { env: { PASSWORD: password } });
+    // A published port answers nothing while its container is replaced.
+    this.#child = podman.spawn(words, { env: { PASSWORD: password, CONNECT_MS: "3000" } });
     let lastMs: number | null = null;
     if (!this.#child.stdout) throw new Error("the writer has no output");
     createInterface({ input: this.#child.stdout }).on("line", (line) => {
