@@ -75,12 +75,23 @@ const MET_BY_TAKEOVER = new Set([
   "interrex-service",
   "replication-account",
   "rebuild",
+  "rewinding-from",
+  "rewind-rights",
   "superuser",
   "rights-of-the-agent",
 ]);
 
-function whileWatched(check: EngineCheck): EngineCheck {
+/** In place of remedies that would undo the other manager's work. */
+const REMEDIES: Record<string, string | undefined> = {
+  "own-standby-names":
+    "leave it to the manager that sets it. To keep commits synchronous after the takeover: rex set durability sync 1",
+};
+
+/** What an agent that only watches says in place of a line of its check. */
+export function whileWatched(check: EngineCheck): EngineCheck {
   const { code, level, setup, detail } = check;
+  const remedy = level === "ok" ? undefined : REMEDIES[code];
+  if (remedy !== undefined) return { ...check, remedy, detail: `${foundBy(check)}: ${remedy}` };
   // The primary has no password until it gets the login `interrex`.
   const isMet =
     MET_BY_TAKEOVER.has(code) || setup === "meets" || (code === "streaming-from" && detail.includes("password_file"));

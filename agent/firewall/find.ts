@@ -124,10 +124,10 @@ function whySocketOpen(server: ServerConfig): Fault | null {
   return socketDirectoriesOf(server).reduce<Fault | null>((why, each) => why ?? whyOpen(each, server), null);
 }
 
-function whyOpen(directory: string, { data_directory, socket_directory }: ServerConfig): Fault | null {
+function whyOpen(directory: string, { data_directory, socket_directory, watch_only }: ServerConfig): Fault | null {
   const remedy =
     resolve(directory) === resolve(socket_directory)
-      ? "`rex agent setup --firewall --apply` leaves the socket to administrators; or give the server's account a directory of mode 700"
+      ? `\`rex agent setup ${watch_only ? "--take-over " : ""}--firewall --apply\` leaves the socket to administrators; or give the server's account a directory of mode 700`
       : `take it out of unix_socket_directories, or set kernel_door = "require": then the server listens in ${socket_directory} alone`;
   if (directory.startsWith("@")) return { found: `${directory} can be reached by others, who would bypass it`, remedy };
   try {

@@ -94,7 +94,7 @@ export const ARCHIVE: Requirement<Server>[] = [
       const tool = TOOLS.find(({ pattern, files }) => pattern.test(traces) || files.some((file) => existsSync(file)));
       if ((!tool && settings["archive_mode"] === "off") || traces.includes("pgbackrest")) return [];
       return warning(
-        `${tool?.name ?? "archive_command"} is set up, and base backups hold standby.signal: a restored server stays read-only`,
+        `${tool ? `${tool.name} seems to be` : "archive_command is"} set up, and base backups hold standby.signal: a restored server stays read-only`,
         `to use a restored copy as a server of its own: rm ${join(options.dataDirectory, "standby.signal")}, then start it`,
       );
     },

@@ -90,7 +90,7 @@ function judgeLogical({ survivesFailover }: Slot, major: number): Verdict {
   }
   if (survivesFailover === true) return well("its replicas are to keep a copy of it");
   return warning(
-    "it is not copied to the replicas: the next primary has none",
+    "PostgreSQL does not copy it to the replicas: the next primary has none",
     "on the subscriber: ALTER SUBSCRIPTION ... DISABLE; ALTER SUBSCRIPTION ... SET (failover = true); ALTER SUBSCRIPTION ... ENABLE",
   );
 }
