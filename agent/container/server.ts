@@ -1,5 +1,7 @@
 /** The server of a container while no agent controls it: before the bootstrap. */
+import { once } from "node:events";
 import { closeSync, existsSync, openSync, statSync, truncateSync } from "node:fs";
+import { connect } from "node:net";
 import { join } from "node:path";
 import { livingPostmaster } from "../engine/postgres/host/postmaster.ts";
 import { commandAs } from "../os/account.ts";
@@ -19,6 +21,7 @@ const LOOK_EVERY_MS = 50;
 /** The scripts of an initialisation may load a large dump. */
 const INITIALISE_MS = 86_400_000;
 const START_OR_STOP_MS = 3_600_000;
+const GREETING_TIMEOUT_MS = 5_000;
 const MAX_LOG_BYTES = 64 * 2 ** 20;
 const TRIM_EVERY_MS = 60_000;
 
@@ -85,9 +88,24 @@ export class ContainerServer {
     throw new SetupError([`${name} ${end ?? "does not come up"}: its log above may say why`]);
   }
 
-  #isUp(pid: number): boolean {
+  async #isUp(pid: number): Promise<boolean> {
     if (!isServerOf(pid, this.#data)) return false;
-    if (this.image.engine !== "postgres") return listeningSocketsOf(pid).some((path) => !path.endsWith("mysqlx.sock"));
-    return ["ready", "standby"].includes(livingPostmaster(this.#data)?.status ?? "");
+    if (this.image.engine === "postgres")
+      return ["ready", "standby"].includes(livingPostmaster(this.#data)?.status ?? "");
+    const path = listeningSocketsOf(pid).find((each) => !each.endsWith("mysqlx.sock"));
+    return path !== undefined && greets(path);
+  }
+}
+
+/** MariaDB listens before its start is complete, and hangs for ever on a SIGTERM in between. */
+async function greets(path: string): Promise<boolean> {
+  const socket = connect(path);
+  try {
+    await once(socket, "data", { signal: AbortSignal.timeout(GREETING_TIMEOUT_MS) });
+    return true;
+  } catch {
+    return false;
+  } finally {
+    socket.destroy();
   }
 }
