@@ -89,6 +89,7 @@ export function formerManagerTasks(host: Host): Task[] {
   } catch {
     return [];
   }
-  const why = "To go back to Patroni, start it. Type `patronictl resume` only when no member has an agent any more";
+  const why =
+    "To go back to Patroni, first remove the agents of all members. Then start it on the primary, and when that is the leader on the replicas";
   return [{ why, lines: [`systemctl enable --now ${units.join(" ")}`] }];
 }

@@ -146,7 +146,9 @@ function tasksAfter(
   leaving: Leaving & { hasManager: boolean },
 ): Task[] {
   const software = found && softwareOf(found.server);
-  const tasks = (found && software?.tasksAfter(found, leaving.isFounded, leaving.isLast)) ?? [];
+  const all = (found && software?.tasksAfter(found, leaving.isFounded, leaving.isLast)) ?? [];
+  // Advice is for a server that nobody manages.
+  const tasks = all.filter(({ isAdvice }) => !(leaving.hasManager && isAdvice === true));
   if (
     found &&
     !leaving.hasManager &&

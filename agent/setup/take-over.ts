@@ -22,7 +22,8 @@ export async function planTakeOver(host: Host, words: SetupOptions): Promise<Pla
   const { server } = seen;
   const software = softwareOf(server);
   const ending = endManager(host, server);
-  if (!isWatching(configured)) return beforeSetup(host, { found: [], changes: ending }, words);
+  // A manager that has run again since has written its own rules again.
+  if (!isWatching(configured) && ending.length === 0) return planSetup(host, words);
   if (seen.facts.role === "down")
     throw new SetupError([`${software.title} ${server.name} is down: have it started, then type this again`]);
   const view = await askDataservice(host, configured, readToken(host, words));

@@ -79,7 +79,13 @@ async function patroniFailsOver(): Promise<void> {
 }
 
 async function takeOver(): Promise<void> {
-  const { db1, db2 } = company.at;
+  const { mon1, db1, db2 } = company.at;
+  await db1.type(`${PATRONICTL} edit-config --force -q -s synchronous_mode=true`);
+  await company.shows(db1, `${PATRONICTL} list`, /db2 .*Sync Standby/);
+  const advice = (await mon1.run("rex validate")).output;
+  expect(advice).toContain("rex set durability sync 1");
+  expect(advice).not.toContain("SET synchronous_standby_names");
+  await company.rex("set durability sync 1");
   const session = await company.session();
   expect(await company.follow(PAGE, "2.", { oneByOne: true })).toContain("SUCCESSFUL");
   expect((await company.settled()).primary).toBe(db1);
@@ -106,17 +112,20 @@ async function takeOver(): Promise<void> {
 }
 
 async function goBack(): Promise<void> {
-  const { db1 } = company.at;
+  const { db1, db2 } = company.at;
   const session = await company.session();
+  // So Patroni leaves it where its members have other names than the hosts.
+  await db2.type(`echo "synchronous_standby_names = 'node1'" >> /etc/postgresql/17/main/postgresql.conf`);
   let steps = 0;
-  const between = async () => ((steps += 1) === 2 ? company.patroniHas("db2", "db1") : undefined);
+  const between = async () => {
+    if ((steps += 1) === 3) await company.shows(db2, `${PATRONICTL} list`, /db2 .*Leader .*running/);
+    expect(await company.session()).toBe(session);
+  };
   expect(await company.follow(PAGE, "3.", { oneByOne: true, between })).toContain(`enable --now ${UNIT}`);
   expect(await company.session()).toBe(session);
-  await company.shows(
-    company.at.db2,
-    `cd /; runuser -u postgres -- psql -Atc 'SELECT slot_name FROM pg_replication_slots WHERE active'`,
-    /^db1\n$/,
-  );
+  const stream = "SELECT slot_name, sync_state FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid";
+  await company.shows(db2, `cd /; runuser -u postgres -- psql -Atc '${stream}'`, /^db1\|sync\n$/);
+  await company.shows(db2, `${PATRONICTL} list`, /db1 .*Sync Standby/);
   await db1.type(`${PATRONICTL} switchover --leader db2 --candidate db1 --force`);
   await company.patroniHas("db1", "db2");
 }

@@ -83,7 +83,9 @@ export class PatroniCompany extends Company {
   }
 
   patroniHas(leader: string, replica: string): Promise<void> {
-    const both = new RegExp(`^(?=[^]*${leader} .*Leader .*running)(?=[^]*${replica} .*Replica .*streaming)`);
+    const both = new RegExp(
+      `^(?=[^]*${leader} .*Leader .*running)(?=[^]*${replica} .*(Replica|Sync Standby) .*streaming)`,
+    );
     return this.shows(this.at.db1, `${PATRONICTL} list`, both);
   }
 

@@ -177,6 +177,14 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     });
     writeFileSync(path, readFileSync(path, "utf8").replace("work_memm = 1", ""));
     expect((await found(primary, null)).get("start by the agent")).toMatchObject({ ok: true });
+
+    // A line that was removed waits for a restart too, and is no fault.
+    const whole = readFileSync(path, "utf8");
+    writeFileSync(path, whole.replaceAll(/^shared_buffers\b.*/gm, ""));
+    const nameless = "SELECT error FROM pg_file_settings WHERE sourcefile IS NULL";
+    expect(JSON.stringify(await stage.sql(primary, nameless))).toContain("shared_buffers");
+    expect((await found(primary, null)).get("configuration of the server")?.level).toBe("warning");
+    writeFileSync(path, whole);
   });
 
   test("a primary that nobody but the replica's own configuration names", async () => {

@@ -105,10 +105,11 @@ const SLOTS_SQL = `
 
 const SIZE_SQL = "SELECT sum(pg_database_size(oid))::float8 AS bytes FROM pg_database WHERE datallowconn";
 
-/** Without values that wait for a restart, which the view lists like faults. */
+/** Without values that wait for a restart, which the view lists like faults. One whose line was removed is named only in the error. */
 const BAD_LINES_SQL = `
   SELECT sourcefile || ':' || sourceline AS location, coalesce(name, '') AS name, error FROM pg_file_settings f
-  WHERE error IS NOT NULL AND NOT EXISTS (SELECT FROM pg_settings s WHERE s.name = f.name AND s.pending_restart)`;
+  WHERE error IS NOT NULL AND NOT EXISTS (SELECT FROM pg_settings s WHERE s.name = f.name AND s.pending_restart
+    OR f.sourcefile IS NULL AND s.context = 'postmaster' AND strpos(f.error, s.name) > 0)`;
 
 const RULES_SQL = "SELECT to_jsonb(r) AS rule FROM pg_hba_file_rules r";
 

@@ -52,7 +52,7 @@ export function judgeUnit(unit: string, postmaster: number, properties: Record<s
   }
   // A server that the agent has started belongs to the agent's unit, and must outlive a restart of that unit.
   if (killMode === "process" || killMode === "none") return well(`${unit} leaves the server alone when it ends`);
-  return failing(`${unit} has KillMode=${killMode}: a restart of the agent ends the server`, edit("KillMode=process"));
+  return failing(`${unit} has KillMode=${killMode}: a restart of that unit ends the server`, edit("KillMode=process"));
 }
 
 /** As Debian's tools read it: a file without such a word means `auto`. */

@@ -71,11 +71,18 @@ function slotsOf(host: Host, { server, facts }: FoundServer, slots: Slot[]): { c
     details: [],
     apply: () => keepInheritedSlots(host.state, members),
   };
-  const copies = facts.role === "replica" ? slots.filter(isPermanent) : [];
-  const why = "Nobody advances this replica's copies of Patroni's permanent slots, and they hold WAL back. Type here";
-  const lines = copies.map(({ name }) => `SELECT pg_drop_replication_slot('${name}');`);
+  const permanent = slots.filter(isPermanent).map(({ name }) => name);
   return {
     changes: members.length === 0 || members.join() === inheritedSlots(host.state).join() ? [] : [note],
-    tasks: lines.length === 0 ? [] : [{ why, lines }],
+    tasks: permanent.length === 0 ? [] : [permanentSlotsTask(permanent, facts.role === "primary")],
   };
+}
+
+function permanentSlotsTask(names: string[], isPrimary: boolean): Task {
+  if (isPrimary) {
+    const why = `Interrex does not carry Patroni's permanent slots (${names.join(", ")}) to the next primary: after a switch or a failover their consumers need new ones`;
+    return { why, lines: [], isAdvice: true };
+  }
+  const why = "Nobody advances this replica's copies of Patroni's permanent slots, and they hold WAL back. Type here";
+  return { why, lines: names.map((name) => `SELECT pg_drop_replication_slot('${name}');`) };
 }

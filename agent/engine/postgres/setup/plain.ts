@@ -1,6 +1,9 @@
 /** What a PostgreSQL server needs beside its settings to run without its agent, and the look whether it does. Spec: FOUND-12 */
+import { join } from "node:path";
 import { Deadline } from "../../../os/deadline.ts";
+import { hasLeftFiles, PATRONI } from "../../../os/managers.ts";
 import { until } from "../../../os/wait.ts";
+import { putBlock } from "../../../setup/blocks.ts";
 import { SetupError, type Change } from "../../../setup/changes.ts";
 import { on, type Host } from "../../../setup/host.ts";
 import type { FoundServer, ServerFacts } from "../../../setup/server.ts";
@@ -42,7 +45,7 @@ export async function leavePlain(host: Host, found: FoundServer, member: string)
   if (facts.role === "primary")
     return [
       slots,
-      { what: "see that commits wait for no absent standby", details: [], apply: () => unblock(host, facts) },
+      { what: "see that commits wait for no absent standby", details: [], apply: () => unblock(host, found) },
     ];
   if (facts.upstream === null) return [slots];
   const isStreaming = (await ask(facts, STREAM_SQL)).length > 0;
@@ -60,7 +63,8 @@ export function standbysAwaited(names: string): number {
 }
 
 /** The operator's own value is in force again. Replicas have had their members' names since. */
-async function unblock(host: Host, facts: ServerFacts): Promise<void> {
+async function unblock(host: Host, found: FoundServer): Promise<void> {
+  const { facts } = found;
   await ask(facts, "SELECT pg_reload_conf()");
   let names = "";
   const isFree = async (): Promise<boolean> => {
@@ -70,18 +74,28 @@ async function unblock(host: Host, facts: ServerFacts): Promise<void> {
   };
   const [own = {}] = await ask(
     facts,
-    "SELECT setting FROM pg_file_settings WHERE name = 'synchronous_standby_names' ORDER BY seqno DESC LIMIT 1",
+    "SELECT setting, sourcefile FROM pg_file_settings WHERE name = 'synchronous_standby_names' ORDER BY seqno DESC LIMIT 1",
   );
   const isFine = async () => (await isFree()) && names === (own["setting"] ?? names);
   if (await until({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(STANDBYS_MS) }, isFine)) return;
   const before = names;
-  await ask(facts, "ALTER SYSTEM SET synchronous_standby_names = ''");
+  await emptyStandbyNames(host, found, String(own["sourcefile"]));
   await ask(facts, "SELECT pg_reload_conf()");
   if (!(await until({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(QUESTION_MS) }, isFree)))
     throw new SetupError([
       `commits wait for the standbys '${names}', which do not stream: empty synchronous_standby_names`,
     ]);
   host.complain(`WARNING: synchronous_standby_names was '${before}', and too few of these stream. It is empty now.\n`);
+}
+
+/** Patroni names its standbys in postgresql.conf, which it writes anew. ALTER SYSTEM would overrule it for good. */
+async function emptyStandbyNames(host: Host, { server, facts }: FoundServer, source: string): Promise<void> {
+  const line = "synchronous_standby_names = ''";
+  const path = facts.configFile ?? join(server.dataDirectory, "postgresql.conf");
+  const isPatronis = source === path && hasLeftFiles(PATRONI, on(host, server.dataDirectory));
+  if (!isPatronis) return void (await ask(facts, `ALTER SYSTEM SET ${line}`));
+  const block = { title: "until Patroni names its standbys again", lines: [line], place: "last" } as const;
+  for (const change of putBlock(on(host, path), block)) await change.apply();
 }
 
 async function untilStreams(facts: ServerFacts, slot: string): Promise<void> {
