@@ -59,17 +59,17 @@ services:
       dockerfile: containers/member.Containerfile
       args: { BASE: "docker.io/${REX_BASE:-postgres:17}" }
     hostname: db1
-    volumes: ["db1:/var/lib/interrex", "db1-join:/run/interrex-join:ro"]
+    volumes: ["db1-data:/var/lib/interrex", "db1-join:/run/interrex-join:ro"]
 
   db2:
     <<: *member
     hostname: db2
-    volumes: ["db2:/var/lib/interrex", "db2-join:/run/interrex-join:ro"]
+    volumes: ["db2-data:/var/lib/interrex", "db2-join:/run/interrex-join:ro"]
 
   db3:
     <<: *member
     hostname: db3
-    volumes: ["db3:/var/lib/interrex", "db3-join:/run/interrex-join:ro"]
+    volumes: ["db3-data:/var/lib/interrex", "db3-join:/run/interrex-join:ro"]
 
   router:
     image: localhost/interrex/router
@@ -81,14 +81,15 @@ services:
     ports:
       - "127.0.0.1:${REX_PORT:-6432}:6432"
       - "127.0.0.1:${REX_READ_ONLY_PORT:-6433}:6433"
-    volumes: ["router:/var/lib/interrex", "router-join:/run/interrex-join:ro"]
+    volumes: ["router-data:/var/lib/interrex", "router-join:/run/interrex-join:ro"]
 
+# No name may begin another: podman would take one for the other, and `down -v` would leave it.
 volumes:
   coordinator:
-  db1:
-  db2:
-  db3:
-  router:
+  db1-data:
+  db2-data:
+  db3-data:
+  router-data:
   db1-join:
   db2-join:
   db3-join:

@@ -32,7 +32,7 @@ export function binlogImage(engine: "mariadb" | "mysql", program: string, { host
     marks: { data: "ibdata1", running: "ibtmp1" },
     initialising: { args: [basename(program), `--datadir=${volume.data}`, "--skip-networking"], env: {} },
     // The agent's own starts name that file, and MariaDB names its logs after it.
-    startArgs: [`--datadir=${volume.data}`, `--pid-file=${pidFile}`],
+    startArgs: () => [`--datadir=${volume.data}`, `--pid-file=${pidFile}`],
     ownSettings: options.map(([name]) => variableOf(name)),
     keys: {},
     mustBeFit: () => {

@@ -15,7 +15,7 @@ export interface Image {
   /** What the base image's entry point is given, to make a database and start it for no other host. */
   initialising: { args: string[]; env: Record<string, string> };
   /** The arguments of a start before the bootstrap. */
-  startArgs: string[];
+  startArgs: () => string[];
   /** What a copy cannot take from the primary's configuration, because the container's command sets it. */
   ownSettings: string[];
   /** The keys of `[server]` that the command decides. */

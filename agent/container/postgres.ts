@@ -2,6 +2,7 @@
 import { appendFileSync, existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { Readable } from "node:stream";
+import { requiredSettings } from "../engine/postgres/files/control-file.ts";
 import { lockFileSocket } from "../engine/postgres/host/postmaster.ts";
 import { Deadline } from "../os/deadline.ts";
 import { readIfThere, writeDurably } from "../os/files.ts";
@@ -11,7 +12,7 @@ import { SetupError } from "../setup/changes.ts";
 import type { Image } from "./image.ts";
 import type { Volume } from "./volume.ts";
 
-const VERSION_MS = 30_000;
+const QUESTION_MS = 30_000;
 /** It may begin with crash recovery. */
 const SINGLE_USER_MS = 3_600_000;
 /** With POSTGRES_USER the image makes no such role. Without a password it cannot log in from elsewhere. */
@@ -30,7 +31,7 @@ export function postgresImage(program: string, { data, configuration }: Volume, 
     socketDirectory: "/var/run/postgresql",
     marks: { data: "PG_VERSION", running: "postmaster.pid" },
     initialising: { args: ["postgres", ...args, "-c", "listen_addresses="], env: { PGDATA: data } },
-    startArgs,
+    startArgs: () => [...startArgs, ...raisedLimits(program, data, startArgs)],
     ownSettings: [],
     keys: { port },
     mustBeFit: (directory) => mustBeSameVersion(program, directory),
@@ -75,10 +76,19 @@ export function settingsIn(command: readonly string[]): Map<string, string> {
   return new Map(found);
 }
 
+/** A standby does not start with lower limits than its primary has, which may have kept those of an earlier command. */
+function raisedLimits(program: string, data: string, startArgs: string[]): string[] {
+  if (!existsSync(join(data, "standby.signal"))) return [];
+  return Object.entries(requiredSettings(data) ?? {}).flatMap(([name, value]) => {
+    const own = runSync({ file: program, args: ["-C", name, ...startArgs] }, { timeoutMs: QUESTION_MS }).stdout;
+    return Number.parseInt(own) < value ? ["-c", `${name}=${value}`] : [];
+  });
+}
+
 function mustBeSameVersion(program: string, data: string | null): void {
   const made = data === null ? undefined : readIfThere(join(data, "PG_VERSION"))?.trim();
   if (made === undefined) return;
-  const own = /\) (\d+)/.exec(runSync({ file: program, args: ["--version"] }, { timeoutMs: VERSION_MS }).stdout)?.[1];
+  const own = /\) (\d+)/.exec(runSync({ file: program, args: ["--version"] }, { timeoutMs: QUESTION_MS }).stdout)?.[1];
   if (own === undefined || own === made) return;
   throw new SetupError([
     `${data} is of PostgreSQL ${made}, and this image has ${own}. Nothing was changed.`,

@@ -66,7 +66,7 @@ export class ContainerServer {
     const { program, startArgs, beforeStart } = this.image;
     beforeStart();
     const log = openSync(this.#log, "a", 0o600);
-    const command = commandAs(null, { path: program, args: startArgs, usual: {}, given: {}, own: {} });
+    const command = commandAs(null, { path: program, args: startArgs(), usual: {}, given: {}, own: {} });
     const child = startProcess(command, { cwd: this.#data, stdio: ["ignore", log, log], rank: "server" });
     closeSync(log);
     await this.#untilUp(child, this.software.title, START_OR_STOP_MS);

@@ -170,8 +170,6 @@ describe.each(["postgres", "mariadb"] as const)("compose.yaml with %s", (engine)
     expect(await events()).not.toContain("coordinator-taking-over");
   });
 
-  if (engine !== "postgres") return;
-
   test("`restart` brings all back", async () => {
     await project.type("podman-compose restart -t 60");
     await expectWhole("restart", MEMBERS);
@@ -180,11 +178,22 @@ describe.each(["postgres", "mariadb"] as const)("compose.yaml with %s", (engine)
   test("a member that has lost its volume gets a new join line, and a copy", async () => {
     const [down = "", up = ""] = commandsBelow("Upgrade");
     await project.type(down);
-    await podman.type("podman volume rm interrex_db3");
+    await podman.type("podman volume rm interrex_db3-data");
     await project.type(up);
     await untilAnswers(project, `podman logs ${containerOf("db3")} 2>&1`, /member replace db3/);
     for (const line of commandsBelow("When a volume is lost")) await project.type(line);
     await expectWhole("lost volume", ["db3"]);
+  });
+
+  test("a coordinator that has lost its volume is restored from its backup", async () => {
+    for (const line of commandsBelow("Back the coordinator up")) await project.type(line);
+    await expectWhole("restored coordinator");
+  });
+
+  test("`down -v` deletes every volume", async () => {
+    writer.stop();
+    await project.type("podman-compose down -t 0 -v");
+    expect(await podman.type("podman volume ls --quiet")).not.toContain("interrex_");
   });
 });
 

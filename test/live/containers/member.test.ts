@@ -90,7 +90,9 @@ test("a volume of the base image is taken over once its container has stopped", 
   expect(await sql("old", "TABLE old")).toBe("7");
 
   await type("podman stop -t 60 old");
-  for (const name of ["db1", "db2"]) await run(name, "second", { command: "-c max_connections=120" });
+  await run("db1", "second", { command: "-c max_connections=120" });
+  // A standby needs its primary's limit, whatever its own command says.
+  await run("db2", "second", { command: "-c max_connections=110" });
   for (const name of ["db1", "db2"]) await untilHealthy(name);
   expect(await sql("db2", "SELECT id, current_setting('max_connections') FROM old")).toBe("7|120");
   expect(await type("podman exec db2 rex agent --check")).not.toContain("FAIL");
