@@ -192,7 +192,8 @@ describe.each(["postgres", "mariadb"] as const)("compose.yaml with %s", (engine)
 
   test("`down -v` deletes every volume", async () => {
     writer.stop();
-    await project.type("podman-compose down -t 0 -v");
+    // The container `create` went with the coordinator's volume, so its stop fails.
+    await project.type("podman-compose down -t 0 -v", { mayFail: true });
     expect(await podman.type("podman volume ls --quiet")).not.toContain("interrex_");
   });
 });
