@@ -254,6 +254,7 @@ describe("what operators send", () => {
       routers: [],
       durability: "async",
       restored: false,
+      watch: false,
       autoRejoin: false,
       settings: {},
     });
