@@ -61,13 +61,19 @@ function notFound(status: Row): Refusal {
   return new Refusal("relay-log-not-found", `the server does not find what it has received, in ${name}.*: ${remedy}`);
 }
 
+/**
+ * A replica that crashes while it streams by GTIDs may know no file of its upstream. Its parallel threads then crash the
+ * server at their first commit. The name is only compared and shown, until the replica follows again.
+ */
+const SOME_SOURCE_FILE = "master_log_file='unknown.000001'";
+
 /** Applies a relay log from the event that begins at `position`. */
 async function applyFrom(
   control: Control,
   { file, position }: RelayPlace,
   { keepsDelay }: { keepsDelay: boolean },
 ): Promise<void> {
-  const place = `relay_log_file=${quoted(basename(file))}, relay_log_pos=${position}`;
+  const place = `relay_log_file=${quoted(basename(file))}, relay_log_pos=${position}, ${SOME_SOURCE_FILE}`;
   await ask(control, `CHANGE MASTER TO master_use_gtid=no, ${place}${keepsDelay ? "" : ", master_delay=0"}`);
   await startApplying(control, "START SLAVE SQL_THREAD");
 }

@@ -228,6 +228,18 @@ test("transactions that span files of the relay log outlive a restart of the rep
   await follow(1);
 });
 
+test("a replica that is killed while it streams applies the rest of its relay log at its start", async () => {
+  await follow(1);
+  await sql(1, "STOP SLAVE SQL_THREAD");
+  await write(0, 3);
+  await untilReceived(1);
+  expect(await engineOf(1).fence(KILL)).toEqual({ ok: true });
+  expect(await engineOf(1).start(STEP_MS)).toEqual({ ok: true });
+  expect(await countOn(1)).toBe(3);
+  await sql(0, `DELETE FROM ${CLIENT}.kept`);
+  await follow(1);
+});
+
 /** As sessions do that are older than `SET GLOBAL binlog_format`. */
 async function changeNothing(index: number): Promise<void> {
   await sql(index, `SET STATEMENT binlog_format = MIXED FOR UPDATE ${CLIENT}.kept SET said = '' WHERE id < 0`);
