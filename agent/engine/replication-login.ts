@@ -22,6 +22,8 @@ export interface ReplicationLogin {
   look: (password: string) => Promise<{ isWritable: boolean; hasPassword: boolean | null } | null>;
   /** Changes it on this host's server, unless that is read-only. Replication brings it to the others. */
   change: (password: string) => Promise<void>;
+  /** Sets it on this replica alone, if that lacks it although it has applied all that `primary` has logged. Returns whether it did. */
+  repair?: (primary: Endpoint, password: string) => Promise<boolean>;
   /** Gives it to the accounts that this server has derived from the login. */
   passOn: () => Promise<void>;
   /** Also those of the derived accounts. */

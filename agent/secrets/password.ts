@@ -85,7 +85,10 @@ export class PasswordChange {
     if (server === null) return null;
     if (!server.hasPassword) {
       this.#isPassedOn = false;
-      return "its server has not replayed the new password yet. If it does not replicate, type `rex recover`";
+      const primary = this.#options.primary();
+      if (!primary || !(await login.repair?.(primary, wanted)))
+        return "its server has not replayed the new password yet. If it does not replicate, type `rex recover`";
+      log.info("the password of the replicas' login was set again: the server had lost its change");
     }
     if (!this.#isPassedOn) await login.passOn();
     this.#isPassedOn = true;

@@ -160,3 +160,38 @@ test.for([POSTGRES, MARIADB, MYSQL])(
     expect(await cluster.status()).toMatchObject({ primary });
   },
 );
+
+// Spec: TOKEN-7
+test(
+  "MariaDB: a replica that has logged the new password and lost it sets it again",
+  { timeout: 200_000 },
+  async () => {
+    const stage = await Stage.open(() => {}, MARIADB);
+    onTestFinished(async () => void (await stage.end()));
+    const cluster = await stage.cluster();
+    await cluster.untilOnline();
+    await typed(cluster, "set policy maintenance");
+    await useSetupsLogin(cluster);
+    await cluster.untilOnline();
+    const former = await keysOf(cluster, "db1");
+    await typed(cluster, "rotate replication");
+    const { password } = await keysOf(cluster, "db1");
+    const { port, socketDirectory } = memberOf(cluster, "db2");
+    const db2 = await createConnection({ socketPath: join(socketDirectory, "mysqld.sock"), user: "agent" });
+    onTestFinished(() => db2.destroy());
+    const logged = async () => (await db2.query("SELECT @@global.gtid_binlog_state"))[0];
+    const before = await logged();
+
+    // What a crash between the binary log and the grant tables leaves.
+    await db2.query(`SET STATEMENT sql_log_bin = 0 FOR ALTER USER interrex@'%' IDENTIFIED BY '${former.password}'`);
+    await cluster.host("db2").upgradeAgent();
+    await until("db2 accepts the new password", LOOK, () =>
+      logIn("mariadb", { port, user: "interrex", password }).then(
+        () => ({ found: true }),
+        (error) => ({ missing: String(error) }),
+      ),
+    );
+    await expect(logIn("mariadb", { port, user: "interrex", password: former.password })).rejects.toThrow(/password/);
+    expect(await logged()).toEqual(before);
+  },
+);

@@ -1,12 +1,20 @@
 /** The password of the account with which replicas stream, in this host's password file and in its server. */
 import { createHash } from "node:crypto";
+import type { Endpoint } from "#shared/domain/messages.ts";
 import { readIfThere } from "../../../os/files.ts";
 import { serverProcesses } from "../../../os/processes.ts";
 import { blockIn, putBlock } from "../../../setup/blocks.ts";
 import type { Engine } from "../../engine.ts";
 import { LOGIN } from "../../configuration.ts";
 import { LOGIN_BLOCK, type ReplicationLogin } from "../../replication-login.ts";
-import { type ConnectionTarget, isEnabled, quoted, textOf, withConnection } from "../connection/connection.ts";
+import {
+  type ConnectionTarget,
+  isEnabled,
+  quoted,
+  type Row,
+  textOf,
+  withConnection,
+} from "../connection/connection.ts";
 import { optionsOf, passwordOf } from "../connection/option-file.ts";
 import { tlsIn } from "../connection/tls.ts";
 import type { BinlogOptions } from "../options.ts";
@@ -16,6 +24,8 @@ import { tryLogins } from "./login.ts";
 import { localTarget } from "../connection/targets.ts";
 
 const TIMEOUT_MS = 5_000;
+/** How long a replica may take to reach what its primary has logged. */
+const CATCH_UP_S = 1;
 
 /** A replica takes a password of 32 characters at most, and `validate_password` wants all kinds of them. */
 const ALL_KINDS = "Aa1_";
@@ -47,7 +57,27 @@ export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boo
     );
     return trial === "unknown" ? null : trial === "accepted";
   };
+  const hasHash = (found: readonly Row[], given: string) =>
+    found.every(({ hash }) => textOf(hash) === nativeHash(given));
+  const alteration = (found: readonly Row[], given: string) => {
+    const identified = isMysql ? `BY ${quoted(asUsed(given))}` : `BY PASSWORD '${nativeHash(given)}'`;
+    return `ALTER USER ${found.map(({ host }) => `${LOGIN}@${quoted(textOf(host))} IDENTIFIED ${identified}`).join(", ")}`;
+  };
+  const remoteTls = () => tlsIn(optionsOf(passwordFile, LOGIN));
+  // MariaDB logs a change of accounts before its tables are durable, and does not repeat it after a crash.
+  const repair = async (primary: Endpoint, given: string) => {
+    const { logged } = await withConnection(
+      { at: primary, tls: remoteTls, user: LOGIN, password: () => given, takesKey: false },
+      (connection) => connection.askOne("SELECT @@global.gtid_binlog_pos AS logged", TIMEOUT_MS),
+    );
+    const [row] = await ask(`SELECT MASTER_GTID_WAIT(${quoted(textOf(logged))}, ${CATCH_UP_S}) = 0 AS has_all`);
+    const found = await accounts();
+    if (!isEnabled(row?.["has_all"]) || hasHash(found, given)) return false;
+    await ask(`SET STATEMENT sql_log_bin = 0 FOR ${alteration(found, given)}`);
+    return true;
+  };
   return {
+    ...(!isMysql && { repair }),
     isFromSetup: () => passwordFile !== null && blockIn(readIfThere(passwordFile) ?? "", LOGIN_BLOCK).length > 0,
     isStored: (given) => passwordOf(passwordFile, LOGIN) === asUsed(given),
     store: async (given) => {
@@ -60,26 +90,23 @@ export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boo
       if (passwordOf(passwordFile, LOGIN) !== asUsed(given))
         throw new Error(`${passwordFile} has another line for [${LOGIN}] below setup's: remove that`);
     },
-    isAcceptedAt: (server, given) =>
-      isAccepted({ at: server, tls: () => tlsIn(optionsOf(passwordFile, LOGIN)) }, given),
+    isAcceptedAt: (server, given) => isAccepted({ at: server, tls: remoteTls }, given),
     look: async (given) => {
       if (serverProcesses(dataDirectory).length === 0) return null;
       const [[row], found] = [await ask("SELECT @@global.read_only AS value"), await accounts()];
       const isWritable = !isEnabled(row?.["value"]);
       if (found.length === 0 || user === LOGIN) return { isWritable, hasPassword: null };
-      if (!isMysql) return { isWritable, hasPassword: found.every(({ hash }) => textOf(hash) === nativeHash(given)) };
+      if (!isMysql) return { isWritable, hasPassword: hasHash(found, given) };
       const hasPassword = await isAccepted({ at: own.at }, given);
       if (hasPassword === null) throw new Error(`the server does not let ${LOGIN} try its password`);
       return { isWritable, hasPassword };
     },
     change: async (given) => {
-      const identified = isMysql ? `BY ${quoted(asUsed(given))}` : `BY PASSWORD '${nativeHash(given)}'`;
-      const changes = (await accounts()).map(({ host }) => `${LOGIN}@${quoted(textOf(host))} IDENTIFIED ${identified}`);
+      const sql = alteration(await accounts(), given);
       await withConnection(own, async (connection) => {
         const { value } = await connection.askOne("SELECT @@global.read_only AS value", TIMEOUT_MS);
         // A server that was restarted meanwhile is a replica, and must log nothing.
-        if (!isEnabled(value) && connection.id !== null)
-          await connection.ask(`ALTER USER ${changes.join(", ")}`, TIMEOUT_MS);
+        if (!isEnabled(value) && connection.id !== null) await connection.ask(sql, TIMEOUT_MS);
       });
     },
     passOn: async () => {
