@@ -224,6 +224,14 @@ describe("of a member", () => {
     expect(first(cluster).remedy).toBe("Type `datasource db3 recover` to have it back.");
   });
 
+  test("its stopped server is not said to be restarted while it is shunned", () => {
+    const cluster = healthy();
+    ask(cluster, { kind: "datasource-shun", member: "db3" });
+    killServer(cluster, "db3");
+    live(cluster, 2_000);
+    expect(problemsOf(cluster.state)).toMatchObject([{ code: "manually-shunned", facts: { server: "stopped" } }]);
+  });
+
   test("it is told why its last recovery failed, until something else has happened to it", () => {
     const cluster = healthy();
     setReason(cluster, "db3", "failed", { kind: "diverged" });

@@ -1,5 +1,6 @@
 /** Detects why a member is not ONLINE, why its recovery has failed, and which agents are refused. */
 import { copyLeftMs, copyText } from "../../../domain/copy-progress.ts";
+import { isSetByOperator } from "../../../domain/datasource.ts";
 import { ENGINES } from "../../../domain/engines.ts";
 import type { Loss } from "../../../domain/loss.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -84,10 +85,11 @@ export function isRebuildDue(state: ClusterState, name: MemberName): boolean {
   return record !== undefined && memberFacts(state, record).autoRebuild === "due";
 }
 
-function serverOf({ durable, live }: ClusterState, { name, role }: MemberRecord): MemberFacts["server"] {
+function serverOf({ durable, live }: ClusterState, { name, role, state, reason }: MemberRecord): MemberFacts["server"] {
   if (live.hosts[name]?.poll.server?.report.state === "running") return "running";
   if ((live.restarts[name]?.attempts ?? 0) >= STARTS_IN_VAIN) return "failing";
-  return durable.policy === "automatic" && role === "replica" ? "restarting" : "stopped";
+  const isLeftAlone = state === "shunned" || isSetByOperator(reason);
+  return durable.policy === "automatic" && role === "replica" && !isLeftAlone ? "restarting" : "stopped";
 }
 
 function copyProblem(state: ClusterState, member: MemberName): Problem | null {
