@@ -3,11 +3,10 @@ import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from "node:fs"
 import { join } from "node:path";
 import { undoExchange } from "../engine/exchange.ts";
 import { Deadline } from "../os/deadline.ts";
-import { syncDirectory, writeDurably } from "../os/files.ts";
+import { namesIn, syncDirectory, writeDurably } from "../os/files.ts";
 import { until } from "../os/wait.ts";
 import { SetupError } from "../setup/changes.ts";
 import type { Host } from "../setup/host.ts";
-import { namesIn } from "../setup/unit-files.ts";
 import { lockState } from "../state/lock.ts";
 
 /** A container that was just killed may not have ended yet. */
@@ -62,6 +61,7 @@ export class Volume {
       mkdirSync(each, { recursive: true, mode: 0o700 });
   }
 
+  /** Throws if the data directory cannot be read. */
   get hasData(): boolean {
     return !existsSync(this.#unfinished) && namesIn(this.data).length > 0;
   }

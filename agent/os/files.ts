@@ -11,6 +11,7 @@ import {
   writeSync,
   fchmodSync,
   fchownSync,
+  readdirSync,
   readFileSync,
 } from "node:fs";
 import { lstat, readdir } from "node:fs/promises";
@@ -97,6 +98,25 @@ export function readIfThere(path: string): string | null {
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
     throw error;
+  }
+}
+
+/** The names in a directory; none when it does not exist. Throws when it cannot be read. */
+export function namesIn(directory: string): string[] {
+  try {
+    return readdirSync(directory);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === "ENOENT") return [];
+    throw error;
+  }
+}
+
+/** For a search: a directory that cannot be read has no names. That does not prove it empty. */
+export function namesSeenIn(directory: string): string[] {
+  try {
+    return readdirSync(directory);
+  } catch {
+    return [];
   }
 }
 

@@ -1,6 +1,7 @@
 /** Finds the other managers of a server on this host. Two managers of one server undo each other's decisions. */
 import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { isAbsolute, join } from "node:path";
+import { namesIn } from "./files.ts";
 import { titleOf, unitOf } from "./processes.ts";
 
 export interface Manager {
@@ -179,8 +180,4 @@ function textIn(path: string): string | null {
   } catch {
     return null;
   }
-}
-
-function namesIn(directory: string): string[] {
-  return existsSync(directory) ? readdirSync(directory) : [];
 }

@@ -1,11 +1,12 @@
 /** Reads the service units of this host, as packages and administrators have written them. */
-import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
+import { existsSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { basename, join } from "node:path";
+import { namesSeenIn } from "../os/files.ts";
 import { on, type Host } from "./host.ts";
 
 /** The names of all units. */
 export function unitNames(host: Host): string[] {
-  return [...new Set(directories(host).flatMap(namesIn))];
+  return [...new Set(directories(host).flatMap(namesSeenIn))];
 }
 
 /** A unit as systemd reads it: the administrator's file before the package's, then its drop-ins; empty without a file. */
@@ -14,7 +15,7 @@ export function unitText(host: Host, unit: string): string {
   const added = join(host.units, `${unit}.d`);
   const files = [
     ...(file ? [file] : []),
-    ...namesIn(added)
+    ...namesSeenIn(added)
       .toSorted()
       .map((name) => join(added, name)),
   ];
@@ -41,16 +42,7 @@ export function isOwnUnit(unit: string): boolean {
   return unit.startsWith("interrex-");
 }
 
-/** The names in a directory; none if there is no such directory. */
-export function namesIn(directory: string): string[] {
-  try {
-    return readdirSync(directory);
-  } catch {
-    return [];
-  }
-}
-
 /** Whether a directory exists, and nothing is in it. */
 export function isEmptyDirectory(host: Host, path: string): boolean {
-  return existsSync(on(host, path)) && namesIn(on(host, path)).length === 0;
+  return existsSync(on(host, path)) && namesSeenIn(on(host, path)).length === 0;
 }

@@ -44,6 +44,12 @@ describe("a member that has not joined", () => {
     expect(() => sourceOfData(volumeWith(), IMAGE, viewOf("db1", ["db2"]))).toThrow("db2 has a database");
   });
 
+  test("does not take a data directory that it cannot read for an empty one", () => {
+    const volume = volumeWith({ "server-data": "no directory" });
+    expect(() => volume.begin()).toThrow("ENOTDIR");
+    expect(readFileSync(volume.data, "utf8")).toBe("no directory");
+  });
+
   test("is refused under a name that has reported, also as the primary", () => {
     expect(() => mustBeNew(viewOf("db1", ["db1"]), "line")).toThrow(/has lost its volume[^]*rex member replace db1/);
     expect(() => mustBeNew(viewOf("db2", ["db1"]), "line")).not.toThrow();

@@ -3,8 +3,9 @@
  * cluster, `/etc/postgresql/VERSION/NAME`, with the configuration and the server's environment. Other packages leave
  * the configuration in the data directory.
  */
-import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
+import { existsSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
+import { namesSeenIn } from "../../../os/files.ts";
 import { settingIn, settingsFiles } from "./setting-files.ts";
 
 /** Debian's directory of clusters, and the one with the defaults for clusters that have no file of their own. */
@@ -21,8 +22,8 @@ export interface PackagedCluster {
 
 /** The packaged cluster whose data is in `dataDirectory`; null when there is none. Only reads files. */
 export function packagedCluster(dataDirectory: string, places = DEBIAN): PackagedCluster | null {
-  for (const version of namesIn(places.clusters)) {
-    for (const name of namesIn(join(places.clusters, version))) {
+  for (const version of namesSeenIn(places.clusters)) {
+    for (const name of namesSeenIn(join(places.clusters, version))) {
       const directory = join(places.clusters, version, name);
       const configFile = join(directory, "postgresql.conf");
       const data = settingIn(settingsFiles(configFile), "data_directory");
@@ -45,14 +46,6 @@ export function readEnvironment(path: string): Record<string, string> {
     variables[match[1]] = match[2]?.replaceAll("''", "'").replaceAll(/\\(.)/g, "$1") ?? match[3] ?? "";
   }
   return variables;
-}
-
-function namesIn(directory: string): string[] {
-  try {
-    return readdirSync(directory);
-  } catch {
-    return [];
-  }
 }
 
 /** Whether two paths lead to one directory. */

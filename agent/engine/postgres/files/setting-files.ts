@@ -1,8 +1,9 @@
 /**
  * The files of a server's configuration, in the server's order: an included file takes the place of its include line.
  */
-import { readdirSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
+import { namesSeenIn } from "../../../os/files.ts";
 import { parseSettings, type Setting } from "./configuration.ts";
 
 /** The server follows includes no deeper than this. */
@@ -46,20 +47,12 @@ function includedBy({ name, value }: Setting, base: string): string[] | null {
     case "include_if_exists":
       return [path];
     case "include_dir":
-      return namesIn(path)
+      return namesSeenIn(path)
         .filter((each) => each.endsWith(".conf") && !each.startsWith("."))
         .toSorted()
         .map((each) => join(path, each));
     default:
       return null;
-  }
-}
-
-function namesIn(directory: string): string[] {
-  try {
-    return readdirSync(directory);
-  } catch {
-    return [];
   }
 }
 

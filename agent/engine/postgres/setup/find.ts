@@ -1,9 +1,10 @@
 /** Finds the PostgreSQL servers that this host's packages and units know. */
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
+import { namesSeenIn } from "../../../os/files.ts";
 import { on, type Host } from "../../../setup/host.ts";
 import type { LocalServer } from "../../../setup/server.ts";
-import { isEmptyDirectory, namesIn, unitNames, unitText } from "../../../setup/unit-files.ts";
+import { isEmptyDirectory, unitNames, unitText } from "../../../setup/unit-files.ts";
 import { SetupError, type Change } from "../../../setup/changes.ts";
 
 export async function packagedServers(host: Host): Promise<LocalServer[]> {
@@ -102,8 +103,8 @@ export function createCluster(host: Host): Change | null {
 /** The version that a new server will have: the only one that is installed; empty where there are several. */
 function onlyVersion(host: Host): string {
   const installed = [
-    ...namesIn(on(host, "/usr/lib/postgresql")),
-    ...namesIn(on(host, "/usr")).flatMap((name) => /^pgsql-(\d+)$/.exec(name)?.[1] ?? []),
+    ...namesSeenIn(on(host, "/usr/lib/postgresql")),
+    ...namesSeenIn(on(host, "/usr")).flatMap((name) => /^pgsql-(\d+)$/.exec(name)?.[1] ?? []),
   ];
   const [only = "", ...more] = new Set(installed);
   return more.length === 0 ? only : "";
