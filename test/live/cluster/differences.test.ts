@@ -60,6 +60,8 @@ test("PostgreSQL: no switch turns the application away, until its rule is in for
   const RULE = "host postgres app 127.0.0.1/32 trust";
   for (const name of ["db1", "db2"]) putFirst(name, "host all app all reject");
   putFirst("db1", RULE);
+  // Setup's rule is no difference, with whichever role a member streams.
+  putFirst("db2", "host postgres interrex 192.0.2.0/24 scram-sha-256");
   await run("db2", "ALTER SYSTEM SET statement_timeout = '60000'", RELOAD);
   await run(
     "db1",

@@ -5,6 +5,7 @@ import { isCommonSetting } from "#shared/domain/host-settings.ts";
 import type { LoginRule } from "#shared/domain/login-rules.ts";
 import { parseDuration } from "#shared/domain/values.ts";
 import { Deadline } from "../../../os/deadline.ts";
+import { LOGIN } from "../../configuration.ts";
 import type { Reading } from "../../reading.ts";
 import { type ConnectionTarget, isServerRefusal, type Row, ServerConnection } from "../connection/connection.ts";
 import { sessionStatements, withoutTimeouts } from "../connection/session-settings.ts";
@@ -137,13 +138,16 @@ function prefixOf(netmask: string): string {
   return bits.includes("01") ? netmask : String(bits.replaceAll("0", "").length);
 }
 
-/** Setup writes the rules for the agents' own logins as each host needs them, and the host's check tries these logins. */
+/**
+ * Setup writes the rules for the agents' own logins as each host needs them, and the host's check tries these logins. A replica that
+ * streams with its operator's role has the rules for setup's login too.
+ */
 function withoutOwn(rule: LoginRule, { user, replicationUser }: PostgresOptions): LoginRule[] {
   const isLocal = rule.type === "local";
   if (isLocal && rule.method === "reject") return [];
   const isStream = rule.databases.join() === "replication";
   const isOwn = (name: string) =>
-    (isLocal && name === user) || (name === replicationUser && (isStream || replicationUser !== user));
+    (isLocal && name === user) || ((name === replicationUser || name === LOGIN) && (isStream || name !== user));
   const users = rule.users.filter((name) => !isOwn(name));
   return users.length === 0 ? [] : [{ ...rule, users }];
 }
