@@ -37,7 +37,7 @@ onHosts("PostgreSQL servers that serve already", "postgres", (get) => {
   });
 });
 
-for (const [engine, { page, packages, tune, session, expected, lacking, remedy }] of Object.entries(TUNED))
+for (const [engine, { page, packages, tune, persist, session, expected, lacking, remedy }] of Object.entries(TUNED))
   onHosts(`a tuned primary of ${engine}`, engine as Engine, (get) => {
     // Spec: PEER-6
     test("gives the hosts that join its configuration, and its application notices nothing of a switch", async () => {
@@ -58,6 +58,7 @@ for (const [engine, { page, packages, tune, session, expected, lacking, remedy }
       }
       expect(await db2.type(setup, company.joinLineOf("db2"))).toContain("max_connections = 200");
       expect(await company.follow(page, "2.")).not.toContain("Left to you");
+      await db1.type(persist);
       await company.settled();
       const before = await app1.type(session("10.77.0.11", "direct"));
       expect(before).toMatch(expected);

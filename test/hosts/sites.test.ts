@@ -10,6 +10,8 @@ const PAGE = "operate/disaster-recovery.md";
 const powerOff = (...hosts: Machine[]) => Promise.all(hosts.map((host) => host.powerOff()));
 
 async function loseEast(company: Company): Promise<void> {
+  // A member that has just returned is elected only when the primary has heard of it.
+  await company.shows(company.at.mon1, "rex why --json | cat", /^(?![^]*not-in-electorate)[^]*db4/);
   await powerOff(company.at.db1, company.at.db2);
   await company.shows(company.at.mon1, "rex ls", /failover to site west/);
 }

@@ -5,6 +5,8 @@ interface Tuned {
   packages: string;
   /** Typed on db1. */
   tune: string;
+  /** Typed there when the others have joined: what db1 would lose at its next start. */
+  persist: string;
   /** Prints what the application's session is like, at this address. */
   session: (address: string, port: "direct" | "connector") => string;
   /** Part of that. */
@@ -58,6 +60,7 @@ export const TUNED: Record<"postgres" | "mariadb", Tuned> = {
     page: "install/postgresql.md",
     packages: "postgresql",
     tune: POSTGRES,
+    persist: "true",
     session: (address, port) =>
       `PGPASSWORD=secret psql -h ${address} -p ${port === "direct" ? 5432 : 6432} -U app app -Atc "SELECT 1::money, to_timestamp(0),
         ARRAY(SELECT current_setting(unnest('{transaction_isolation,wal_level,max_connections,shared_buffers,pg_stat_statements.max}'::text[])))"`,
@@ -69,6 +72,7 @@ export const TUNED: Record<"postgres" | "mariadb", Tuned> = {
     page: "install/mariadb.md",
     packages: "mariadb-server mariadb-backup",
     tune: MARIADB,
+    persist: "echo 'sql_mode = ANSI_QUOTES,STRICT_ALL_TABLES' >> /etc/mysql/mariadb.conf.d/60-tuned.cnf",
     session: (address) =>
       `MYSQL_PWD=secret mariadb -h ${address} -P 3306 -u app APP -BNe "SELECT FROM_UNIXTIME(1), @@transaction_isolation, @@max_connections,
         @@innodb_page_size, @@sql_mode, @shop, @@sql_error_log_rotations"`,
