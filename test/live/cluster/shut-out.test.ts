@@ -84,7 +84,8 @@ test("a removed router leads nowhere", async () => {
   const refusal = await until("a refusal", LOOK, () =>
     writesOn().then(
       (member) => ({ missing: `it leads to ${member}` }),
-      (error: Error) => ({ found: error.message }),
+      // A session that began just before the removal is cut.
+      ({ message }: Error) => (/terminated|ECONNRESET/.test(message) ? { missing: message } : { found: message }),
     ),
   );
   expect(refusal).toContain("no primary");

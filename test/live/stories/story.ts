@@ -182,7 +182,7 @@ export class Story {
   }
 
   /** The events that were told since `after`. */
-  async eventsSince(after: number): Promise<{ kind: string; data: Record<string, unknown> }[]> {
+  async eventsSince(after: number): Promise<{ kind: string; wallMs: number; data: Record<string, unknown> }[]> {
     return (await this.cluster.client.events(DATASERVICE, after)).events;
   }
 

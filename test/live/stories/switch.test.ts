@@ -83,8 +83,7 @@ describe.each(ENGINES)("$title", (database) => {
       expect(status).toBe(0);
       await untilAcks(clients.ackCount + 200);
       await clients.stop();
-      const errors = errorsOpened([...clients.perWrite.errors, ...clients.kept.errors], { sinceMs });
-      expect(errors).toEqual([]);
+      expect(await errorsOfHeld(sinceMs)).toEqual([]);
       expect(cutsSince(clients.kept.errors, sinceMs)).toBe(1);
       const written = await clients.present();
       const acks = [...clients.perWrite.acks, ...clients.kept.acks];
@@ -106,11 +105,18 @@ describe.each(ENGINES)("$title", (database) => {
         await untilAcks(clients.ackCount + 200);
         const after = await story.cluster.status();
         expect(after).toMatchObject({ epoch: before.epoch, primary: "db1", policy: "automatic" });
-        expect(errorsOpened([...clients.perWrite.errors, ...clients.kept.errors], { sinceMs })).toEqual([]);
+        expect(await errorsOfHeld(sinceMs)).toEqual([]);
       } finally {
         thawAll(frozen);
       }
     });
+
+    /** A connection from before the hold is an open session, and is ended if its client pauses. */
+    async function errorsOfHeld(typedMs: number) {
+      const purge = (await story.eventsSince(0)).findLast(({ kind }) => kind === "sessions-purging");
+      const sinceMs = Math.max(typedMs, (purge?.wallMs ?? 0) - performance.timeOrigin);
+      return errorsOpened([...clients.perWrite.errors, ...clients.kept.errors], { sinceMs });
+    }
 
     function untilAcks(count: number): Promise<true> {
       return until("writes", { deadlineMs: ACKS_MS, everyMs: POLL_EVERY_MS }, () =>
