@@ -11,6 +11,7 @@ import { failureOf, summaryOf } from "../runner/summary.ts";
 
 describe("the suites", () => {
   const { short, gate, rest, all } = suites();
+  const queues = [short, gate, all].map(jobsOf);
 
   test("hold every test file once", () => {
     const files = [...all.live, ...all.others, ...filesOf(ELSEWHERE)];
@@ -33,8 +34,8 @@ describe("the suites", () => {
       const running = new Set<Job>();
       const moments: Job[][] = [];
       const ended: string[] = [];
-      for (const suite of [short, gate, all])
-        await runInLanes(jobsOf(suite), async (job) => {
+      for (const queue of queues)
+        await runInLanes(queue, async (job) => {
           const turns = (moments.push([...running.add(job)]) * stride) % 13;
           for (let turn = 0; turn <= turns; turn += 1) await new Promise(setImmediate);
           running.delete(job);
@@ -50,6 +51,7 @@ describe("the suites", () => {
       expect(atOnce(({ isComputing, isWaiting }) => !isComputing && !isWaiting)).toBe(2);
       expect(atOnce(({ isComputing }) => !isComputing)).toBe(3);
       expect(most(/./)).toBeGreaterThan(2);
+      expect(moments.filter((jobs) => count(jobs, /restarted-under-load/) > 0)).toEqual([[expect.anything()]]);
       expect(most(/live.(postgres.packaged|setup|stories.installed)/)).toBe(1);
       expect(most(/^test.(hosts|package)|live.*-disk/)).toBe(1);
     },

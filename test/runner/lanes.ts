@@ -10,6 +10,8 @@ export interface Limits {
   isComputing: boolean;
   /** It leaves the processors idle most of the time. */
   isWaiting: boolean;
+  /** Nothing runs beside it. */
+  isAlone?: boolean;
 }
 
 /** Whenever a job ends, starts all that fit, in the order of the queue. */
@@ -30,6 +32,7 @@ export async function runInLanes<Job extends Limits>(jobs: Job[], run: (job: Job
 }
 
 function fits(job: Limits, running: Limits[]): boolean {
+  if ([job, ...running].some(({ isAlone }) => isAlone === true)) return running.length === 0;
   const inLanes = running.filter(({ isComputing }) => !isComputing);
   if (job.isComputing) return inLanes.length === running.length || running.length < LANES;
   const lanes = [job, ...inLanes].some(({ isWaiting }) => isWaiting) ? LANES + 1 : LANES;

@@ -63,6 +63,9 @@ const WAITING = [
   "test/live/postgres/{archive-backlog,conditions,old-primary,slots,slow-consumer,slow-stop,standby-feedback}.test.ts",
 ];
 
+/** They make a load of their own, and must meet a deadline under just that. */
+const ALONE = ["test/live/cluster/restarted-under-load.test.ts"];
+
 /** Files with the same lock never run at the same time. */
 const LOCKS = {
   /** They keep both cores busy, or build the packages in dist/. */
@@ -105,6 +108,7 @@ export const PATTERNS = [
   ...LONG_OTHERS,
   ...COMPUTING,
   ...WAITING,
+  ...ALONE,
   ...Object.values(LOCKS).flat(),
 ];
 
@@ -184,7 +188,8 @@ export function jobsOf({ others, live }: Suite): Job[] {
     const locks = holders.filter(({ held }) => files.some((file) => held.includes(file))).map(({ lock }) => lock);
     const isLive = files.some((file) => live.includes(file));
     const areAll = (kind: string[]) => files.every((file) => kind.includes(file));
-    return { files, isLive, locks, isComputing: areAll(computing), isWaiting: areAll(waiting) };
+    const isAlone = areAll(ALONE);
+    return { files, isLive, locks, isComputing: areAll(computing), isWaiting: areAll(waiting), isAlone };
   };
   const left = new Set([...live, ...others]);
   const take = (files: string[]) => files.filter((file) => left.delete(file));
