@@ -57,21 +57,21 @@ const WAITING = [
   "test/live/guarantees/{postgres,mariadb}.test.ts",
   "test/hosts/{chaos,postgres,patroni,cloudflare}.test.ts",
   "test/live/cluster/{bad-input,cut-from-site,hanging-disk,harmless-disks,observed-durability,sites}.test.ts",
-  "test/live/{connector/frozen,connector/read-only-fallback,firewall/failover,firewall/rules,stories/states}.test.ts",
+  "test/live/{connector/frozen,connector/read-only-fallback,firewall/failover,stories/states}.test.ts",
   "test/worker/selfhost.test.ts",
   "test/live/interfaces/coordinator-check.test.ts",
   "test/live/postgres/{archive-backlog,conditions,old-primary,slots,slow-consumer,slow-stop,standby-feedback}.test.ts",
 ];
 
-/** They make a load of their own, and must meet a deadline under just that. */
-const ALONE = ["test/live/cluster/restarted-under-load.test.ts"];
+/** They must meet one of the agent's deadlines at the first attempt, under no load but their own. */
+const ALONE = ["test/live/{cluster/restarted-under-load,firewall/rules}.test.ts"];
 
 /** Files with the same lock never run at the same time. */
 const LOCKS = {
   /** They keep both cores busy, or build the packages in dist/. */
   cores: [
     "test/{hosts,package}/*.test.ts",
-    "test/live/{applications/*,containers/*,*/bulk-load,cluster/restarted-under-load,interfaces/status-page}.test.ts",
+    "test/live/{applications/*,containers/*,*/bulk-load,interfaces/status-page}.test.ts",
   ],
   /** Debian's clusters, accounts and directories. */
   debian: ["test/live/{setup/*,postgres/packaged*,stories/installed,mariadb/tls}.test.ts"],
@@ -188,7 +188,7 @@ export function jobsOf({ others, live }: Suite): Job[] {
     const locks = holders.filter(({ held }) => files.some((file) => held.includes(file))).map(({ lock }) => lock);
     const isLive = files.some((file) => live.includes(file));
     const areAll = (kind: string[]) => files.every((file) => kind.includes(file));
-    const isAlone = areAll(ALONE);
+    const isAlone = areAll(alone);
     return { files, isLive, locks, isComputing: areAll(computing), isWaiting: areAll(waiting), isAlone };
   };
   const left = new Set([...live, ...others]);
@@ -196,6 +196,7 @@ export function jobsOf({ others, live }: Suite): Job[] {
   const singly = (files: string[]) => take(files).map((file) => [file]);
   const computing = take(filesOf(COMPUTING));
   const waiting = WAITING.flatMap((pattern) => filesOf([pattern]));
+  const alone = take(filesOf(ALONE));
   const batches = [
     take(filesOf(SHORT_LIVE)),
     take(others.filter((file) => file.startsWith("test/worker/"))),
@@ -207,6 +208,7 @@ export function jobsOf({ others, live }: Suite): Job[] {
     ...inFewJobs(take(without([...left], waiting))),
     ...singly(waiting),
     ...dealt(computing, COMPUTING_JOBS),
+    ...alone.map((file) => [file]),
   ];
   return batches.filter(({ length }) => length > 0).map(jobOf);
 }

@@ -153,16 +153,19 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     };
     /** Only a process that was started for a script has output to return. */
     const untilItStays = () =>
-      until("an nft that stays", LOOK, async () =>
-        "value" in (await extend(60_000)) ? { missing: "one was started" } : { found: childrenCalled("nft -i")[0]! },
-      );
+      until("an nft that stays", LOOK, async () => {
+        const outcome = await extend(60_000);
+        if (!outcome.ok) throw new Error(outcome.detail);
+        return "value" in outcome ? { missing: "one was started" } : { found: childrenCalled("nft -i")[0]! };
+      });
 
     beforeEach(async () => {
       // The longest names make the longest line.
       table = firewallTable({ dataservice: "d".repeat(63), host: `pid${process.pid}`.padEnd(63, "h"), port });
       firewall = new LeaseFirewall({ table, port }, readClocks);
       session = new NftSession();
-      await firewall.set({ kind: "lease", lease: leaseOf(60_000) });
+      const made = await firewall.set({ kind: "lease", lease: leaseOf(60_000) });
+      if (!made.ok) throw new Error(made.detail);
     });
     afterEach(() => session.end());
 
