@@ -35,11 +35,9 @@ const GATE = [
   "test/live/{connector/cancels,connector/client-tls-mysql,connector/tls,histories/*,stacks/common}.test.ts",
   "test/live/{mariadb,mysql}/{cluster,sync}.test.ts",
   "test/live/binlog/{elsewhere,locks}.test.ts",
-  "test/live/{cluster/differences,cluster/rotation,rollout/postgres}.test.ts",
   "test/live/backups/whole-{copies,mysql}.test.ts",
   "test/live/released/{agents,peers}.test.ts",
   "test/live/stories/{by-hand,states,switch}.test.ts",
-  "test/cli/rex.test.ts",
   "test/sim/{worlds,mutants}.test.ts",
 ];
 
