@@ -45,6 +45,7 @@ export class ServerConnection {
   #connection: Connection | null = null;
   #id: number | null = null;
   #password = "";
+  #logins = 0;
   /** Ends each statement that waits for its answer. The driver may never end one whose connection it has destroyed. */
   readonly #waiting = new Set<(error: Error) => void>();
 
@@ -61,6 +62,11 @@ export class ServerConnection {
   /** The server's number for this session; null while there is none. */
   get id(): number | null {
     return this.#id;
+  }
+
+  /** How many sessions it has opened. */
+  get logins(): number {
+    return this.#logins;
   }
 
   /** The password that the server has accepted last. */
@@ -175,6 +181,7 @@ export class ServerConnection {
           }
           if (this.#opening === opening) this.#connection = connection;
           this.#password = tried;
+          this.#logins += 1;
           resolve(connection);
         };
         connection.connect((refusal) => {

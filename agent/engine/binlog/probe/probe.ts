@@ -88,8 +88,6 @@ export class Probe {
   look: Look | null = null;
   /** The state of replication at the last probe. */
   replica: Row | undefined;
-  /** Grows whenever the server may have been restarted. */
-  life = 0;
   /** Whether the server was seen to write no log any more: then its files do not say what it has. */
   #hasLogStopped = false;
   /** Since when a replica has not reached its upstream. */
@@ -113,14 +111,16 @@ export class Probe {
     this.#accepts = watchListener(options.target);
     this.#log = options.dialect.logReader(options.member, options.remote);
     this.#logStart = new LogStart(options.dialect.numberBefore);
-    this.#connection = new ServerConnection(options.target, () => {
-      this.life += 1;
-      options.onLost();
-    });
+    this.#connection = new ServerConnection(options.target, options.onLost);
   }
 
   get isConnected(): boolean {
     return this.#connection.isUp;
+  }
+
+  /** Grows whenever the server may have been restarted: no session outlives that, but a probe can miss the stop. */
+  get life(): number {
+    return this.#connection.logins;
   }
 
   get session(): number | null {
@@ -363,7 +363,6 @@ export class Probe {
 
   async #stopped(): Promise<Observation> {
     this.#commits.end();
-    this.life += 1;
     this.#applier.forget();
     this.acknowledgesAlone = false;
     const seen = this.#unseen({ state: "stopped" });
