@@ -3,7 +3,16 @@
  * Spec: BINLOG-1, BINLOG-2, BINLOG-3
  */
 import { execFileSync } from "node:child_process";
-import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
+import {
+  chmodSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { BackupDirectory } from "../../../agent/backup/directory.ts";
@@ -150,8 +159,10 @@ export function tellArchiveStory({ database, engine, server, reader, unusual }: 
     story.cluster.host(primary).killAgent();
     await story.cluster.host(primary).startAgent();
     await story.untilWhole();
-    truncateSync(files().findLast((path) => path.includes("/000002-")) ?? "", 100);
+    const torn = files().findLast((path) => path.includes("/000002-")) ?? "";
+    truncateSync(torn, 100);
     expect((await planned()).plan.gap).toContain("the archive lacks");
+    await untilSo("that the primary finds it", () => existsSync(`${torn}.damaged`));
     await story.rex(`datasource ${keeper} provision`);
     await story.rex("set policy automatic");
     await story.untilWhole();
