@@ -210,6 +210,11 @@ export class Connection {
     return this.isParked && this.#early.length === 0;
   }
 
+  /** The lower, the longer its session has been idle. */
+  get lastPass(): number {
+    return this.#kept?.lastPass ?? 0;
+  }
+
   /** Whether its session is to leave its server, and may still do so. */
   get isLeaving(): boolean {
     const phase = this.#phase;
@@ -478,7 +483,7 @@ export class Connection {
       mayForward: () => covers(destination),
       // In a switch the connector must see a session's last words itself.
       lending: carrier && { carrier, provedForMs: () => (isVacated(destination) ? 0 : coveredForMs(destination)) },
-      onPassed: this.#kept?.passesFor === null ? this.#leaveIfIdle : undefined,
+      onPassed: this.#kept?.passesFor === null ? this.#passed : undefined,
       parting: (why) => (this.#kept?.passesFor === null ? this.#kept.keeper.parting(why) : null),
       onServerLeft: (how) => this.#serverLeft(destination, { how, ageMs: now() - sinceMs }),
       onServerClosed: () => {
@@ -516,6 +521,11 @@ export class Connection {
     if (purpose === "login") this.#stopReadingEarly();
     this.#talk({ purpose, destination, kept, server: { link, first: answer }, dialledMs: sinceMs });
   }
+
+  readonly #passed = (): void => {
+    if (this.#kept) this.#kept.lastPass = this.#kept.moves.passes += 1;
+    this.#leaveIfIdle();
+  };
 
   /** Spec: KEEP-2 */
   readonly #leaveIfIdle = (): void => {

@@ -35,7 +35,7 @@ export interface FlowOptions {
   mayForward: () => boolean;
   /** Of no effect beside `edit`. */
   lending?: Lending | null;
-  /** All that was read has been forwarded. */
+  /** All that was read has been forwarded. Called once at the beginning, and then after each chunk. */
   onPassed?: (() => void) | undefined;
 }
 
@@ -51,6 +51,8 @@ export class Flow {
   #isStopped = false;
   #isFlushing = false;
   #hasForwarded = false;
+  /** Whether `onPassed` is due. A proof alone must not make an idle session look busy. */
+  #hasNews = true;
   #sourceEnded: boolean;
   #smallChunks = 0;
   #loan: Loan | null = null;
@@ -113,6 +115,8 @@ export class Flow {
     // An end carries no bytes and acknowledges nothing, so it needs no proof.
     if (this.#sourceEnded) this.#destination.end();
     else if (this.#source.isPaused()) this.#source.resume();
+    if (!this.#hasNews) return;
+    this.#hasNews = false;
     this.#onPassed?.();
   }
 
@@ -126,7 +130,7 @@ export class Flow {
   #forward(chunk: Buffer): boolean {
     if (!this.#mayForward()) return false;
     this.#waiting = null;
-    this.#hasForwarded = true;
+    this.#hasForwarded = this.#hasNews = true;
     this.#watcher?.(chunk);
     if (chunk.length > 0 && "encrypted" in this.#destination) {
       // TLS reports every write in a later turn. Asking for the report by an empty write would cost a system call.

@@ -215,7 +215,8 @@ export class Listener<State, AnyRoute extends Route> {
   /** Has the sessions on this member move as soon as they are idle, and sends no new ones there. Null ends that. Spec: KEEP-2 */
   vacate(member: MemberName | null): void {
     this.#vacated = member;
-    if (member !== null) for (const connection of this.#connections) connection.vacate();
+    const leaving = member === null ? [] : [...this.#connections].toSorted((a, b) => a.lastPass - b.lastPass);
+    for (const connection of leaving) connection.vacate();
     this.#queueHeld();
     this.#letIn(LET_IN_AT_A_TIME);
   }

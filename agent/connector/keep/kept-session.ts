@@ -25,6 +25,8 @@ export class KeptSession {
   from: Destination | null = null;
   /** Whether the way to one of its servers was encrypted. */
   wasEncrypted = false;
+  /** When its bytes passed last, by `moves.passes`. */
+  lastPass = 0;
   /** What the client is to be told when bytes pass again. */
   #owed: Buffer[] = [];
   #isCut = false;

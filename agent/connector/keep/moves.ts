@@ -48,6 +48,8 @@ export class Moves {
   readonly totals = new MoveCounts();
   /** Since the latest switch began. */
   latest = new MoveCounts();
+  /** Counts how often bytes of any session have passed. */
+  passes = 0;
   /** When a session last left its server. */
   latestSaveMs = -Infinity;
   readonly #changes: SpacedSignal;

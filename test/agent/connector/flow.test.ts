@@ -117,3 +117,23 @@ test("a proof that comes while a chunk waits for the kernel has no other read be
   expect(askedMeanwhile).toBe(1);
   expect(asked).toBe(2);
 });
+
+// Spec: KEEP-2
+test("a proof alone does not count as traffic, which would keep idle sessions from leaving first", async () => {
+  const stage = new Stage();
+  const { server, port } = await stage.server();
+  const sender = await stage.client(port);
+  const source = await server.next();
+  const destination = await stage.client(port);
+  const receiver = await server.next();
+  source.socket.removeAllListeners("data").pause();
+  let passes = 0;
+  const ends = { source: source.socket, destination: destination.socket, first: Buffer.alloc(0) };
+  const flow = new Flow({ ...ends, mayForward: () => true, onPassed: () => (passes += 1) });
+  for (let proof = 0; proof < 3; proof += 1) flow.advance();
+  const afterProofs = passes;
+  sender.say(Buffer.alloc(1));
+  await receiver.heard(1);
+  await stage.close();
+  expect([afterProofs, passes]).toEqual([1, 2]);
+});

@@ -49,10 +49,12 @@ interface Scope {
 export class VariableReader {
   readonly #scopes = new SharedAnswers<Scope>(SHARED_FOR_MS);
   readonly #lists = new SharedAnswers<SystemVariables>(SHARED_FOR_MS);
+  /** By the server's version and a variable's name. To try them all would be most of a busy client's pause. */
+  readonly #isGlobal = new Map<string, boolean>();
 
   async read(questions: Questions): Promise<SystemVariables> {
     const { member } = questions;
-    const { names, digestQuery } = await this.#scopes.get(member, () => askScope(questions));
+    const { names, digestQuery } = await this.#scopes.get(member, () => askScope(questions, this.#isGlobal));
     const [reply] = await questions.attempt([digestQuery]);
     const digest = reply?.rows[0]?.[0];
     // The account may lack the right to read one of them.
@@ -64,11 +66,18 @@ export class VariableReader {
 const SHOW = ["SHOW SESSION VARIABLES", "SHOW GLOBAL VARIABLES"];
 
 /** No list says on both engines which variables a session has of its own, so each is tried. */
-async function askScope(questions: Questions): Promise<Scope> {
+async function askScope(questions: Questions, isGlobal: Map<string, boolean>): Promise<Scope> {
   const [session, global] = (await questions.ask("SHOW VARIABLES", SHOW)).map((reply) => valuesIn(reply));
   const all = [...(session?.keys() ?? [])].filter((name) => !NOT_COPIED.test(name) && !(name in PLAIN));
-  const replies = await questions.tryToPrepare(all.map((name) => `DO @@session.${quoted(name)}`));
-  const names = all.filter((_, index) => replies[index]?.error?.code !== IS_GLOBAL);
+  const keyOf = (name: string): string => `${global?.get("version")} ${name}`;
+  const untried = all.filter((name) => !isGlobal.has(keyOf(name)));
+  const replies = await questions.tryToPrepare(untried.map((name) => `DO @@session.${quoted(name)}`));
+  for (const [index, name] of untried.entries()) {
+    const code = replies[index]?.error?.code;
+    // Another error may depend on the account.
+    if (code === undefined || code === IS_GLOBAL) isGlobal.set(keyOf(name), code === IS_GLOBAL);
+  }
+  const names = all.filter((name) => isGlobal.get(keyOf(name)) !== true);
   const values = [
     ...names.map((name) => `@@session.${quoted(name)}`),
     // The executed GTIDs and the like change all the time.
