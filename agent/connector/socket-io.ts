@@ -5,8 +5,8 @@
 import { Socket, type SocketConstructorOpts } from "node:net";
 import { writeSync } from "node:fs";
 
-/** Only the part that chunks have reached takes memory. */
-const BUFFER_BYTES = 65_536;
+/** A socket gets the larger one when a chunk has filled the first. V8 collects all garbage the more often, the more is allocated. */
+const BUFFER_BYTES = { first: 4_096, large: 65_536 };
 
 /** Allows half-open connections. Emits `closing` before it closes its descriptor. */
 export class KeptBufferSocket extends Socket {
@@ -17,13 +17,14 @@ export class KeptBufferSocket extends Socket {
   onChunk: (chunk: Buffer) => void = (chunk) => void this.emit("data", Buffer.from(chunk));
 
   constructor(options: SocketConstructorOpts = {}) {
-    const buffer = Buffer.allocUnsafeSlow(BUFFER_BYTES);
+    let buffer = Buffer.allocUnsafeSlow(BUFFER_BYTES.first);
     const reader = { read: (_length: number): void => {} };
     const callback = (length: number): boolean => {
       reader.read(length);
+      if (length === buffer.length && length < BUFFER_BYTES.large) buffer = Buffer.allocUnsafeSlow(BUFFER_BYTES.large);
       return true;
     };
-    super({ ...options, allowHalfOpen: true, onread: { buffer, callback } });
+    super({ ...options, allowHalfOpen: true, onread: { buffer: () => buffer, callback } });
     reader.read = (length) => this.onChunk(buffer.subarray(0, length));
   }
 
