@@ -12,6 +12,8 @@ import { listTransactions } from "./transactions.ts";
 import { repeat, until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 3;
+/** Once the sessions are gone, the stop needs the processor more. */
+const KEEP_EMPTY_EVERY_MS = 10;
 
 const CANCELLED: EngineOutcome = { ok: false, code: "called-off", detail: "a newer request came" };
 
@@ -26,6 +28,12 @@ interface Block {
   known: Set<number> | null;
   /** Until it is over, open transactions are not asked for again. */
   transactions: Deadline;
+  /** The sessions as they were when their transactions were asked for last. */
+  listed: readonly Session[];
+  /** The sessions that are ended as soon as they execute nothing. */
+  leaving: Set<number>;
+  /** Whether the drain outlasts the block, so that no transaction may be terminated. */
+  sparesAll: boolean;
 }
 
 export class SessionBlock {
@@ -54,7 +62,9 @@ export class SessionBlock {
     const isCancelled = () => this.#request !== request;
     const [drain, deadline] = [new Deadline(drainMs), new Deadline(deadlineMs)];
     await within(this.#loop, deadline.remainingMs, "the last look").catch(() => {});
-    const block: Block = { drain, deadline, isCancelled, ended: new Set(), known: null, transactions: new Deadline(0) };
+    const seen = { ended: new Set<number>(), known: null, listed: [], leaving: new Set<number>() };
+    const sparesAll = drainMs > deadlineMs;
+    const block: Block = { drain, deadline, isCancelled, transactions: new Deadline(0), sparesAll, ...seen };
     const emptying = this.#empty(block);
     this.#loop = emptying;
     const outcome = await emptying;
@@ -106,7 +116,7 @@ export class SessionBlock {
 
   async #keepEmpty(block: Block): Promise<void> {
     const asLongAs = () => !block.deadline.isOver && !block.isCancelled() && !this.#isServerGone();
-    await repeat({ everyMs: POLL_EVERY_MS, asLongAs }, () => this.#look(block).catch(() => {}));
+    await repeat({ everyMs: KEEP_EMPTY_EVERY_MS, asLongAs }, () => this.#look(block).catch(() => {}));
     if (!block.isCancelled()) this.#sessions.connection.discard();
   }
 
@@ -120,7 +130,12 @@ export class SessionBlock {
     const found = await clientSessions(this.#sessions, { ms, asksTransactions });
     const known = block.known ?? new Set(found.map(({ id }) => id));
     block.known = known;
-    const isDue = ({ id, isBusy }: Session) => !known.has(id) || (asksTransactions && !isBusy) || isDrained;
+    if (asksTransactions) {
+      block.leaving = leavingAmong(found, block.sparesAll ? [] : block.listed);
+      block.listed = found;
+    } else if (block.sparesAll) block.leaving.clear();
+    const isDue = ({ id, isExecuting }: Session) =>
+      !known.has(id) || (block.leaving.has(id) && !isExecuting) || isDrained;
     for (const { id } of found.filter(isDue)) {
       if (block.isCancelled()) break;
       await endSession(this.#sessions, id, block.deadline.remainingMs);
@@ -128,4 +143,16 @@ export class SessionBlock {
     }
     return found.filter(({ id }) => known.has(id)).length;
   }
+}
+
+/**
+ * A busy client is seldom idle just when transactions are asked for. So a session that has none then, or another than `before`, is ended
+ * after its next statement. What it has begun since is younger than the block, and rolled back.
+ * Spec: SWITCH-10
+ */
+export function leavingAmong(sessions: readonly Session[], before: readonly Session[]): Set<number> {
+  const open = new Map(before.map(({ id, transaction }) => [id, transaction]));
+  const hasEnded = ({ id, transaction }: Session): boolean =>
+    transaction === null || (transaction !== "" && !!open.get(id) && transaction !== open.get(id));
+  return new Set(sessions.filter(hasEnded).map(({ id }) => id));
 }

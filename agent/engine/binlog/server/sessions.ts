@@ -1,5 +1,5 @@
 /** Ends client sessions. Replication, the server's own threads and the agent are spared. */
-import { type ServerConnection, codeOf, quoted, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
+import { type ServerConnection, codeOf, quoted, type Row, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
 import { isAcknowledgerSql } from "../replication/acknowledgers.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { Refusal, waitFor } from "../../refusal.ts";
@@ -17,15 +17,20 @@ export interface Sessions {
 
 export interface Session {
   id: number;
-  /** Whether it executes a statement, or has left a transaction open. Only where that was asked for. */
-  isBusy: boolean;
+  isExecuting: boolean;
+  /**
+   * Its open transaction: InnoDB's id for one that has changed rows, empty for any other. Null without one, while its commit waits for a
+   * replica, and where that was not asked for.
+   */
+  transaction: string | null;
 }
 
 /** Sessions that are no client's. */
 const OTHERS = "('Binlog Dump', 'Binlog Dump GTID', 'Daemon', 'Slave_IO', 'Slave_SQL', 'Slave_worker')";
-const PLAIN = "SELECT p.id AS id, 0 AS busy FROM information_schema.processlist p";
+const COLUMNS = "p.id AS id, p.command IN ('Query', 'Execute') AS executes";
+const PLAIN = `SELECT ${COLUMNS} FROM information_schema.processlist p`;
 const WITH_TRANSACTIONS = `
-  SELECT p.id AS id, p.command IN ('Query', 'Execute') OR t.trx_id IS NOT NULL AS busy
+  SELECT ${COLUMNS}, t.trx_id AS trx, t.trx_rows_modified > 0 AS writes, p.state LIKE 'Waiting for semi-sync ACK%' AS commits
   FROM information_schema.processlist p LEFT JOIN information_schema.innodb_trx t ON t.trx_mysql_thread_id = p.id`;
 
 /**
@@ -52,9 +57,13 @@ export async function clientSessions(
     ms,
   );
   const spared = new Set(own());
-  return rows
-    .map((row) => ({ id: Number(row["id"]), isBusy: Number(row["busy"]) === 1 }))
-    .filter(({ id }) => !spared.has(id));
+  return rows.map(sessionOf).filter(({ id }) => !spared.has(id));
+}
+
+function sessionOf({ id, executes, trx = null, writes, commits }: Row): Session {
+  const isOpen = trx !== null && Number(commits) !== 1;
+  const transaction = Number(writes) === 1 ? String(trx) : "";
+  return { id: Number(id), isExecuting: Number(executes) === 1, transaction: isOpen ? transaction : null };
 }
 
 /**
