@@ -51,13 +51,14 @@ import { updateMetadata, readMetadata } from "./server/metadata.ts";
 import { SessionBlock } from "./server/session-block.ts";
 import { withTransactions } from "./server/transactions.ts";
 import { startServer } from "./server/start.ts";
-import { until } from "../../os/wait.ts";
+import { pause, until } from "../../os/wait.ts";
 import { readProfile } from "./probe/profile.ts";
 import type { Reading } from "../reading.ts";
 import { localTarget, remoteTarget } from "./connection/targets.ts";
 
 /** The time for each step after a promotion. */
 const AFTERWARDS_MS = 10_000;
+const CLEAN_UP_AFTER_MS = 200;
 
 /** The share of a switch's preparation in which the scheduled events are recorded. */
 const FOR_EVENTS = 1 / 2;
@@ -624,6 +625,8 @@ class BinlogDriver implements Driver {
       await this.#follow(control, upstream, next);
       newStream.isStarted = true;
     });
+    // If the primary died before the next probe, that would wait for a stream that has come and gone.
+    await this.#probeAfterNewLogin();
   }
 
   #exclusively(deadlineMs: number, work: (control: Control) => Promise<void>): Promise<EngineOutcome> {
@@ -666,12 +669,13 @@ class BinlogDriver implements Driver {
 
   /** Clean-up that runs in the background after a promotion. Once the server is fenced, its next life is left alone. */
   async #finishPromotion({ signal }: Task): Promise<void> {
-    // RESET REPLICA waits for the disk several times, and would hold up the look that reports the promotion.
-    const look = this.#probe.observe().catch(() => {});
     try {
       updateMetadata(this.#options.dataDirectory, { upstream: null });
+      // RESET REPLICA waits for the disk several times, and would hold up the first commits and the look that reports the promotion.
+      await Promise.all([this.#probe.observe().catch(() => {}), pause(CLEAN_UP_AFTER_MS)]);
+      if (signal.aborted) return;
       await this.#apart(async (connection) => {
-        await Promise.all([connection.connect(), look]);
+        if (await isReadOnly({ connection, deadline: new Deadline(AFTERWARDS_MS) })) return;
         if (!signal.aborted && connection.isUp) await connection.ask("RESET REPLICA ALL", AFTERWARDS_MS);
         if (!signal.aborted) await this.#dialect.afterPromotion?.(this.#options, connection, AFTERWARDS_MS);
       });

@@ -8,6 +8,7 @@ import { ask, type Control, patienceOf } from "../binlog/control.ts";
 import { CHECKSUM_BYTES, HEADER_BYTES, XID } from "../binlog/log/events.ts";
 import { logFiles } from "../binlog/log/files.ts";
 import { findRelayIndex, replicaStatus } from "../binlog/replication/status.ts";
+import { readMetadata } from "../binlog/server/metadata.ts";
 import { endSession } from "../binlog/server/sessions.ts";
 import { waitFor } from "../refusal.ts";
 
@@ -32,6 +33,13 @@ export async function stopApplier(control: Control): Promise<void> {
     });
   }
   await ask(control, "STOP REPLICA");
+}
+
+/** Whether the applier may run on while the receiver is pointed elsewhere. For a replica as `stopApplier` needs it. */
+export async function mayKeepApplier(control: Control): Promise<boolean> {
+  const status = await replicaStatus((sql) => ask(control, sql));
+  if (status?.["Slave_SQL_Running"] !== "Yes" || Number(status["Auto_Position"]) !== 1) return false;
+  return readMetadata(control.options.dataDirectory).endedDelayS === 0 && endsWhole(control, status);
 }
 
 /** False where that is not known. The kill does no harm then, but leaves an error in the server's log. */

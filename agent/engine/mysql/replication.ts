@@ -17,7 +17,7 @@ import { followerIdOf } from "../binlog/replication/server-id.ts";
 import { waitForReplicas } from "../binlog/replication/sync.ts";
 import { MYSQL_SEMI_SYNC } from "./semi-sync.ts";
 import { readMetadata, updateMetadata } from "../binlog/server/metadata.ts";
-import { stopApplier } from "./applier.ts";
+import { mayKeepApplier, stopApplier } from "./applier.ts";
 import { countOf, markerOf, parseGtidSet } from "./gtid.ts";
 import { AT_EACH_START } from "./start.ts";
 import { applyAtOnce, applyReceived } from "./relay-log.ts";
@@ -38,17 +38,20 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   const options = optionsOf(passwordFile, replicationUser);
   // MySQL has the same words, but for their beginning.
   const tls = tlsClause(tlsIn(options)).replaceAll("master_ssl", "SOURCE_SSL");
-  await stopApplier(control);
+  // Commits may wait for this replica, and to stop and start its applier takes longer than all the rest.
+  const keepsApplier = await mayKeepApplier(control);
+  if (!keepsApplier) await stopApplier(control);
   await setAcknowledging(control, login.user !== replicationUser);
   await ask(
     control,
     `CHANGE REPLICATION SOURCE TO SOURCE_HOST = ${quoted(upstream.host)}, SOURCE_PORT = ${upstream.port},
        SOURCE_USER = ${quoted(user)}, ${password === null ? "" : `SOURCE_PASSWORD = ${quoted(password)},`}
-       SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = ${RETRY_S}, SOURCE_RETRY_COUNT = 0,
+       ${keepsApplier ? "" : "SOURCE_AUTO_POSITION = 1,"} SOURCE_CONNECT_RETRY = ${RETRY_S}, SOURCE_RETRY_COUNT = 0,
        SOURCE_HEARTBEAT_PERIOD = ${HEARTBEAT_S}, GET_SOURCE_PUBLIC_KEY = 1${tls} ${forChannel(status)}`,
   );
   await restoreDelay(control, "CHANGE REPLICATION SOURCE TO SOURCE_DELAY =", forChannel(status));
-  await ask(control, "START REPLICA");
+  await ask(control, "START REPLICA IO_THREAD");
+  await ask(control, "START REPLICA SQL_THREAD");
   // A replica that its operator has started may lack it.
   await ask(control, "SET GLOBAL super_read_only = 1");
   await startReadOnly((sql) => ask(control, sql));

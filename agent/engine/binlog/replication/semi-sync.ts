@@ -1,7 +1,9 @@
 /** The variables and the status of semi-synchronous replication, whatever a server calls them, and what differs by engine. */
-import { textOf } from "../connection/connection.ts";
+import { codeOf, type Row, textOf } from "../connection/connection.ts";
 import type { Ask } from "../conditions/table.ts";
 import type { Control } from "../control.ts";
+
+const UNKNOWN_VARIABLE = 1_193;
 
 export interface SemiSync {
   /** Whether a commit waits before or after other sessions can read it. */
@@ -50,16 +52,35 @@ export type Variables = Partial<Record<Variable, { name: string; value: string }
  * there. `SHOW VARIABLES` would too, but it waits while an account is being changed, and that may be waiting for a replica.
  */
 export async function readVariables(ask: Ask): Promise<Variables> {
-  const sides = (await ask("SHOW GLOBAL STATUS LIKE 'Rpl\\_semi\\_sync\\_%\\_status'")).map(
-    (row) => textOf(row["Variable_name"]).toLowerCase().split("_")[3] ?? "",
-  );
-  const columns = sides.flatMap((side) => COLUMNS[side] ?? []);
-  const [row = {}] = columns.length === 0 ? [] : await ask(`SELECT ${columns.join(", ")}`);
+  const [row = {}] = (await askAsBefore(ask)) ?? (await askAfterStatus(ask));
   const entries = Object.entries(row).map(([name, found]) => {
     const value = String(found).replace(/^ON$/, "1").replace(/^OFF$/, "0");
     return [keyOf(name), { name, value }];
   });
   return Object.fromEntries(entries) as Variables;
+}
+
+/** The last query that found both sides. It is tried first, because the status costs MySQL ten times as much. */
+let bothSidesSql: string | null = null;
+
+async function askAsBefore(ask: Ask): Promise<Row[] | null> {
+  try {
+    return bothSidesSql === null ? null : await ask(bothSidesSql);
+  } catch (error) {
+    if (codeOf(error) !== UNKNOWN_VARIABLE) throw error;
+    bothSidesSql = null;
+    return null;
+  }
+}
+
+async function askAfterStatus(ask: Ask): Promise<Row[]> {
+  const sides = (await ask("SHOW GLOBAL STATUS LIKE 'Rpl\\_semi\\_sync\\_%\\_status'")).map(
+    (row) => textOf(row["Variable_name"]).toLowerCase().split("_")[3] ?? "",
+  );
+  const columns = sides.flatMap((side) => COLUMNS[side] ?? []);
+  const sql = `SELECT ${columns.join(", ")}`;
+  if (columns.length === 2) bothSidesSql = sql;
+  return columns.length === 0 ? [] : ask(sql);
 }
 
 function column(name: string): string {
