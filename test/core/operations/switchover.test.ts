@@ -18,6 +18,7 @@ import {
   ROUTER,
   send,
   STOPPED,
+  streamingPatch,
   WAIT_MS,
   type Cluster,
   type PollPatch,
@@ -205,7 +206,7 @@ describe("a switch is undone when", () => {
   // Spec: SWITCH-1
   describe.each(BEFORE_THE_STOP)("in %s", (from) => {
     test.each([
-      ["the target's stream breaks", (cluster) => say(cluster, "db3", { server: { receiver: { state: "none" } } })],
+      ["the target follows another", (cluster) => say(cluster, "db3", streamingPatch("db4"))],
       ["the target's server dies", (cluster) => killServer(cluster, "db3")],
     ] as [string, (cluster: Cluster) => void][])("%s", (_, happens) => {
       const cluster = switchRows[from]();
@@ -218,12 +219,14 @@ describe("a switch is undone when", () => {
     });
 
     test.each([
-      [1_000, "succeeded"],
-      [2_000, "target-lost"],
-    ])("the target needs %i ms to connect again: %s", (ms, end) => {
+      [1_000, { state: "ended", upstream: "db2" }, "succeeded"],
+      [2_000, { state: "ended", upstream: "db2" }, "target-lost"],
+      [1_000, { state: "none" }, "succeeded"],
+      [2_000, { state: "none" }, "target-lost"],
+    ] as const)("the target needs %i ms to connect again, with the receiver %j: %s", (ms, receiver, end) => {
       const cluster = switchRows[from]();
       const told = listen(cluster);
-      const endGap = stall(cluster, { receiver: { state: "ended", upstream: "db2" } });
+      const endGap = stall(cluster, { receiver });
       poll(cluster, "db3");
       live(cluster, ms);
       endGap();
@@ -260,7 +263,7 @@ describe("a switch is undone when", () => {
 // Spec: SWITCH-9
 describe("the end of a switch that has failed", () => {
   const servingOf = (told: Told) => reasonsOf(told, "switch-undone").map(({ serving }) => serving);
-  const loseTarget = (cluster: Cluster) => poll(cluster, "db3", { server: { receiver: { state: "none" } } });
+  const loseTarget = (cluster: Cluster) => poll(cluster, "db3", streamingPatch("db4"));
 
   test("waits for a `shut` that is on its way to the primary, and lifts it", () => {
     const cluster = switchRows["switch-draining"]();

@@ -188,7 +188,8 @@ function isTargetLost(ctx: StepContext, { primary, target }: SwitchPlan): boolea
   // The primary is not stopped before the target is seen to stream again.
   if (isSlowToAnswer(ctx, target)) return false;
   const receiver = host.poll.server?.receiver;
-  const isTrying = receiver?.state === "ended" && receiver.upstream === primary;
+  // MariaDB and MySQL have no receiver while their agent gives it another account.
+  const isTrying = receiver?.state === "none" || (receiver?.state === "ended" && receiver.upstream === primary);
   const isReconnecting = isTrying && isStandby(host.poll.server?.report) && host.stalledAt !== null;
   if (isReconnecting) return ctx.live.at - (host.stalledAt ?? 0) >= RECONNECT_MS;
   return !streamsFrom(ctx, target, primary);
