@@ -255,7 +255,8 @@ async function serve(parts: {
   const certify = (wanted: string[]) =>
     requestCertificate(configuredFor(config, client.addresses.current), wanted, lookup);
   const certificate = endsTls(config) ? new ConnectorCertificate({ config, certify, ...waiting }) : undefined;
-  const connector = await startConnector(config, waiting, { pollSoon, lookup, certificate });
+  const onHeld = () => shell?.pollWithNews();
+  const connector = await startConnector(config, waiting, { pollSoon, onHeld, lookup, certificate });
   const backups = watchesOnly ? null : await BackupHost.open(config, log);
   const secrets = new Secrets({
     config,
@@ -411,9 +412,15 @@ async function startConnector(
   waiting: Waiting,
   {
     pollSoon,
+    onHeld,
     lookup,
     certificate,
-  }: { pollSoon: () => void; lookup: LookupFunction; certificate: ConnectorCertificate | undefined },
+  }: {
+    pollSoon: () => void;
+    onHeld: () => void;
+    lookup: LookupFunction;
+    certificate: ConnectorCertificate | undefined;
+  },
 ) {
   const options = config.connector;
   if (!options) return null;
@@ -435,7 +442,7 @@ async function startConnector(
     lookup,
     now: chunkClock(bootNowMs),
     onTrouble: pollSoon,
-    onHeld: pollSoon,
+    onHeld,
     log: waiting.log,
   });
   const started = Object.assign(connector, { ports: null as Awaited<ReturnType<Connector["start"]>> | null });

@@ -26,6 +26,8 @@ const DATASOURCES = "shared/core/cluster/datasources.ts";
 const ENDING = "shared/core/cluster/failover/end-of-reign.ts";
 const FOUNDING = "shared/core/cluster/failover/bootstrap.ts";
 const FOUNDING_COMMANDS = "shared/core/cluster/requests/bootstrap-commands.ts";
+const FINAL_LOG = "shared/core/cluster/failover/final-log.ts";
+const WHOLE_LOG_TEST = "test/core/failover/whole-log.test.ts";
 const GOALS = "shared/core/cluster/reply/commands.ts";
 const INQUIRY = "shared/core/cluster/failover/inquiry.ts";
 const LEASE = "shared/core/cluster/lease/lease.ts";
@@ -713,9 +715,54 @@ export const FAULTS: readonly Fault[] = [
     rule: "FREEZE-1",
     what: "a position counts that was looked at before the reign was over",
     file: CHOOSE,
-    search: "mustBeRead(state) && !wasSeenSinceTheEnd(state, name)",
-    replace: 'mustBeRead(state) && name === ""',
+    search: "!mustBeRead(state) || wasSeenSinceTheEnd(state, name)",
+    replace: '!mustBeRead(state) || name !== ""',
     tests: ["test/core/durability/sync-sets.test.ts"],
+  },
+  {
+    id: "whole-log-assumed",
+    rule: "FREEZE-4",
+    what: "a replica counts as final although it lacks the end of the dead primary's log",
+    file: FINAL_LOG,
+    search: "return isAlive && coversPosition(server.position, end);",
+    replace: "return isAlive;",
+    tests: [WHOLE_LOG_TEST],
+  },
+  {
+    id: "shortened-log-trusted",
+    rule: "FREEZE-4",
+    what: "the end of a dead primary's log counts although that log was once longer",
+    file: FINAL_LOG,
+    search: "return wasWatched && wasOpen && isIntact ?",
+    replace: "return wasWatched && wasOpen ?",
+    tests: [WHOLE_LOG_TEST],
+  },
+  {
+    id: "unopened-log-trusted",
+    rule: "FREEZE-4",
+    what: "the log of a member that never opened counts as the end of all",
+    file: FINAL_LOG,
+    search: "return wasWatched && wasOpen && isIntact ?",
+    replace: "return wasWatched && isIntact ?",
+    tests: [WHOLE_LOG_TEST],
+  },
+  {
+    id: "follower-forgets-epoch",
+    rule: "CHOOSE-12",
+    what: "a replica that has followed a primary which was never seen open does not continue its epoch",
+    file: COLLECTING,
+    search: "reign.fork && position && wentThrough(position, reign.timeline)",
+    replace: "reign.fork && position && reign.timeline < 0",
+    tests: [WHOLE_LOG_TEST],
+  },
+  {
+    id: "followed-while-applying",
+    rule: "CHOOSE-12",
+    what: "replicas follow a successor that has applied less than they have",
+    file: "shared/core/cluster/failover/early-follow.ts",
+    search: "=== true && !hasToApply(successor)",
+    replace: "=== true",
+    tests: [WHOLE_LOG_TEST],
   },
   {
     id: "young-and-suspicious",
@@ -832,7 +879,7 @@ export const FAULTS: readonly Fault[] = [
     rule: "CHOOSE-2",
     what: "a reign is entered as the successor of the last opened one, whatever its log continues from",
     file: COLLECTING,
-    search: "return isOwn ? ownEpoch : lastOpenedEpoch(reigns, epoch);",
+    search: "return unseenEpochs(reigns, epoch).find(isContinued) ?? lastOpenedEpoch(reigns, epoch);",
     replace: "return lastOpenedEpoch(reigns, epoch);",
   },
   {
@@ -879,10 +926,11 @@ export const FAULTS: readonly Fault[] = [
   {
     id: "repointed-early",
     rule: "CHOOSE-9",
-    what: "the others are repointed before the new primary is open",
+    what: "the others are repointed before the new primary is open, although no commit waits for them",
     file: GOALS,
-    search: 'if (!phase.opened || record.role === "primary" ||',
-    replace: 'if (record.role === "primary" ||',
+    search: "if (!phase.opened && !isFollowedEarly(ctx, name)) return null;",
+    replace: "",
+    tests: [WHOLE_LOG_TEST],
   },
   {
     id: "diverged-repointed",
@@ -1014,9 +1062,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "SWITCH-4",
     what: "the target is elected without the last that the stopped primary wrote",
     file: "shared/core/cluster/failover/handover.ts",
-    search:
-      'const isComplete = comparePositions(successor.position, end) === "covers" && successor.receiver.state !== "streaming";',
-    replace: 'const isComplete = successor.receiver.state !== "streaming" && end.lsn !== "";',
+    search: 'return isFinal && comparePositions(successor.position, end) === "covers"',
+    replace: 'return isFinal && end.lsn !== ""',
   },
   {
     id: "damage-not-noted",

@@ -17,7 +17,7 @@ import { lastPrimary } from "./sites.ts";
 import type { ClusterState } from "./state.ts";
 
 /** For so long after a primary has opened, its clients need the processors. */
-const RECONNECT_MS = 1_000;
+export const RECONNECT_MS = 1_000;
 
 const UNKNOWN: KnownProfile = { answered: 0, failure: null, changed: 0, basis: "", digest: "", profile: null };
 
@@ -77,6 +77,8 @@ function isAsked(state: ClusterState, name: MemberName): boolean {
   const { phase, plan } = state.durable;
   if (!isReadable(state, name) || (plan?.kind === "switch" && plan.step.kind !== "preparing")) return false;
   if (phase.kind !== "reigning") return phase.kind === "founding" || phase.kind === "vacant";
+  // A failover begins with this report.
+  if (state.live.hosts[phase.primary]?.poll.server?.phase === "fencing") return false;
   return phase.opened && state.live.at - state.live.phaseAt >= RECONNECT_MS;
 }
 

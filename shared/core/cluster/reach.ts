@@ -8,6 +8,7 @@ import type { ReachOrder } from "../../domain/messages.ts";
 import type { Reach } from "../../domain/reach.ts";
 import { isHeard, streamsFrom } from "./datasources.ts";
 import { acknowledgersFor, awaitedBy } from "./durability/placement.ts";
+import { RECONNECT_MS } from "./profiles.ts";
 import { lastPrimary } from "./sites.ts";
 import type { ClusterState } from "./state.ts";
 
@@ -68,6 +69,10 @@ function isAwaitedRemote(state: ClusterState, name: MemberName): boolean {
   return awaited.includes(name) && streaming.length < syncPolicy.k;
 }
 
+function isReconnectOver({ durable: { reigns }, live }: ClusterState): boolean {
+  return reigns.length < 2 || live.at - live.phaseAt >= RECONNECT_MS;
+}
+
 function isSucceedingCutOff({ durable: { phase } }: ClusterState): boolean {
   return (phase.kind === "deposing" || phase.kind === "collecting") && phase.cause === "cut-off";
 }
@@ -100,7 +105,7 @@ function occasionOf(state: ClusterState, from: MemberName, to: MemberName): stri
     return "cut-off";
   const primary = lastPrimary(state);
   if (isSucceedingCutOff(state) && from !== primary) return "cut-off";
-  // Logins would take processor time from a promotion.
-  if (from === primary && phase.kind === "reigning" && phase.opened) return "rest";
+  // Logins would take processor time from a promotion, and from the first clients.
+  if (from === primary && phase.kind === "reigning" && phase.opened) return isReconnectOver(state) ? "rest" : null;
   return [primary, from].some((name) => lastResult(state, name, to)?.isReached === false) ? "rest" : null;
 }

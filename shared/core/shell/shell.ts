@@ -76,6 +76,11 @@ export class AgentShell implements Member {
     this.#polls.pollSoon();
   }
 
+  /** The same, and then nudges the hosts that are needed next. */
+  pollWithNews(): void {
+    this.#polls.pollOutOfTurn(true);
+  }
+
   /** Polls after a peer's nudge: the coordinator may have something for this host that others wait for. */
   pollForPeer(): void {
     this.#polls.pollForPeer();

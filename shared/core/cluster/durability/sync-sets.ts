@@ -86,6 +86,20 @@ export function openSet(ctx: StepContext, { epoch, member: name }: { epoch: numb
   keep(ctx, opened(ctx, used, { epoch, primary: name }));
   // An assigned set that the server was not seen to use yet may come into force at any time.
   if (assigned && used !== assigned) keep(ctx, opened(ctx, assigned, { epoch, primary: name }));
+  if (ctx.durable.isSiteLost) standInForSite(ctx, { epoch, primary: name });
+}
+
+/** A successor whose set names only a lost site gets its neighbours with its epoch, so that they can follow it at once. Spec: SITE-4 */
+function standInForSite(ctx: StepContext, { epoch, primary }: Reigned): void {
+  const { members: all, syncPolicy, syncTold } = ctx.durable;
+  const present = Object.keys(all).filter(
+    (name) => name !== primary && isPossibleSuccessor(ctx, name) && isHeard(ctx, name) && isElectable(ctx, name),
+  );
+  const [k, members] = [syncPolicy.k, placedAmong(ctx, primary, present)];
+  if (members.length < k || members.every((name) => syncTold[primary]?.members.includes(name))) return;
+  const assigned = assignSyncSet(ctx, primary, { k, members });
+  keep(ctx, opened(ctx, assigned, { epoch, primary }));
+  emit(ctx, { kind: "sync-set-told", member: primary, version: assigned.version, k, members });
 }
 
 /**
@@ -185,7 +199,7 @@ export function missingIn(unread: Missing[]): MemberName[] {
 }
 
 /** Whether a primary had one agent and a whole log ever since it opened in its epoch. */
-function isIntactSince({ identities }: DurableState, { primary, epoch }: Reigned): boolean {
+export function isIntactSince({ identities }: DurableState, { primary, epoch }: Reigned): boolean {
   const { forkedEpoch, lostEpoch } = identities[primary] ?? { forkedEpoch: 0, lostEpoch: 0 };
   return Math.max(forkedEpoch, lostEpoch) < epoch;
 }
@@ -408,13 +422,23 @@ function updatePrimarySet(ctx: StepContext, phase: Reigning): void {
   reportShortage(ctx, phase, fit.length);
   const wanted = wantedSet(ctx.durable.syncPolicy, fit);
   if (wanted === null || isCurrent(ctx, newest, wanted)) return;
-  const isUnderWay = newest !== undefined && newest.version > 0 && newest.from === null;
-  if (isUnderWay && wanted.k >= newest.k) return;
+  if (newest && newest.version > 0 && wanted.k >= newest.k && mayWait(ctx, newest, wanted)) return;
   // Stored in the same step that assigns it: failover counts every set that a server uses.
   const assigned = assignSyncSet(ctx, primary, wanted);
   keep(ctx, opened(ctx, assigned, { epoch, primary }));
   const { version, k } = assigned;
   emit(ctx, { kind: "sync-set-told", member: primary, version, k, members: assigned.members }, durabilityChange?.op);
+}
+
+/**
+ * Whether the present set is not in force yet, or the change would only remove members while a new primary's commits wait for the
+ * first replica. A change takes the processor from that replica's login, and on MySQL locks it out.
+ */
+function mayWait(ctx: StepContext, present: OpenSyncSet, { k, members }: Wanted): boolean {
+  if (present.from === null) return true;
+  const isFirstOfReign = ctx.durable.syncSets.at(-2)?.epoch !== present.epoch && ctx.durable.syncSets.length > 1;
+  const isSubset = members.every((name) => present.members.some((each) => each.name === name && isSame(ctx, each)));
+  return isFirstOfReign && isSubset && k === present.k;
 }
 
 /**

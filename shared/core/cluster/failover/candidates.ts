@@ -30,6 +30,7 @@ import type { ClusterState, EndProof, PhaseOf } from "../state.ts";
 import { isSettled } from "../durability/sync-sets.ts";
 import { isInActiveSite, mayWin, type Wish } from "../sites.ts";
 import { unlikenessOf } from "../profiles.ts";
+import { hasWholeLog } from "./final-log.ts";
 
 type Electing = PhaseOf<"collecting">;
 
@@ -161,8 +162,19 @@ export function notFinal(state: ClusterState, phase: Electing, name: MemberName)
   if (freezeMode(phase) === "explicit") {
     return receiver.state === "frozen" && receiver.op === phase.op ? null : "not-frozen";
   }
+  if (hasWholeLog(state, phase, name)) return null;
   if (receiver.state === "streaming") return "still-receiving";
-  return mustBeRead(state) && !wasSeenSinceTheEnd(state, name) ? "not-seen-since" : null;
+  const isSeen = !mustBeRead(state) || wasSeenSinceTheEnd(state, name);
+  return isSeen || isWholeLogElectable(state, phase) ? null : "not-seen-since";
+}
+
+/** Whether a candidate has the dead primary's whole log, so that the winner must have it too. Spec: FREEZE-4 */
+function isWholeLogElectable(state: ClusterState, phase: Electing): boolean {
+  const holders = eligibleMembers(state, phase).filter(
+    (name) => hasWholeLog(state, phase, name) && notFinal(state, phase, name) === null,
+  );
+  // One that nobody reaches may be passed over. Spec: REACH-2
+  return reachedAmong(candidatesOf(state, holders, null)).length > 0;
 }
 
 /** Whether the election relies on final positions to find acknowledged commits. */

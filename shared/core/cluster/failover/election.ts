@@ -99,7 +99,9 @@ function awaitCandidates(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   const isHolderReady = holder !== null && ready.includes(holder);
   if (awaitBudget(ctx, phase, { waited, ready })) return;
   if (holder !== null && !isHolderReady && awaitsHolder !== "while-held-back" && waited < returnMs) return;
-  const complete = ready.length > 0 && ready.length === eligible.length && !isUnheardAwaited(ctx, phase);
+  // An operator has given up a site, and was told what is lost without its members. Spec: SITE-3
+  const awaited = phase.toSite ? eligible.filter((name) => isHeard(ctx, name)) : eligible;
+  const complete = ready.length > 0 && awaited.every((name) => ready.includes(name)) && !isUnheardAwaited(ctx, phase);
   const isMoreToCome = isCandidateAtWork(ctx, phase, { eligible, ready }) || isTailBeingRead(ctx, phase);
   const mayDecide = !isMoreToCome && (complete || (ready.length > 0 && waited >= patienceMs(ctx, phase)));
   if (mayDecide && lacksWinnerInSite(ctx, phase, ready)) return awaitSite(ctx, phase);
@@ -411,6 +413,11 @@ function parentOf(ctx: StepContext, { epoch, isForced }: PhaseOf<"collecting">, 
   const { reigns } = ctx.durable;
   const ownEpoch = ownEpochOf(ctx, winner);
   // A member that an operator opens by force continues its own log, whatever line that belongs to.
-  const isOwn = unseenEpochs(reigns, epoch).includes(ownEpoch) || (isForced && ownEpoch > 0);
-  return isOwn ? ownEpoch : lastOpenedEpoch(reigns, epoch);
+  if (isForced && ownEpoch > 0 && !unseenEpochs(reigns, epoch).includes(ownEpoch)) return ownEpoch;
+  // A replica can have followed a primary that was never seen open. Spec: CHOOSE-12
+  const position = ctx.live.hosts[winner]?.poll.server?.position;
+  const isContinued = (unseen: number): boolean =>
+    unseen === ownEpoch ||
+    reigns.some((reign) => reign.epoch === unseen && reign.fork && position && wentThrough(position, reign.timeline));
+  return unseenEpochs(reigns, epoch).find(isContinued) ?? lastOpenedEpoch(reigns, epoch);
 }

@@ -3,6 +3,7 @@ import type { MemberServerReport } from "../../../domain/messages.ts";
 import { comparePositions, type Position } from "../../../domain/position.ts";
 import type { SwitchFailure } from "../events.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
+import { hasWholeLog } from "./final-log.ts";
 
 /**
  * How long an orderly stop may take beyond the flush. After that the stop is hurried, and the switch undone. Finding out
@@ -28,8 +29,10 @@ export function judgeHandover(
     return isStillRead(stopped) ? "unread" : "stop-not-clean";
   if (!successor?.position) return "waiting";
   const end: Position = { ...stopped.position, lsn: stopped.shutdownLsn };
-  const isComplete = comparePositions(successor.position, end) === "covers" && successor.receiver.state !== "streaming";
-  return isComplete ? "complete" : "waiting";
+  const { phase } = state.durable;
+  const isFinal =
+    successor.receiver.state !== "streaming" || (phase.kind === "collecting" && hasWholeLog(state, phase, target));
+  return isFinal && comparePositions(successor.position, end) === "covers" ? "complete" : "waiting";
 }
 
 /** Without a shutdown checkpoint, the agent must first read the log to its end. */

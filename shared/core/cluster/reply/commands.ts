@@ -20,6 +20,8 @@ import { streamNameOf } from "../../../domain/successor.ts";
 import type { TransactionOrder } from "../../../domain/transactions.ts";
 import { heldBackMs } from "../failover/budget.ts";
 import { candidatesOf, catchUpFrom, eligibleMembers, freezeMode, ineligible } from "../failover/candidates.ts";
+import { isFollowedEarly } from "../failover/early-follow.ts";
+import { hasWholeLog } from "../failover/final-log.ts";
 import { STOP_TIMEOUT_MS } from "../failover/handover.ts";
 import { mustAskEarly } from "../failover/inquiry.ts";
 import { hasDiverged, isStoppedByHost, livingPrimary, staysFrozen } from "../datasources.ts";
@@ -256,10 +258,9 @@ function replicaGoal(
   const record = member(ctx, name);
   if (record.replicator !== undefined && isStandby(server.report) && phase.opened && !phase.isSuspected)
     return replicatorGoal(ctx, phase, name);
-  // Replicas are repointed once the new primary is open, so that this never delays the opening. A shunned replica goes
-  // on replicating, but is not repointed to a primary that it never followed.
-  if (!phase.opened || record.role === "primary" || record.state === "shunned" || isSetByOperator(record.reason))
-    return null;
+  if (!phase.opened && !isFollowedEarly(ctx, name)) return null;
+  // A shunned replica goes on replicating, but is not repointed to a primary that it never followed.
+  if (record.role === "primary" || record.state === "shunned" || isSetByOperator(record.reason)) return null;
   if (server.report.state === "stopped") return mayRestart(ctx, name) ? restartGoal(ctx, name) : null;
   if (!isStandby(server.report)) return null;
   if (phase.isSuspected) {
@@ -349,7 +350,8 @@ function electingGoal(
   if (phase.salvage.kind === "fetching") return fetchingGoal(ctx, phase, phase.salvage, name);
   const source = catchUpFrom(ctx, phase, name);
   if (source !== null) return catchUpGoal(ctx, source, { name, server });
-  const mustFreeze = freezeMode(phase) === "explicit" || server.receiver.state === "streaming";
+  const mayReceive = server.receiver.state === "streaming" && !hasWholeLog(ctx, phase, name);
+  const mustFreeze = freezeMode(phase) === "explicit" || mayReceive;
   return mustFreeze && !isFrozen ? { kind: "freeze", proof: phase.proof } : null;
 }
 

@@ -5,6 +5,7 @@
 import type { Route } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { isSilent, livingPrimary, streamsFrom } from "../datasources.ts";
+import { isFollowedEarly } from "../failover/early-follow.ts";
 import { isAwaited } from "./poll-interval.ts";
 import type { WritersRoute, LiveHost } from "../state.ts";
 import type { StepContext } from "../context.ts";
@@ -43,6 +44,7 @@ function isRouteNews(known: WritersRoute | null, now: WritersRoute | null): bool
 
 /** Whether a replica does not stream from the new primary yet, whose commits may wait for it. */
 function isAcknowledger(ctx: StepContext, name: HostName): boolean {
+  if (isFollowedEarly(ctx, name)) return ctx.durable.commands[name]?.epoch !== ctx.durable.epoch;
   const primary = livingPrimary(ctx);
   const record = ctx.durable.members[name];
   if (ctx.durable.durability !== "sync" || primary === null || record?.role !== "replica") return false;

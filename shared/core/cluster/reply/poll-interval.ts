@@ -14,6 +14,7 @@ import { expiryAt } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
 import { owesConfirmation } from "../confirmations.ts";
+import { areSessionsLeaving } from "../operations/moving-sessions.ts";
 import { awaitsProfile } from "../operations/alike-target.ts";
 
 /** A command that no poll has listed for this long is not under way: it was lost, or its agent has restarted. */
@@ -86,16 +87,17 @@ export function isAwaited(state: ClusterState, poll: Poll): boolean {
       if (expiry !== null && state.live.at >= expiry) return true;
       if (phase.isSuspected) return phase.primary !== poll.host;
       if (awaitsProfile(state, poll.host)) return true;
-      if (plan?.kind === "switch") return isAwaitedBySwitch(plan, poll);
+      if (plan?.kind === "switch") return isAwaitedBySwitch(state, plan, poll);
       return plan?.kind === "recover" && plan.member === poll.host && !isCopying(state, poll);
   }
 }
 
-function isAwaitedBySwitch({ step, primary, target }: SwitchPlan, { host }: Poll): boolean {
+function isAwaitedBySwitch(state: ClusterState, { step, primary, target }: SwitchPlan, { host }: Poll): boolean {
   switch (step.kind) {
+    case "settling":
+      return host === primary && !areSessionsLeaving(state);
     case "preparing":
     case "holding":
-    case "settling":
     case "draining":
     case "stopping":
     case "returning":
