@@ -9,8 +9,6 @@ import { parseArgs } from "node:util";
 import { signal } from "../agent/os/processes.ts";
 import { DATASERVICE, MANY_FAILOVERS, type RealCluster } from "../harness/cluster.ts";
 import { median } from "../harness/figures.ts";
-import { MARIADB } from "../harness/mariadb.ts";
-import { MYSQL } from "../harness/mysql.ts";
 import { Probe } from "../harness/probe.ts";
 import { untilSwitched } from "../harness/scenarios/switch.ts";
 import { POSTGRES } from "../harness/database.ts";
@@ -21,6 +19,7 @@ import { buildAgent } from "./build-agent.ts";
 import { recover } from "./failover/interrex.ts";
 import { Load, startLoadedServers } from "./failover/load.ts";
 import { Writer } from "./failover/writer.ts";
+import { databaseNamed, wholeNumber } from "./options.ts";
 
 const WARM_UP_MS = { least: 1_200, most: 2_200 };
 const PHASES = ["the reign has ended", "the successor is told", "the first write"];
@@ -80,12 +79,9 @@ const { values } = parseArgs({
     sync: { type: "boolean", default: false },
   },
 });
-const database = [POSTGRES, MARIADB, MYSQL].find(({ engine }) => engine === values.engine);
-if (!database) throw new Error(`--engine ${values.engine}: use postgres, mariadb or mysql`);
+const database = databaseNamed(values.engine);
 if (values.loaded && database !== POSTGRES) throw new Error(`--loaded with --engine ${values.engine}: use postgres`);
-const runs = Number(values.runs);
-if (!Number.isSafeInteger(runs) || runs < 1) throw new Error(`--runs ${values.runs}: use a whole number above 0`);
-process.env["INTERREX_POSTGRES_BIN"] ??= "/usr/lib/postgresql/15/bin";
+const runs = wholeNumber("runs", values.runs);
 buildAgent();
 const stage = await Stage.open(console.error, database);
 try {

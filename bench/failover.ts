@@ -7,12 +7,13 @@
  *     node bench/failover.ts [--runs 10] [--only SYSTEM,...] [--scenario NAME,...] [--record FILE] [--chart FILE.svg]
  *
  * `--per-turn N` makes N runs in each turn, on the same servers where the system can recover.
+ * `--before DIRECTORY` names a checkout of an earlier version, for the systems whose names end in `-before`.
  * `--record` keeps each run in a file, and continues from what is in it.
  * Needs Debian's packages postgresql-15, patroni, etcd-server and postgresql-15-repmgr.
  */
 import { randomInt } from "node:crypto";
 import { appendFileSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { signal } from "../agent/os/processes.ts";
@@ -37,6 +38,7 @@ import { startPatroni } from "./failover/patroni.ts";
 import { startRepmgr } from "./failover/repmgr.ts";
 import { type Plan, processesOf, type Server, type System, untilReady } from "./failover/system.ts";
 import { Writer } from "./failover/writer.ts";
+import { wholeNumber } from "./options.ts";
 
 const SCENARIOS = ["switchover", "server-killed", "host-crashed", "host-frozen"] as const;
 type Scenario = (typeof SCENARIOS)[number];
@@ -71,6 +73,17 @@ for (const database of BINLOG_DATABASES) {
   SYSTEMS[`${database.engine}-bare`] = (_, plan) => startBareBinlog(plan, database);
 }
 
+for (const name of ["interrex", ...BINLOG_DATABASES.map(({ engine }) => engine)]) {
+  SYSTEMS[`${name}-before`] = (stage) => startInterrex(stage, "async", versionBefore());
+  SYSTEMS[`${name}-sync-before`] = (stage) => startInterrex(stage, "sync", versionBefore());
+}
+
+function versionBefore(): { agentRex: string; coordinatorRex: string } {
+  if (values.before === undefined) throw new Error("--before: name a checkout of that version, after `npm ci` in it");
+  const rex = resolve(values.before, "cli", "rex.mjs");
+  return { agentRex: rex, coordinatorRex: rex };
+}
+
 function databaseOf(system: string): Database {
   return BINLOG_DATABASES.find(({ engine }) => system.startsWith(engine)) ?? POSTGRES;
 }
@@ -89,7 +102,7 @@ const POLL_EVERY_MS = 20;
 const FIND_AGAIN_MS = 1_000;
 
 const USAGE = `Usage: node bench/failover.ts [--runs N] [--only SYSTEM,...] [--scenario NAME,...] [--record FILE]
-                              [--chart FILE.svg] [--per-turn N]
+                              [--chart FILE.svg] [--per-turn N] [--before DIRECTORY]
 
 Systems:   ${Object.keys(SYSTEMS).join("; ")}
 Scenarios: ${SCENARIOS.join(", ")}
@@ -129,7 +142,7 @@ async function measure(system: System, name: string, scenario: Scenario): Promis
   const writer = new Writer(system.servers, database);
   const probe = new Probe(system.servers, database);
   const load = new Load();
-  const isBrief = database !== POSTGRES;
+  const isBrief = !/^(?:patroni|repmgr)/.test(name);
   try {
     const primary = await untilReady(system, database);
     await writer.start(serverOf(system, primary));
@@ -255,7 +268,7 @@ function barsOf(summaries: readonly Summary[]): Bar[] {
     group: SCENARIO_TITLES[scenario],
     label: titleOf(system),
     seconds: medianS,
-    isOwn: system.startsWith("interrex"),
+    isOwn: !/patroni|repmgr|bare|before/.test(system),
   }));
 }
 
@@ -264,6 +277,7 @@ function titleOf(system: string): string {
     .replace("interrex", "Interrex")
     .replace("patroni", "Patroni")
     .replace("-no-firewall", ", no lease firewall")
+    .replace("-before", ", earlier version")
     .replace("-loaded", ", at work")
     .replace("-sync", ", synchronous")
     .replace("-fastest", ", fastest settings")
@@ -286,13 +300,6 @@ function chosen<T extends string>(asked: string | undefined, all: readonly T[]):
   process.exit(2);
 }
 
-function countOption(name: "runs" | "per-turn"): number {
-  const count = Number(values[name]);
-  if (!Number.isSafeInteger(count) || count < 1)
-    throw new Error(`--${name} ${values[name]}: use a whole number above 0`);
-  return count;
-}
-
 const { values } = parseArgs({
   options: {
     runs: { type: "string", default: "10" },
@@ -301,6 +308,7 @@ const { values } = parseArgs({
     scenario: { type: "string" },
     record: { type: "string" },
     chart: { type: "string" },
+    before: { type: "string" },
     help: { type: "boolean", default: false },
   },
 });
@@ -308,7 +316,7 @@ if (values.help) {
   process.stdout.write(USAGE);
   process.exit(0);
 }
-const [runs, perTurn] = [countOption("runs"), countOption("per-turn")];
+const [runs, perTurn] = [wholeNumber("runs", values.runs), wholeNumber("per-turn", values["per-turn"])];
 const systems = chosen(values.only ?? Object.keys(ON_POSTGRES).join(), Object.keys(SYSTEMS));
 const scenarios = chosen(values.scenario, SCENARIOS);
 // All run the version that Debian's packages of Patroni and repmgr are for.

@@ -57,6 +57,8 @@ export interface StartOptions {
   connector?: Record<string, string>;
   /** The `rex.mjs` of another version, for the agents only. */
   agentRex?: string;
+  /** The same for the coordinator. */
+  coordinatorRex?: string;
   /** Whether readers go to the primary when no replica can serve them. */
   readOnlyFallback?: boolean;
   /** The agents answer load balancers and Prometheus. */
@@ -112,6 +114,7 @@ export class RealCluster {
       server: more = {},
       connector: moreOfConnector = {},
       agentRex,
+      coordinatorRex,
       readOnlyFallback = false,
       isMonitored = false,
       binDirectoryOf = () => pristine.binDirectory,
@@ -121,7 +124,7 @@ export class RealCluster {
     makeDirectory(directory);
     const members = await cloneMembers(directory, { ...pristine, members: pristine.members.slice(0, count) });
     const [coordinator, [connectorPort = 0, readOnlyPort = 0]] = await Promise.all([
-      RealCoordinator.start(join(directory, "coordinator")),
+      RealCoordinator.start(join(directory, "coordinator"), coordinatorRex),
       fixedPorts(2),
       startServers(members, pristine),
     ]);

@@ -25,6 +25,7 @@ export class RealCoordinator {
   readonly #directory: string;
   readonly #port: number;
   #options: string[] = [];
+  #rex = QUICK_REX;
   #child: OwnedChild | null = null;
 
   private constructor(directory: string, port: number, adminToken = randomBytes(24).toString("base64url")) {
@@ -35,10 +36,11 @@ export class RealCoordinator {
   }
 
   /** Starts a coordinator whose state is in `directory`. Throws with the end of its log when it does not answer. */
-  static async start(directory: string): Promise<RealCoordinator> {
+  static async start(directory: string, rex = QUICK_REX): Promise<RealCoordinator> {
     mkdirSync(directory, { recursive: true, mode: 0o700 });
     const [port = 0] = await fixedPorts(1);
     const coordinator = new RealCoordinator(directory, port);
+    coordinator.#rex = rex;
     await coordinator.start();
     return coordinator;
   }
@@ -90,7 +92,7 @@ export class RealCoordinator {
       name: "the coordinator",
       command: process.execPath,
       args: [
-        QUICK_REX,
+        this.#rex,
         "coordinator",
         "--data",
         join(directory, "data"),

@@ -10,7 +10,7 @@ export interface Bar {
 }
 
 const WIDTH = 720;
-const LABEL_WIDTH = 190;
+const LABEL_WIDTH = 280;
 const VALUE_WIDTH = 60;
 const ROW = 22;
 const HEADING = 34;

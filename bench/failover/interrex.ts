@@ -17,7 +17,7 @@ export async function recover(cluster: RealCluster): Promise<void> {
 export async function startInterrex(
   stage: Stage,
   durability: Durability,
-  hosts: Pick<StartOptions, "leaseFirewall" | "startServers"> = {},
+  hosts: Pick<StartOptions, "leaseFirewall" | "startServers" | "agentRex" | "coordinatorRex"> = {},
 ): Promise<System> {
   const cluster = await stage.cluster({ create: { durability, settings: MANY_FAILOVERS }, ...hosts });
   // A synchronous failover begins with a suspicion, and a coordinator has none before it has run for a lease. In real use it has.

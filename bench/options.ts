@@ -1,0 +1,18 @@
+/** Options that several benchmarks have. Each function throws an Error that says what to type. */
+import { type Database, POSTGRES } from "../harness/database.ts";
+import { MARIADB } from "../harness/mariadb.ts";
+import { MYSQL } from "../harness/mysql.ts";
+
+/** For `--engine`. PostgreSQL is the version that Debian's packages of Patroni and repmgr are for. */
+export function databaseNamed(name: string): Database {
+  const database = [POSTGRES, MARIADB, MYSQL].find(({ engine }) => engine === name);
+  if (!database) throw new Error(`--engine ${name}: use postgres, mariadb or mysql`);
+  process.env["INTERREX_POSTGRES_BIN"] ??= "/usr/lib/postgresql/15/bin";
+  return database;
+}
+
+export function wholeNumber(option: string, text: string, least = 1): number {
+  if (!/^\d+$/.test(text.trim()) || Number(text) < least)
+    throw new Error(`--${option} ${text}: use a whole number from ${least} on`);
+  return Number(text);
+}
