@@ -283,6 +283,19 @@ describe("sync_site", () => {
     expect(acknowledgers(cluster)).toEqual([["db2"]]);
   });
 
+  test("gives the successor in another site its neighbours with its epoch, and waits for no silent member", () => {
+    const cluster = inSites(REMOTE, {});
+    run(cluster, 4_000, NO_EAST);
+    const unopened: Fault = { ...NO_EAST, obey: (_, command) => (command.kind === "promote" ? {} : undefined) };
+    ask(cluster, TO_WEST);
+    run(cluster, 500, unopened);
+    const { phase, syncSets, commands } = cluster.state.durable;
+    expect(phase).toMatchObject({ kind: "reigning", primary: "db3", opened: false });
+    const own = syncSets.filter(({ primary }) => primary === "db3");
+    expect(own.map(({ members }) => members.map(({ name }) => name))).toEqual([EAST, ["db4"]]);
+    expect(commands["db4"]).toMatchObject({ kind: "follow", upstream: { member: "db3" } });
+  });
+
   test("is not confirmed by a primary that has no remote replica to wait for", () => {
     const cluster = inSites({}, {});
     run(cluster, 15_000, { silent: WEST });

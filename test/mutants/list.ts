@@ -756,6 +756,16 @@ export const FAULTS: readonly Fault[] = [
     tests: [WHOLE_LOG_TEST],
   },
   {
+    id: "neighbours-not-counted",
+    rule: "SITE-4",
+    what: "a successor in another site gets a sync set that no failover counts",
+    file: SYNC,
+    search:
+      'keep(ctx, opened(ctx, assigned, { epoch, primary })); emit(ctx, { kind: "sync-set-told", member: primary, version: assigned.version,',
+    replace: 'emit(ctx, { kind: "sync-set-told", member: primary, version: assigned.version,',
+    tests: ["test/core/sites.test.ts"],
+  },
+  {
     id: "followed-while-applying",
     rule: "CHOOSE-12",
     what: "replicas follow a successor that has applied less than they have",
@@ -887,7 +897,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "CHOOSE-3",
     what: "the first candidate that is ready decides",
     file: COLLECTING,
-    search: "const complete = ready.length > 0 && ready.length === eligible.length && !isUnheardAwaited(ctx, phase);",
+    search:
+      "const complete = ready.length > 0 && awaited.every((name) => ready.includes(name)) && !isUnheardAwaited(ctx, phase);",
     replace: "const complete = ready.length > 0;",
   },
   {
