@@ -5,7 +5,8 @@ import { runSeed } from "../../sim/run.ts";
 import { WORLDS } from "../../sim/worlds.ts";
 
 const SEEDS = {
-  commands: 50,
+  // A restore succeeds in one of eleven.
+  commands: 80,
   "provisions-and-restarts": 8,
   "major-upgrades": 3,
   "replaced-hosts": 3,
