@@ -760,9 +760,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "SITE-4",
     what: "a successor in another site gets a sync set that no failover counts",
     file: SYNC,
-    search:
-      'keep(ctx, opened(ctx, assigned, { epoch, primary })); emit(ctx, { kind: "sync-set-told", member: primary, version: assigned.version,',
-    replace: 'emit(ctx, { kind: "sync-set-told", member: primary, version: assigned.version,',
+    search: "changeSet(ctx, { epoch, primary }, { k, members });",
+    replace: "assignSyncSet(ctx, primary, { k, members });",
     tests: ["test/core/sites.test.ts"],
   },
   {

@@ -97,9 +97,7 @@ function standInForSite(ctx: StepContext, { epoch, primary }: Reigned): void {
   );
   const [k, members] = [syncPolicy.k, placedAmong(ctx, primary, present)];
   if (members.length < k || members.every((name) => syncTold[primary]?.members.includes(name))) return;
-  const assigned = assignSyncSet(ctx, primary, { k, members });
-  keep(ctx, opened(ctx, assigned, { epoch, primary }));
-  emit(ctx, { kind: "sync-set-told", member: primary, version: assigned.version, k, members });
+  changeSet(ctx, { epoch, primary }, { k, members });
 }
 
 /**
@@ -423,11 +421,15 @@ function updatePrimarySet(ctx: StepContext, phase: Reigning): void {
   const wanted = wantedSet(ctx.durable.syncPolicy, fit);
   if (wanted === null || isCurrent(ctx, newest, wanted)) return;
   if (newest && newest.version > 0 && wanted.k >= newest.k && mayWait(ctx, newest, wanted)) return;
+  changeSet(ctx, { epoch, primary }, wanted, durabilityChange?.op);
+}
+
+function changeSet(ctx: StepContext, { epoch, primary }: Reigned, wanted: Wanted, op?: number): void {
   // Stored in the same step that assigns it: failover counts every set that a server uses.
   const assigned = assignSyncSet(ctx, primary, wanted);
   keep(ctx, opened(ctx, assigned, { epoch, primary }));
   const { version, k } = assigned;
-  emit(ctx, { kind: "sync-set-told", member: primary, version, k, members: assigned.members }, durabilityChange?.op);
+  emit(ctx, { kind: "sync-set-told", member: primary, version, k, members: assigned.members }, op);
 }
 
 /**
