@@ -7,7 +7,7 @@
  *     node bench/failover.ts [--runs 10] [--only SYSTEM,...] [--scenario NAME,...] [--record FILE] [--chart FILE.svg]
  *
  * `--per-turn N` makes N runs in each turn, on the same servers where the system can recover.
- * `--before DIRECTORY` names a checkout of an earlier version, for the systems whose names end in `-before`.
+ * `--before DIRECTORY` names a checkout of an earlier version, for the systems with `-before` in their names.
  * `--record` keeps each run in a file, and continues from what is in it.
  * Needs Debian's packages postgresql-15, patroni, etcd-server and postgresql-15-repmgr.
  */
@@ -38,7 +38,7 @@ import { startPatroni } from "./failover/patroni.ts";
 import { startRepmgr } from "./failover/repmgr.ts";
 import { type Plan, processesOf, type Server, type System, untilReady } from "./failover/system.ts";
 import { Writer } from "./failover/writer.ts";
-import { wholeNumber } from "./options.ts";
+import { useDebianPostgres, wholeNumber } from "./options.ts";
 
 const SCENARIOS = ["switchover", "server-killed", "host-crashed", "host-frozen"] as const;
 type Scenario = (typeof SCENARIOS)[number];
@@ -65,6 +65,8 @@ const BINLOG_DATABASES = [MARIADB, MYSQL];
 const SYSTEMS: Record<string, Start> = {
   ...ON_POSTGRES,
   "interrex-loaded": (stage) => startInterrex(stage, "async", { startServers: startLoadedServers }),
+  "interrex-before-loaded": (stage) =>
+    startInterrex(stage, "async", { startServers: startLoadedServers, ...versionBefore() }),
   "patroni-fastest-loaded": (_, plan) => startPatroni(plan, "fastest", LOADED_SETTINGS),
 };
 for (const database of BINLOG_DATABASES) {
@@ -95,7 +97,7 @@ const BARE_SCENARIOS = new Set<Scenario>(["server-killed", "switchover"]);
 const WARM_UP_MS = { least: 2_000, most: 4_000 };
 const RECOVERY_MS = 180_000;
 const AFTER_MS = 3_000;
-/** Where no peer is measured, whose reactions take seconds, a run waits less. */
+/** A peer's reactions take seconds. In a series without one, every run waits less. */
 const BRIEF_MS = 1_000;
 const POLL_EVERY_MS = 20;
 /** A search for processes holds the client up, so it waits until the fast failovers are over. */
@@ -142,7 +144,7 @@ async function measure(system: System, name: string, scenario: Scenario): Promis
   const writer = new Writer(system.servers, database);
   const probe = new Probe(system.servers, database);
   const load = new Load();
-  const isBrief = !/^(?:patroni|repmgr)/.test(name);
+  const isBrief = !systems.some((each) => /^(?:patroni|repmgr)/.test(each));
   try {
     const primary = await untilReady(system, database);
     await writer.start(serverOf(system, primary));
@@ -319,8 +321,7 @@ if (values.help) {
 const [runs, perTurn] = [wholeNumber("runs", values.runs), wholeNumber("per-turn", values["per-turn"])];
 const systems = chosen(values.only ?? Object.keys(ON_POSTGRES).join(), Object.keys(SYSTEMS));
 const scenarios = chosen(values.scenario, SCENARIOS);
-// All run the version that Debian's packages of Patroni and repmgr are for.
-process.env["INTERREX_POSTGRES_BIN"] ??= "/usr/lib/postgresql/15/bin";
+useDebianPostgres();
 buildAgent();
 const stages = new Map<Database, Stage>();
 for (const database of new Set(systems.map(databaseOf)))

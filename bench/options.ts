@@ -3,11 +3,16 @@ import { type Database, POSTGRES } from "../harness/database.ts";
 import { MARIADB } from "../harness/mariadb.ts";
 import { MYSQL } from "../harness/mysql.ts";
 
-/** For `--engine`. PostgreSQL is the version that Debian's packages of Patroni and repmgr are for. */
+/** The version that Debian's packages of Patroni and repmgr are for, unless the environment names another. */
+export function useDebianPostgres(): void {
+  process.env["INTERREX_POSTGRES_BIN"] ??= "/usr/lib/postgresql/15/bin";
+}
+
+/** For `--engine`. */
 export function databaseNamed(name: string): Database {
   const database = [POSTGRES, MARIADB, MYSQL].find(({ engine }) => engine === name);
   if (!database) throw new Error(`--engine ${name}: use postgres, mariadb or mysql`);
-  process.env["INTERREX_POSTGRES_BIN"] ??= "/usr/lib/postgresql/15/bin";
+  useDebianPostgres();
   return database;
 }
 

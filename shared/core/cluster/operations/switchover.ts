@@ -40,7 +40,7 @@ import { judgeTarget, mostAlike } from "./alike-target.ts";
 /** How long connections that were let in just before the hold have for their first bytes. */
 const SETTLE_MS = 30;
 /** How long the target may be between two streams, as when it changes to its own account. It tries again after a second. */
-const RECONNECT_MS = 1_500;
+const TARGET_RECONNECT_MS = 1_500;
 /** How long the switch waits for the old primary to stream, before it completes without it. */
 const RETURN_MS = 30_000;
 
@@ -191,7 +191,7 @@ function isTargetLost(ctx: StepContext, { primary, target }: SwitchPlan): boolea
   // MariaDB and MySQL have no receiver while their agent gives it another account.
   const isTrying = receiver?.state === "none" || (receiver?.state === "ended" && receiver.upstream === primary);
   const isReconnecting = isTrying && isStandby(host.poll.server?.report) && host.stalledAt !== null;
-  if (isReconnecting) return ctx.live.at - (host.stalledAt ?? 0) >= RECONNECT_MS;
+  if (isReconnecting) return ctx.live.at - (host.stalledAt ?? 0) >= TARGET_RECONNECT_MS;
   return !streamsFrom(ctx, target, primary);
 }
 
