@@ -268,6 +268,13 @@ export class Connection {
     }
   }
 
+  /** A saved session counts as one of the primary that has all its commits: the next switch may come before its turn. Spec: KEEP-4 */
+  followHandover(): void {
+    const [kept, { reachable, mayMove }] = [this.#kept, this.#context];
+    const from = kept?.from;
+    if (from) kept.from = reachable().find((to) => mayMove(from, to)) ?? from;
+  }
+
   /** No proof came for the whole hold timeout: cuts a session, refuses a waiting client. Spec: DOOR-5 */
   proofStayedAway(): void {
     if (this.#phase.kind === "session") this.destroy();

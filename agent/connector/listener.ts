@@ -187,6 +187,7 @@ export class Listener<State, AnyRoute extends Route> {
     this.#watchProof();
     if (change === "changed") this.#queueHeld();
     for (const connection of this.#connections) {
+      if (change === "changed") connection.followHandover();
       if (!this.#waiting.has(connection)) connection.routeArrived(change);
     }
     if (change === "changed") this.#letIn(LET_IN_AT_A_TIME);

@@ -241,6 +241,15 @@ export const AGENT_FAULTS: readonly Fault[] = [
     ...BY_CONNECTOR,
   },
   {
+    id: "saved-follows-failover",
+    rule: "KEEP-4",
+    what: "a saved session that waits for its turn follows every election",
+    file: CONNECTION,
+    search: "reachable().find((to) => mayMove(from, to)) ?? from",
+    replace: "reachable()[0] ?? from",
+    tests: ["test/live/connector/saved-sessions.test.ts"],
+  },
+  {
     id: "cut-in-good-order",
     rule: "DOOR-3",
     what: "what a session that is cut had sent is still delivered to its old server",

@@ -21,7 +21,7 @@ export class KeptSession {
   passesFor: CutReason | null = "not-supported";
   /** Why it did not move in the present switch. */
   staysFor: CutReason | null = null;
-  /** The server that it has left, until it is restored on another. */
+  /** The server that it has left, or the heir of all its commits, until it is restored. */
   from: Destination | null = null;
   /** Whether the way to one of its servers was encrypted. */
   wasEncrypted = false;

@@ -106,10 +106,9 @@ export class Rig {
     // A switch would wait for it in vain.
     if ([...this.#keepers].some(({ isIdle }) => !isIdle)) return { kind: "stayed", reason: "busy" };
     this.#staysFor = null;
-    this.beginSwitch();
-    const { parked } = await this.#untilNone("leaving");
-    if (parked > 0) this.#epoch += 1;
-    this.#route({ hold: false, ...(parked > 0 && { inherits: this.#epoch - 1 }) });
+    const parked = await this.save();
+    if (parked > 0) this.handOver();
+    else this.#route({ hold: false });
     const { moved, cut } = await this.#untilNone("parked");
     if (this.#staysFor !== null && parked === 0) return { kind: "stayed", reason: this.#staysFor };
     if (cut[0] || moved === 0) return { kind: "ended", reason: cut[0]?.reason ?? "no session can be kept" };
@@ -119,6 +118,18 @@ export class Rig {
   /** Sessions leave as they become idle, and wait for `move`. */
   beginSwitch(): void {
     this.#route({ hold: true, switchTo: this.#member(this.#epoch + 1) });
+  }
+
+  /** Begins a switch, and resolves with the number of saved sessions when none is left to save. */
+  async save(): Promise<number> {
+    this.beginSwitch();
+    return (await this.#untilNone("leaving")).parked;
+  }
+
+  /** Ends a switch. */
+  handOver(): void {
+    this.#epoch += 1;
+    this.#route({ hold: false, inherits: this.#epoch - 1 });
   }
 
   /** How many sessions the connector says that it has cut. */
