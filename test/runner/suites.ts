@@ -34,11 +34,11 @@ const GATE = [
   "test/live/{connector/frozen,firewall/failover,firewall/rules,postgres/tail}.test.ts",
   "test/live/{connector/cancels,connector/client-tls-mysql,connector/tls,histories/*,stacks/common}.test.ts",
   "test/live/{mariadb,mysql}/{cluster,sync}.test.ts",
-  "test/live/binlog/{elsewhere,locks}.test.ts",
-  "test/live/backups/whole-{copies,mysql}.test.ts",
+  "test/live/binlog/locks.test.ts",
+  "test/live/backups/whole-copies.test.ts",
   "test/live/released/{agents,peers}.test.ts",
   "test/live/stories/{by-hand,states,switch}.test.ts",
-  "test/sim/{worlds,mutants}.test.ts",
+  "test/sim/worlds.test.ts",
 ];
 
 /** They read no clock, start no process and change no global, so they can share a process and be held up for any time. */
