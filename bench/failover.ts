@@ -224,8 +224,11 @@ interface Summary {
 
 /** One for each scenario and system that was measured. */
 function summariesOf(figures: readonly Figures[]): Summary[] {
+  const byEngine = [POSTGRES, ...BINLOG_DATABASES].flatMap((database) =>
+    Object.keys(SYSTEMS).filter((system) => databaseOf(system) === database),
+  );
   return SCENARIOS.flatMap((scenario) =>
-    Object.keys(SYSTEMS).flatMap((system) => {
+    byEngine.flatMap((system) => {
       const own = figures.filter((each) => each.system === system && each.scenario === scenario);
       if (own.length === 0) return [];
       const outages = own.map(({ outageMs }) => outageMs / 1_000);
@@ -275,17 +278,16 @@ function barsOf(summaries: readonly Summary[]): Bar[] {
 }
 
 function titleOf(system: string): string {
+  const { title } = databaseOf(system);
   return system
-    .replace("interrex", "Interrex")
+    .replace(/^(?:\w+-)?bare$/, `${title} alone`)
+    .replace(/^(?:interrex|mariadb|mysql)/, `Interrex on ${title}`)
     .replace("patroni", "Patroni")
     .replace("-no-firewall", ", no lease firewall")
     .replace("-before", ", earlier version")
     .replace("-loaded", ", at work")
     .replace("-sync", ", synchronous")
-    .replace("-fastest", ", fastest settings")
-    .replace("-bare", " alone")
-    .replace("bare", "PostgreSQL alone")
-    .replace(databaseOf(system).engine, databaseOf(system).title);
+    .replace("-fastest", ", fastest settings");
 }
 
 function recorded(file: string): Figures[] {

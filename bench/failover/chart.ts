@@ -10,7 +10,7 @@ export interface Bar {
 }
 
 const WIDTH = 720;
-const LABEL_WIDTH = 280;
+const LABEL_WIDTH = 350;
 const VALUE_WIDTH = 60;
 const ROW = 22;
 const HEADING = 34;

@@ -3,7 +3,7 @@ import type { CutCount, SessionMoves } from "../../../domain/kept-sessions.ts";
 import type { Route } from "../../../domain/messages.ts";
 import type { Epoch } from "../../../domain/reign.ts";
 import { emit, type StepContext } from "../context.ts";
-import { isHeard } from "../datasources.ts";
+import { isHeard, streamsFrom } from "../datasources.ts";
 import type { ClusterState } from "../state.ts";
 
 /** The reports on the switch that began in `epoch`. A silent connector is not waited for. */
@@ -34,6 +34,23 @@ export function noteSavedSessions(ctx: StepContext): void {
 /** Whether saved sessions have not arrived on the successor yet. */
 export function areSessionsParked(state: ClusterState): boolean {
   return movesIn(state, state.live.handedOver?.from).some(({ parked }) => parked > 0);
+}
+
+/** No connector saves or restores a session in less. */
+const MOVE_MS = 1;
+/** `noteSavedSessions` needs several reports within `drainMs`. */
+const REPORTS_IN_DRAIN = 5;
+
+/** For how long a switch will still wait for nothing but kept sessions, at least. Spec: POLL-7 */
+export function movingLeftMs(state: ClusterState): number {
+  const { plan, epoch, settings } = state.durable;
+  if (plan?.kind !== "switch") return 0;
+  const { step, primary, target } = plan;
+  const counts: number[] = [];
+  if (step.kind === "settling") counts.push(...movesIn(state, epoch).map(({ leaving }) => leaving));
+  if (step.kind === "returning" && streamsFrom(state, primary, target))
+    counts.push(...movesIn(state, state.live.handedOver?.from).map(({ parked }) => parked));
+  return Math.min(Math.max(0, ...counts) * MOVE_MS, Math.floor(settings.drainMs / REPORTS_IN_DRAIN));
 }
 
 /** Emits the sums of all connectors, if any keeps sessions. */

@@ -14,7 +14,7 @@ import { expiryAt } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
 import { owesConfirmation } from "../confirmations.ts";
-import { areSessionsLeaving } from "../operations/moving-sessions.ts";
+import { areSessionsLeaving, movingLeftMs } from "../operations/moving-sessions.ts";
 import { awaitsProfile } from "../operations/alike-target.ts";
 
 /** A command that no poll has listed for this long is not under way: it was lost, or its agent has restarted. */
@@ -42,7 +42,11 @@ export function paceOf(state: ClusterState, poll: Poll): number {
   if (isAwaited(state, poll)) return Math.max(pollInOperationMs, sharedPace(members, MAX_AWAITED_POLLS));
   const deadline = nextDeadlineAt(state);
   const untilThen = deadline === null ? pollMs : deadline - state.live.at;
-  const alertPace = Math.max(ALERT_PACES * pollInOperationMs, sharedPace(identities, MAX_OTHER_POLLS));
+  const alertPace = Math.max(
+    ALERT_PACES * pollInOperationMs,
+    sharedPace(identities, MAX_OTHER_POLLS),
+    movingLeftMs(state),
+  );
   const pace = isOnTheAlert(state, poll) ? Math.min(pollMs, alertPace) : pollMs;
   return Math.max(pollInOperationMs, Math.min(pace, Math.ceil(untilThen)));
 }
@@ -96,11 +100,12 @@ function isAwaitedBySwitch(state: ClusterState, { step, primary, target }: Switc
   switch (step.kind) {
     case "settling":
       return host === primary && !areSessionsLeaving(state);
+    case "returning":
+      return host === primary && movingLeftMs(state) === 0;
     case "preparing":
     case "holding":
     case "draining":
     case "stopping":
-    case "returning":
     case "undoing":
       return host === primary;
     case "flushing":
