@@ -285,6 +285,7 @@ export class Connection {
   /** A switch has begun. Spec: KEEP-2 */
   vacate(): void {
     if (this.#kept) this.#kept.staysFor = null;
+    if (this.isDormant) this.#holdParked();
     this.#watchLastWords();
     this.#leaveIfIdle();
   }

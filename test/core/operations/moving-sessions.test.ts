@@ -1,5 +1,6 @@
 /** A switch with a connector that keeps sessions. */
 import { expect, test } from "vitest";
+import { paceOf } from "#shared/core/cluster/reply/poll-interval.ts";
 import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
@@ -110,4 +111,23 @@ test.each(["switch-holding", "switch-returning"] as const)("an older agent is to
   const { answer } = poll(switchRows[row](), ROUTER, { protocol: 2 });
   expect(answer).toMatchObject({ reply: { routes: [{ target: {} }, {}] } });
   expect(JSON.stringify(answer)).not.toMatch(/switchTo|inherits/);
+});
+
+// Spec: POLL-7
+test.each([
+  [5, 100],
+  [400, 400],
+  [50_000, drainMs / 5],
+])("while %i sessions leave or arrive, the old primary polls every %i ms", (count, expectedMs) => {
+  const cluster = switchRows["switch-holding"]();
+  const epoch = epochOf(cluster);
+  const paceMs = () => paceOf(cluster.state, cluster.polls["db2"]!);
+  report(cluster, { epoch, leaving: count });
+  live(cluster, 2_000);
+  expect([stepOf(cluster), paceMs()]).toEqual(["settling", expect.closeTo(expectedMs, -1)]);
+  report(cluster, { epoch, parked: count });
+  liveUntil(cluster, () => stepOf(cluster) === "draining");
+  expect(paceMs()).toBeLessThanOrEqual(100);
+  live(cluster, 5_000);
+  expect([stepOf(cluster), paceMs()]).toEqual(["returning", expect.closeTo(expectedMs, -1)]);
 });
