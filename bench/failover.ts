@@ -7,7 +7,7 @@
  *     node bench/failover.ts [--runs 10] [--only SYSTEM,...] [--scenario NAME,...] [--record FILE] [--chart FILE.svg]
  *
  * `--per-turn N` makes N runs in each turn, on the same servers where the system can recover.
- * `--before DIRECTORY` names a checkout of an earlier version, for the systems with `-before` in their names.
+ * `--before DIRECTORY` names a checkout of an earlier version, for the systems whose names end in `-before`.
  * `--record` keeps each run in a file, and continues from what is in it.
  * Needs Debian's packages postgresql-15, patroni, etcd-server and postgresql-15-repmgr.
  */
@@ -65,8 +65,6 @@ const BINLOG_DATABASES = [MARIADB, MYSQL];
 const SYSTEMS: Record<string, Start> = {
   ...ON_POSTGRES,
   "interrex-loaded": (stage) => startInterrex(stage, "async", { startServers: startLoadedServers }),
-  "interrex-before-loaded": (stage) =>
-    startInterrex(stage, "async", { startServers: startLoadedServers, ...versionBefore() }),
   "patroni-fastest-loaded": (_, plan) => startPatroni(plan, "fastest", LOADED_SETTINGS),
 };
 for (const database of BINLOG_DATABASES) {
