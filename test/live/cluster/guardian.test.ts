@@ -84,7 +84,7 @@ test("an agent that finds its server open renews the lease without waiting for a
   if (guardianPid === null) throw new Error("no guardian");
   await host.endAgent();
   const log = () => readFileSync(join(host.plan.directory, "agent.log"), "utf8");
-  const before = log().length;
+  const [before, endedMs] = [log().length, readClocks().monoMs];
   process.kill(guardianPid, "SIGSTOP");
   try {
     await host.startAgent();
@@ -93,6 +93,9 @@ test("an agent that finds its server open renews the lease without waiting for a
       return found ? { found } : { missing: "it has logged nothing of it" };
     });
     expect(first).toBe("agent started");
+    await until("a new lease", { deadlineMs: LEASE_MS, everyMs: 20 }, () =>
+      keptLease(host).base.monoMs > endedMs ? { found: true } : { missing: "the old one is kept" },
+    );
   } finally {
     process.kill(guardianPid, "SIGCONT");
   }
