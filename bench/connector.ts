@@ -12,6 +12,7 @@ import { Stage } from "../harness/stage.ts";
 import { buildAgent } from "./build-agent.ts";
 import { type Runner, startSelects } from "./connector/selects.ts";
 import { openEncryptedWays, openWays, type Way, type WayName, type Ways } from "./connector/ways.ts";
+import { useDebianPostgres } from "./options.ts";
 
 /** What one turn found. Times are in microseconds; a field that the load does not have is NaN. */
 interface Sample {
@@ -232,7 +233,7 @@ async function compare({ runs, loads, tls }: Options): Promise<void> {
 }
 
 // What Debian's packages of this version bring, pgbench among it.
-process.env["INTERREX_POSTGRES_BIN"] ??= "/usr/lib/postgresql/15/bin";
+useDebianPostgres();
 const options = optionsOf(process.argv.slice(2));
 if (options) await compare(options);
 else process.stdout.write(HELP);
