@@ -354,7 +354,10 @@ function whyNoTarget(ctx: StepContext, to: MemberName, primary: MemberName): str
     return `the replicator of '${to}@${dataservice}' is OFFLINE: \`replicator ${to} online\` first`;
   const state = members[to]?.state ?? "failed";
   if (state !== "online") return `'${to}@${dataservice}' is ${state.toUpperCase()}: only an ONLINE replica takes over`;
-  return `'${to}@${dataservice}' does not stream from '${primary}', so it cannot take over without losing writes`;
+  return (
+    `'${to}@${dataservice}' does not stream from '${primary}', so it cannot take over without losing writes. ` +
+    "After a switch or a failover it may still be reconnecting: try again when its replicator is ONLINE"
+  );
 }
 
 /** The replicas that have applied most: a switch to one of them is over soonest. */
