@@ -85,6 +85,7 @@ export const MYSQL: Database = {
   create: createMysqlCluster,
   engineOf: mysqlEngineOf,
   launch: launchMysql,
+  console: (port) => `mysql -h 127.0.0.1 -P ${port} -u ${CLIENT}`,
   settings: (member) => ({
     engine: "mysql",
     user: AGENT,
