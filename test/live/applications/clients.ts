@@ -30,7 +30,7 @@ function prepare(name: string, { tempdir, port, user, password }: Site): Omit<Pr
   const directory = join(tempdir, name);
   cpSync(join(import.meta.dirname, "programs"), directory, { recursive: true });
   symlinkSync(join(ROOT, "node_modules"), join(directory, "node_modules"));
-  for (const [file, text] of EXAMPLES) writeFileSync(join(directory, file), text.replace("6432", String(port)));
+  for (const [file, text] of EXAMPLES) writeFileSync(join(directory, file), text.replace(/6432|3306/, String(port)));
   return { name, directory, environment: { DB_USER: user, DB_PASSWORD: password, PGPASSWORD: password } };
 }
 

@@ -36,6 +36,8 @@ function configFor(cluster: RealCluster, tokenFile: string): string {
   const [, example = ""] = /```yaml\n(scrape_configs:[^]*?)```/.exec(read("docs/operate/monitoring.md")) ?? [];
   const agents = [...cluster.hosts.values()].map(({ plan }) => `"127.0.0.1:${plan.monitoringPort}"`);
   const config = example
+    // As the page says for a coordinator without TLS.
+    .replaceAll(/^ +(?:scheme|tls_config):.*\n/gm, "")
     .replace("/etc/prometheus/interrex.token", tokenFile)
     .replace("10.77.0.10:8787", new URL(cluster.coordinator.url).host)
     .replace(/\["10\.77\.0\.11[^\]]*\]/, `[${agents.join(", ")}]`)
