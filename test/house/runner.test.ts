@@ -6,7 +6,7 @@ import { addWitness } from "../../harness/evidence.ts";
 import { makeTempdir } from "../../harness/tempdir.ts";
 import { until } from "../../harness/until.ts";
 import { runInLanes } from "../runner/lanes.ts";
-import { ELSEWHERE, filesOf, forRoot, type Job, jobsOf, PATTERNS, suites } from "../runner/suites.ts";
+import { ELSEWHERE, filesOf, forRoot, type Job, jobsOf, PATTERNS, shardOf, suites } from "../runner/suites.ts";
 import { failureOf, summaryOf } from "../runner/summary.ts";
 
 describe("the suites", () => {
@@ -22,6 +22,15 @@ describe("the suites", () => {
     const files = [short, gate, rest].flatMap(({ live, others }) => live.concat(others));
     expect(files.toSorted()).toEqual([...all.live, ...all.others, ...forRoot()].toSorted());
     expect(forRoot()).toContain("test/agent/state/lock.test.ts");
+  });
+
+  test("the shards together hold every file once", () => {
+    const files = ["1/3", "2/3", "3/3"]
+      .map((text) => shardOf(all, text)!)
+      .flatMap(({ live, others }) => live.concat(others));
+    expect(files.toSorted()).toEqual([...all.live, ...all.others].toSorted());
+    expect(shardOf(all, "1/1")).toEqual(all);
+    expect(["0/3", "4/3", "3", "1/0", "a/b"].filter((text) => shardOf(all, text) !== null)).toEqual([]);
   });
 
   test("name no file that is gone", () => {

@@ -9,7 +9,7 @@ import { BUNDLED_VARIABLE } from "../../harness/rex.ts";
 import { isOldNode, lackingTools } from "./lacking.ts";
 import { runInLanes } from "./lanes.ts";
 import { layOutRex } from "./packaged.ts";
-import { forRoot, type Job, jobsOf, leftByGate, leftOut, type Suite, suites } from "./suites.ts";
+import { forRoot, type Job, jobsOf, leftByGate, leftOut, shardOf, type Suite, suites } from "./suites.ts";
 import { failureOf, type FileOutcome, skipOf, summaryOf } from "./summary.ts";
 import { runNode, runVitest } from "./vitest.ts";
 
@@ -54,6 +54,9 @@ function minutesSince(atMs: number): string {
 }
 
 async function run(): Promise<FileOutcome[]> {
+  const shard = process.env["INTERREX_SHARD"] || "1/1";
+  const files = shardOf(suites()[suite ?? "short"], shard);
+  if (files === null) return [failureOf("INTERREX_SHARD", `'${shard}' is no shard: write 2/6 for the second of six`)];
   for (const script of ["scripts/build/worker.mjs", "scripts/build/agent.mjs", "scripts/build/cli.mjs"]) {
     const how = await runNode([script]);
     if (how !== null) return [failureOf(script, how)];
@@ -68,9 +71,10 @@ async function run(): Promise<FileOutcome[]> {
   }
   // What could not be fetched now is not tried by every batch.
   process.env[FETCH_VARIABLE] = "no";
-  if (suite === undefined) return runSuite("npm test", suites().short);
+  if (shard !== "1/1") notes.push(`only shard ${shard} has run`);
+  if (suite === undefined) return runSuite("npm test", files);
   notes.push(...(suite === "gate" ? leftByGate() : []), ...leftOut());
-  return runSuite(`test:${suite}`, suites()[suite]);
+  return runSuite(`test:${suite}`, files);
 }
 
 const suite = (["gate", "rest", "all"] as const).find((name) => process.argv.includes(`--${name}`));

@@ -140,6 +140,14 @@ export function suites(): Record<"short" | "gate" | "rest" | "all", Suite> {
   };
 }
 
+/** The share of one machine, named like `2/6`. Null if the text names none. */
+export function shardOf({ others, live }: Suite, text: string): Suite | null {
+  const [shard = 0, shards = 0] = /^(\d+)\/(\d+)$/.exec(text)?.slice(1).map(Number) ?? [];
+  if (shard < 1 || shard > shards) return null;
+  const share = (files: string[]): string[] => files.filter((_, index) => index % shards === shard - 1);
+  return { others: share(others), live: share(live) };
+}
+
 function shortFiles(): string[] {
   return [...without(filesOf(["test/**/*.test.ts"]), filesOf([...LIVE, ...LONG_OTHERS])), ...filesOf(SHORT_LIVE)];
 }
