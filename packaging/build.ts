@@ -81,7 +81,7 @@ export function build(options: Options): Made[] {
       each.path = path;
     }
     for (const replace of replacements) replace();
-    writeChecksums(out, key);
+    writeChecksums(out, buildsIn(out, { only: [...NAMES], arch: PROCESSORS, format: [...FORMAT_NAMES] }), key);
     if (key === null)
       say("Nothing is signed, and no repository was made or changed: name your key of GnuPG with --key.");
     else say(`Signed with ${key.fingerprint}.`);
@@ -173,8 +173,7 @@ function buildsIn(out: string, { only, arch, format }: Pick<Options, "only" | "a
   return readdirSync(out).filter((file) => patterns.some((pattern) => pattern.test(file)));
 }
 
-function writeChecksums(out: string, key: Key | null): void {
-  const files = buildsIn(out, { only: [...NAMES], arch: PROCESSORS, format: [...FORMAT_NAMES] });
+export function writeChecksums(out: string, files: string[], key: Key | null): void {
   rmSync(join(out, `${CHECKSUMS}.asc`), { force: true });
   writeFileSync(join(out, CHECKSUMS), lines(files.map((file) => `${sha256Of(join(out, file))}  ${file}`)));
   key?.signBeside(join(out, CHECKSUMS));

@@ -6,6 +6,7 @@ import { gzipSync } from "node:zlib";
 import { bashCompletion, fishCompletion, zshCompletion } from "./completion.ts";
 import { assertOnlyFor, glibcFor, oldestGlibcIn } from "./libraries.ts";
 import { manualPage } from "./manual-page.ts";
+import { manualFiles } from "./manual.ts";
 import type { PackagedNode } from "./node.ts";
 import { installed, nativePackage, ROOT } from "./npm.ts";
 import { runOn, type Processor } from "./processors.ts";
@@ -57,6 +58,7 @@ export function stageInterrex(prefix: string, node: PackagedNode, revision: stri
   stage.write("share/bash-completion/completions/rex", bashCompletion());
   stage.write("share/zsh/site-functions/_rex", zshCompletion());
   stage.write("share/fish/vendor_completions.d/rex.fish", fishCompletion());
+  for (const path of manualFiles()) stage.copy(`share/doc/interrex/${path}`, join(ROOT, path));
   stage.write("share/doc/interrex/copyright", textOf("LICENSE"));
   const koffi = ["LICENSE.txt", "vendor/node-addon-api/LICENSE.md", "vendor/node-api-headers/LICENSE"];
   stage.write(

@@ -105,7 +105,7 @@ function rpm(staged: Staged, { work, isFast, maintainer, revision }: Packing): s
   // Directories of the system belong to its own packages.
   const listed = pathsIn(prefix).flatMap((path) => {
     // Hosts that leave out documentation keep these.
-    if (/^share\/doc\/.*\//.test(path)) return [`%license "/usr/${path}"`];
+    if (/^share\/doc\/.*\/(?:copyright|NOTICES)$/.test(path)) return [`%license "/usr/${path}"`];
     if (!lstatSync(join(prefix, path)).isDirectory()) return [`"/usr/${path}"`];
     return path.includes("interrex") ? [`%dir "/usr/${path}"`] : [];
   });

@@ -9,4 +9,8 @@ declare global {
     }
   }
   interface WorkerEnv extends Env {}
+  interface ImportMeta {
+    /** Vite replaces the call by the imports. */
+    glob<Module>(pattern: string, options: { eager: true }): Record<string, Module>;
+  }
 }

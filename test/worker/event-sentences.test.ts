@@ -1,13 +1,15 @@
 /** Events that released coordinators have stored read as sentences. */
 import { expect, test } from "vitest";
-import first from "../fixtures/released/1/api.json" with { type: "json" };
-import second from "../fixtures/released/2/api.json" with { type: "json" };
-import third from "../fixtures/released/3/api.json" with { type: "json" };
 import { eventLine, type LoggedEvent } from "../../worker/object/events.ts";
 
+const RECORDINGS = import.meta.glob<{ dataservices: { events: { kind: string; data: object }[] }[] }>(
+  "../fixtures/released/*/api.json",
+  { eager: true },
+);
+
 test("every recorded event has a whole sentence", () => {
-  const recorded = [first, second, third].flatMap(({ dataservices }) =>
-    dataservices.flatMap(({ events }): { kind: string; data: object }[] => events),
+  const recorded = Object.values(RECORDINGS).flatMap(({ dataservices }) =>
+    dataservices.flatMap(({ events }) => events),
   );
   const texts = recorded.map(
     ({ kind, data }) => eventLine({ id: 1, wallMs: 1, event: { kind, ...data } as LoggedEvent }).text,
