@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { readConfig } from "../../agent/config.ts";
 import { resolveSettings } from "../../cli/settings.ts";
+import { manualFiles, tableOfContents } from "../../packaging/manual.ts";
 import { EVENT_KINDS } from "../../worker/object/events.ts";
 import { ROOT } from "../runner/suites.ts";
 
@@ -46,4 +47,13 @@ test("the events for alarms exist", () => {
   const events = read("docs/operate/webhooks.md").match(/(?<=^\| `)[a-z-]+/gm) ?? [];
   expect(events.length).toBeGreaterThan(3);
   expect(events.filter((event) => !EVENT_KINDS.includes(event))).toEqual([]);
+});
+
+test("the index leads to every page once, except those that only redirect", () => {
+  const pages = manualFiles().filter((path) => path.endsWith(".md") && !read(path).includes("This page has moved"));
+  expect(
+    tableOfContents()
+      .match(/(?<=\]\().*(?=\)$)/gm)
+      ?.toSorted(),
+  ).toEqual(pages.toSorted());
 });

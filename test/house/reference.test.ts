@@ -1,6 +1,6 @@
 /** docs/reference/ says what the tables of the code say. `npm run docs` rewrites its generated parts. */
 import { globSync, readFileSync } from "node:fs";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { expect, test } from "vitest";
 import type * as z from "zod";
 import { type CommandRow, OPERATOR_CHANGES, OPERATOR_COMMANDS, POSTCONDITIONS } from "#shared/domain/commands.ts";
@@ -12,6 +12,7 @@ import { ERRANT_PROBLEMS, SERVER_PROBLEMS, UNLOGGED_PROBLEMS } from "#shared/dom
 import { CONFIG_PROBLEMS } from "#shared/domain/problems/config.ts";
 import { STREAM_PROBLEMS } from "#shared/domain/problems/streams.ts";
 import { SETTINGS, typedName } from "#shared/domain/settings.ts";
+import { TIMINGS } from "#shared/domain/timing.ts";
 import type { DatasourceStatus } from "#shared/protocol/api.ts";
 import { ERRORS } from "#shared/protocol/errors.ts";
 import { TOPICS } from "#shared/protocol/event-filter.ts";
@@ -20,6 +21,7 @@ import { type CommandSpec, usageOf } from "../../cli/commands/command.ts";
 import { COMMANDS } from "../../cli/commands/table.ts";
 import { renderCommandHelp } from "../../cli/render/help.ts";
 import { reasonText } from "../../cli/render/reason.ts";
+import { pagesBeside } from "../../packaging/manual.ts";
 import { EVENTS } from "../../worker/object/events.ts";
 import { ROOT } from "../runner/suites.ts";
 import { BACKUP_WARNINGS, SITE_PROBLEMS } from "#shared/domain/problems/disasters.ts";
@@ -78,14 +80,27 @@ function keys(schema: z.ZodObject): string {
   return table(["key", "default", "meaning"], lines);
 }
 
-const PARTS: Record<string, () => string> = {
-  commands: () => commands(COMMANDS.filter(({ name }) => !FOR_SETUP.has(name) && !FOR_RECOVERY.has(name))),
-  "commands-recovery": () => commands(COMMANDS.filter(({ name }) => FOR_RECOVERY.has(name))),
-  "commands-setup": () => commands(COMMANDS.filter(({ name }) => FOR_SETUP.has(name))),
-  settings: () =>
-    table(
-      ["setting", "type", "default", "at least", "changed", "meaning"],
-      Object.entries(SETTINGS).map(([key, row]) => [
+const COMMON_SETTINGS = [
+  "autoRejoin",
+  "autoRebuild",
+  "transactionWaitMs",
+  "maxLatencyMs",
+  "maxLossBytes",
+  "maxLossTransactions",
+  "siteFailover",
+  "syncSite",
+  "maxBackupAgeMs",
+  "verifyBackupEveryMs",
+  "allowedDifferences",
+];
+const TIMING_SETTINGS = Object.keys(TIMINGS.fast);
+
+function settings(names: string[]): string {
+  return table(
+    ["setting", "type", "default", "at least", "changed", "meaning"],
+    Object.entries(SETTINGS)
+      .filter(([key]) => names.includes(key))
+      .map(([key, row]) => [
         code(typedName(key)),
         row.type,
         JSON.stringify(row.default),
@@ -93,7 +108,23 @@ const PARTS: Record<string, () => string> = {
         row.anyTime ? "at any time" : "between operations",
         row.meaning,
       ]),
-    ),
+  );
+}
+
+const DECISIONS = "docs/internals/decisions/README.md";
+
+const PARTS: Record<string, () => string> = {
+  commands: () => commands(COMMANDS.filter(({ name }) => !FOR_SETUP.has(name) && !FOR_RECOVERY.has(name))),
+  "commands-recovery": () => commands(COMMANDS.filter(({ name }) => FOR_RECOVERY.has(name))),
+  "commands-setup": () => commands(COMMANDS.filter(({ name }) => FOR_SETUP.has(name))),
+  "settings-common": () => settings(COMMON_SETTINGS),
+  "settings-timing": () => settings(TIMING_SETTINGS),
+  settings: () =>
+    settings(Object.keys(SETTINGS).filter((key) => ![...COMMON_SETTINGS, ...TIMING_SETTINGS].includes(key))),
+  decisions: () =>
+    pagesBeside(DECISIONS)
+      .map(({ title, path }) => `- [${title}](${basename(path)})`)
+      .join("\n"),
   "agent-toml": () =>
     Object.entries<z.ZodType>(zConfig.shape).reduce(
       (text, [name, { description }]) =>
@@ -156,7 +187,7 @@ const PARTS: Record<string, () => string> = {
 };
 
 const GENERATED = /<!-- generated: ([\w-]+) -->[^]*?<!-- end -->/g;
-const PAGES = globSync("docs/reference/*.md", { cwd: ROOT });
+const PAGES = globSync(["docs/reference/*.md", DECISIONS], { cwd: ROOT });
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
 
 test.each(PAGES)("%s is current", async (path) => {

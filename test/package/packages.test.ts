@@ -86,6 +86,16 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     expect(listed("tar.gz")).toEqual(listed("deb"));
   });
 
+  test("carry the manual, with every file that its pages link to", () => {
+    const manual = join(prefixOf("deb"), "share/doc/interrex");
+    const linked = fs.globSync(join(manual, "**/*.md")).flatMap((page) => {
+      const links = fs.readFileSync(page, "utf8").match(/(?<=\]\()(?!https?:)[^)#]+/g) ?? [];
+      return links.map((link) => join(page, "..", link));
+    });
+    expect(linked).toContain(join(manual, "docs/operate/troubleshooting.md"));
+    expect(linked.filter((path) => !fs.existsSync(path))).toEqual([]);
+  });
+
   test("have the licences of what is in them", () => {
     const notices = (name: string) => fs.readFileSync(join(prefixOf("rpm"), "share/doc", name, "NOTICES"), "utf8");
     // One of each build: the agent, the console, the Worker and the page.
