@@ -107,3 +107,14 @@ test("`cancel` ends the operation that was meant, when its primary has stopped p
   expect(told.commands.map(({ command }) => command.kind)).toEqual(["prepare", "reopen"]);
   expect(told.records.at(-1)).toMatchObject({ code: "cancelled" });
 });
+
+// Spec: CANCEL-1
+test("a cancelled switch names a primary that is lost before it has confirmed that", () => {
+  const { cluster, named } = watched();
+  const hasEnded = begin(cluster, { kind: "switch", to: "db2" });
+  liveUntil(cluster, () => cluster.state.durable.commands["db1"]?.kind === "shut");
+  ask(cluster, { kind: "cancel" });
+  liveUntil(cluster, hasEnded, { silent: ["db1"] });
+  expect(cluster.state.durable.operation).toMatchObject({ kind: "failover" });
+  expect(named()).toEqual(["db1"]);
+});

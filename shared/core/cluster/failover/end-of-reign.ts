@@ -12,6 +12,7 @@ import { provenBy } from "../lease/promises.ts";
 import { membersAwaited } from "./outage.ts";
 import type { AbortCode, FailoverCause } from "../events.ts";
 import { abandonRecovery } from "../operations/recovery.ts";
+import { mayBeAtWork } from "../operations/undo-switch.ts";
 import type { EndProof } from "../state.ts";
 import { dropUnopened } from "../durability/sync-sets.ts";
 import {
@@ -21,6 +22,7 @@ import {
   endOperation,
   endPlan,
   nextOp,
+  noteUnconfirmed,
   setPhase,
   setStep,
 } from "../context.ts";
@@ -158,8 +160,10 @@ function causeWithin(ctx: StepContext, primary: MemberName, cause: FailoverCause
   if (step.kind === "returning") emit(ctx, { kind: "switch-target-failed", op, member: plan.target }, op);
   else if (step.kind !== "undoing")
     emit(ctx, { kind: "switch-rolled-back", op, member: plan.primary, step: step.kind, code: "primary-lost" }, op);
+  const isCancelled = step.kind === "undoing" && step.code === "cancelled";
+  if (isCancelled && mayBeAtWork(ctx, plan)) noteUnconfirmed(ctx, [plan.primary], "work");
   // What has undone a switch before the stop may have been the first sign of this.
-  const isExplained = step.kind === "undoing" && (step.code === "cancelled" || step.isOpen !== true);
+  const isExplained = step.kind === "undoing" && (isCancelled || step.isOpen !== true);
   endPlan(ctx, isExplained ? step.code : "primary-lost");
   return cause;
 }
