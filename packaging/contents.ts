@@ -8,7 +8,7 @@ import { assertOnlyFor, glibcFor, oldestGlibcIn } from "./libraries.ts";
 import { manualPage } from "./manual-page.ts";
 import { manualFiles } from "./manual.ts";
 import type { PackagedNode } from "./node.ts";
-import { installed, nativePackage, ROOT } from "./npm.ts";
+import { installed, nativePackage, ROOT, textOf } from "./npm.ts";
 import { runOn, type Processor } from "./processors.ts";
 import { CannotPackage } from "./run.ts";
 
@@ -154,10 +154,6 @@ function apacheLicence(): string {
 
 function notice(title: string, text: string): string {
   return `\n${"=".repeat(80)}\n${title}\n\n${text}\n`;
-}
-
-function textOf(path: string): string {
-  return readFileSync(join(ROOT, path), "utf8");
 }
 
 /** The files that an entry of package.json's `files` names. Only a name can begin with `*`. */

@@ -1,11 +1,9 @@
 /** What the manual consists of. Its files keep their paths wherever they are put, so that their links hold. */
-import { readdirSync, readFileSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { ROOT } from "./npm.ts";
+import { ROOT, textOf } from "./npm.ts";
 
 const INDEX = "docs/README.md";
-
-const textOf = (path: string): string => readFileSync(join(ROOT, path), "utf8");
 
 function filesIn(folder: string): string[] {
   return readdirSync(join(ROOT, folder), { recursive: true, encoding: "utf8" })

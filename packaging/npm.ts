@@ -7,6 +7,11 @@ import { CannotPackage, run, say } from "./run.ts";
 
 export const ROOT = dirname(import.meta.dirname);
 
+/** Of a file in the checkout. */
+export function textOf(path: string): string {
+  return readFileSync(join(ROOT, path), "utf8");
+}
+
 export function installed(path: string): string {
   const whole = join(ROOT, "node_modules", path);
   if (!existsSync(whole))
@@ -17,7 +22,7 @@ export function installed(path: string): string {
 /** Returns its directory. npm installs only those for this machine's processor: another is fetched as the lockfile names it. */
 export function nativePackage(name: string): string {
   if (existsSync(join(ROOT, "node_modules", name))) return installed(name);
-  const { packages } = JSON.parse(readFileSync(join(ROOT, "package-lock.json"), "utf8")) as {
+  const { packages } = JSON.parse(textOf("package-lock.json")) as {
     packages: Record<string, { version: string; integrity?: string } | undefined>;
   };
   const { version, integrity } = packages[`node_modules/${name}`] ?? {};

@@ -1,18 +1,9 @@
 /** Makes a release in a clone. The checkout gets its commits, its tag and its files only when every step has succeeded. */
-import {
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  renameSync,
-  rmSync,
-  writeFileSync,
-} from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { writeChecksums } from "../build.ts";
-import { ROOT } from "../npm.ts";
+import { ROOT, textOf } from "../npm.ts";
 import { CannotPackage, need, run, say } from "../run.ts";
 import { Key } from "../signing.ts";
 import { datedChangelog, replaceIn, setVersion } from "./version.ts";
@@ -37,7 +28,7 @@ export function release(version: string, options: Options): string {
   if (git(ROOT, "status", "--porcelain") !== "") throw new CannotPackage("the checkout has changes: commit them");
   if (git(ROOT, "tag", "--list", tag) !== "") throw new CannotPackage(`the tag ${tag} exists: give a higher version`);
   const today = new Date().toISOString().slice(0, 10);
-  const { text, notes } = datedChangelog(readFileSync(join(ROOT, "CHANGELOG.md"), "utf8"), version, today);
+  const { text, notes } = datedChangelog(textOf("CHANGELOG.md"), version, today);
   need("a release", "podman", "podman");
   mkdirSync(RELEASES, { recursive: true });
   const scratch = mkdtempSync(join(RELEASES, ".unfinished-"));

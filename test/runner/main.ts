@@ -54,15 +54,15 @@ function minutesSince(atMs: number): string {
 }
 
 async function run(): Promise<FileOutcome[]> {
-  const shard = process.env["INTERREX_SHARD"] || "1/1";
-  const files = shardOf(suites()[suite ?? "short"], shard);
-  if (files === null) return [failureOf("INTERREX_SHARD", `'${shard}' is no shard: write 2/6 for the second of six`)];
   for (const script of ["scripts/build/worker.mjs", "scripts/build/agent.mjs", "scripts/build/cli.mjs"]) {
     const how = await runNode([script]);
     if (how !== null) return [failureOf(script, how)];
   }
   process.env[BUNDLED_VARIABLE] = layOutRex();
   if (isChosen) return runVitest(words);
+  const shard = process.env["INTERREX_SHARD"] || "1/1";
+  const files = shardOf(suites()[suite ?? "short"], shard);
+  if (files === null) return [failureOf("INTERREX_SHARD", `'${shard}' is no shard: write 2/6 for the second of six`)];
   try {
     lacking.push(...provideAll(), ...lackingTools());
   } catch (error) {

@@ -144,7 +144,7 @@ export function suites(): Record<"short" | "gate" | "rest" | "all", Suite> {
 export function shardOf({ others, live }: Suite, text: string): Suite | null {
   const [shard = 0, shards = 0] = /^(\d+)\/(\d+)$/.exec(text)?.slice(1).map(Number) ?? [];
   if (shard < 1 || shard > shards) return null;
-  const share = (files: string[]): string[] => files.filter((_, index) => index % shards === shard - 1);
+  const share = (files: string[]): string[] => dealt(files, shards)[shard - 1] ?? [];
   return { others: share(others), live: share(live) };
 }
 
