@@ -204,14 +204,16 @@ test("a member's account takes on the password of the common one", async () => {
 // Spec: SYNC-11
 test("a change of accounts that waits for a replica does not keep that replica out, and is not told success", async () => {
   await freeze(db2);
+  const before = positionNumber((await db1.engine.observe()).position!);
   const changed = db1.run("CREATE USER blocking").then(
     () => "acknowledged",
     () => "failed",
   );
-  await until("it waits", LOOK, async () => {
-    const { report, position, applied } = await db1.engine.observe();
-    const isWaiting = report.state === "running" && positionNumber(position!) > Number(applied);
-    return isWaiting ? { found: true } : { missing: JSON.stringify(report) };
+  // The wait itself can be missed: it is ended as soon as it blocks any login, also the agent's own.
+  await until("it is in the log", LOOK, async () => {
+    const { report, position } = await db1.engine.observe();
+    const isLogged = report.state === "running" && positionNumber(position!) > before;
+    return isLogged ? { found: true } : { missing: JSON.stringify({ report, position, before }) };
   });
   // A client's login is blocked as well.
   const written = await write();
