@@ -47,8 +47,8 @@ export const RENEWAL_FAULTS: readonly Fault[] = [
     rule: "CANCEL-1",
     what: "a copy continues after its operation was cancelled",
     file: RECOVERY,
-    search: 'if (isCopying || kind === "restarting") return setStep',
-    replace: 'if ((isCopying && kind !== "provisioning") || kind === "restarting") return setStep',
+    search: "if (isCopying || isRestarting) return setStep",
+    replace: 'if ((isCopying && kind !== "provisioning") || isRestarting) return setStep',
     tests,
   },
   {

@@ -363,8 +363,17 @@ export function cancelRecovery(ctx: StepContext, plan: RecoverPlan): void {
   if (kind === "cancelling") return;
   const rest: RecoverPlan = { ...plan, waiting: [] };
   const isCopying = kind === "rebuilding" || kind === "provisioning" || copyInto(ctx, plan.member) !== null;
-  if (isCopying || kind === "restarting") return setStep(ctx, { ...rest, step: { kind: "cancelling" } });
+  const isRestarting = kind === "restarting" || mayBeRestarting(ctx, plan.member);
+  if (isCopying || isRestarting) return setStep(ctx, { ...rest, step: { kind: "cancelling" } });
   fail(ctx, rest, CANCELLED);
+}
+
+/** A restart can outlive its operation, like a copy. A later command then waits behind it on the host. */
+function mayBeRestarting(ctx: StepContext, name: MemberName): boolean {
+  const command = ctx.durable.commands[name];
+  if (command?.kind === "restart") return !isOver(resultOf(ctx, name, command));
+  const results = ctx.live.hosts[name]?.poll.results ?? [];
+  return results.some(({ id, outcome }) => outcome === "accepted" && id.endsWith(".restart"));
 }
 
 /** `pg_rewind` cannot be interrupted. After a while it is left to itself. */
