@@ -106,7 +106,11 @@ app.get("/docs", (c) => c.html(docsPage(app.getOpenAPI31Document(DOCUMENT))));
 serveStatusPage(app);
 
 app.notFound((c) =>
-  problemResponse(c, "not-found", `${c.req.method} ${shortened(c.req.path)} is no route of this API: /docs lists them`),
+  problemResponse(
+    c,
+    "not-found",
+    `${c.req.method} ${shortened(c.req.path)} is not a route of this API: /docs lists them`,
+  ),
 );
 app.onError(problemOf);
 

@@ -56,7 +56,7 @@ async function runContainer(host: Host, { typed, command, stopped }: Call): Prom
   try {
     const volume = ownVolume();
     if (volume === null)
-      throw new SetupError(["this is the entry point of the images: on a host type `rex agent setup`"]);
+      throw new SetupError(["this is the entry point of the images: on a host run `rex agent setup`"]);
     const switchMs = stopTimeoutMs() * SWITCH_SHARE;
     await volume.open();
     const image = imageOf(host, volume, command);

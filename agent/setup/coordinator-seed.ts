@@ -19,7 +19,7 @@ export function seeding(
   if (!files) {
     const real = realpathSync(folder);
     throw new SetupError([
-      `${COORDINATOR_STATE} belongs to a coordinator with another secret. If no agent uses that, put it aside first:`,
+      `${COORDINATOR_STATE} belongs to a coordinator with another secret. If no agent uses it, move the directory away first:`,
       indented(`systemctl stop ${COORDINATOR_UNIT}`),
       indented(`mv -T ${real} ${real}.old && rm -f ${COORDINATOR_STATE}`),
     ]);

@@ -52,7 +52,7 @@ export async function planCoordinator(host: Host, words: CoordinatorWords): Prom
   ];
   const found = [
     `A coordinator on this host answers at ${url}. It keeps its state in ${COORDINATOR_STATE}.`,
-    `The administrator's token stands in ${COORDINATOR_STATE}/secrets.json as soon as it runs.`,
+    `The administrator's token is in ${COORDINATOR_STATE}/secrets.json as soon as it runs.`,
     aboutTls(served),
     ...(other === null ? [] : [`It is the standby of ${other}: either takes over when the other is lost.`]),
   ];
@@ -76,7 +76,7 @@ function aboutTls({ tls }: Served): string {
 
 function advice({ tls }: Served, url: string): Task[] {
   const ending = {
-    why: "Plain http is still served. When every host uses https, end that",
+    why: "Plain http is still served. When every host uses https, turn http off",
     lines: ["rex coordinator setup --http off --apply"],
   };
   const opening = { why: `Only this host reaches ${url}. For others, add --host ADDRESS`, lines: [] };
@@ -123,7 +123,7 @@ async function mustBeFree({ host, port }: Served, tried = { port }): Promise<voi
     await once(probe, "listening");
   } catch (error) {
     throw new SetupError([
-      `--host ${host} --port ${port}: ${(error as Error).message}: give others, or end what is there`,
+      `--host ${host} --port ${port}: ${(error as Error).message}: choose another address or port, or stop the program that uses it`,
     ]);
   } finally {
     probe.close();

@@ -50,7 +50,9 @@ export async function serviceMain(verb: ServiceVerb, host: Host = ownHost()): Pr
 export function removeMain(how: How & { isPurged?: boolean }, host: Host = ownHost()): Promise<number> {
   return carryOut(host, how, () => {
     if (!host.container) return planRemoval(host, how.isPurged);
-    throw new SetupError(["a container's agent ends with its container: type `rex member remove`, then remove that"]);
+    throw new SetupError([
+      "a container's agent ends with its container: run `rex member remove`, then remove the container",
+    ]);
   });
 }
 
@@ -76,7 +78,7 @@ async function carryOut(host: Host, given: How, look: () => Promise<Plan>): Prom
   const how = { ...given };
   try {
     if (!host.isRoot)
-      throw new SetupError(["this looks at processes and files that only root may see: type it as root"]);
+      throw new SetupError(["this command reads processes and files that only root may see: run it as root"]);
     let plan = await look();
     if (!how.json) host.write(renderFound(plan));
     if (how.mayAsk === true && plan.changes.length > 0) {
@@ -101,7 +103,7 @@ async function carryOut(host: Host, given: How, look: () => Promise<Plan>): Prom
     if (how.json) host.write(`${JSON.stringify({ ok: false, done, error: lines })}\n`);
     else
       host.complain(
-        `${lines.join("\n")}\n${done.length > 0 ? "What was done stays; type the same again to continue.\n" : ""}`,
+        `${lines.join("\n")}\n${done.length > 0 ? "Completed steps are kept; run the same command again to continue.\n" : ""}`,
       );
     return 1;
   }
@@ -134,7 +136,7 @@ function renderRest(plan: Plan, { apply: isApplied }: How, done: string[]): stri
   lines.push(...listed("Left to you:", needed), ...listed("Worth doing:", advice));
   if (changes.length + needed.length === 0) lines.push("", "Everything is as it should be: nothing was changed.");
   else if (changes.length === 0) lines.push("", "Nothing was changed: there is nothing else to do.");
-  else if (!isApplied) lines.push("", `Nothing was changed. To do it, type the same with --apply.`);
+  else if (!isApplied) lines.push("", `Nothing was changed. To do it, run the same command with --apply.`);
   return `${lines.join("\n")}\n`;
 }
 

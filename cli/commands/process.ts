@@ -61,7 +61,7 @@ const RUNNING: CommandSpec = {
   example: "rex agent --check",
   options: [
     { flags: "--config <file>", summary: `the agent's configuration (with --check ${USUAL_CONFIG} is the default)` },
-    { flags: "--check", summary: "look whether the host is fit for it, change nothing" },
+    { flags: "--check", summary: "check that the host is ready for the agent, and change nothing" },
   ],
   place: "command-line",
   run: async (call, session) => {
@@ -128,11 +128,11 @@ export const COORDINATOR: CommandSpec = {
     "         and started. Its state is in /var/lib/interrex-coordinator then. With --tls, `rex` needs no flags on this host.",
     "         What you leave out stays as an earlier setup made it.",
     "remove   shows what is deleted, and deletes it with --apply: the unit, and the state with the secrets and the CA's key.",
-    "check    plays two failovers with simulated agents, and judges its latencies: `help coordinator check`.",
+    "check    runs two failovers with simulated agents, and judges its latencies: `help coordinator check`.",
     "backup   writes all dataservices and the secrets of the running coordinator into FILE. - is standard output.",
-    "restore  loads them into a running coordinator with the same secret. With --move the agents follow by themselves.",
+    "restore  loads them into a running coordinator with the same secret. With --move the agents follow automatically.",
     "",
-    "A standby takes over when the coordinator is lost, until you type remove-standby. To set one up, on a second host:",
+    "A standby takes over when the coordinator is lost, until you run remove-standby. To set one up, on a second host:",
     "  ssh mon1 rex coordinator backup - | rex coordinator setup --standby - --apply",
   ],
   example: "rex coordinator setup --tls --apply",

@@ -47,5 +47,5 @@ test("that no request could carry are refused at the start, and never quoted", (
   }
   const path = join(folder, "secrets.json");
   writeFileSync(path, "{ hush");
-  expect(() => secretsOf(folder, {})).toThrow(`${path} cannot be read (it is no JSON)`);
+  expect(() => secretsOf(folder, {})).toThrow(`${path} cannot be read (it is not JSON)`);
 });

@@ -45,7 +45,7 @@ test.each([
 
 test.each([
   ["is empty", ""],
-  ["is cut off", TEXT.slice(0, -40)],
+  ["is truncated", TEXT.slice(0, -40)],
   ["is damaged", TEXT.replace("Jürgen", "Jurgen")],
   ["is compressed", gzipSync(TEXT)],
   ["of a later version", TEXT.replace(":1,", ":2,")],

@@ -39,7 +39,7 @@ export function problemOf(error: Error, c: Context): Response {
     return problemResponse(
       c,
       "invalid-request",
-      "the whole body: it is no JSON: send one JSON object as application/json",
+      "the whole body: it is not JSON: send one JSON object as application/json",
     );
   }
   // Any other error comes from the Durable Object or the way to it. What the request has done is then unknown.

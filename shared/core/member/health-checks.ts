@@ -45,7 +45,7 @@ export function checkPrimary(state: MemberState, clocks: Clocks): Verdict {
     case "open":
       return no("lease-over", `the lease of ${host} is over`);
     case "fencing":
-      return no("closing", `${host} is being closed: it is the primary no longer`);
+      return no("closing", `${host} is being closed: it is no longer the primary`);
   }
 }
 
@@ -59,7 +59,7 @@ export function checkReplica(state: MemberState, known: CoordinatorView, mostLag
   // While the coordinator is heard a replica without a stream serves on: there may be no primary at this moment.
   const isHeard = answeredMsAgo !== null && answeredMsAgo < SILENT_MS;
   if (!isHeard && !isStreaming(state)) {
-    return no("cut-off", `${host} hears neither the coordinator nor a primary: its data grows old`);
+    return no("cut-off", `${host} has no contact with the coordinator or a primary: its data is becoming stale`);
   }
   if (isHeard && datasource?.isReadable === false)
     return no("too-old", `the data of ${host} is too old for readers, or it is about to be promoted`);
@@ -131,7 +131,10 @@ function checkLag(state: MemberState, datasource: OwnDatasource | null, most: nu
   const lag = logLag(state, datasource);
   if (most !== null && lag === null) return no("lag-unknown", `how far ${host} is behind is not known`);
   if (most !== null && lag !== null && lag > most)
-    return no("lagging", `${host} is ${lag} ${unitOf(state.live.view.engine)} behind the primary, and ${most} may be`);
+    return no(
+      "lagging",
+      `${host} is ${lag} ${unitOf(state.live.view.engine)} behind the primary, and the limit is ${most}`,
+    );
   return yes(`${host} is a replica`);
 }
 

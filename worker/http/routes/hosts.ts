@@ -134,7 +134,7 @@ const announceRestart = createRoute({
   description:
     "Needs the token of that host's agent. If the host has the primary, its running agent gets a lease of 30 s with its next poll, and is not suspected for that long.",
   security: SECURITY,
-  request: { params: zPath.extend({ host: zName.describe("whom the token speaks for") }) },
+  request: { params: zPath.extend({ host: zName.describe("the host that the token belongs to") }) },
   responses: { 202: json(z.object({}), "Noted"), ...refused },
 });
 

@@ -20,7 +20,7 @@ const spokenProtocol: MiddlewareHandler<App> = async (c, next) => {
   if (!isOther) return next();
   throw new Refusal(
     "unsupported-protocol",
-    `protocol: ${protocol} is not spoken here: this coordinator speaks ${OLDEST_PROTOCOL_VERSION} to ${PROTOCOL_VERSION}; upgrade the older side`,
+    `protocol: ${protocol} is not supported: this coordinator speaks ${OLDEST_PROTOCOL_VERSION} to ${PROTOCOL_VERSION}; upgrade the older side`,
   );
 };
 

@@ -49,7 +49,7 @@ export async function tryOut(trial: Trial): Promise<void> {
   if (unlogged !== null) trial.warn?.(unlogged);
   // A server that did not come up in time may still run.
   await stopServer(trial, code);
-  if (fault !== null) throw new Refusal(code, `the server does not work in it: ${fault}`);
+  if (fault !== null) throw new Refusal(code, `the server fails with the new data directory: ${fault}`);
   writeConfiguration(dataDirectory, { kind: "frozen" });
   ensureStandbySignal(dataDirectory);
   syncDirectory(dataDirectory);

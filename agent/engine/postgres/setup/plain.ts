@@ -117,7 +117,7 @@ async function dropOwnSlot(host: Host, { server, facts }: FoundServer, slot: str
   } catch (error) {
     if (codeOf(error) === NO_SUCH_SLOT) return;
     host.complain(
-      `WARNING: ${upstream.host} may still hold WAL for this server (${(error as Error).message}). Unless an agent runs there, type there: SELECT pg_drop_replication_slot('${slot}')\n`,
+      `WARNING: ${upstream.host} may still hold WAL for this server (${(error as Error).message}). Unless an agent runs there, run on that server: SELECT pg_drop_replication_slot('${slot}')\n`,
     );
   }
 }

@@ -363,17 +363,17 @@ const TEXTS: Record<Ineligible, string> = {
   "of-another-life": "its agent has seen newer commands than this coordinator has given",
   damaged: "a rebuild of it failed",
   "no-position": "its server has not reported its position",
-  "not-on-lineage": "it has diverged from the last primary's",
+  "not-on-lineage": "it has diverged from the last primary",
   "log-lost": "its data directory is an older copy",
   "log-unread": "its server is still recovering",
   "server-writable": "its server may still accept writes",
   "sync-unsettled": "its server has not applied its sync settings yet",
-  "not-in-electorate": "it was away or excluded when the last primary reported last",
+  "not-in-electorate": "it was absent or excluded at the last primary's final report",
   "never-primary": "set never to be the primary",
   "replicator-offline": "an operator has stopped its replication",
-  "still-receiving": "its replication still receives",
+  "still-receiving": "it is still receiving changes",
   "not-frozen": "it has not stopped receiving yet",
-  "not-seen-since": "its agent has not looked at its server since the primary ended",
+  "not-seen-since": "its agent has not checked its server since the primary stopped",
 };
 
 export function ineligibleText(why: Ineligible): string {

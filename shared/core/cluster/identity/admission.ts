@@ -45,7 +45,7 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
       if (poll.startCount <= identity.startCount) return secondAgent(poll, identity.startCount);
       return {
         code: "wrong-incarnation",
-        detail: `the agent of '${poll.host}' has lost or replaced its state directory: if that was meant, type \`datasource ${poll.host} recover --force\``,
+        detail: `the agent of '${poll.host}' has lost or replaced its state directory: if that was intended, run \`datasource ${poll.host} recover --force\``,
       };
     }
     if (
@@ -55,7 +55,7 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
     ) {
       return {
         code: "wrong-incarnation",
-        detail: `the state directory of the agent of '${poll.host}' is that of another dataservice (epoch ${poll.epochSeen}, operation ${poll.opSeen}; here they are ${state.durable.epoch} and ${state.durable.op}): start it with an empty state directory`,
+        detail: `the state directory of the agent of '${poll.host}' belongs to another dataservice (epoch ${poll.epochSeen}, operation ${poll.opSeen}; here they are ${state.durable.epoch} and ${state.durable.op}): start it with an empty state directory`,
       };
     }
     // An agent that has lost its state has lost its start count, too.
@@ -116,7 +116,7 @@ export function isReadmitted({ durable }: ClusterState, poll: Poll): boolean {
 export function refusalOfDuplicate(host: HostName): Refusal {
   return {
     code: "forked-identity",
-    detail: `two agents have reported as '${host}': shut one of them down, then type \`datasource ${host} recover --force\``,
+    detail: `two agents have reported as '${host}': shut one of them down, then run \`datasource ${host} recover --force\``,
   };
 }
 
@@ -124,7 +124,7 @@ export function refusalOfDuplicate(host: HostName): Refusal {
 function secondAgent(poll: Poll, seen: number): Refusal {
   return {
     code: "second-agent",
-    detail: `another agent (start ${seen}) reports as '${poll.host}', so this one (start ${poll.startCount}) is refused: end one of the two, unless the host was only just restarted`,
+    detail: `another agent (start ${seen}) reports as '${poll.host}', so this one (start ${poll.startCount}) is refused: stop one of the two, unless the host was only just restarted`,
   };
 }
 

@@ -15,7 +15,7 @@ export function refuseOtherEngine(state: ClusterState, poll: Poll): Refusal | nu
   const [own, right] = [ENGINES[poll.server.engine].title, ENGINES[needed].title];
   return {
     code: "wrong-system",
-    detail: `the agent of '${poll.host}' is configured for ${own}, and the servers of '${poll.dataservice}' are ${right}: type \`rex agent remove --apply\` there, then ${installing(needed)}`,
+    detail: `the agent of '${poll.host}' is configured for ${own}, and the servers of '${poll.dataservice}' are ${right}: run \`rex agent remove --apply\` there, then ${installing(needed)}`,
   };
 }
 

@@ -231,7 +231,7 @@ const NEEDS_OPERATOR = {
 const LOG_REMOVED = {
   code: "does-not-stream",
   detail:
-    "the primary has removed the log that it needs, again since its rebuild: keep more of it there (wal_keep_size, or binlog_expire_logs_seconds), then recover it again",
+    "the primary has again removed log that this member needs since its rebuild: keep more log on the primary (wal_keep_size, or binlog_expire_logs_seconds), then recover it again",
 } as const;
 const STOPPED_BY_HOST = { code: "server-does-not-start", detail: "its host has stopped its service" } as const;
 const SILENT = { code: "manager-stopped", detail: "its agent is silent" } as const;
@@ -256,7 +256,7 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
   if ((!fork || server.isDamaged) && copyInstead(ctx, plan)) return;
   if (!own || !fork) {
     const detail =
-      "its log has nothing in common with the primary's: replace its data directory by a copy of the primary (pg_basebackup)";
+      "its log has nothing in common with the primary's: provision it, which replaces its data directory with a clone";
     return fail(ctx, plan, { code: "rebuild-refused", detail });
   }
   // What somebody wrote on a replica is not part of its position.
@@ -408,7 +408,7 @@ function rebuild(ctx: StepContext, plan: RecoverPlan, waited: number): void {
 
 /** Refusals of an agent that may not clone. No `pg_rewind` brings back log that the primary has removed. */
 const ONLY_A_CLONE: ReadonlySet<string> = new Set(["rebuild-not-allowed", "rewind-not-possible"]);
-const CLONE_IT = `set rebuild = "clone" in /etc/interrex/agent.toml there and restart its agent, or copy the primary into its data directory; then recover it again`;
+const CLONE_IT = `set rebuild = "clone" in /etc/interrex/agent.toml there and restart its agent, or clone the primary into its data directory; then recover it again`;
 
 function beginFollowing(
   ctx: StepContext,

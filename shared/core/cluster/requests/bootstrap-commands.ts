@@ -45,7 +45,7 @@ function nameFirst(
   if (primary !== before && !isStandby(report) && !force) {
     return refused(
       "needs-force",
-      `the server of '${before}@${ctx.durable.dataservice}' is not seen to be in recovery: started again it may accept writes. End it for good, then \`set force true\` and \`failover to ${primary}\``,
+      `the server of '${before}@${ctx.durable.dataservice}' is not seen to be in recovery: it may accept writes if restarted. Stop it permanently, then \`set force true\` and \`failover to ${primary}\``,
     );
   }
   tell();

@@ -14,7 +14,7 @@ export function stopReplicator(ctx: StepContext, name: MemberName, { force, tell
   if (name === primary) {
     return refused(
       "primary-is-live",
-      `'${name}@${ctx.durable.dataservice}' is the primary, which receives from nobody: name a replica, or \`switch\` first`,
+      `'${name}@${ctx.durable.dataservice}' is the primary, which does not replicate: name a replica, or \`switch\` first`,
     );
   }
   const isNews = member(ctx, name).replicator !== "offline";

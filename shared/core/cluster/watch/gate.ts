@@ -37,7 +37,7 @@ const EVENTS: ReadonlySet<ClusterEvent["kind"]> = new Set([
 export function onlyWatched({ durable: { dataservice } }: Pick<ClusterState, "durable">): Refusal {
   return {
     code: "only-watched",
-    detail: `Interrex only watches '${dataservice}', and changes nothing in its servers: use your present manager, or type \`adopt\` first`,
+    detail: `Interrex only watches '${dataservice}', and changes nothing in its servers: use your present manager, or run \`adopt\` first`,
   };
 }
 
@@ -67,7 +67,7 @@ function release(ctx: StepContext, name: string): Answer | null {
   if (writableMembers(ctx).includes(name))
     return refused(
       "primary-is-live",
-      `'${name}@${dataservice}' is the primary: move that with your present manager first`,
+      `'${name}@${dataservice}' is the primary: switch to another member with your present manager first`,
     );
   setWatch(ctx, { primary: null, loss: null });
   designate(ctx, other);
