@@ -11,7 +11,7 @@ import { readConfigured } from "../setup/config-files.ts";
 import { differences, renderConfig, type ConfigValues } from "../setup/config-text.ts";
 import { readState } from "../setup/guards.ts";
 import { agentFile, type Host } from "../setup/host.ts";
-import { ownHost } from "../setup/main.ts";
+import { ownHost } from "../setup/carry-out.ts";
 import type { SetupOptions } from "../setup/server.ts";
 import { serve } from "../setup/service.ts";
 import { findServer } from "../setup/setup.ts";

@@ -32,7 +32,8 @@ const CONTAINER_MODULE = "../../agent/container/main.ts";
 const RECOVERY_MODULE = "../../agent/backup/recovery/main.ts";
 const DIAG_MODULE = "../../agent/diag/main.ts";
 const SIMULATED_MODULE = "../../agent/simulated/main.ts";
-const COORDINATOR_MODULE = "../coordinator/run.ts";
+const SELFHOST_MODULE = "../../selfhost/main.ts";
+const COORDINATOR_MODULE = "../../selfhost/runtime/run.ts";
 /** Without it setup starts nothing. */
 const SYSTEMD = "/run/systemd/system";
 const USUAL_CONFIG = "/etc/interrex/agent.toml";
@@ -163,7 +164,7 @@ export const COORDINATOR: CommandSpec = {
     if (isSetup) {
       const wrong = typed.port === 0 ? "--port 0" : optionText(call, "data") === undefined ? null : "--data";
       if (wrong !== null) throw failure("usage", `setup takes no ${wrong}`, "leave it out");
-      const main = await load<SetupCoordinatorMain>(SETUP_MODULE, "setupCoordinatorMain");
+      const main = await load<SetupCoordinatorMain>(SELFHOST_MODULE, "setupCoordinatorMain");
       const status = await main(
         { typed, usual: USUAL_ADDRESS, isForced, seed },
         { apply: isApplied, json: session.json },
@@ -183,7 +184,7 @@ export const COORDINATOR: CommandSpec = {
 async function removeCoordinator({ operands, options }: Call, session: Session): Promise<number> {
   if (operands.length > 1 || Object.keys(options).some((name) => name !== "apply" && name !== "force"))
     throw usageFailure("'coordinator remove' takes only --apply and --force", "coordinator remove [--force] [--apply]");
-  const main = await load<RemoveCoordinatorMain>(SETUP_MODULE, "removeCoordinatorMain");
+  const main = await load<RemoveCoordinatorMain>(SELFHOST_MODULE, "removeCoordinatorMain");
   const words = { isForced: options["force"] === true, reporting: () => reportingHosts(session) };
   return main(words, { apply: options["apply"] === true, json: session.json });
 }

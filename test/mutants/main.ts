@@ -1,10 +1,10 @@
 /**
  * How well the checkers and the tests of the machines see. Each fault of the list is planted alone in a copy of the
- * machines. First the tests run that saw it last. If they see nothing, the simulator hunts for it, and then all tests of
- * the machines run. `npm run -s mutants -- --help` lists the options.
+ * machines. First the tests run that saw it last, or those that cite its rule. If they see nothing, the simulator hunts
+ * for it, and then all tests of the machines run. `npm run -s mutants -- --help` lists the options.
  */
 import { spawnSync } from "node:child_process";
-import { appendFileSync, cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { appendFileSync, cpSync, existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
@@ -34,6 +34,7 @@ const COPIED_FOR_TESTS = [
   "demo",
   "harness",
   "scripts",
+  "selfhost",
   "test/agent",
   "test/live",
   "test/tsconfig.json",
@@ -44,6 +45,7 @@ const FINDINGS = join(ROOT, "test", "mutants", "findings.json");
 const QUICK_SEEDS = 150;
 /** Most of what the tests see, these see within a few seconds. */
 const QUICK_TESTS = ["test/domain", "test/core/tables"];
+const MACHINE_TESTS = ["test/core/**/*.test.ts", "test/domain/**/*.test.ts"];
 const TESTS_DEADLINE_MS = 300_000;
 
 const HELP = `npm run -s mutants -- [--only ID,ID] [--quick] [--by WHO] [--seeds N] [--other-seeds M] [--last] [--out FILE]
@@ -142,7 +144,7 @@ function judge(fault: Fault): By {
   const file = join(copy, fault.file);
   writeFileSync(file, plant(readFileSync(file, "utf8"), fault));
   const mayTest = !values.quick && values.by !== "simulator";
-  const again = mayTest ? testThatSawIt(copy, fault) : null;
+  const again = mayTest ? likelyTest(copy, fault) : null;
   const caught = again !== null || values.by === "tests" || fault.tests ? null : hunt(copy, fault);
   if (caught) return { kind: "simulator", caught };
   const test = again ?? (mayTest ? failingTest(copy, fault.tests) : null);
@@ -169,16 +171,21 @@ function hunt(copy: string, { world }: Fault): Catch | null {
   return JSON.parse(stdout) as Catch | null;
 }
 
-/** The test that fails in the file whose test saw the fault last; null when all of them pass. */
-function testThatSawIt(copy: string, { id }: Fault): string | null {
+/** The test that fails in the file that saw the fault last, or for a new fault in those that cite its rule; else null. */
+function likelyTest(copy: string, { id, rule }: Fault): string | null {
   const by = readFindings()[id];
-  const [file = ""] = by?.kind === "test" ? by.test.split(": ") : [];
-  return file !== "" && existsSync(join(copy, file)) ? failingTest(copy, [file]) : null;
+  if (by?.kind === "simulator") return null;
+  const citesRule = (file: string): boolean => new RegExp(`\\b${rule}\\b`).test(readFileSync(join(copy, file), "utf8"));
+  const files =
+    by?.kind === "test"
+      ? by.test.split(": ", 1).filter((file) => existsSync(join(copy, file)))
+      : globSync(MACHINE_TESTS, { cwd: copy }).filter(citesRule);
+  return files.length > 0 ? failingTest(copy, files) : null;
 }
 
 /** The first test that fails, in the quick files or else in all of them; null when all pass. */
 function failingTest(copy: string, named: Fault["tests"]): string | null {
-  const include = named ?? ["test/core/**/*.test.ts", "test/domain/**/*.test.ts"];
+  const include = named ?? MACHINE_TESTS;
   const isLive = named?.some((file) => file.startsWith("test/live/")) === true;
   const config = { test: { include, testTimeout: isLive ? 120_000 : 30_000, isolate: false } };
   writeFileSync(join(copy, "vitest.config.ts"), `export default ${JSON.stringify(config)};\n`);

@@ -8,11 +8,11 @@ import { createInterface } from "node:readline";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { Webhook } from "standardwebhooks";
 import type { Created, Deliveries, Events, Status, WebhookCreated } from "#shared/protocol/api.ts";
-import { isLocked } from "../../cli/coordinator/workerd.ts";
+import { isLocked } from "../../selfhost/runtime/workerd.ts";
 import { Receiver, type Box } from "./receiver.ts";
 
 const ROOT = new URL("../../", import.meta.url).pathname;
-const MAIN = `import { coordinatorMain } from ${JSON.stringify(`${ROOT}cli/coordinator/run.ts`)};
+const MAIN = `import { coordinatorMain } from ${JSON.stringify(`${ROOT}selfhost/runtime/run.ts`)};
 process.exitCode = await coordinatorMain(JSON.parse(process.argv[1]));`;
 
 interface Console {

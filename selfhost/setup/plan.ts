@@ -7,11 +7,20 @@ import { hostAndPort } from "#shared/domain/names.ts";
 import { handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
 import { getDirectly, wayTo } from "#shared/net/way.ts";
-import { ownAddresses } from "./address.ts";
-import { deleteFile, SetupError, systemctl, textOf, unitIs, writeFile, type Change, type Task } from "./changes.ts";
-import { chooseServed, mustNotCutOff, publicUrl, type CoordinatorWords } from "./coordinator-choice.ts";
-import { consoleFile } from "./coordinator-console.ts";
-import { seeding } from "./coordinator-seed.ts";
+import { ownAddresses } from "../../agent/setup/address.ts";
+import {
+  deleteFile,
+  SetupError,
+  systemctl,
+  textOf,
+  unitIs,
+  writeFile,
+  type Change,
+  type Task,
+} from "../../agent/setup/changes.ts";
+import { chooseServed, mustNotCutOff, publicUrl, type CoordinatorSetup } from "./choice.ts";
+import { consoleFile } from "./console.ts";
+import { seeding } from "./seed.ts";
 import {
   COORDINATOR_STATE,
   COORDINATOR_UNIT,
@@ -23,18 +32,18 @@ import {
   renewalUnit,
   servedBy,
   type Served,
-} from "./coordinator-unit.ts";
-import type { Host } from "./host.ts";
-import type { Plan } from "./setup.ts";
-import { until } from "../os/wait.ts";
-import { Deadline } from "../os/deadline.ts";
+} from "./unit.ts";
+import type { Host } from "../../agent/setup/host.ts";
+import type { Plan } from "../../agent/setup/setup.ts";
+import { until } from "../../agent/os/wait.ts";
+import { Deadline } from "../../agent/os/deadline.ts";
 
-export type { CoordinatorWords };
+export type { CoordinatorSetup };
 
 const POLL_EVERY_MS = 100;
 const ANSWER_MS = 5_000;
 
-export async function planCoordinator(host: Host, words: CoordinatorWords): Promise<Plan> {
+export async function planCoordinator(host: Host, words: CoordinatorSetup): Promise<Plan> {
   mustBeReadable([host.node, host.rex]);
   const path = join(host.units, COORDINATOR_UNIT);
   const before = servedBy(textOf(path) ?? "");
