@@ -10,7 +10,7 @@ import { type LogAmount, lsnBytes, type Lsn } from "../domain/position.ts";
 import { type TransactionFate, transactionLines, type Transactions } from "../domain/transactions.ts";
 import { warningLines } from "../domain/warnings.ts";
 import type { ConfigEvent } from "../domain/config-change.ts";
-import { CONFIG_WORDS } from "./config.ts";
+import { CONFIG_LINES } from "./config.ts";
 import { differenceText, type TargetDiffers } from "../domain/differences.ts";
 import type { AdoptionEvent } from "../domain/watch.ts";
 
@@ -111,10 +111,10 @@ interface Telling extends TranscriptContext {
 /** The reasons of kind `K`; some kinds share a shape. */
 type EventOf<K, R = TranscriptEvent> = R extends { kind: infer Kinds } ? (K extends Kinds ? R : never) : never;
 
-type Words = { [K in TranscriptEvent["kind"]]: (reason: EventOf<K>, telling: Telling) => string[] };
+type Renderers = { [K in TranscriptEvent["kind"]]: (reason: EventOf<K>, telling: Telling) => string[] };
 
-const WORDS: Words = {
-  ...CONFIG_WORDS,
+const LINES: Renderers = {
+  ...CONFIG_LINES,
   "durability-planned": ({ k }, { dataservice: s }) => [
     `'${s}' IS ONLY WATCHED, SO NO SERVER WAS CHANGED. AFTER adopt ITS DURABILITY IS ${k === 0 ? "ASYNC" : `SYNC ${k}`}`,
   ],
@@ -402,9 +402,9 @@ export function transcriptOf(reasons: readonly { kind: string }[], context: Tran
   });
 }
 
-/** Each function of WORDS takes the reasons of its own key. The compiler cannot see that connection. */
+/** Each function of LINES takes the reasons of its own key. The compiler cannot see that connection. */
 function linesOf(reason: TranscriptEvent, telling: Telling): string[] {
-  return (WORDS[reason.kind] as (reason: TranscriptEvent, telling: Telling) => string[])(reason, telling);
+  return (LINES[reason.kind] as (reason: TranscriptEvent, telling: Telling) => string[])(reason, telling);
 }
 
 function tellingAfter(telling: Telling, reason: TranscriptEvent): Telling {
@@ -414,7 +414,7 @@ function tellingAfter(telling: Telling, reason: TranscriptEvent): Telling {
 }
 
 function isTold(reason: { kind: string }): reason is TranscriptEvent {
-  return Object.hasOwn(WORDS, reason.kind);
+  return Object.hasOwn(LINES, reason.kind);
 }
 
 /**

@@ -2039,8 +2039,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "FOUND-8",
     what: "another first primary is named though the one before may come back writable",
     file: FOUNDING_COMMANDS,
-    search: "if (primary !== before && !isStandby(report) && !force) {",
-    replace: "if (primary === before && !isStandby(report) && !force) {",
+    search: "if (primary !== before && !isInRecovery(report) && !force) {",
+    replace: "if (primary === before && !isInRecovery(report) && !force) {",
     tests: ["test/core/failover/bootstrap.test.ts"],
   },
   {

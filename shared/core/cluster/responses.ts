@@ -1,13 +1,13 @@
 /** How requests are answered: carried out at once, accepted as an operation, or refused with the remedy. */
 import type { MemberName } from "../../domain/names.ts";
-import type { ClusterStep, OperationRecord, Refusal } from "./state.ts";
+import type { ClusterStep, OperationRecord, RequestRefusal } from "./state.ts";
 import { type StepContext, tellOperation } from "./context.ts";
 
 export type Answer = ClusterStep["answer"];
 
 export type CommandOptions = { force: boolean; tell: () => void };
 
-export function refused(code: Refusal["code"], detail: string): Answer {
+export function refused(code: RequestRefusal["code"], detail: string): Answer {
   return { kind: "refused", refusal: { code, detail } };
 }
 

@@ -3,7 +3,7 @@
  * is open although its lease is over gets no writers.
  */
 import type { Clocks } from "../../domain/clocks.ts";
-import { type OwnDatasource, isStandby, type ReaderQuestion, type Upstream } from "../../domain/messages.ts";
+import { type OwnDatasource, isInRecovery, type ReaderQuestion, type Upstream } from "../../domain/messages.ts";
 import { lsnBytes, unitOf } from "../../domain/position.ts";
 import { isDataInDoubt } from "./context.ts";
 import { receiverOf } from "./poll.ts";
@@ -100,7 +100,7 @@ export function whyNoStandby(state: MemberState): Verdict | null {
   const server = checkServer(state);
   if (!server.isOk) return server;
   const { report } = live.view;
-  const isReadOnly = isStandby(report) && !report.writable;
+  const isReadOnly = isInRecovery(report) && !report.writable;
   return isReadOnly ? null : no("not-a-replica", `the server of ${host} is no standby`);
 }
 
@@ -166,7 +166,7 @@ export function readableUnder(state: MemberState, { primary, epoch, maxLatencyMs
   const { report, latencyMs } = live.view;
   // A member that is being promoted serves no readers, so that nobody writes through their port.
   if (phase.kind !== "closed" || isDataInDoubt(state) || durable.epochSeen > epoch) return null;
-  if (!isStandby(report) || report.writable) return null;
+  if (!isInRecovery(report) || report.writable) return null;
   const receiver = receiverOf(state);
   if (receiver.state !== "streaming" || receiver.upstream !== primary) return null;
   if (latencyMs === null || latencyMs > maxLatencyMs) return null;

@@ -15,7 +15,7 @@ import {
 import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
-import { Refusal, valueOf } from "../problems.ts";
+import { HttpProblem, valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, WAITS_FOR_HOSTS, zPath, zRepeatable } from "./parts.ts";
 
 const members = "/v1/dataservices/{s}/members";
@@ -173,7 +173,7 @@ export function serveHosts(app: OpenAPIHono<App>): void {
     valueOf(await makeChange(c, object, "changeHosts", c.var.caller, change));
     const hosts = valueOf(await object.hosts(c.var.caller));
     const changed = hosts.members.find((member) => member.name === name);
-    if (!changed) throw new Refusal("unknown-member", `'${name}' was removed meanwhile`);
+    if (!changed) throw new HttpProblem("unknown-member", `'${name}' was removed meanwhile`);
     return c.json(changed, 200);
   });
 
@@ -218,6 +218,7 @@ export function serveHosts(app: OpenAPIHono<App>): void {
 }
 
 function tokenIn(token: string | null): string {
-  if (token === null) throw new Refusal("internal", "a host was added without a token: make one with `token create`");
+  if (token === null)
+    throw new HttpProblem("internal", "a host was added without a token: make one with `token create`");
   return token;
 }

@@ -14,7 +14,7 @@ import { refuseWebhook } from "../../webhooks/manage-webhooks.ts";
 import { allowsInsecureWebhooks } from "../../webhooks/url.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
-import { Refusal, valueOf } from "../problems.ts";
+import { HttpProblem, valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, zNumber, zPage, zPath, zPathWithId, zRepeatable } from "./parts.ts";
 
 const createWebhook = createRoute({
@@ -100,7 +100,7 @@ export function serveWebhooks(app: OpenAPIHono<App>): void {
     const { s } = c.req.valid("param");
     const spec = c.req.valid("json");
     const refusal = refuseWebhook(spec, { allowInsecure: allowsInsecureWebhooks(c.env), kinds: EVENT_KINDS });
-    if (refusal) throw new Refusal(refusal.code, refusal.detail);
+    if (refusal) throw new HttpProblem(refusal.code, refusal.detail);
     const created = valueOf(await makeChange(c, coordinator(c, s), "createWebhook", c.var.caller, spec));
     return c.json(created, 201);
   });

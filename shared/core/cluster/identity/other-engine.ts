@@ -5,11 +5,11 @@
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { type EngineName } from "../../../domain/position.ts";
-import type { ClusterState, Refusal } from "../state.ts";
+import type { ClusterState, RequestRefusal } from "../state.ts";
 import { ENGINES } from "../../../domain/engines.ts";
 
 /** Agents of every version know this code. Spec: ID-4 */
-export function refuseOtherEngine(state: ClusterState, poll: Poll): Refusal | null {
+export function refuseOtherEngine(state: ClusterState, poll: Poll): RequestRefusal | null {
   const needed = engineNeeded(state, poll);
   if (needed === null || poll.server === null) return null;
   const [own, right] = [ENGINES[poll.server.engine].title, ENGINES[needed].title];

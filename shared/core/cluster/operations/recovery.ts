@@ -15,7 +15,7 @@
  *
  * A member that makes progress is waited for, up to `recoverMs`. One that makes none is given up, with the reason.
  */
-import { type CommandResult, type LogPoint, type MemberServerReport, isStandby } from "../../../domain/messages.ts";
+import { type CommandResult, type LogPoint, type MemberServerReport, isInRecovery } from "../../../domain/messages.ts";
 import { amountOf, commonPoint, logBeyond, lsnBytes, lsnOf, type Position } from "../../../domain/position.ts";
 import type { StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -197,7 +197,7 @@ function verify(
   if (endOf(ctx, primary) === null) return;
   // A damaged member is rebuilt as it is: it has no server that could report a position.
   if (server.isDamaged) return isRebuilt ? fail(ctx, plan, NOT_REBUILT) : beginRebuild(ctx, plan, primary);
-  if (!isStandby(server.report) || !server.position) return;
+  if (!isInRecovery(server.report) || !server.position) return;
   // Otherwise writes that have changed no data would be reported as lost.
   if (isAutoRebuilding(ctx) && isErrantUnread(ctx, name) && waited < READ_ERRANT_MS) return;
   emit(ctx, { kind: "recovery-verified", op, member: name }, op);
