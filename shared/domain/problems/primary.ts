@@ -1,5 +1,5 @@
 /** Problems that keep clients from writing: there is no primary, it is being replaced, or its commits hang. */
-import { listed, rex, rowsWith, say, type Row } from "./declare.ts";
+import { type Facts, listed, rex, rowsWith, say, type Row } from "./declare.ts";
 
 const FAILOVER = rex("failover");
 const FORCED = rex("failover --force");
@@ -92,17 +92,34 @@ function outage({ detail, remedy, note }: Required<Omit<Row<Outage>, "example" |
   });
 }
 
+/** Set if no member of the active site reports, and another site could take over. */
+export type LostSite = Partial<Pick<Outage, "site" | "otherSites"> & { isSiteSilent: true }>;
+
+/** For a row whose remedy is a `failover` without a target, which would stay in the active site. */
+function orLeaveSite<F extends Facts>(row: Row<F>): Row<F & LostSite> {
+  const remedy = (facts: F) => row.remedy?.(facts) ?? "";
+  const mustLeave = (facts: F & LostSite): boolean => facts.isSiteSilent === true && remedy(facts) !== "";
+  return {
+    ...row,
+    detail: (facts) =>
+      `${row.detail(facts)}${mustLeave(facts) ? ` No member in site ${facts.site} is reporting.` : ""}`,
+    remedy: (facts) => (mustLeave(facts) ? leaveSite(facts) : remedy(facts)),
+  };
+}
+
+const outageInSite: typeof outage = (row) => orLeaveSite(outage(row));
+
 export function unknownOutage(code: string): Row<Outage> {
   return outage({ detail: () => `The failover has ended with ${code}.`, remedy: RUN_FAILOVER, note: "" });
 }
 
-const NOT_THE_TARGET = outage({
+const NOT_THE_TARGET = outageInSite({
   detail: () => "The member that was named cannot take over.",
   remedy: RUN_FAILOVER,
   note: "Without a name, `failover` chooses the member with the most data.",
 });
 
-export function leaveSite({ site, otherSites }: Pick<Outage, "site" | "otherSites">) {
+function leaveSite({ site, otherSites = [] }: LostSite) {
   const [first, ...more] = otherSites.map((other) => rex(`failover to site ${other}`));
   const back = `To stay in site ${site}, bring one of its members back.`;
   return first
@@ -129,13 +146,13 @@ export const OUTAGES = {
     remedy: leaveSite,
     note: "A member has failed or reported meanwhile. The command states the loss again.",
   }),
-  "members-awaited": outage({
+  "members-awaited": outageInSite({
     detail: ({ awaited, bootWaitMs }) =>
       `All members were down at once, and ${listed(awaited)} may hold writes that no other member has: waiting for ${bootWaitMs / 1_000} s at most.`,
     remedy: ({ awaited }) => say`Start ${listed(awaited)}. To stop waiting, run ${FAILOVER}.`,
     note: "After a power failure, the first member that is back may lack the last commits. The wait is `boot_wait_ms`.",
   }),
-  "not-automatic": outage({
+  "not-automatic": outageInSite({
     detail: (facts) => `${fallOf(facts)}, and in ${facts.policy.toUpperCase()} there is no automatic failover.`,
     remedy: ({ deposed, isOnline }) =>
       isOnline
@@ -143,7 +160,7 @@ export const OUTAGES = {
         : say`Run ${FAILOVER}; to bring ${deposed} back, run ${recover(deposed)}.`,
     note: "The outage lasts until you decide.",
   }),
-  "operators-word": outage({
+  "operators-word": outageInSite({
     detail: ({ deposed }) => `An operator has taken ${deposed} out of service.`,
     remedy: ({ deposed }) => say`Run ${FAILOVER}; to make ${deposed} the primary again, run ${recover(deposed)}.`,
     note: "The outage lasts until you decide.",
@@ -160,7 +177,7 @@ export const OUTAGES = {
       say`${rex("events --all")} shows each member's position. For the member whose writes you give up, run \`datasource MEMBER shun\`, then ${FAILOVER}.`,
     note: "Each of two candidates has transactions that the other lacks.",
   }),
-  "loss-exceeds-limit": outage({
+  "loss-exceeds-limit": outageInSite({
     detail: ({ lossLimit, lossUnit, deposed, lacksUnlogged }) =>
       lacksUnlogged
         ? `The best replica lacks transactions that ${deposed} has not logged, such as those of a dump, so there was no automatic failover.`
@@ -182,7 +199,7 @@ export const OUTAGES = {
       say`If its agent polls a copy of this coordinator, give all agents one address, and run \`takeover\` there. Otherwise switch off the host of ${deposed}, or stop its server and check that no process of it is left. Then run ${FORCED}.`,
     note: "A promotion now could cause a **split brain**.",
   }),
-  "read-quorum-missing": outage({
+  "read-quorum-missing": outageInSite({
     detail: ({ awaited }) =>
       awaited.length === 0
         ? "The members that may hold the last acknowledged writes are back."
@@ -262,10 +279,12 @@ export const PRIMARY_PROBLEMS = {
     severity: "critical",
     note: "Clients wait for a second or two.",
   }),
-  "primary-silent": rowsWith(PRIMARY)({
-    ...LOSING,
-    note: "Its server may still serve. In AUTOMATIC another member takes over 5 to 9 s after the agent's last report, or 2 to 3 s with synchronous durability. In MAINTENANCE there is no automatic failover.",
-  }),
+  "primary-silent": orLeaveSite(
+    rowsWith(PRIMARY)({
+      ...LOSING,
+      note: "Its server may still serve. In AUTOMATIC another member takes over 5 to 9 s after the agent's last report, or 2 to 3 s with synchronous durability. In MAINTENANCE there is no automatic failover.",
+    }),
+  ),
   "primary-not-writable": rowsWith<{ member: string; isRunning: boolean }>({ member: "db1", isRunning: false })({
     detail: ({ member, isRunning }) =>
       `Nobody can write: the server of the primary, ${member}, is ${isRunning ? "read-only" : "not running"}.`,
@@ -274,34 +293,36 @@ export const PRIMARY_PROBLEMS = {
     severity: "critical",
     note: "Usually its agent ends its term within a second. In MAINTENANCE it does not undo what an operator has done to the server.",
   }),
-  "primary-ending": rowsWith(PRIMARY)({ ...LOSING, note: "Clients wait." }, { isReporting: true }),
-  "failover-under-way": rowsWith(ELECTION)({
-    detail: (facts) => {
-      const { deposed, waitsFor, awaited, heldBackMs } = facts;
-      if (waitsFor === "reopening") return `${leaseExpired(deposed)} It is becoming the primary again.`;
-      if (waitsFor === "start") return `${deposed} is becoming the primary again, and its server is still starting.`;
-      if (waitsFor === "domains") return `${fallOf(facts)}, and ${cannotCompare(facts.uncompared)}.`;
-      const more = {
-        nothing: ".",
-        promises: `: while ${deposed} did not reach the coordinator, other members promised it not to take over. The failover continues when these promises expire.`,
-        budget: `. Primaries have failed too often, so this failover is delayed by ${heldBackMs / 1_000} s.`,
-        members: `: ${mayHoldMore(awaited)}.`,
-      };
-      return `${fallOf(facts)}, and its successor is being chosen${more[waitsFor]}`;
-    },
-    remedy: (facts) => {
-      const { waitsFor, awaited } = facts;
-      if (waitsFor === "domains") return deleteDomain(facts);
-      if (waitsFor === "start")
-        return say`To let another member take over instead, run ${rex("cancel")} and ${FAILOVER}.`;
-      if (waitsFor === "budget")
-        return say`${FAILOVER} starts it at once. Find out why they fail: ${rex("events")}, and their servers' error logs.`;
-      if (waitsFor !== "members") return "";
-      return say`Start ${listed(awaited)}. If that is impossible, wait until the failover has timed out, and run ${FORCED}.`;
-    },
-    severity: "critical",
-    note: "Clients wait. The message says if the failover waits for a member, or is delayed.",
-  }),
+  "primary-ending": orLeaveSite(rowsWith(PRIMARY)({ ...LOSING, note: "Clients wait." }, { isReporting: true })),
+  "failover-under-way": orLeaveSite(
+    rowsWith(ELECTION)({
+      detail: (facts) => {
+        const { deposed, waitsFor, awaited, heldBackMs } = facts;
+        if (waitsFor === "reopening") return `${leaseExpired(deposed)} It is becoming the primary again.`;
+        if (waitsFor === "start") return `${deposed} is becoming the primary again, and its server is still starting.`;
+        if (waitsFor === "domains") return `${fallOf(facts)}, and ${cannotCompare(facts.uncompared)}.`;
+        const more = {
+          nothing: ".",
+          promises: `: while ${deposed} did not reach the coordinator, other members promised it not to take over. The failover continues when these promises expire.`,
+          budget: `. Primaries have failed too often, so this failover is delayed by ${heldBackMs / 1_000} s.`,
+          members: `: ${mayHoldMore(awaited)}.`,
+        };
+        return `${fallOf(facts)}, and its successor is being chosen${more[waitsFor]}`;
+      },
+      remedy: (facts) => {
+        const { waitsFor, awaited } = facts;
+        if (waitsFor === "domains") return deleteDomain(facts);
+        if (waitsFor === "start")
+          return say`To let another member take over instead, run ${rex("cancel")} and ${FAILOVER}.`;
+        if (waitsFor === "budget")
+          return say`${FAILOVER} starts it at once. Find out why they fail: ${rex("events")}, and their servers' error logs.`;
+        if (waitsFor !== "members") return "";
+        return say`Start ${listed(awaited)}. If that is impossible, wait until the failover has timed out, and run ${FORCED}.`;
+      },
+      severity: "critical",
+      note: "Clients wait. The message says if the failover waits for a member, or is delayed.",
+    }),
+  ),
   "commits-wait": rowsWith(SYNC)({
     detail: ({ k, members, streaming }) =>
       `Each commit waits for ${k} of ${listed(members)}, and ${streaming.length === 0 ? "none of them" : `only ${listed(streaming)}`} is seen to replicate.`,
