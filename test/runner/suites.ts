@@ -51,7 +51,7 @@ const COMPUTING = ["test/{core,domain,trace}/**/*.test.ts", "test/sim/!(command)
 const WAITING = [
   "test/live/backups/{mariadb,mysql,wal}-archive.test.ts",
   "test/live/cluster/{alone,failed-operations,guardian,hooks,moved-coordinator,older-data,operations-end,ordinary-faults}.test.ts",
-  "test/live/cluster/{problems,replicating,restarted-alone,standby-coordinator,upgrade,validate}.test.ts",
+  "test/live/cluster/{problems,replicating,standby-coordinator,upgrade,validate}.test.ts",
   "test/live/guarantees/{postgres,mariadb}.test.ts",
   "test/hosts/{chaos,postgres,patroni,cloudflare}.test.ts",
   "test/live/cluster/{bad-input,cut-from-site,hanging-disk,harmless-disks,observed-durability,sites}.test.ts",
@@ -62,7 +62,7 @@ const WAITING = [
 ];
 
 /** They must meet one of the agent's deadlines at the first attempt, under no load but their own. */
-const ALONE = ["test/live/{cluster/restarted-under-load,firewall/rules}.test.ts"];
+const ALONE = ["test/live/{cluster/restarted-alone,cluster/restarted-under-load,firewall/rules}.test.ts"];
 
 /** Files with the same lock never run at the same time. */
 const LOCKS = {
