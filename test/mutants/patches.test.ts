@@ -6,6 +6,7 @@ import { expect, test } from "vitest";
 import { readPages, rulesIn } from "../spec/rules.ts";
 import { plant } from "./fault.ts";
 import { FAULTS, QUICK } from "./list.ts";
+import type { Findings } from "./page.ts";
 
 const ROOT = fileURLToPath(new URL("../../", import.meta.url));
 const textOf = (path: string) => readFileSync(join(ROOT, path), "utf8");
@@ -20,6 +21,11 @@ test("every fault has a name of its own, and the short run names such that exist
   const ids = FAULTS.map(({ id }) => id);
   expect(new Set(ids).size).toBe(ids.length);
   for (const id of QUICK) expect(ids).toContain(id);
+});
+
+test("every fault has a recorded catch: `npm run mutants -- --only ID` records one", () => {
+  const findings = JSON.parse(textOf("test/mutants/findings.json")) as Findings;
+  expect(FAULTS.map(({ id }) => id).filter((id) => (findings[id]?.kind ?? "nobody") === "nobody")).toEqual([]);
 });
 
 test("a fault whose text is not there, or is there twice, is named", () => {

@@ -52,6 +52,15 @@ export const RENEWAL_FAULTS: readonly Fault[] = [
     tests,
   },
   {
+    id: "earlier-restart-not-awaited",
+    rule: "CANCEL-1",
+    what: "a recovery counts as cancelled while the restart of an earlier operation runs",
+    file: RECOVERY,
+    search: " || mayBeRestarting(ctx, plan.member)",
+    replace: "",
+    tests,
+  },
+  {
     id: "second-copy-begun",
     rule: "CANCEL-1",
     what: "a recovery begins a copy beside the one that an interrupted recovery has left",

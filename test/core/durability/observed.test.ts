@@ -141,6 +141,15 @@ test.each([
 });
 
 // Spec: WATCH-4
+test("a gap counts although the primary reports it only while its successor is being chosen", () => {
+  const cluster = settled();
+  poll(cluster, "db1", releasedPatch(1));
+  expect([phaseOf(cluster).kind, isProtected(cluster.state)]).toEqual(["collecting", true]);
+  expect(report(cluster, "db1", { repairs: [REPAIR] })).toContain("durability-broken");
+  expect(isProtected(cluster.state)).toBe(false);
+});
+
+// Spec: WATCH-4
 test.each<[string, { polls: number; isWhole?: boolean; answersAgain?: boolean }, number]>([
   ["says so", { polls: 3 }, 1],
   ["is silent about a moment", { polls: 1 }, 0],

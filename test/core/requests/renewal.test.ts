@@ -392,6 +392,27 @@ describe("a restart", () => {
     expect(cluster.state.durable.members["db2"]).toMatchObject({ state: "online" });
   });
 
+  // Spec: CANCEL-1
+  test.each(["starting", "stopped"] as const)(
+    "that has outlived its operation holds up a `cancel`, with the server %s",
+    (state) => {
+      const cluster = healthy();
+      ask(cluster, { kind: "datasource-restart", member: "db2" });
+      const obey = (_: string, command: Command) => (command.kind === "restart" ? atWork(command) : {});
+      live(cluster, 1_000, { obey });
+      say(cluster, "db2", {
+        server: { report: state === "stopped" ? STOPPED : { state }, receiver: { state: "none" } },
+      });
+      liveUntil(cluster, () => operationOf(cluster) === null, { silent: ["db2"] });
+      live(cluster, 1_000, { obey });
+      expect(codeOf(ask(cluster, { kind: "datasource-recover", member: "db2" }).answer)).toBe("accepted");
+      live(cluster, 1_000, { obey });
+      ask(cluster, { kind: "cancel" });
+      expect(cluster.state.durable.plan).toMatchObject({ step: { kind: "cancelling" } });
+      liveUntil(cluster, () => operationOf(cluster) === null);
+    },
+  );
+
   test("of a replica that cannot follow afterwards gives up none of its data", () => {
     const cluster = healthy();
     ask(cluster, { kind: "datasource-restart", member: "db2" });
