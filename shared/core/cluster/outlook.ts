@@ -2,6 +2,7 @@
  * What a failover would do if the primary failed at this moment, and why, member by member. The verdicts are those of
  * the election itself (failover/candidates.ts). They are for people to read, and no decision rests on them.
  */
+import type { Ineligible } from "./events.ts";
 import type { MemberName } from "../../domain/names.ts";
 import type { Position } from "../../domain/position.ts";
 import { lossLimitOf } from "../../domain/settings.ts";
@@ -37,7 +38,7 @@ export interface MemberOutlook {
   /** `successor`: it would be elected. `candidate`: it could be, and another member comes first. */
   verdict: "primary" | "successor" | "candidate" | "excluded";
   /** Why it cannot be elected, as a stable code; empty if it can. */
-  code: string;
+  code: Ineligible | "behind" | "candidates-diverged" | "other-site" | "unreachable" | "";
   detail: string;
   remedy: string;
 }

@@ -13,7 +13,33 @@ import type { MemberState } from "./state.ts";
 /** `code` is a stable word: `ok` where clients may come, and otherwise why they may not. */
 export interface Verdict {
   isOk: boolean;
-  code: string;
+  code:
+    | "ok"
+    | "failed"
+    | "offline"
+    | "shunned"
+    | "asynchronous"
+    | "synchronous"
+    | `server-${"starting" | "stopped" | "unresponsive"}`
+    | `connector-${"offline" | "on-hold" | "online"}`
+    | "no-server"
+    | "no-standby-cluster"
+    | "other-state"
+    | "stuck"
+    | "tag-missing"
+    | "closing"
+    | "cut-off"
+    | "lag-unknown"
+    | "lagging"
+    | "lease-over"
+    | "needs-provision"
+    | "not-a-replica"
+    | "not-founded"
+    | "not-streaming"
+    | "not-the-primary"
+    | "only-watched"
+    | "opening"
+    | "too-old";
   detail: string;
 }
 
@@ -153,7 +179,7 @@ function yes(detail: string): Verdict {
   return { isOk: true, code: "ok", detail };
 }
 
-function no(code: string, detail: string): Verdict {
+function no(code: Verdict["code"], detail: string): Verdict {
   return { isOk: false, code, detail };
 }
 

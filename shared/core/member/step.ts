@@ -8,6 +8,7 @@
  * The server accepts writes only in `opening` and `open`, and only under a lease. Each event first checks how much time
  * has passed: a process that was frozen must not renew, forward or confirm anything under a lease that has run out.
  */
+import type { TaskCode } from "../../domain/task-codes.ts";
 import { largestElapsedMs, type Clocks } from "../../domain/clocks.ts";
 import { type Reply, type SignedInstallation, isInRecovery } from "../../domain/messages.ts";
 import { assertMemberInvariants } from "./invariants.ts";
@@ -422,7 +423,7 @@ function isShutAfter(task: TaskKind, ok: boolean): boolean {
  * Why a server can still write after its fence: it may have been started by hand while the agent hung.
  * Spec: PROOF-2
  */
-function whyNotOver({ live }: StepContext): { code: string; detail: string } | null {
+function whyNotOver({ live }: StepContext): { code: TaskCode; detail: string } | null {
   const { report } = live.view;
   const isWritable = report.state === "running" && report.writable;
   return isWritable ? { code: "writable", detail: "the server accepts writes again" } : null;

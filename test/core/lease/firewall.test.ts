@@ -1,4 +1,5 @@
 /** The lease firewall as both machines count on it: it stands before the server opens, and shuts no later than the lease. */
+import type { TaskCode } from "#shared/domain/task-codes.ts";
 import { describe, expect, test } from "vitest";
 import { nextDeadline } from "#shared/core/cluster/step.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
@@ -70,7 +71,7 @@ function ruleOf({ effects }: MemberStep): FirewallRule | null {
 }
 
 /** The kernel's answer to the newest rule. */
-function answered(member: Member, ok = true, code = "nft-refused"): MemberStep {
+function answered(member: Member, ok = true, code: TaskCode = "nft-refused"): MemberStep {
   const outcome = ok ? ({ ok } as const) : ({ ok, code, detail: "" } as const);
   const id = member.state.live.leaseFirewall.askedId;
   return give(member, { kind: "firewall-set", clocks: clocksAt(member.atMs), id, outcome });

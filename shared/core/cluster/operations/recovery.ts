@@ -15,6 +15,7 @@
  *
  * A member that makes progress is waited for, up to `recoverMs`. One that makes none is given up, with the reason.
  */
+import { hasCode } from "../../../domain/task-codes.ts";
 import { type CommandResult, type LogPoint, type MemberServerReport, isInRecovery } from "../../../domain/messages.ts";
 import { amountOf, commonPoint, logBeyond, lsnBytes, lsnOf, type Position } from "../../../domain/position.ts";
 import type { StateReason } from "../../../domain/datasource.ts";
@@ -214,7 +215,7 @@ function verify(
 /** PostgreSQL's agent waits while the replay advances, so its `not-ready` says that it hangs. Older ones had a fixed time. */
 function isStartStuck({ live }: StepContext, name: MemberName, started: CommandResult | null): boolean {
   const poll = live.hosts[name]?.poll;
-  return started?.code === "not-ready" && poll?.server?.engine === "postgres" && !isOldAgent(poll);
+  return hasCode(started, "not-ready") && poll?.server?.engine === "postgres" && !isOldAgent(poll);
 }
 
 const FORKED = {
@@ -393,10 +394,10 @@ function rebuild(ctx: StepContext, plan: RecoverPlan, waited: number): void {
     emit(ctx, { kind: "recovery-rebuilt", op, member: name, how: result.detail }, op);
     return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: true } });
   }
-  if (result.code === "log-not-kept" && copyInstead(ctx, plan)) return;
+  if (hasCode(result, "log-not-kept") && copyInstead(ctx, plan)) return;
   const isDamaged = ctx.live.hosts[name]?.poll.server?.isDamaged === true;
   const isTooOld = !isDamaged && !hasDiverged(ctx, name);
-  const needsClone = isTooOld && ONLY_A_CLONE.has(result.code);
+  const needsClone = isTooOld && hasCode(result, ...ONLY_A_CLONE);
   const cause = needsClone ? CLONE_IT : `${result.code} ${result.detail}`.trim();
   const detail = isTooOld ? `the primary has removed the log that it needs next: ${cause}` : cause;
   fail(ctx, plan, {
@@ -407,7 +408,7 @@ function rebuild(ctx: StepContext, plan: RecoverPlan, waited: number): void {
 }
 
 /** Refusals of an agent that may not clone. No `pg_rewind` brings back log that the primary has removed. */
-const ONLY_A_CLONE: ReadonlySet<string> = new Set(["rebuild-not-allowed", "rewind-not-possible"]);
+const ONLY_A_CLONE = ["rebuild-not-allowed", "rewind-not-possible"] as const;
 const CLONE_IT = `set rebuild = "clone" in /etc/interrex/agent.toml there and restart its agent, or clone the primary into its data directory; then recover it again`;
 
 function beginFollowing(
