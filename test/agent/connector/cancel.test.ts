@@ -19,10 +19,8 @@ function heardBy(peers: readonly Peer[]): Buffer[] {
 
 /** Closes when it has all of `bytes`, as PostgreSQL does after a cancel request. */
 function closesAfter(bytes: Buffer): (peer: Peer) => void {
-  return (peer) => void peer.heard(bytes.length).then(() => peer.socket.end(), ignoreSilence);
+  return (peer) => peer.onHeard(bytes.length, () => peer.socket.end());
 }
-
-function ignoreSilence(): void {}
 
 // Spec: DOOR-4
 test.each([

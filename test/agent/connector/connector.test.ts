@@ -352,9 +352,7 @@ describe("holding", () => {
   // Spec: DOOR-4
   test("never sends a cancel request twice", async () => {
     const cancel = request(CANCEL_REQUEST, Buffer.alloc(8, 1));
-    const { server, port: serverPort } = await stage.server(
-      (peer) => void peer.heard(16).then(() => peer.socket.end()),
-    );
+    const { server, port: serverPort } = await stage.server((peer) => peer.onHeard(16, () => peer.socket.end()));
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
     const client = await stage.client(port);

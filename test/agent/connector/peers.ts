@@ -60,6 +60,11 @@ export class Peer {
     while (this.#count < count) await inTime(this.#wake.promise, `${count} bytes, after ${this.#count}`);
     return this.text;
   }
+
+  /** Reacts once `count` bytes have come. None may come: the connector also opens connections on which it says nothing. */
+  onHeard(count: number, react: () => void): void {
+    this.heard(count).then(react, () => {});
+  }
 }
 
 /** A server whose accepted peers are handed to the test one by one. */

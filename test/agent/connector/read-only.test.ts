@@ -12,7 +12,7 @@ afterEach(() => {
 });
 
 /** A replica that answers each startup packet with `R`. */
-const answering = () => stage.server((peer) => void peer.heard(startup().length).then(() => peer.say("R")));
+const answering = () => stage.server((peer) => peer.onHeard(startup().length, () => peer.say("R")));
 
 /** A client that has been answered, and that ends when its server does. */
 async function reader(port: number): Promise<Peer> {
@@ -222,7 +222,7 @@ describe("a replica that cannot serve", () => {
     const { port: serverPort } = await stage.server((peer) => {
       dials += 1;
       if (dials < 3) peer.socket.end();
-      else void peer.heard(startup().length).then(() => peer.say("R"));
+      else peer.onHeard(startup().length, () => peer.say("R"));
     });
     const { connector, port } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db2: serverPort }), 1_000);
