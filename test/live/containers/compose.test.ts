@@ -187,6 +187,9 @@ describe.each(["postgres", "mariadb"] as const)("compose.yaml with %s", (engine)
 
   test("a coordinator that has lost its volume is restored from its backup", async () => {
     for (const line of commandsBelow("Back the coordinator up")) await project.type(line);
+    // The coordinator runs on after its backup, so a member may have seen a later decision.
+    if ((await observer.settled()).coordinator.state === "restored")
+      await podman.type(`podman exec ${containerOf("coordinator")} rex set policy automatic`);
     await expectWhole("restored coordinator");
   });
 
