@@ -1,7 +1,6 @@
 /** Finds out whether this host can have a lease firewall, and in which firewall state the agent starts. */
 import { readlinkSync, statSync } from "node:fs";
 import { dirname, resolve } from "node:path";
-import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { Logger } from "pino";
 import { NO_LEASE_FIREWALL, type FirewallState, type HeldLease } from "#shared/core/member/state.ts";
 import { readBootId, readClocks } from "../os/clocks.ts";
@@ -102,7 +101,7 @@ async function judge(
   return { firewall, ports, why, canWork: true };
 }
 
-function whyRefused({ code, detail }: { code: TaskCode; detail: string }): Fault {
+function whyRefused({ code, detail }: { code: string; detail: string }): Fault {
   switch (code) {
     case "nft-missing":
       return { found: `the program nft is not there (${detail})`, remedy: "install nftables" };
