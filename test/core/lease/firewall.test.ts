@@ -197,7 +197,7 @@ describe("a member's lease firewall", () => {
     expect(says(member)).toBe(false);
   });
 
-  test.each(["nft-late", "nft-not-started", "nft-missing"])(
+  test.each<TaskCode>(["nft-late", "nft-not-started", "nft-missing"])(
     "of an open server is asked for again after %s, by an agent that was just started",
     (code) => {
       const member = restartedBeside(openMember(), 500);
@@ -329,7 +329,7 @@ describe("a member's lease firewall", () => {
   test.each([
     ["nft-missing", false],
     ["nft-late", true],
-  ])("that never stood holds up no opening, unless it may stand after all (%s: %s)", (code, mayStand) => {
+  ] as const)("that never stood holds up no opening, unless it may stand after all (%s: %s)", (code, mayStand) => {
     const member = closedMember();
     answered(member);
     promoted(member);
