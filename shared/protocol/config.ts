@@ -81,11 +81,11 @@ const ENDS: Record<ConfigEnd, (number: number) => string> = {
   kept: (number) => `VERSION ${number} STAYS IN FORCE`,
 };
 
-type Renderers = {
+type Words = {
   [K in ConfigEvent["kind"]]: (event: Extract<ConfigEvent, { kind: K }>, context: { dataservice: string }) => string[];
 };
 
-export const CONFIG_LINES: Renderers = {
+export const CONFIG_WORDS: Words = {
   "config-started": ({ number, names, hasRules }) => [
     [`TRYING VERSION ${number} OF THE CONFIGURATION`, [...names, ...(hasRules ? ["pg_hba.conf"] : [])].join(", ")]
       .filter((part) => part !== "")

@@ -34,7 +34,6 @@ const COPIED_FOR_TESTS = [
   "demo",
   "harness",
   "scripts",
-  "selfhost",
   "test/agent",
   "test/live",
   "test/tsconfig.json",

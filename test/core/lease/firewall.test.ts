@@ -1,5 +1,4 @@
 /** The lease firewall as both machines count on it: it stands before the server opens, and shuts no later than the lease. */
-import type { TaskCode } from "#shared/domain/task-codes.ts";
 import { describe, expect, test } from "vitest";
 import { nextDeadline } from "#shared/core/cluster/step.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
@@ -71,7 +70,7 @@ function ruleOf({ effects }: MemberStep): FirewallRule | null {
 }
 
 /** The kernel's answer to the newest rule. */
-function answered(member: Member, ok = true, code: TaskCode = "nft-refused"): MemberStep {
+function answered(member: Member, ok = true, code = "nft-refused"): MemberStep {
   const outcome = ok ? ({ ok } as const) : ({ ok, code, detail: "" } as const);
   const id = member.state.live.leaseFirewall.askedId;
   return give(member, { kind: "firewall-set", clocks: clocksAt(member.atMs), id, outcome });
@@ -197,7 +196,7 @@ describe("a member's lease firewall", () => {
     expect(says(member)).toBe(false);
   });
 
-  test.each<TaskCode>(["nft-late", "nft-not-started", "nft-missing"])(
+  test.each(["nft-late", "nft-not-started", "nft-missing"])(
     "of an open server is asked for again after %s, by an agent that was just started",
     (code) => {
       const member = restartedBeside(openMember(), 500);
@@ -329,7 +328,7 @@ describe("a member's lease firewall", () => {
   test.each([
     ["nft-missing", false],
     ["nft-late", true],
-  ] as const)("that never stood holds up no opening, unless it may stand after all (%s: %s)", (code, mayStand) => {
+  ])("that never stood holds up no opening, unless it may stand after all (%s: %s)", (code, mayStand) => {
     const member = closedMember();
     answered(member);
     promoted(member);

@@ -206,9 +206,7 @@ async function untilEnd(child: ChildProcess, folder: string, asked: Promise<void
     await stop(child);
     return 0;
   }
-  complain(
-    `workerd ended unexpectedly (${first}); the data in ${folder} has every acknowledged change: start the coordinator again`,
-  );
+  complain(`workerd ended by itself (${first}); the data in ${folder} is as it last answered: start again`);
   return 1;
 }
 
