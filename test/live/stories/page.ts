@@ -46,10 +46,12 @@ const NUMBERS: readonly [RegExp, string][] = [
 /** The problem `failover-held-back`. It depends on how many stories have killed a primary in the last ten minutes. */
 const HELD_BACK = /^\* If \w+ fails now, \w+ takes over \d+ s later:.*\n(?: {2}.*\n)*/gm;
 const NO_PROBLEMS = /\nPROBLEMS:\n(?!\* )/g;
+/** Printed only if a start takes more than 10 s. */
+const PROGRESS = /^DATA SERVER '\w+' IS STILL STARTING .*\n/gm;
 
 /** A screen with the numbers and times of a page; rows are wrapped again. */
 export function normalised(printed: string): string {
-  const screen = printed.replaceAll(HELD_BACK, "").replaceAll(NO_PROBLEMS, "");
+  const screen = printed.replaceAll(HELD_BACK, "").replaceAll(NO_PROBLEMS, "").replaceAll(PROGRESS, "");
   const text = NUMBERS.reduce((rest, [pattern, stand]) => rest.replaceAll(pattern, stand), screen);
   const before = screen.split("\n");
   return text
