@@ -8,6 +8,7 @@ import { appendFileSync, cpSync, existsSync, globSync, mkdirSync, readFileSync, 
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
+import { tagsIn } from "../spec/tags.ts";
 import { plant, type Fault } from "./fault.ts";
 import type { Catch } from "./hunt.ts";
 import { FAULTS, QUICK } from "./list.ts";
@@ -174,7 +175,8 @@ function hunt(copy: string, { world }: Fault): Catch | null {
 function likelyTest(copy: string, { id, rule }: Fault): string | null {
   const by = readFindings()[id];
   if (by?.kind === "simulator") return null;
-  const citesRule = (file: string): boolean => new RegExp(`\\b${rule}\\b`).test(readFileSync(join(copy, file), "utf8"));
+  const citesRule = (file: string): boolean =>
+    tagsIn(file, readFileSync(join(copy, file), "utf8")).some((tag) => tag.rule === rule);
   const files =
     by?.kind === "test"
       ? by.test.split(": ", 1).filter((file) => existsSync(join(copy, file)))
