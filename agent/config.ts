@@ -138,7 +138,7 @@ function refusePostgresKeys(path: string, raw: unknown, server: z.infer<typeof z
   if (server.rebuild === "rewind")
     lines.push(`${path}: server.rebuild = "rewind": ${ENGINES[server.engine].title} has no such thing: use "clone"`);
   if (server.engine === "mysql" && server.clone_command !== undefined)
-    lines.push(`${path}: server.clone_command: MySQL copies servers by itself: remove it`);
+    lines.push(`${path}: server.clone_command: MySQL uses its clone plugin: remove it`);
   if (lines.length > 0) throw new ConfigError(lines);
 }
 

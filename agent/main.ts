@@ -168,7 +168,7 @@ async function lockDirectories(config: AgentConfig, log: Logger): Promise<boolea
   // Agents of two dataservices have state directories of their own, and must not both control one server.
   if (await naming("server.data_directory", data, async () => lockData(data))) return true;
   throw new ConfigError([
-    `server.data_directory = "${data}": another agent uses it: end that one, or name this one's own`,
+    `server.data_directory = "${data}": another agent uses it: stop that agent, or name another data directory`,
   ]);
 }
 
@@ -207,7 +207,7 @@ function countStart(file: StateFile, config: AgentConfig): MemberDurable {
   refuseForeign(kept, config);
   if (kept?.founded && config.server?.watch_only) {
     throw new ConfigError([
-      "server.watch_only = true: this agent has managed its server, and must be able to stop it: remove the key, or type `rex agent remove`",
+      "server.watch_only = true: this agent has managed its server, and must be able to stop it: remove the key, or run `rex agent remove`",
     ]);
   }
   const before = kept ?? freshDurable({ dataservice: config.dataservice, host: config.host }, randomUUID());

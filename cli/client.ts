@@ -311,7 +311,7 @@ export function refusal(status: number, text: string, url: URL): Failure {
   return new Failure({
     code: isKnown ? (code as ErrorCode) : "unexpected-answer",
     detail: isKnown ? detail : `${code}: ${detail}`,
-    remedy: isKnown ? remedyFor(code as ErrorCode, detail) : "upgrade rex: this refusal is newer than it",
+    remedy: isKnown ? remedyFor(code as ErrorCode, detail) : "upgrade rex: this version does not know the error code",
     retryable,
     ...(loss && { loss }),
   });
@@ -352,7 +352,7 @@ export function silence(error: unknown, { settings, request, url, isInterrupted,
   const maybe =
     request.method === "GET" || NOT_SENT.has(cause)
       ? ""
-      : "; it may have been carried out all the same: look before you repeat it";
+      : "; the command may still have been carried out: check before you repeat it";
   if (isInterrupted) {
     return failure("interrupted", `interrupted while asking ${addressOf(url)}`, maybe.slice(2));
   }
@@ -414,7 +414,7 @@ function parseJson(text: string, origin: string): unknown {
   if (value === null) {
     throw failure(
       "unexpected-answer",
-      `${origin} answered with something that is no JSON`,
+      `${origin} answered with something that is not JSON`,
       "check --url: it must be a coordinator's address",
     );
   }

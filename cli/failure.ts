@@ -59,18 +59,18 @@ export function usageFailure(detail: string, usage: string): Failure {
 
 /** The remedy for each refusal by the coordinator. */
 export const REMEDIES: Record<ErrorCode, string> = {
-  "invalid-request": "correct the named field; if the console sent it by itself, upgrade rex",
+  "invalid-request": "correct the named field; if you did not supply it, upgrade rex",
   "unsupported-protocol": "upgrade the coordinator first, then the agents",
   "invalid-settings": "settings that depend on each other are changed together: `set NAME VALUE NAME VALUE`",
   unauthorized: "give a valid token: --token-file, REX_TOKEN, or token in the configuration file",
-  "host-replaced": "type `rex agent remove --apply` on the old host",
+  "host-replaced": "run `rex agent remove --apply` on the old host",
   forbidden: "use a token of a kind that may do this: viewer reads, operator commands, admin creates",
   "url-not-allowed":
     "give an https address that the internet can reach; on your own coordinator, REX_ALLOW_INSECURE_WEBHOOKS=true allows others",
   "confirmation-missing": "confirm with the name of what is to be deleted",
   "not-found":
     "check --url: it must be the coordinator's address, with a path only behind a proxy; an older coordinator lacks newer commands",
-  "method-not-allowed": "upgrade the coordinator: it lacks this command",
+  "method-not-allowed": "upgrade the coordinator: it does not support this command",
   "unknown-dataservice": "check --service; `rex create` makes a new dataservice",
   "unknown-member": "`rex ls` shows the members",
   "unknown-operation": "`rex operations` lists the operations",
@@ -83,13 +83,14 @@ export const REMEDIES: Record<ErrorCode, string> = {
   "forked-identity": "end one of the two agents, then `set force true` and `datasource MEMBER recover`",
   "wrong-system": "correct data_directory in the agent's configuration, or put a copy of the primary there",
   "wrong-incarnation": "`set force true`, `datasource MEMBER recover` readmits an agent that has lost its state file",
-  "not-founded": "start the agent of every member: the bootstrap waits until each has reported; `rex ls` says for what",
+  "not-founded":
+    "start the agent of every member: the bootstrap waits until each has reported; `rex ls` shows what is missing",
   "only-watched": "`rex validate` says what `rex adopt` still lacks",
-  "not-adoptable": "nothing was changed; `rex validate` lists what `rex adopt` lacks",
+  "not-adoptable": "nothing was changed; `rex validate` lists what `rex adopt` still needs",
   "primary-is-healthy":
     "a primary that serves is moved with `rex switch`; to fail it over: `rex datasource PRIMARY fail`",
   "primary-is-live": "move the primary to another member first: `rex switch`",
-  "no-active-primary": "`rex ls` says why, and what to type",
+  "no-active-primary": "`rex ls` says why, and what to run",
   "operation-under-way": "`rex operations` shows it, and `rex cancel` ends it if it can still be undone",
   "no-candidate": "see `rex ls` for the states and `rex events` for why each member was refused",
   "target-not-eligible": "`rex ls` shows the members and their states",
@@ -102,7 +103,7 @@ export const REMEDIES: Record<ErrorCode, string> = {
     "give every member's agent this coordinator's address; `rex ls` names those that are missing",
   "coordinator-superseded": "give --url the address of the other coordinator; to keep this one instead: `rex takeover`",
   "coordinator-standby":
-    "if that does not answer, `rex ls` shows whether this one waits for a member, and what to type then",
+    "if the active coordinator does not answer, `rex ls` shows whether this standby waits for a member, and what to run then",
   "wrong-secret":
     "give it the backup's secret first. On a new host: `rex coordinator setup --from FILE --apply`. On Cloudflare: `jq -r .secret FILE | npx wrangler secret put SECRET`, which voids the tokens of other dataservices there",
   "config-refused": "nothing was changed; `help config` shows the commands",
@@ -127,30 +128,31 @@ export function operationRemedy(code: string, op: number): string {
 /** A code does not say whether a primary serves now. The transcript of a failed switch does. */
 const OPERATION_REMEDIES: Record<string, string> = {
   "no-candidate": REMEDIES["no-candidate"],
-  "not-adoptable": "no server was changed: correct what the lines above name, and type `rex adopt` again",
+  "not-adoptable": "no server was changed: correct what the lines above name, and run `rex adopt` again",
   "adoption-incomplete":
-    "Interrex manages the dataservice all the same, so leave the other manager off: `rex ls` says what to type",
-  "no-candidate-in-site": "`rex why` says what keeps each member, and which site could take over",
-  "loss-not-accepted": "more would be lost than was stated: type it again without --accept-loss to see how much",
+    "Interrex manages the dataservice despite this failure, so leave the other manager off: `rex ls` says what to run",
+  "no-candidate-in-site": "`rex why` says why each member cannot be promoted, and which site could take over",
+  "loss-not-accepted": "more would be lost than was stated: run it again without --accept-loss to see how much",
   "promotion-failed":
     "see its server's error log, and `rex ls`: another member may have taken over; if not, `rex failover`",
   "candidates-diverged":
-    "the members have diverged: for the member whose writes you give up, type `rex datasource MEMBER shun`, then `rex failover`",
+    "the members have diverged: for the member whose writes you give up, run `rex datasource MEMBER shun`, then `rex failover`",
   "loss-exceeds-limit": "bring back a more advanced member, or accept the loss: `rex failover`",
-  "failover-budget-spent": "find out why the primary keeps failing; `rex failover` works regardless of the budget",
+  "failover-budget-spent":
+    "find out why the primary keeps failing; `rex failover` works despite the limit on automatic failovers",
   "target-not-eligible": "see `rex events` for why, or leave out the target",
   "target-behind": "leave out the target: the most advanced member is then chosen",
   "upstream-writable":
     "the old primary's server still accepts writes: stop it or switch its host off, then `rex failover --force`",
   "read-quorum-missing":
     "bring back the members it names: one of them may hold the last acknowledged writes; to continue without them, `set force true` and `failover`",
-  "not-automatic": "the policy leaves it to you: `rex failover`, or `rex set policy automatic`",
+  "not-automatic": "the policy allows no automatic failover: `rex failover`, or `rex set policy automatic`",
   "coordinator-restored": "its storage was restored: see `rex ls`, then `rex set policy automatic`",
   "operators-word": "an operator took the primary out: `rex datasource MEMBER online`, or `rex failover`",
-  "operator-went-first": "it is begun again by itself; `rex datasource MEMBER recover` does it now",
+  "operator-went-first": "the recovery restarts automatically; `rex datasource MEMBER recover` does it now",
   "members-awaited":
-    "all members were away at once, and the failover waits for those that may have newer writes; to continue without them, `rex failover`",
-  "catch-up-timed-out": "switch again when less is written",
+    "all members were down at the same time, and the failover waits for those that may have newer writes; to continue without them, `rex failover`",
+  "catch-up-timed-out": "switch again when the write load is lower",
   "target-lost": "see `rex ls` for the target, or name another",
   "target-unreachable":
     "no other member can connect to the target's server: check [server] in its agent.toml and its firewall, or name another",
@@ -161,16 +163,16 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "primary-lost": "see `rex ls`: its failure is handled as the policy says",
   "prepare-failed": "`events` and the log of its agent say why the primary was not ready to stop in time",
   "open-transactions":
-    "switch again when they have ended, or let it wait longer (`rex set transaction_wait 10min`); without --no-kill they are terminated",
+    "switch again when the transactions have ended, or wait longer (`rex set transaction_wait 10min`); without --no-kill they are terminated",
   "hold-timed-out": "see `rex ls` for connectors that do not answer",
   "drain-failed": "end the sessions that are still open in a transaction, and switch again",
-  "flush-timed-out": "the target applies too slowly: switch again when less is written",
+  "flush-timed-out": "the target applies too slowly: switch again when the write load is lower",
   "switch-timed-out": "switch again, and see `rex events` for what took so long",
-  "stop-not-clean": "see `rex ls` for who is the primary, and its agent's log for why it did not stop in good order",
+  "stop-not-clean": "see `rex ls` for who is the primary, and its agent's log for why it did not stop cleanly",
   "target-incomplete": "see `rex ls` for who is the primary; switch again when the target keeps up",
   "too-few-replicas": "see `rex ls` for the replica that has gone: recover it, then ask again, or ask for fewer",
   "durability-timed-out": "see `rex events`, and the agents' logs for why a server has not applied its sync settings",
-  "condition-broken": "`rex set durability sync` once more names the setting, and what to type",
+  "condition-broken": "run `rex set durability sync` again: it names the setting and the fix",
   "durability-superseded": "another `set durability` came in between",
   "no-active-primary": REMEDIES["no-active-primary"],
   "manager-stopped": "start the member's agent, then recover it again",
@@ -178,11 +180,12 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "server-does-not-start": "the member's error log says why",
   "rebuild-refused": "`rex ls` says why, and whether the configuration of the member's agent can allow it",
   "rebuild-failed": "its data directory is unusable now: `datasource MEMBER provision` copies another member",
-  "does-not-stream": "the member's error log says why; what it lacks may be gone from the primary",
+  "does-not-stream":
+    "the member's error log says why; the primary may no longer have the WAL or binary log that the member needs",
   "some-not-recovered": "the lines above say which, and why; `rex datasource MEMBER recover` tries one again",
   "provision-failed":
     "its data directory is as it was; the lines above say why. `datasource MEMBER provision from OTHER` copies another member",
-  "config-rejected": "nothing was changed: correct what the lines above name, and type it again",
+  "config-rejected": "nothing was changed: correct what the lines above name, and run it again",
   "restart-needed":
     "add --restart: the replicas are then restarted one after the other, and the primary by a switch to one of them",
   "config-failed": "the lines above say on which member and why; `rex config` shows what each member holds",

@@ -30,7 +30,7 @@ export async function joinerOf(call: Call, session: Session): Promise<Joiner | n
   const typed = optionText(call, "expires");
   if (call.options["join"] !== true) {
     if (typed === undefined) return null;
-    throw failure("usage", "--expires belongs to --join", "add that, or leave it out");
+    throw failure("usage", "--expires belongs to --join", "add --join, or leave --expires out");
   }
   // A program may keep the line for a host that it builds again.
   const isPerson = session.screen.isTerminal && !session.json;
@@ -39,7 +39,9 @@ export async function joinerOf(call: Call, session: Session): Promise<Joiner | n
   const fingerprint = await caFingerprint(way, session);
   const coordinator = addressOf(way.url);
   if (isLoopback(way.url) && !session.json) {
-    session.screen.note(`WARNING: only this host reaches ${coordinator}: for others, give --url their address of it\n`);
+    session.screen.note(
+      `WARNING: only this host reaches ${coordinator}: for others, give --url the address at which they reach the coordinator\n`,
+    );
   }
   return async (agent) => {
     if (expiresInMs !== null) await limit(session, agent, { expiresInMs, isTyped: typed !== undefined });
@@ -76,7 +78,7 @@ async function limit(
     throw new Failure({
       ...error.parts,
       detail,
-      remedy: `type \`rex token revoke ${id}\`, then \`rex token create agent --host ${host} --join\``,
+      remedy: `run \`rex token revoke ${id}\`, then \`rex token create agent --host ${host} --join\``,
     });
   }
 }
@@ -121,7 +123,7 @@ export function hintAtJoin({ screen }: Session, isJoined: boolean): void {
   if (!screen.isTerminal) return;
   screen.note(
     isJoined
-      ? "On the host, type `rex agent setup --join - --apply` and paste its line. A line holds a token, and is shown this once.\n"
+      ? "On the host, run `rex agent setup --join - --apply` and paste its line. A line holds a token, and is shown this once.\n"
       : "With --join a token is printed as a line for `rex agent setup --join`: `token create agent --host HOST --join`.\n",
   );
 }

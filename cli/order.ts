@@ -59,7 +59,7 @@ export async function confirmExpert(session: Session, what: string): Promise<voi
   if (!ask) {
     throw failure(
       "needs-confirmation",
-      `'${what}' is an expert-level command and nobody can be asked`,
+      `'${what}' is an expert-level command and there is no terminal to confirm it`,
       "add --yes, or put `expert` first in the script",
     );
   }

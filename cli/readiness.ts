@@ -75,7 +75,7 @@ export async function certificateFinding(
     return {
       member: null,
       code: "certificate-ends",
-      detail: `The certificate of ${url.host} ends in ${leftDays} days: then no agent reaches the coordinator.`,
+      detail: `The certificate of ${url.host} expires in ${leftDays} days: then no agent reaches the coordinator.`,
       remedy: "Renew it.",
     };
   } catch {
@@ -92,6 +92,6 @@ export function plainHttpWarning({ url }: Pick<Settings, "url">): Finding | null
     code: "plain-http",
     detail: `This console reaches ${url.host} by plain http: its token crosses the network in the clear.`,
     remedy:
-      "Type `rex coordinator setup --tls --apply` on the coordinator's host, which then serves https too. Move consoles and agents one by one: docs/operate/tls.md.",
+      "Run `rex coordinator setup --tls --apply` on the coordinator's host, which then serves https too. Move consoles and agents one by one: docs/operate/tls.md.",
   };
 }

@@ -31,5 +31,5 @@ export async function reportingHosts(session: Session): Promise<string[]> {
     }
     return hosts;
   };
-  return withProgress(session, "waiting for the last agents to fall silent", untilNone());
+  return withProgress(session, "waiting for the last agents to stop reporting", untilNone());
 }

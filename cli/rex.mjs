@@ -34,7 +34,8 @@ else if (!isCheckout && !existsSync(bundle)) {
 /** The command waits for a promise that nothing can settle any more. Node would end with status 13, and Node 20 without a word. */
 function endUnfinished() {
   const detail = "rex has ended before the command was finished: it waited for something that can no longer happen";
-  const remedy = "part of it may have been done: look, and type it again. This is a fault of rex: please report it";
+  const remedy =
+    "part of it may have been done: check the state, and run it again. This is a bug in rex: please report it";
   const error = { code: "unfinished", detail, remedy, retryable: false };
   refuse(process.argv.includes("--json") ? JSON.stringify({ error }) : `ERROR: ${detail} (${error.code})\n  ${remedy}`);
 }

@@ -20,7 +20,7 @@ export async function readRules(path: string): Promise<string[]> {
   const lines = text.trimEnd().split(/\r\n?|\n/);
   // A command before a pipe that has failed must not remove every rule.
   if (lines.every((line) => /^\s*(?:#|$)/.test(line)))
-    throw invalid("has no rule", "to remove all common lines, type `rex config reset hba`");
+    throw invalid("has no rule", "to remove all common lines, run `rex config reset hba`");
   if (lines.length > MAX_CONFIG.hbaLines) throw invalid(`has more than ${MAX_CONFIG.hbaLines} lines`, shorten);
   const long = lines.findIndex((line) => line.length > MAX_CONFIG.hbaLine);
   if (long >= 0) throw invalid(`has more than ${MAX_CONFIG.hbaLine} characters in line ${long + 1}`, shorten);

@@ -101,7 +101,7 @@ function administrators(secrets: string): string {
   }
   throw failure(
     "invalid-configuration",
-    "what was given for a token is JSON, and no secrets.json with an administrator's token",
+    "the given token is JSON, but not a secrets.json with an administrator's token",
     "give the token that the coordinator was started with in REX_ADMIN_TOKEN",
   );
 }
@@ -144,7 +144,7 @@ function readCa(path: string | undefined): string | undefined {
   throw failure(
     "invalid-configuration",
     `${path} holds no certificate`,
-    "give --ca-file that of the coordinator's CA, as PEM",
+    "give --ca-file the certificate of the coordinator's CA, as PEM",
   );
 }
 
@@ -155,7 +155,7 @@ function readConfig(path: string, warnings: string[]): ConfigFile {
       throw failure("invalid-configuration", `${path} has an unknown key '${key}'`, `use ${CONFIG_KEYS.join(", ")}`);
     }
     if (typeof value !== "string") {
-      throw failure("invalid-configuration", `${key} in ${path} is no text`, `write ${key} = "..."`);
+      throw failure("invalid-configuration", `${key} in ${path} is not a string`, `write ${key} = "..."`);
     }
   }
   if (table["token"] !== undefined) warnings.push(...exposed(path));
@@ -170,7 +170,7 @@ function parseToml(path: string, text: string): Record<string, unknown> {
     const { line } = error as { line?: number };
     throw failure(
       "invalid-configuration",
-      `${path} is no TOML${line === undefined ? "" : ` (line ${line})`}`,
+      `${path} is not valid TOML${line === undefined ? "" : ` (line ${line})`}`,
       whyNotToml(text, line ?? 0) ?? "correct the line",
     );
   }

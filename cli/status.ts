@@ -18,7 +18,7 @@ export function datasourceOf({ dataservice, datasources }: Status, name: string)
   const datasource = datasources.find(({ member }) => member === name);
   if (datasource) return datasource;
   const known = datasources.map(({ member }) => member).join(", ");
-  throw failure("usage", `'${name}' is no member of '${dataservice}'`, `its members are ${known}`);
+  throw failure("usage", `'${name}' is not a member of '${dataservice}'`, `its members are ${known}`);
 }
 
 /** Draws the status, in colour if the screen has colours. With `isPart` only the boxes of the datasources. */
@@ -62,8 +62,8 @@ async function pause({ signal }: Session, forMs: number): Promise<void> {
   } catch {
     throw failure(
       "interrupted",
-      "the console waits no longer; what it has ordered is carried out without it",
-      "`ls` shows how far it is",
+      "the console has stopped waiting; the command continues without it",
+      "`ls` shows the progress",
     );
   }
 }

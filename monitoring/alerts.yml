@@ -36,14 +36,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.dataservice }} has lost writes of {{ $labels.member }}"
-          description: "`ls` says what is known of them. Take what you need, then type `datasource MEMBER acknowledge`."
+          description: "`ls` says what is known of them. Retrieve the data you need, then run `datasource MEMBER acknowledge`."
 
       - alert: InterrexWritesLost
         expr: interrex_problem{code="writes-lost"} == 1 unless on (dataservice, member, code) interrex_problem_info{severity="critical"}
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.dataservice }} may have lost writes of {{ $labels.member }}"
-          description: "`ls` says what is known of them. Take what you need, then type `datasource MEMBER acknowledge`."
+          description: "`ls` says what is known of them. Retrieve the data you need, then run `datasource MEMBER acknowledge`."
 
       - alert: InterrexCriticalProblem
         # Every critical problem that has no alert of its own.
@@ -129,7 +129,7 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.dataservice }} would not fail over by itself"
+          summary: "{{ $labels.dataservice }} would not fail over automatically"
           description: "Its policy is manual or maintenance. `set policy automatic` ends that."
 
       - alert: InterrexSiteOut
@@ -138,7 +138,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "No member of {{ $labels.dataservice }} in site {{ $labels.site }} is ONLINE"
-          description: "The site, or the link to it, is down. `ls` says what to type."
+          description: "The site, or the link to it, is down. `ls` says what to run."
 
       - alert: InterrexBackupOld
         expr: interrex_backup_age_seconds > interrex_backup_max_age_seconds

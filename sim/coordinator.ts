@@ -14,7 +14,7 @@ import {
   type DurableState,
   type LeaseRecord,
   type OperatorRequest,
-  type Refusal,
+  type RequestRefusal,
   type ReplyBody,
 } from "#shared/core/cluster/state.ts";
 import { Clock, type ClusterRequest, CoordinatorShell, mustWrite, type Stored } from "#shared/core/cluster/shell.ts";
@@ -250,7 +250,7 @@ export class Coordinator {
   }
 
   /** The same; returns the refusal, if the operator gets one. */
-  ask(command: OperatorRequest, force: boolean): Refusal | null {
+  ask(command: OperatorRequest, force: boolean): RequestRefusal | null {
     if (!this.#current) return null;
     const asked = { kind: "command", command, by: "operator", force } as const;
     const result = this.#step(this.#current, asked);

@@ -2,6 +2,7 @@
  * The engine of one agent. It carries out tasks on the simulated server, with realistic delays. Some tasks are only
  * half done, and some take effect after they have been reported as failed. Spec: UPSTREAM-1
  */
+import type { TaskCode } from "#shared/domain/task-codes.ts";
 import { blockResultValue } from "#shared/domain/session-block.ts";
 import type { Task } from "#shared/core/member/state.ts";
 import type { During } from "#shared/core/shell/ports.ts";
@@ -30,9 +31,9 @@ const NEEDS_NO_DISK: ReadonlySet<Task["kind"]> = new Set(["fence", "settle", "st
 
 export type Outcome =
   | { ok: true; value?: string; transactions?: Transactions }
-  | { ok: false; code: string; detail: string };
+  | { ok: false; code: TaskCode; detail: string };
 
-const LATE: Outcome = { ok: false, code: "timeout", detail: "" };
+const LATE: Outcome = { ok: false, code: "not-in-time", detail: "" };
 
 type Copying = Pick<During, "mayReplace" | "onProgress">;
 
@@ -195,7 +196,10 @@ export class Engine {
     const { random, server, world } = this.#ports;
     const { refusal } = server;
     if (refusal && NEEDS_CONNECTION.has(task.kind))
-      return { takesMs: random.between(1, 20), outcome: () => ({ ok: false, ...refusal }) };
+      return {
+        takesMs: random.between(1, 20),
+        outcome: () => ({ ok: false, code: "refused-by-server", detail: refusal.detail }),
+      };
     const fails = world.chaos && random.chance(this.#ports.taskFailureP);
     const isDeed = !fails || random.chance(0.5);
     const failed: Outcome = { ok: false, code: "engine-failed", detail: "" };

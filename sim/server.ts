@@ -410,9 +410,9 @@ export class Server {
    * Null if it cannot: the logs differ, or it is no standby that could take it.
    */
   takeTail(dead: Server, share: number): number | null {
-    const isStandby = this.process.kind === "running" && this.process.inRecovery && this.stream === null;
+    const isIdleReplica = this.process.kind === "running" && this.process.inRecovery && this.stream === null;
     if (
-      !isStandby ||
+      !isIdleReplica ||
       this.isHung ||
       this.#beforeOwn !== null ||
       this.timeline !== dead.timeline ||

@@ -92,7 +92,7 @@ async function refusalOf(response: Response): Promise<Refused> {
     const { code, detail, retryable } = (await response.json()) as Problem;
     return new Refused({ code, detail, retryable });
   } catch {
-    const detail = `The answer has the status ${response.status} and is none of a coordinator.`;
+    const detail = `The answer has the status ${response.status} and does not come from a coordinator.`;
     return new Refused({ code: "unexpected-answer", detail, retryable: response.status >= 500 });
   }
 }

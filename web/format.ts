@@ -111,12 +111,12 @@ export function reasonOf({ reason, cause = "" }: DatasourceStatus): string | nul
     case "needs-provision":
       return "its rebuild has failed";
     case "identity-forked":
-      return "two agents speak for it";
+      return "two agents report as this member";
     case "log-lost":
       return "its data is an older copy";
     case "failsafe-shun":
       return "its lease ran out";
     case "failover-aborted":
-      return "nobody could take over from it";
+      return "no member could take over from it";
   }
 }

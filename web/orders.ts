@@ -192,7 +192,7 @@ function datasourceOrder(member: string, verb: (typeof VERBS)[number], { primary
         command: { command: "datasource-shun", member },
         label: `Shun ${member}`,
         effects: [
-          `${member} stays out until somebody says otherwise: it serves no clients of connectors, and cannot become the primary.`,
+          `${member} stays out until an operator brings it back: it serves no clients of connectors, and cannot become the primary.`,
           "Its server continues replicating. One member fewer can take over if the primary fails.",
         ],
       };
@@ -210,7 +210,7 @@ function datasourceOrder(member: string, verb: (typeof VERBS)[number], { primary
         label: `Welcome ${member}`,
         effects: [
           policy === "automatic"
-            ? `${member} is OFFLINE at first, and comes back by itself when it replicates.`
+            ? `${member} is OFFLINE at first, and comes back automatically when it replicates.`
             : `${member} is OFFLINE then. Take it in when it replicates.`,
         ],
       };
@@ -219,10 +219,10 @@ function datasourceOrder(member: string, verb: (typeof VERBS)[number], { primary
 
 function setPolicy(policy: Policy): Order {
   const effects: Record<Policy, string[]> = {
-    automatic: ["When the primary fails, another member takes over by itself."],
-    manual: ["When the primary fails, nobody takes over until an operator says so: clients wait."],
+    automatic: ["When the primary fails, another member takes over automatically."],
+    manual: ["When the primary fails, no member takes over until an operator starts a failover: clients wait."],
     maintenance: [
-      "When the primary fails, nobody takes over, and nobody starts a server that has stopped.",
+      "When the primary fails, no member takes over, and stopped servers are not restarted.",
       "You can stop and start servers and agents yourself. Set the policy back afterwards.",
     ],
   };

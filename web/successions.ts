@@ -83,7 +83,7 @@ function begun(events: readonly EventLine[], kind: Succession["kind"], from: str
     last: { atMs: 0, wallMs: beganWallMs },
   };
   if (silence) {
-    succession.steps.push({ atMs: 0, text: `${silence.member} is heard for the last time`, writes: "unknown" });
+    succession.steps.push({ atMs: 0, text: `${silence.member} reports for the last time`, writes: "unknown" });
   }
   for (const event of events) goOn(succession, event);
   return succession;
@@ -147,7 +147,7 @@ const CAUSES: Record<string, string> = {
   "cut-off": "no replica can reach it",
   "disk-full": "its disk is full",
   "log-lost": "its data is an older copy",
-  "identity-forked": "two agents speak for it",
+  "identity-forked": "two agents report as this member",
   retry: "the failover is tried again",
 };
 
@@ -184,9 +184,9 @@ function textOf({ kind, data }: EventLine): string | null {
     case "failover-held-back":
       return "Primaries have failed too often: this failover is held back";
     case "members-awaited":
-      return `Members that may hold more are awaited: ${listed(data["members"])}`;
+      return `Waiting for members that may have more data: ${listed(data["members"])}`;
     case "read-quorum-awaited":
-      return `Members that may hold the last commits are awaited: ${listed(data["missing"])}`;
+      return `Waiting for members that may have the last commits: ${listed(data["missing"])}`;
     case "positions-collecting":
       return `Replicas are compared: ${listed(data["candidates"])}`;
     case "tail-fetching":
@@ -206,7 +206,7 @@ function textOf({ kind, data }: EventLine): string | null {
     case "switch-completed":
       return "The old primary is back as a replica";
     case "failover-aborted":
-      return `Nobody could take over: ${word(data["code"])}`;
+      return `No member could take over: ${word(data["code"])}`;
     case "switch-rolled-back":
       return `The switch has failed: ${word(data["code"])}`;
     case "switch-undone":

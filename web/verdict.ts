@@ -28,7 +28,7 @@ export function verdictOf(status: Status): Verdict {
   if (status.watch) return watchedVerdict(status, status.watch.writable);
   if (!status.founded) return { tone: "busy", headline: `${dataservice} has not started yet` };
   if (problems.some(({ code }) => code === "no-member-heard"))
-    return { tone: "bad", headline: "The coordinator hears no member" };
+    return { tone: "bad", headline: "No member is reporting to the coordinator" };
   if (operation?.kind === "switch") return { tone: "busy", headline: "The primary is being moved" };
   if (primary === null) {
     if (operation !== null || problems.some(({ code }) => PASSING.has(code)))
@@ -64,7 +64,7 @@ export function otherCoordinatorOf({ coordinator }: Status, isLost: boolean): { 
   const { standby, standing, otherUrl } = coordinator;
   const url = otherUrl ?? (isLost ? standby?.url : undefined);
   if (url === undefined || !/^https?:\/\//.test(url) || (standing === "taking-over" && !isLost)) return null;
-  if (standing) return { url, why: "This coordinator does not decide. The other one of its pair has the same page." };
+  if (standing) return { url, why: "This coordinator is not active. The other coordinator has the same page." };
   const why =
     standby?.state === "online"
       ? "Its standby takes over when the members get no answer either."

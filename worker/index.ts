@@ -15,7 +15,7 @@ import type { App, Env } from "./http/env.ts";
 import { collectGarbage } from "./http/garbage.ts";
 import { refuseInput, shortened } from "./http/invalid-input.ts";
 import { shallowBody } from "./http/nesting.ts";
-import { problemOf, problemResponse, Refusal } from "./http/problems.ts";
+import { problemOf, problemResponse, HttpProblem } from "./http/problems.ts";
 import { serveCertificates } from "./http/routes/certificates.ts";
 import { serveCommands } from "./http/routes/commands.ts";
 import { serveConfig } from "./http/routes/config.ts";
@@ -71,7 +71,7 @@ app.use(
   (c, next) => {
     const maxSize = isCopy(c.req.path) ? MAX_COPY_BYTES : BODY_LIMIT_BYTES;
     const onError = (): never => {
-      throw new Refusal("payload-too-large", `the body is larger than ${maxSize} bytes: send less`);
+      throw new HttpProblem("payload-too-large", `the body is larger than ${maxSize} bytes: send less`);
     };
     return bodyLimit({ maxSize, onError })(c, next);
   },
@@ -106,7 +106,11 @@ app.get("/docs", (c) => c.html(docsPage(app.getOpenAPI31Document(DOCUMENT))));
 serveStatusPage(app);
 
 app.notFound((c) =>
-  problemResponse(c, "not-found", `${c.req.method} ${shortened(c.req.path)} is no route of this API: /docs lists them`),
+  problemResponse(
+    c,
+    "not-found",
+    `${c.req.method} ${shortened(c.req.path)} is not a route of this API: /docs lists them`,
+  ),
 );
 app.onError(problemOf);
 

@@ -9,7 +9,7 @@ import { Addresses, configuredFor } from "../coordinator/addresses.ts";
 import { failing, judgeExpiry, type Requirement, type Verdict, warning, well } from "../engine/requirements.ts";
 import { readIfThere } from "../os/files.ts";
 
-const HARM = "clients that verify it cannot connect after its end";
+const HARM = "clients that verify it cannot connect after it expires";
 const SOON_DAYS = 14;
 
 export const CONNECTOR_TLS: Requirement<AgentConfig>[] = [
@@ -63,7 +63,7 @@ function judgeFiles(files: CertificateFiles): Verdict {
     const { validFrom, validTo } = operatorIdentity(files).certificate;
     if (Date.parse(validFrom) > Date.now())
       return warning(`${files.cert} is valid only from ${validFrom}`, "set this host's clock, or get another");
-    return judgeExpiry(validTo, HARM, `renew ${files.cert}; the agent reads it by itself`, SOON_DAYS);
+    return judgeExpiry(validTo, HARM, `renew ${files.cert}; the agent reads it automatically`, SOON_DAYS);
   } catch (error) {
     const [found = "", remedy] = (error as Error).message.split(/: (?!.*: )/);
     return failing(found, remedy);
@@ -86,7 +86,7 @@ async function judgeIssued(config: AgentConfig): Promise<Verdict> {
     return warning(found, failure);
   }
   if (validTo === null) return well("the agent gets one from the dataservice's CA");
-  return judgeExpiry(validTo, HARM, "start the agent; if it runs, its log says why it renews none", SOON_DAYS);
+  return judgeExpiry(validTo, HARM, "start the agent; if it runs, its log says why renewal fails", SOON_DAYS);
 }
 
 function storedEnd(config: AgentConfig): string | null {

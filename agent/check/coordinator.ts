@@ -64,7 +64,7 @@ export const COORDINATOR: Requirement<Contact>[] = [
       if (host === null || url.protocol === "https:" || isLoopback(url)) return [];
       return warning(
         "the coordinator is reached by plain http, so tokens and the peer key cross the network in the clear",
-        "type `rex coordinator setup --tls --apply` on its host; then write https into `coordinator`, name a copy of its ca.pem in `ca_file`, and restart the agent (docs/operate/tls.md)",
+        "run `rex coordinator setup --tls --apply` on its host; then write https into `coordinator`, name a copy of its ca.pem in `ca_file`, and restart the agent (docs/operate/tls.md)",
       );
     },
   },

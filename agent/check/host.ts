@@ -25,8 +25,8 @@ export const PRIORITY: Requirement<AgentConfig> = {
   judge({ server }) {
     // A router holds no lease, and runs without root.
     if (!server) return [];
-    if (mayHurry()) return well("it comes before other processes");
-    const found = "this account may not put it before other processes: on a busy host a lease may run out";
+    if (mayHurry()) return well("it has priority over other processes");
+    const found = "this account may not raise the agent's priority: on a busy host a lease may run out";
     return warning(found, "run it as root, or with AmbientCapabilities=CAP_SYS_NICE in its unit");
   },
 };
@@ -74,7 +74,7 @@ function judgeState(config: AgentConfig): Verdict {
     }
     const { bavail, bsize } = statfsSync(existing);
     if (bavail * bsize < FEWEST_BYTES) {
-      const found = `${existing} has ${Math.floor((bavail * bsize) / 1_024)} KiB left: an agent that cannot keep what it has seen obeys nobody`;
+      const found = `${existing} has ${Math.floor((bavail * bsize) / 1_024)} KiB left: an agent that cannot save its state accepts no commands`;
       return failing(found, "free some space on its disk");
     }
     const used = kept ? `${directory}, started ${kept.startCount} times` : `${directory}, not used yet`;

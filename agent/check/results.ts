@@ -33,7 +33,7 @@ async function checksOfBoth(running: AgentConfig, path: string): Promise<EngineC
   );
   const found = `${path} or the token has changed since the agent started`;
   if (fixed.length === 0) return [...next, lineOf(CONFIGURATION, warning(found, RESTART))];
-  const still = `${found}, and what it runs with fails (${fixed.map(({ name }) => name).join(", ")})`;
+  const still = `${found}, and the configuration in use fails (${fixed.map(({ name }) => name).join(", ")})`;
   return [...next, lineOf(CONFIGURATION, failing(still, RESTART))];
 }
 

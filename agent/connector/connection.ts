@@ -30,7 +30,7 @@ import { Reception } from "./keep/reception.ts";
 import { LastWords } from "./last-words.ts";
 import { proxyHeader } from "./proxy-protocol.ts";
 import type { ReadOnlyFilter, SessionEnds, WireProtocol } from "./protocol/wire-protocol.ts";
-import { closeWith, partWith, type Refusal } from "./refusal.ts";
+import { closeWith, partWith, type ClientError } from "./refusal.ts";
 import type { Destination, RouteChange } from "./route-rules.ts";
 import { resetLink, Session } from "./session.ts";
 
@@ -69,7 +69,7 @@ export interface ConnectionContext {
   /** For how long from now on `covers` is true at least, unless a route arrives. */
   coveredForMs: (destination: Destination) => number;
   isSuperseded: (destination: Destination) => boolean;
-  refusal: () => Refusal;
+  refusal: () => ClientError;
   /** A server could not be reached, or ended a session that its client had not ended. */
   failed: (member: MemberName, why: string) => void;
   /** No server runs on this destination. */

@@ -17,7 +17,7 @@ import { Listener, type Served } from "./listener.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
 import { type FallbackState, READ_ONLY_OR_PRIMARY } from "./read-only.ts";
 import { POSTGRES_PROTOCOL } from "./protocol/postgres.ts";
-import type { Refusal } from "./refusal.ts";
+import type { ClientError } from "./refusal.ts";
 import { READ_WRITE, type RouteState } from "./route-proof.ts";
 import type { ReadWriteRoute } from "./route-rules.ts";
 import { SpacedSignal } from "./spaced-signal.ts";
@@ -270,7 +270,7 @@ function refusalsOf(
   { dataservice, holdTimeoutMs }: { dataservice: DataserviceName; holdTimeoutMs: number },
   nobody: string,
   isWatched: () => boolean,
-): { unavailable: Refusal; offline: Refusal; unproxied: Refusal } {
+): { unavailable: ClientError; offline: ClientError; unproxied: ClientError } {
   return {
     get unavailable() {
       if (isWatched()) {

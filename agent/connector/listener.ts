@@ -15,7 +15,7 @@ import { withKeptBuffer } from "./socket-io.ts";
 import { LetInPace, Spread } from "./spread.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
 import { clientIn, receiveProxyHeader } from "./proxy-protocol.ts";
-import type { Refusal } from "./refusal.ts";
+import type { ClientError } from "./refusal.ts";
 import { type Destination, coveredForMs, type RouteChange, type RouteRules } from "./route-rules.ts";
 import { SpacedSignal } from "./spaced-signal.ts";
 import { type Choose, Sticky } from "./sticky.ts";
@@ -45,7 +45,7 @@ export interface ListenerOptions<State, AnyRoute extends Route> {
   moves: ConnectionContext["moves"];
   /** `unavailable` is for a client that waited in vain, `offline` for one that finds the connector offline, `unproxied` for one
    * that was to come through a load balancer. */
-  refusals: { unavailable: Refusal; offline: Refusal; unproxied: Refusal };
+  refusals: { unavailable: ClientError; offline: ClientError; unproxied: ClientError };
   /** A monotonic clock in ms: the same that gives the sending times for `setRoute`. */
   now: () => number;
   /** A dial failed or a server ended a session. */

@@ -2,7 +2,7 @@
 import type { Socket } from "node:net";
 import { readFirstPacket } from "./first-packet.ts";
 
-export interface Refusal {
+export interface ClientError {
   message: string;
   hint: string;
 }
@@ -15,7 +15,7 @@ const CANNOT_CONNECT_NOW = "57P03";
 const DECLINED = Buffer.from("N", "latin1");
 
 /** A FATAL ErrorResponse of protocol version 3. */
-export function encodeRefusal(refusal: Refusal, sqlState = CANNOT_CONNECT_NOW): Buffer {
+export function encodeRefusal(refusal: ClientError, sqlState = CANNOT_CONNECT_NOW): Buffer {
   const fields = [
     ["S", "FATAL"],
     ["V", "FATAL"],
@@ -38,7 +38,7 @@ export interface Utterance {
 }
 
 /** The answer to a client that has sent `bytes` so far: encryption is declined, the startup refused. */
-export function converse(bytes: Buffer, refusal: Refusal): Utterance {
+export function converse(bytes: Buffer, refusal: ClientError): Utterance {
   const packet = readFirstPacket(bytes);
   switch (packet.kind) {
     case "cancel":
@@ -61,7 +61,7 @@ export function converse(bytes: Buffer, refusal: Refusal): Utterance {
  * Refuses `client`, which has sent `early` so far, and closes it. Owns the socket from now on: the caller has removed
  * its own `data` and `end` listeners, and learns of the end by `close`.
  */
-export function refuse(client: Socket, early: Buffer, refusal: Refusal): void {
+export function refuse(client: Socket, early: Buffer, refusal: ClientError): void {
   let heard = early;
   let closing = false;
   const deadline = setTimeout(() => client.destroy(), CONVERSATION_MS);

@@ -129,7 +129,7 @@ export function mustBeNew({ host: name, members, primary, isMember }: HostView, 
   if (members.some(({ member, server }) => member === name && server !== null))
     throw new SetupError([
       `${name} has reported before, so this container has lost its volume, or has another's join line. Nothing was changed.`,
-      `Mount the volume of ${name}. If that is gone, type \`rex member replace ${name}\`, and put the new line into ${file}.`,
+      `Mount the volume of ${name}. If that is gone, run \`rex member replace ${name}\`, and put the new line into ${file}.`,
     ]);
   if (isMember && primary === undefined) throw new SetupError(["the dataservice has no primary: `rex ls` says why"]);
 }

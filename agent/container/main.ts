@@ -11,7 +11,7 @@ import { readConfigured } from "../setup/config-files.ts";
 import { differences, renderConfig, type ConfigValues } from "../setup/config-text.ts";
 import { readState } from "../setup/guards.ts";
 import { agentFile, type Host } from "../setup/host.ts";
-import { ownHost } from "../setup/main.ts";
+import { ownHost } from "../setup/carry-out.ts";
 import type { SetupOptions } from "../setup/server.ts";
 import { serve } from "../setup/service.ts";
 import { findServer } from "../setup/setup.ts";
@@ -56,7 +56,7 @@ async function runContainer(host: Host, { typed, command, stopped }: Call): Prom
   try {
     const volume = ownVolume();
     if (volume === null)
-      throw new SetupError(["this is the entry point of the images: on a host type `rex agent setup`"]);
+      throw new SetupError(["this is the entry point of the images: on a host run `rex agent setup`"]);
     const switchMs = stopTimeoutMs() * SWITCH_SHARE;
     await volume.open();
     const image = imageOf(host, volume, command);

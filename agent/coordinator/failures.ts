@@ -16,7 +16,7 @@ export interface Explanation {
 
 export const UNREACHABLE = {
   "name-unknown": {
-    means: "its name leads nowhere",
+    means: "its name cannot be resolved",
     remedy: "check the name in `coordinator` and this host's name service",
   },
   refused: {
@@ -24,7 +24,7 @@ export const UNREACHABLE = {
     remedy: "start it, or check the port in `coordinator`",
   },
   "no-route": {
-    means: "this host has no way to its address, or a packet filter of its own forbids it",
+    means: "this host has no route to its address, or a local packet filter blocks it",
     remedy: "check this host's routes and firewall",
   },
   timeout: {
@@ -49,7 +49,7 @@ export const UNREACHABLE = {
     remedy: "check `proxy`, or HTTPS_PROXY and NO_PROXY, and that the proxy allows CONNECT to this port",
   },
   tls: {
-    means: "no secure connection came about",
+    means: "no TLS connection could be established",
     remedy: "check that `coordinator` says https where TLS is spoken, and http where it is not",
   },
   "not-http": {
@@ -61,8 +61,8 @@ export const UNREACHABLE = {
     remedy: "check what answers at the address in `coordinator`",
   },
   redirected: {
-    means: "the answer leads elsewhere, and an agent's token is taken nowhere else",
-    remedy: "put the address it leads to into `coordinator`",
+    means: "the answer is a redirect, and the agent sends its token to no other address",
+    remedy: "put the redirect's target into `coordinator`",
   },
   status: {
     means: "something answered with an error that is not the coordinator's own",
@@ -90,7 +90,7 @@ export const UNREACHABLE = {
     remedy: "raise the agent's limit of open files, and see what uses them up",
   },
   other: {
-    means: "of something that this agent has no name for",
+    means: "of an error that this agent does not recognize",
     remedy: "see the detail",
   },
 } as const satisfies Record<string, Explanation>;

@@ -130,7 +130,7 @@ export class NameService {
 export async function askSystem(name: string, signal: AbortSignal): Promise<Address[]> {
   const end = await askProgram({ file: "getent", args: ["ahosts", "--", name] }, { timeoutMs: Infinity, signal });
   if (end.ok) return addressesIn(end.stdout);
-  if (signal.aborted) throw Object.assign(new Error(`nobody says where ${name} is`), { code: "ETIMEDOUT" });
+  if (signal.aborted) throw Object.assign(new Error(`the lookup of ${name} timed out`), { code: "ETIMEDOUT" });
   if (end.status === NOT_FOUND) throw notFound(name);
   // This system has no getent.
   if (end.how.includes("ENOENT")) return askOnThread(name, { all: true });
@@ -144,5 +144,5 @@ function addressesIn(text: string): Address[] {
 }
 
 function notFound(name: string): Error {
-  return Object.assign(new Error(`nobody knows where ${name} is`), { code: "ENOTFOUND" });
+  return Object.assign(new Error(`${name} cannot be resolved`), { code: "ENOTFOUND" });
 }

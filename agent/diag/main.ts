@@ -198,7 +198,7 @@ async function sieveFor(all: Collection, server: ServerConfig | null): Promise<S
   const phrases = new Phrases(JSON.stringify([all.parts, all.missing]));
   for (const [, message] of errors) phrases.learn(message);
   const isCheckout = existsSync(join(ROOT, "shared"));
-  for (const folder of isCheckout ? ["shared", "agent", "worker", "cli"] : ["dist"]) {
+  for (const folder of isCheckout ? ["shared", "agent", "worker", "cli", "selfhost"] : ["dist"]) {
     const files = readdirSync(join(ROOT, folder), { recursive: true, encoding: "utf8" });
     for (const file of files.filter((name) => /\.(?:ts|c?js)$/.test(name)))
       await phrases.readSource(join(ROOT, folder, file));

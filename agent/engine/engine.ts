@@ -4,6 +4,7 @@
  * is a value with a stable code.
  */
 import type { Writable } from "node:stream";
+import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { ServerView } from "#shared/core/member/state.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import {
@@ -45,7 +46,7 @@ export type EngineOutcome =
   /** `value`: a result, for the coordinator; `detail`: for people. */
   | { ok: true; value?: string; detail?: string; transactions?: Transactions }
   /** `code`: a stable word in lower case, with dashes; `detail`: for people. */
-  | { ok: false; code: string; detail: string; transactions?: Transactions };
+  | { ok: false; code: TaskCode; detail: string; transactions?: Transactions };
 
 /** What is wrong, and what to do about it. */
 export interface Fault {

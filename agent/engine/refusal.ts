@@ -1,11 +1,12 @@
+import type { TaskCode } from "#shared/domain/task-codes.ts";
 import { type Attempt, type Patience, until } from "../os/wait.ts";
 import type { EngineOutcome } from "./engine.ts";
 
 /** An operation was refused or failed. The supervisor turns this into an outcome. */
 export class Refusal extends Error {
-  readonly code: string;
+  readonly code: TaskCode;
 
-  constructor(code: string, detail: string) {
+  constructor(code: TaskCode, detail: string) {
     super(detail);
     this.code = code;
   }

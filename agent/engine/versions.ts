@@ -53,7 +53,7 @@ export function isTried(engine: EngineName, series: string): boolean {
 /** `found` names the server. */
 export function untried(engine: EngineName, found: string): Verdict {
   return warning(
-    `${found} is not among the tried versions. It is used, but ${UNPROVEN[engine]} are taken from them`,
+    `${found} is not among the tried versions. It is used, but ${UNPROVEN[engine]} are assumed to be as in those versions`,
     `rehearse a switch and a failover before you rely on it (${PAGE})`,
   );
 }

@@ -67,7 +67,7 @@ export async function judgeFirewall(config: AgentConfig, server: ServerConfig): 
   const { why, ports } = await judge(config, server);
   const closed = ports.length === 1 ? "port" : `ports ${ports.join(", ")}`;
   if (why === null) return well(`${table} closes the server's ${closed} when the lease ends`);
-  const without = "continuing without, a failover from a silent host waits for the fence, fence_ms";
+  const without = "so a failover from a silent host waits for the fence (fence_ms)";
   return (server.kernel_door === "auto" ? warning : failing)(`none, ${without}: ${why.found}`, why.remedy);
 }
 
@@ -108,7 +108,7 @@ function whyRefused({ code, detail }: { code: string; detail: string }): Fault {
     case "nft-not-started":
       return {
         found: `the program nft cannot be started (${detail})`,
-        remedy: "give the agent more of what this host is short of",
+        remedy: "free the exhausted resource, or raise the agent's limit for it",
       };
     default:
       return {
@@ -179,7 +179,7 @@ function whyElsewhere({ data_directory: directory }: ServerConfig): Fault | null
     const [own, its] = ["self", pid].map((which) => readlinkSync(`/proc/${which}/ns/net`));
     return own === its
       ? null
-      : { found: "the server runs in another network namespace", remedy: "run the agent in the same" };
+      : { found: "the server runs in another network namespace", remedy: "run the agent in the server's namespace" };
   } catch (error) {
     return {
       found: `the server's network namespace cannot be seen (${(error as NodeJS.ErrnoException).code})`,

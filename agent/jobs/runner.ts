@@ -2,6 +2,7 @@
  * Runs the jobs that the coordinator orders, beside the engine's tasks, and reports them.
  * Spec: JOB-1
  */
+import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { Logger } from "pino";
 import type { Task } from "#shared/core/member/state.ts";
 import {
@@ -137,7 +138,7 @@ class Slot {
     void this.#carryOut(run, this.work.run);
   }
 
-  end(code: string, detail: string): void {
+  end(code: TaskCode, detail: string): void {
     this.#ending?.abort(new Refusal(code, detail));
   }
 

@@ -2,7 +2,7 @@
 import { logLag, writingLeftMs } from "#shared/core/member/health-checks.ts";
 import { forecastSamples } from "#shared/domain/cut-forecast.ts";
 import { CUT_REASONS, type SessionMoves } from "#shared/domain/kept-sessions.ts";
-import { isStandby } from "#shared/domain/messages.ts";
+import { isInRecovery } from "#shared/domain/messages.ts";
 import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
 import { type Metric, oneOf, type Sample } from "#shared/protocol/prometheus.ts";
 import type { ConnectorIdentity } from "../connector/certificate/identity.ts";
@@ -41,13 +41,13 @@ export const METRICS: readonly Metric<MeasuredHost>[] = [
     ),
     own("gauge", `lag_${unit}`, "How much of the primary's WAL or binary log this replica has not applied.", (view) => {
       const { engine, report } = view.state.live.view;
-      const isAsked = unitOf(engine) === unit && isStandby(report);
+      const isAsked = unitOf(engine) === unit && isInRecovery(report);
       return isAsked ? [{ value: logLag(view.state, view.coordinator.datasource) }] : [];
     }),
   ]),
   own("gauge", "lag_seconds", "How old this replica's data is, as its server reports it.", ({ state }) => {
     const { report, latencyMs } = state.live.view;
-    return isStandby(report) && latencyMs !== null ? [{ value: latencyMs / 1_000 }] : [];
+    return isInRecovery(report) && latencyMs !== null ? [{ value: latencyMs / 1_000 }] : [];
   }),
   own("gauge", "last_answer_timestamp_seconds", "When the coordinator answered last.", ({ coordinator, clocks }) => {
     const { answeredMsAgo } = coordinator;

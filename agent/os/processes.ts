@@ -112,7 +112,7 @@ function identify(directory: string): DirectoryIdentity {
     if (isGone(error)) return { path: directory, node: null, owner: null };
     const { code } = error as NodeJS.ErrnoException;
     throw new CannotSeeProcesses(
-      `data directory ${directory} cannot be looked at (${code}), nor whose the processes are`,
+      `data directory ${directory} cannot be inspected (${code}), so the server's processes cannot be identified`,
     );
   }
 }
@@ -133,7 +133,7 @@ export class CannotSeeProcesses extends Error {
 
 function cannotSee(pid: number): CannotSeeProcesses {
   const remedy = "run the agent as the server's account, or give it CAP_SYS_PTRACE";
-  return new CannotSeeProcesses(`process ${pid} may be of this server and cannot be looked at: ${remedy}`, pid);
+  return new CannotSeeProcesses(`process ${pid} may belong to this server, and cannot be inspected: ${remedy}`, pid);
 }
 
 function isServerProcess(pid: number, directory: DirectoryIdentity): boolean {

@@ -87,7 +87,7 @@ export class PasswordChange {
       this.#isPassedOn = false;
       const primary = this.#options.primary();
       if (!primary || !(await login.repair?.(primary, wanted)))
-        return "its server has not replayed the new password yet. If it does not replicate, type `rex recover`";
+        return "its server has not replayed the new password yet. If it does not replicate, run `rex recover`";
       log.info("the password of the replicas' login was set again: the server had lost its change");
     }
     if (!this.#isPassedOn) await login.passOn();
@@ -132,7 +132,7 @@ export class PasswordChange {
     }
     const areGone = async () => !(await login.sessions()).some(({ id }) => old.some((each) => each.id === id));
     if (!(await until({ everyMs: STREAM_MS.look, deadline: new Deadline(STREAM_MS.each), signal }, areGone)))
-      throw new Error("a session that began with the old one does not end");
+      throw new Error("a session that logged in with the old password is still open");
     this.#areSessionsEnded = true;
   }
 }

@@ -44,7 +44,7 @@ export async function planAdoption(host: Host, joining: Joining): Promise<Adopte
   const { obstacles, ...adoption } = await software.adopt(host, found, { primary, keeps, keepsAll });
   if (obstacles.length > 0)
     throw new SetupError([
-      `This host cannot run a copy of ${view.primary} yet. Nothing was copied.`,
+      `This host cannot run a clone of ${view.primary} yet. Nothing was copied.`,
       ...taskLines(obstacles),
     ]);
   if (keepsAll) return { ...NOTHING, tasks: adoption.tasks };
@@ -71,13 +71,13 @@ async function configurationOf(
   if (!endpoint || !server || key === undefined) return "the coordinator is of an earlier version";
   const user = login?.name ?? words.replicationUser ?? "";
   const password = softwareOf(found.server).passwordFor(found, { user, given: login?.password ?? null, server });
-  if (password === "") return `it has no password for ${user}, by which it would prove that it may have the primary's`;
+  if (password === "") return `it has no password for ${user}, which is needed to read the primary's configuration`;
   try {
     const fetch = () => fetchConfiguration({ from: view.host, to, endpoint, key }, { user, password });
     const patience = { everyMs: ASK_EVERY_MS, deadline: new Deadline(PATIENCE_MS) };
     return (await retry(patience, fetch, () => true)) ?? `the agent of ${to} is of an earlier version`;
   } catch (error) {
-    const why = `the agent of ${to} at ${hostAndPort(endpoint.host, endpoint.port)} does not give its server's configuration (${(error as Error).message})`;
+    const why = `the agent of ${to} at ${hostAndPort(endpoint.host, endpoint.port)} did not send its server's configuration (${(error as Error).message})`;
     if (isOptional) return why;
     throw new SetupError([
       `${why}. Nothing was copied.`,

@@ -48,7 +48,7 @@ export function missingLibraries({ primary }: Adopting, isInstalled: (name: stri
   if (missing.length === 0) return [];
   // The line is pasted into root's shell.
   const packages = new Set(missing.flatMap((each) => /^[a-z0-9][a-z0-9+.-]*$/.exec(each.package ?? "") ?? []));
-  const why = `The primary uses ${missing.map(({ name }) => name).join(", ")}, which this host lacks. Install that here`;
+  const why = `The primary uses ${missing.map(({ name }) => name).join(", ")}, which this host lacks. Install what is missing`;
   return [{ why, lines: packages.size === 0 ? [] : [`apt-get install ${[...packages].join(" ")}`] }];
 }
 
@@ -77,7 +77,7 @@ export function keyFiles(
     const why = `The primary's ${name} is ${path}, which this host lacks`;
     if (existsSync(path)) found.taken.push([name, path]);
     else if (existsSync(own(name) ?? ""))
-      found.tasks.push({ why: `${why}. It keeps ${own(name)}: see that clients accept that`, lines: [] });
+      found.tasks.push({ why: `${why}. It keeps ${own(name)}: check that clients accept this`, lines: [] });
     else
       found.obstacles.push({
         why: `${why}. Put such a file there, or name another in this host's own file and add`,

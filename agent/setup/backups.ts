@@ -18,7 +18,7 @@ export async function planBackups(host: Host, words: SetupOptions, storage: stri
   const configured = readConfigured(host);
   const found = configured && (await findServer(host, words, configured));
   if (!configured || !found || readState(configured)?.founded !== true || found.facts.role === "down")
-    throw new SetupError(["--backups is for a member that `rex ls` shows ONLINE: type it there, after `--join`"]);
+    throw new SetupError(["--backups is for a member that `rex ls` shows ONLINE: run it there, after `--join`"]);
   const [name, before] = [String(configured.top["dataservice"]), configured.tables["server"] ?? {}];
   const tool = OWN_TOOL[found.server.engine];
   if ((before["backup_tool"] ?? tool) !== tool)

@@ -107,10 +107,10 @@ export function restartOrAsk(host: Host, server: LocalServer, isIdle: boolean): 
   const unit = unitOf(host, server);
   if (isIdle && unit !== null) {
     const apply = async (): Promise<void> => void (await systemctl(host, "restart", unit));
-    return { changes: [{ what: `restart ${unit}: nobody is connected`, details: [], apply }], tasks: [] };
+    return { changes: [{ what: `restart ${unit}: no client is connected`, details: [], apply }], tasks: [] };
   }
   const why =
-    "The server needs a restart before other hosts can replicate from it. Do that when it suits its clients, then type this again";
+    "The server needs a restart before other hosts can replicate from it. Do that when it suits its clients, then run this command again";
   return { changes: [], tasks: [{ why, lines: unit === null ? [] : [`systemctl restart ${unit}`] }] };
 }
 

@@ -35,7 +35,7 @@ export function readConfigured(host: Host): ConfigValues | null {
   } catch (error) {
     const misprint = error instanceof TomlError ? whyNotToml(text, error.line) : undefined;
     throw new SetupError([
-      `${path} is there and cannot be understood (${misprint ?? String(error).split("\n")[0]}): fix it, or move it away`,
+      `${path} exists but cannot be parsed (${misprint ?? String(error).split("\n")[0]}): fix it, or move it away`,
     ]);
   }
 }

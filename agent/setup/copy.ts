@@ -41,7 +41,7 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
   const software = softwareOf(found.server);
   const apply = async (): Promise<void> => {
     const primary = view.members.find(({ member }) => member === view.primary)?.server;
-    if (!primary) throw new SetupError(["the dataservice has no primary just now: type this again"]);
+    if (!primary) throw new SetupError(["the dataservice has no primary just now: run this command again"]);
     const config = await withTrialFile(host, values(), token, async (file) => readConfig(file));
     // Without systemd the copy writes its error log there, before any agent has run.
     mkdirSync(config.state_directory, { recursive: true, mode: 0o700 });
@@ -58,7 +58,7 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
     for (const name of ENDING) process.on(name, cancel);
     try {
       await must(
-        "the copy has failed",
+        "the clone has failed",
         engine.provision(primary, STEP_MS, { mayReplace: always, onProgress: teller(host), inCopy: adopted.inCopy }),
       );
     } catch (error) {
@@ -78,7 +78,7 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
   };
   const details = isEmptyDirectory(host, dataDirectory)
     ? []
-    : [`the unused one stays beside it, as ${dataDirectory}.unused-TIME: delete that when you like`];
+    : [`the unused data directory is saved as ${dataDirectory}.unused-TIME: delete that when you like`];
   return {
     what: `copy the primary into ${dataDirectory}, and start it as a replica`,
     details: [...details, ...adopted.details],
@@ -92,12 +92,13 @@ async function setAside(host: Host, found: FoundServer, unit: string | null): Pr
   if (isEmptyDirectory(host, dataDirectory)) return;
   const software = softwareOf(found.server);
   // The primary may have been waited for.
-  if (!(await software.isUnused(host, found))) throw new SetupError([`${dataDirectory} is in use by now, and stays`]);
+  if (!(await software.isUnused(host, found)))
+    throw new SetupError([`${dataDirectory} is now in use, so it is not replaced`]);
   const directory = realpathSync(dataDirectory);
   const { uid, gid, mode, dev } = statSync(directory);
   if (dev !== statSync(dirname(directory)).dev)
     throw new SetupError([
-      `${directory} is a mount point, and a copy takes the place of the directory itself: give the server a directory below it`,
+      `${directory} is a mount point, and a clone replaces the directory itself: give the server a directory below it`,
     ]);
   if (unit !== null) await systemctl(host, "stop", unit);
   else if (mainProcess !== null) signal(mainProcess, `SIG${software.stopSignal}`);
@@ -114,9 +115,9 @@ async function setAside(host: Host, found: FoundServer, unit: string | null): Pr
 const ENDING = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 
 async function follow(engine: Engine, primary: Engine["endpoint"], staysUp: boolean): Promise<void> {
-  await must("the copy does not start", engine.start(STEP_MS));
-  await must("the copy does not follow the primary", engine.follow(primary, STEP_MS));
-  if (!staysUp) await must("the copy does not stop", engine.fence(ORDERLY_STOP));
+  await must("the clone does not start", engine.start(STEP_MS));
+  await must("the clone does not follow the primary", engine.follow(primary, STEP_MS));
+  if (!staysUp) await must("the clone does not stop", engine.fence(ORDERLY_STOP));
 }
 
 async function must(failure: string, work: Promise<EngineOutcome>): Promise<void> {

@@ -32,7 +32,7 @@ export function endManager(host: Host, server: LocalServer): Change[] {
     const left = find();
     if (left !== null) throw new SetupError([`${left.manager.title} is still there: ${remedyFor(left)}`]);
     if (softwareOf(server).mainProcess(server.dataDirectory) !== server.mainProcess)
-      throw new SetupError([`the server has ended with Patroni: type \`systemctl enable --now ${units.join(" ")}\``]);
+      throw new SetupError([`the server has ended with Patroni: run \`systemctl enable --now ${units.join(" ")}\``]);
   };
   return [{ what: `stop and disable ${units.join(" and ")}: the server continues`, details: [], apply }];
 }
@@ -44,20 +44,23 @@ function unitsToEnd(host: Host, server: LocalServer, found: Presence | null): st
     throw new SetupError([`${manager.title} manages this server, and ${state}. Nothing was changed.`, remedy]);
   };
   if (manager !== PATRONI || !host.hasSystemd) {
-    const paused = "Type `patronictl pause --wait`, and end Patroni on this host so that it does not start again.";
+    const paused = "Run `patronictl pause --wait`, and end Patroni on this host so that it does not start again.";
     refuse(processes.length > 0 ? "runs" : "starts with this host", manager === PATRONI ? paused : remedyFor(found));
   }
   if (!isPaused(found, server.dataDirectory))
     refuse(
       "is not paused",
-      "Type `patronictl pause --wait`, then this again. Nobody replaces the primary until `rex adopt`.",
+      "Run `patronictl pause --wait`, then this command again. There is no failover until `rex adopt`.",
     );
   const around = server.mainProcess === null ? null : unitOf(server.mainProcess);
   // The Patroni of another server may not be paused, and would stop that one.
   const running = processes.map(({ pid, unit, isNamed }) =>
     unit !== null && isManagersUnit(unit) && (isNamed || unit === around)
       ? unit
-      : refuse(`process ${pid} may be its own`, "End it so that it does not start again, then type this again."),
+      : refuse(
+          `process ${pid} may belong to it`,
+          "End it so that it does not start again, then run this command again.",
+        ),
   );
   return [...new Set([...running, ...enabled])];
 }
@@ -67,7 +70,7 @@ async function keepRuntimeDirectories(host: Host, units: string[]): Promise<() =
   const settings = await systemctl(host, "show", "--property=KillMode,RuntimeDirectory", ...units);
   if (/^KillMode=(?!process|none)/m.test(settings)) {
     throw new SetupError([
-      `systemd would end the server with ${units.join(" and ")}: type \`systemctl edit ${units.join(" ")}\`, and add the lines [Service] and KillMode=process`,
+      `systemd would end the server with ${units.join(" and ")}: run \`systemctl edit ${units.join(" ")}\`, and add the lines [Service] and KillMode=process`,
     ]);
   }
   const names = [...settings.matchAll(/^RuntimeDirectory=(.+)/gm)].flatMap(([, list = ""]) => list.split(" "));
@@ -90,6 +93,6 @@ export function formerManagerTasks(host: Host): Task[] {
     return [];
   }
   const why =
-    "To go back to Patroni, first remove the agents of all members. Then start it on the primary, and when that is the leader on the replicas";
+    "To go back to Patroni, first remove the agents of all members. Then start it on the primary, wait until it is the leader, and start it on the replicas";
   return [{ why, lines: [`systemctl enable --now ${units.join(" ")}`] }];
 }

@@ -26,7 +26,7 @@ export function readState({ top }: ConfigValues): MemberDurable | null {
   const state = existsSync(directory) ? new StateFile(directory).read() : null;
   if (state === null || (state.dataservice === top["dataservice"] && state.host === top["host"])) return state;
   throw new SetupError([
-    `${directory} is the memory of '${state.host}' in '${state.dataservice}', not of '${top["host"]}' in '${top["dataservice"]}': correct the names, or move that directory away`,
+    `${directory} holds the agent state of '${state.host}' in '${state.dataservice}', not of '${top["host"]}' in '${top["dataservice"]}': correct the names, or move that directory away`,
   ]);
 }
 
@@ -46,7 +46,7 @@ export function mustNotFence({
   if (isOpen && covers(state, state.attempted, { bootId: readBootId(), clocks: readClocks() })) return;
   throw new SetupError([
     `${found.server.name} accepts writes, and this host's agent has no valid lease any more. If it starts now, it stops the server at once, with all sessions`,
-    "stop the server yourself when its clients can do without, then type this again: the agent starts it read-only, and the dataservice decides who writes",
+    "stop the server yourself when its clients can accept an outage, then run this command again: the agent starts it read-only, and the dataservice decides who writes",
   ]);
 }
 
@@ -76,7 +76,7 @@ const STICKY = 0o1000;
 export function trustTasks(programs: readonly string[]): Task[] {
   const places = new Set(programs.flatMap((program) => changeable(program) ?? []));
   return [...places].map((place) => ({
-    why: `${place} can be changed by others than root, and root runs what is in it: install Interrex and Node as root, where nobody else writes`,
+    why: `${place} can be changed by accounts other than root, and root runs what is in it: install Interrex and Node as root, where nobody else writes`,
     lines: [],
     isAdvice: true,
   }));

@@ -40,7 +40,7 @@ export function inherit(host: Host, legacy: Legacy): Inherited {
     } else if (inner === undefined) values.top[name] = value;
     else (values.tables[name] ??= {})[inner] = value;
   }
-  const why = `The host that this one replaces also had these keys, some of which name its own files or programs. Provide those, add the keys to ${agentFile(host)}, and type \`rex agent setup --apply\``;
+  const why = `The host that this one replaces also had these keys, some of which name its own files or programs. Provide those, add the keys to ${agentFile(host)}, and run \`rex agent setup --apply\``;
   return { values, tasks: lines.length === 0 ? [] : [{ why, lines }] };
 }
 

@@ -79,7 +79,7 @@ function mustBeMeant(host: Host, line: Pick<Join, "dataservice" | "host">, confi
   if (top.dataservice !== line.dataservice || top.host !== line.host) {
     throw new SetupError([
       `this host is ${top.host} of ${top.dataservice}, and the line is for ${line.host} of ${line.dataservice}. Nothing was changed.`,
-      "Paste this host's own line. To give the host another name, type `rex agent remove --apply` first.",
+      "Paste this host's own line. To give the host another name, run `rex agent remove --apply` first.",
     ]);
   }
   readState({ top, tables: {} });
@@ -100,7 +100,7 @@ function lineIn(text: string, wanted = hostname().split(".")[0]?.toLowerCase()):
   const line = lines.length === 1 ? lines[0] : lines.find(({ host }) => host === wanted);
   if (line) return line;
   throw new SetupError([
-    `--join: there are lines for ${lines.map(({ host }) => host).join(", ")}: say by --host which is this host's`,
+    `--join: there are lines for ${lines.map(({ host }) => host).join(", ")}: choose this host's line with --host`,
   ]);
 }
 
@@ -151,7 +151,7 @@ async function planMember(host: Host, joining: Joining, view: HostView): Promise
   const isNamed = words.cluster !== undefined || words.dataDirectory !== undefined;
   if (!isNamed && (await findServers(host)).length === 0) {
     const next = {
-      what: "make it fit for the dataservice, and set up its agent",
+      what: "prepare it for the dataservice, and set up its agent",
       plan: () => planMember(host, joining, view),
     };
     return { found: [intro], changes: [createServer(host, view)], tasks: [], next };
@@ -254,12 +254,10 @@ async function needsCopy(host: Host, found: FoundServer): Promise<boolean> {
   // The output of an interrupted copy, or a replica that gets its log otherwise.
   if (facts.role === "replica") return false;
   const state =
-    facts.role === "down"
-      ? "is down, so nobody can see what it holds: start it"
-      : "holds data, and replicates from nobody";
+    facts.role === "down" ? "is down, so setup cannot check it for data: start it" : "holds data, and is not a replica";
   throw new SetupError([
     `${software.title} ${server.name} ${state}. Nothing was changed.`,
-    `To have it replaced by a copy of the primary, stop it, move everything out of ${server.dataDirectory}, and type this again.`,
+    `To have it replaced by a clone of the primary, stop it, move everything out of ${server.dataDirectory}, and run this command again.`,
   ]);
 }
 
@@ -277,6 +275,6 @@ async function awaitView(
   });
   if (found) return found;
   throw new SetupError([
-    `${whom} has not reported within ${PRIMARY_MS / 60_000} min: set that host up, then type this again`,
+    `${whom} has not reported within ${PRIMARY_MS / 60_000} min: set that host up, then run this command again`,
   ]);
 }

@@ -45,7 +45,7 @@ export async function keepLease(host: Host, stateDirectory: string): Promise<voi
   });
   if (isLong) return;
   host.complain(
-    "the running agent gets no longer lease from the coordinator: if the restart takes longer than a lease, the primary is stopped\n",
+    "the coordinator has not extended the running agent's lease: if the restart takes longer than a lease, the primary is stopped\n",
   );
 }
 
@@ -64,7 +64,7 @@ async function announce(config: AgentConfig): Promise<void> {
   if (why === null) return;
   throw new SetupError([
     `the agent was not restarted: this host has the primary, and its lease could expire meanwhile. ${asked.coordinator} ${why}`,
-    "type this again when the coordinator answers. To restart the agent all the same: systemctl restart interrex-agent",
+    "run this command again when the coordinator answers. To restart the agent anyway: systemctl restart interrex-agent",
   ]);
 }
 

@@ -90,7 +90,7 @@ export function mustBeReachable(
   const [name, all] = found.server.engine === "postgres" ? ["listen_addresses", "'*'"] : ["bind-address", "0.0.0.0"];
   throw new SetupError([
     `the server listens on ${listening.join(", ")}, and not on ${address}. Nothing was changed.`,
-    `Write ${name} = ${all} into its configuration, and restart its service: on the primary that is a switch first. Then type this again.`,
+    `Write ${name} = ${all} into its configuration, and restart its service: on the primary this causes a switch first. Then run this command again.`,
   ]);
 }
 

@@ -73,9 +73,9 @@ export async function mayLeave(host: Host, state: MemberDurable | null, isPrimar
   if (!view) return false;
   if (view.durability === "sync") {
     throw new SetupError([
-      `commits in ${state.dataservice} wait for replicas, and a server without its agent acknowledges none. Nothing was changed. First type`,
-      "  rex set durability async    if all hosts are to be given back",
-      ...(isPrimary ? [] : [`  rex member remove ${state.host}    if only this one is`]),
+      `commits in ${state.dataservice} wait for replicas, and a server without its agent acknowledges none. Nothing was changed. First run`,
+      "  rex set durability async    to remove Interrex from all hosts",
+      ...(isPrimary ? [] : [`  rex member remove ${state.host}    to remove only this host`]),
     ]);
   }
   if (!isPrimary) return false;
@@ -84,8 +84,8 @@ export async function mayLeave(host: Host, state: MemberDurable | null, isPrimar
   const names = others.filter((_, index) => alive[index]).map(({ member }) => member);
   if (names.length === 0) return true;
   throw new SetupError([
-    `the primary's host is the last to be given back, and agents still run on ${names.join(", ")}. Nothing was changed.`,
-    "Type `rex agent remove --purge --apply` there first.",
+    `the primary's agent must be removed last, and agents still run on ${names.join(", ")}. Nothing was changed.`,
+    "Run `rex agent remove --purge --apply` there first.",
   ]);
 }
 

@@ -37,9 +37,10 @@ export async function rehearseUpgrade(host: Host, words: RehearsalOptions, json:
 }
 
 async function tryUpgrade(host: Host, { to, ...words }: RehearsalOptions, signal: AbortSignal): Promise<Rehearsed> {
-  if (!host.isRoot) throw new SetupError(["this runs programs as the server's account: type it as root"]);
+  if (!host.isRoot) throw new SetupError(["this runs programs as the server's account: run it as root"]);
   const found = await findServer(host, words, readConfigured(host));
-  if (found === null) throw new SetupError(["this host has no database server: type it on the primary's host"]);
+  if (found === null)
+    throw new SetupError(["this host has no database server: run this command on the primary's host"]);
   const { server, facts } = found;
   const { title } = softwareOf(server);
   if (server.engine !== "postgres")
@@ -69,6 +70,6 @@ function render({ from, to, failures, losses }: Rehearsed): string[] {
     ...taskLines(failures),
     ...(losses.length === 0 ? [] : ["", "Prepare for this:", ...taskLines(losses)]),
     "",
-    `The server was not changed.${failures.length === 0 ? "" : " Mend this, and rehearse again."}`,
+    `The server was not changed.${failures.length === 0 ? "" : " Fix this, and rehearse again."}`,
   ];
 }

@@ -86,7 +86,7 @@ function mustNotReign({ top }: ConfigValues, state: MemberDurable | null, found:
   throw new SetupError([
     `${top["host"]} is the primary of ${top["dataservice"]}: without its agent another member would take over, and this server would be ended`,
     "  rex switch                    moves the primary to another host first",
-    "  rex set policy maintenance    leaves it here: nobody takes over then",
+    "  rex set policy maintenance    leaves it here: no member takes over",
   ]);
 }
 
@@ -119,7 +119,7 @@ function unitFiles(host: Host): Change[] {
   const changes = OWN_UNITS.flatMap((unit) => deleteFile(join(host.units, unit)));
   if (changes.length === 0 || !host.hasSystemd) return changes;
   const apply = async (): Promise<void> => void (await systemctl(host, "daemon-reload"));
-  return [...changes, { what: "have systemd forget them", details: [], apply }];
+  return [...changes, { what: "reload systemd's units", details: [], apply }];
 }
 
 function sentences({ top, tables }: ConfigValues, found: FoundServer | null): string[] {
@@ -136,7 +136,7 @@ function sentences({ top, tables }: ConfigValues, found: FoundServer | null): st
   const state =
     facts.role === "down"
       ? "is down, and stays so"
-      : `is a ${facts.role}. It continues, and its sessions notice nothing`;
+      : `is a ${facts.role}. It continues, and its sessions are not affected`;
   return [whose, `Its ${softwareOf(server).title} ${server.name} ${state}.`, ...ending];
 }
 
@@ -187,7 +187,7 @@ function membership({ dataservice, host }: MemberDurable, isPrimary: boolean): T
   const why = `${dataservice} still counts ${host} among its members`;
   if (!isPrimary) return { why: `If ${why}, and it is not to come back`, lines: [`rex member remove ${host}`] };
   return {
-    why: `${why}: keep the policy MAINTENANCE, and do not type \`failover --force\`, while this server accepts writes. Otherwise there would be two primaries`,
+    why: `${why}: keep the policy MAINTENANCE, and do not run \`failover --force\`, while this server accepts writes. Otherwise there would be two primaries`,
     lines: [],
   };
 }

@@ -42,7 +42,7 @@ export async function routerAccount(host: Host, values: ConfigValues): Promise<R
     ...(state.startsWith(on(host, STATES)) ? [] : [`move state_directory below ${STATES}`]),
   ];
   if (obstacles.length > 0) {
-    const why = `This router's agent runs as root. To change that, ${obstacles.join(", ")}, and type this again`;
+    const why = `This router's agent runs as root. To change that, ${obstacles.join(", ")}, and run this command again`;
     return { lines: null, changes, tasks: [{ why, lines: [], isAdvice: true }] };
   }
   const ports = Object.values(tables).flatMap((table) => [table?.["port"], table?.["read_only_port"]].map(Number));

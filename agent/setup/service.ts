@@ -101,7 +101,7 @@ async function start({ host, member, files, software, dataDirectory, hasProcess 
   }
   throw new SetupError([
     `the agent has not started ${software.title}: the coordinator does not answer, or the server does not start. \`journalctl --unit interrex-agent\` says which`,
-    `in AUTOMATIC it keeps trying; otherwise type \`rex datasource ${member} recover\` at a console`,
+    `in AUTOMATIC it keeps trying; otherwise run \`rex datasource ${member} recover\` at a console`,
   ]);
 }
 

@@ -85,8 +85,8 @@ async function mustBeOwn(host: Host, stateDirectory: string): Promise<void> {
     throw new SetupError([`an agent was started by hand: end it first (kill ${pid}), the server continues`]);
   throw new SetupError([
     `${unit} already runs an agent on this host, and must be disabled first. The server may stop with that unit, so:`,
-    `1. type \`systemctl show -p KillMode ${unit}\`. Unless it prints KillMode=process, type \`systemctl edit ${unit}\` and add the lines [Service] and KillMode=process`,
-    `2. type \`systemctl disable --now ${unit}\`, then this command again`,
+    `1. run \`systemctl show -p KillMode ${unit}\`. Unless it prints KillMode=process, run \`systemctl edit ${unit}\` and add the lines [Service] and KillMode=process`,
+    `2. run \`systemctl disable --now ${unit}\`, then this command again`,
   ]);
 }
 
@@ -115,7 +115,7 @@ function byHand(host: Host, { stateDirectory, isChanged, effect }: Agent): Task[
   if (!isChanged) return [];
   const why = `Restart the agent (process ${pid}), so that it uses the changed file: ${effect}`;
   if (leaseLeftMs(stateDirectory) === null) return [{ why, lines: [] }];
-  return [{ why: `${why}. So that the primary's lease cannot expire meanwhile, first type`, lines: [MAINTENANCE] }];
+  return [{ why: `${why}. So that the primary's lease cannot expire meanwhile, first run`, lines: [MAINTENANCE] }];
 }
 
 /** The agent's unit is enabled before it is started, and started before the agent takes over the server's start. */

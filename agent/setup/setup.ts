@@ -112,7 +112,7 @@ export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> 
   };
 }
 
-const NO_SERVER = "No database server: this host gets a connector alone.";
+const NO_SERVER = "No database server: this host gets only a connector.";
 
 async function rulesFor(host: Host, found: FoundServer, { allow, hasFirewall }: SetupOptions): Promise<Change[]> {
   const software = softwareOf(found.server);

@@ -50,7 +50,7 @@ function unknownServerAt(host: Host, dataDirectory: string, engine: EngineName |
   const [only = found[0] ?? null, ...more] = found.filter(({ binDirectory }) => binDirectory !== null);
   if (more.length === 0) return only && runningNow(host, only);
   const choices = [only, ...more].map((each) => `--engine ${each?.engine}`).join(" or ");
-  throw new SetupError([`${dataDirectory} is empty: say what it is for with ${choices}`]);
+  throw new SetupError([`${dataDirectory} is empty: name its engine with ${choices}`]);
 }
 
 /** Adds what only the running server shows. */
@@ -141,7 +141,7 @@ export function chooseServer(
   }
   if (words.connectorPort !== undefined) return null;
   throw new SetupError([
-    "no database server is to be seen on this host: name it with --data-directory, or give --connector-port for a host with applications only",
+    "no database server was found on this host: name it with --data-directory, or give --connector-port for a host with applications only",
   ]);
 }
 

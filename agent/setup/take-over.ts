@@ -16,7 +16,7 @@ import { isWatching } from "./watch.ts";
 export async function planTakeOver(host: Host, words: SetupOptions): Promise<Plan> {
   const configured = readConfigured(host);
   if (configured === null)
-    throw new SetupError(["this host has no agent that watches: type `rex agent setup --join --apply` first"]);
+    throw new SetupError(["this host has no agent that watches: run `rex agent setup --join --apply` first"]);
   const seen = await findServer(host, words, configured);
   if (seen === null || readState(configured)?.founded === true) return planSetup(host, words);
   const { server } = seen;
@@ -25,14 +25,14 @@ export async function planTakeOver(host: Host, words: SetupOptions): Promise<Pla
   // A manager that has run again since has written its own rules again.
   if (!isWatching(configured) && ending.length === 0) return planSetup(host, words);
   if (seen.facts.role === "down")
-    throw new SetupError([`${software.title} ${server.name} is down: have it started, then type this again`]);
+    throw new SetupError([`${software.title} ${server.name} is down: have it started, then run this command again`]);
   const view = await askDataservice(host, configured, readToken(host, words));
   const isPrimary = seen.facts.role === "primary";
   // With two writable servers, the login would be made on both.
   if (isPrimary && view.watched === true && view.primary !== view.host) {
     throw new SetupError([
       `${software.title} ${server.name} accepts writes, and is not the one primary that the dataservice sees. Nothing was changed.`,
-      "`rex ls` shows which servers are writable. Make each replica read-only, then type this again.",
+      "`rex ls` shows which servers are writable. Make each replica read-only, then run this command again.",
     ]);
   }
   // A server that does not let setup in is refused below, with what to do.
@@ -76,4 +76,4 @@ export async function planTakeOver(host: Host, words: SetupOptions): Promise<Pla
   }));
 }
 
-const ADOPT = { why: "Nobody replaces the primary now. When every member is ready, type", lines: ["rex adopt"] };
+const ADOPT = { why: "There is no failover for now. When every member is ready, run", lines: ["rex adopt"] };

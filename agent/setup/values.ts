@@ -74,7 +74,8 @@ function needed(words: SetupOptions, kept: Table): Table {
   const keys = Object.keys(NEEDED) as (keyof typeof NEEDED)[];
   const values = keys.map((key) => [key, words[key] ?? kept[key]] as const);
   const missing = values.filter(([, value]) => value === undefined).map(([key]) => `  ${NEEDED[key]}`);
-  if (missing.length > 0) throw new SetupError(["this cannot be found out on this host: give --join, or", ...missing]);
+  if (missing.length > 0)
+    throw new SetupError(["setup cannot detect these values on this host: give --join, or", ...missing]);
   return Object.fromEntries(values) as Table;
 }
 
@@ -83,7 +84,7 @@ function onlyAddress(addresses: FoundAddress[]): string {
   if (only && more.length === 0) return only.address;
   const choices = addresses.map(({ address }) => `  --address ${address}`);
   const why = only
-    ? "this host has several addresses: say by which the others reach it"
+    ? "this host has several addresses: name the one that other hosts connect to"
     : "this host has no address that others could reach: give --address";
   throw new SetupError([why, ...choices]);
 }

@@ -40,7 +40,9 @@ export async function planWatch(host: Host, words: SetupOptions, watched: Watche
   if (words.allow !== undefined || words.hasFirewall === true)
     throw new SetupError([`--allow and --firewall change the server's files: give them with \`${TAKE_OVER}\``]);
   if (readState(values)?.founded === true)
-    throw new SetupError([`${state} is the memory of an agent that has managed this server: move that directory away`]);
+    throw new SetupError([
+      `${state} holds the state of an agent that has managed this server: move that directory away`,
+    ]);
   const token = readToken(host, words);
   const checks = await tryOut(host, values, token);
   mustSee(host, watched, checks);
@@ -80,7 +82,7 @@ function mustSee(host: Host, { found: { server } }: Watched, checks: readonly En
       ? "the .pgpass of the server's account: *:*:*:NAME:PASSWORD"
       : `${passwordsFile(host)}, mode 600: the lines [NAME] and password = PASSWORD`;
   throw new SetupError([
-    `the server does not let the agent look: ${foundBy(refusal)}. Nothing was changed.`,
+    `the server cannot be queried by the agent: ${foundBy(refusal)}. Nothing was changed.`,
     `Name an account that may log in over the Unix socket with --watch-user NAME. It needs: ${GRANTS[server.engine]}`,
     `Write its password to ${place}`,
   ]);

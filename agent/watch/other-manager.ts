@@ -14,8 +14,8 @@ const LOOK_EVERY_MS = { watched: 2_000, managed: 10_000 };
 
 /** These act from any host, and may run without acting. So their processes prove nothing either way. */
 const FROM_ANYWHERE = [
-  { name: "orchestrator", program: "orchestrator", remedy: "type `orchestrator-client -c disable-global-recoveries`" },
-  { name: "MHA", program: "masterha_manager", remedy: "type `masterha_stop --conf=FILE`" },
+  { name: "orchestrator", program: "orchestrator", remedy: "run `orchestrator-client -c disable-global-recoveries`" },
+  { name: "MHA", program: "masterha_manager", remedy: "run `masterha_stop --conf=FILE`" },
   { name: "MaxScale", program: "maxscale", remedy: "turn off its monitor's auto_failover, auto_rejoin and enforce_*" },
   { name: "Pacemaker", program: "pacemakerd", remedy: "make it stop managing the server's resource" },
 ];
@@ -39,7 +39,7 @@ export function lookForManager({ engine, data_directory: dataDirectory }: Server
     const remedy = remedyFor(found);
     const how = found.processes.length === 0 ? "starts with the host" : state === "paused" ? "runs, paused" : "runs";
     return {
-      manager: { state, name, remedy: `type ${found.manager === PATRONI ? "`patronictl pause --wait`" : remedy}` },
+      manager: { state, name, remedy: `run ${found.manager === PATRONI ? "`patronictl pause --wait`" : remedy}` },
       present: { how: `${name} ${how}`, remedy },
     };
   }
@@ -62,9 +62,9 @@ export class ManagerWatch {
     const { watch_only: watchesOnly } = this.#server;
     if (durable.founded || (!watchesOnly && live.isWatched === false)) return undefined;
     const { manager, present } = this.#look(LOOK_EVERY_MS.watched);
-    if (watchesOnly) return { manager, lacks: [`Its agent only watches: type \`${TAKE_OVER}\` there`] };
+    if (watchesOnly) return { manager, lacks: [`Its agent only watches: run \`${TAKE_OVER}\` there`] };
     const isInTheWay = present !== null && live.isWatched === true;
-    return { manager, lacks: isInTheWay ? [`${present.how}: type \`${TAKE_OVER}\` there`] : [] };
+    return { manager, lacks: isInTheWay ? [`${present.how}: run \`${TAKE_OVER}\` there`] : [] };
   }
 
   /** Adds the problem of a manager that is back. No look is taken while a task is under way, for which clients may wait. */

@@ -98,7 +98,7 @@ export class Play {
       return status && last && isSettled(status, last, replicas) ? last : undefined;
     });
     if (!settled) {
-      const what = openings.length === 0 ? "was not bootstrapped" : "did not come to rest";
+      const what = openings.length === 0 ? "was not bootstrapped" : "did not become stable";
       throw new Missed(`the dataservice ${what} within ${SETTLE_TIMEOUT_MS / 1_000} s`);
     }
     if (replicas === 0) return settled;
@@ -142,7 +142,9 @@ export class Play {
         return;
       }
     } catch (error) {
-      detail = this.#over.signal.aborted ? "it did not bring the failover" : `it was cut: ${(error as Error).message}`;
+      detail = this.#over.signal.aborted
+        ? "it did not deliver the failover event"
+        : `it was cut: ${(error as Error).message}`;
     }
     this.#played.stream = { detail };
   }

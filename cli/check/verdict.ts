@@ -33,7 +33,7 @@ const TOLERATED_ONE_IN = 20;
 const COMFORTABLE_SHARE = 0.6;
 /** A lease firewall counts whole seconds. */
 const FIREWALL_STEP_MS = 1_000;
-const AS_ABOVE = "mend the polls first; if they fit, see the coordinator's log";
+const AS_ABOVE = "fix the polls first; if they are within limits, see the coordinator's log";
 
 export function verdictOf(lines: readonly Line[]): Verdict {
   return (["failed", "warning"] as const).find((bad) => lines.some(({ verdict }) => verdict === bad)) ?? "ok";
@@ -159,7 +159,7 @@ function succession({ openings, failovers, violations, missed }: Played): Line {
   if (broken.length > 0) return failed(broken.join("; "), "do not use this coordinator, and report this with its log");
   if (missed !== null) return failed(missed, AS_ABOVE);
   if (openings.length !== failovers.length + 1 || failovers.some(({ from, to }) => from.member === to?.member))
-    return failed(`not one successor for each fault: ${order}`, AS_ABOVE);
+    return failed(`not exactly one successor for each fault: ${order}`, AS_ABOVE);
   return { ...head, ...FINE, detail: `${order}; never two leases at once` };
 }
 
@@ -177,7 +177,7 @@ function slowerTiming(settings: Settings, pollMs: number): string {
     : `poll_timeout_ms ${timeoutMs} ttl_ms ${scaled("ttlMs")} silent_ms ${scaled("silentMs")} suspicion_ms ${scaled("suspicionMs")}`;
   const isRaised = timeoutMs > DEFAULT_SETTINGS.pollTimeoutMs;
   const agents = isRaised ? `, and write poll_timeout_ms = ${timeoutMs} into each agent.toml` : "";
-  return `type \`rex set ${words}\`${agents}; or use a nearer coordinator`;
+  return `run \`rex set ${words}\`${agents}; or use a nearer coordinator`;
 }
 
 /** A lease counts from sending the poll that brought it, and its renewal from the reply. */

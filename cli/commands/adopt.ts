@@ -17,7 +17,7 @@ export const ADOPT: CommandSpec = {
   options: [
     {
       flags: "--force",
-      summary: "vouch that no other manager acts where that cannot be seen; it overrides nothing else",
+      summary: "guarantee that no other manager is active where agents cannot check; it overrides nothing else",
     },
   ],
   run: async (call, session) => {

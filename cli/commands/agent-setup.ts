@@ -9,15 +9,15 @@ import { optionText, parseValue, parseName } from "./operands.ts";
 export const SETUP_DETAILS = [
   "",
   "setup   finds this host's database server and shows what its agent needs; with --apply it does that: configuration,",
-  "        service units, and the server's start left to the agent. No session notices. It may be typed again at any time.",
-  "remove  shows what is given back, and gives it back with --apply: the server continues, and is its package's again.",
+  "        service units, and the server's start left to the agent. Sessions continue. You can run it again at any time.",
+  "remove  shows how setup is undone, and undoes it with --apply: the server continues, and its package controls it again.",
   "rehearse-upgrade runs pg_upgrade on a copy of the schema, to a VERSION such as 18 or the directory of its programs.",
   "        The server continues. It names what would fail, and the logical slots that would vanish.",
-  "service is what the server's own unit runs for `systemctl start`, `stop` and `reload`: type those.",
+  "service is what the server's own unit runs for `systemctl start`, `stop` and `reload`: use those commands.",
   "container is the entry point of a member's or router's image. It takes setup's options, and after -- the server's.",
   "",
   "The first setup on a host needs --join, which reads this host's line of `rex create --join`. It also arranges the",
-  "replication login, rebuilds and the lease firewall, and replaces an unused server by a copy of the primary,",
+  "replication login, rebuilds and the lease firewall, and replaces an unused server by a clone of the primary,",
   "with the primary's configuration. If you manage these files yourself, give --own-settings all.",
   "With --dataservice, --host, --coordinator and --token-file instead, all that is left to you. Later setups need none of them.",
   "",
@@ -40,20 +40,20 @@ export const SETUP_OPTIONS: OptionSpec[] = [
   { flags: "--replication-user <name>", summary: "setup: replicas log in with this account of yours" },
   {
     flags: "--allow <networks>",
-    summary: "setup: from where PostgreSQL lets the login of --join in (default samenet)",
+    summary: "setup: networks from which PostgreSQL accepts the replication login (default samenet)",
   },
   {
     flags: "--own-settings <names>",
-    summary: "setup: what a copy does not take from the primary's configuration, between commas; or `all`",
+    summary: "setup: settings that a clone does not take from the primary, comma-separated; or `all`",
   },
   { flags: "--firewall", summary: "setup: leave the server's Unix socket to administrators, for the lease firewall" },
   { flags: "--cluster <name>", summary: "setup: which server, where there are several: 15/main" },
-  { flags: "--data-directory <dir>", summary: "setup: the same by its data directory" },
-  { flags: "--address <address>", summary: "setup: by which the other hosts reach this one; also when that changes" },
+  { flags: "--data-directory <dir>", summary: "setup: which server, by its data directory" },
+  { flags: "--address <address>", summary: "setup: the address that other hosts connect to; also to change it" },
   { flags: "--rebuild <word>", summary: "setup: what `recover` may do to a diverged server: clone, rewind or refuse" },
   { flags: "--backups <dir>", summary: "setup: daily backups and the archive, on this storage that all members mount" },
   { flags: "--connector-port <port>", summary: "setup: where applications of this host find the primary" },
-  { flags: "--read-only-port <port>", summary: "setup: where they find replicas" },
+  { flags: "--read-only-port <port>", summary: "setup: where applications find replicas" },
   {
     flags: "--keep-sessions [file]",
     summary: "setup: move idle sessions in a switch, and end TLS in the connector; or with the passwords in this file",
@@ -61,14 +61,17 @@ export const SETUP_OPTIONS: OptionSpec[] = [
   { flags: "--client-tls <word>", summary: "setup: terminate or require (TLS ends in the connector), or passthrough" },
   {
     flags: "--tls-cert <file>",
-    summary: "setup: your certificate for that, as PEM; `none` returns to the dataservice's CA",
+    summary: "setup: your certificate for the connector, as PEM; `none` returns to the dataservice's CA",
   },
   { flags: "--tls-key <file>", summary: "setup: its private key" },
-  { flags: "--tls-name <names>", summary: "setup: more names for a certificate of that CA, between commas; or `none`" },
-  { flags: "--engine <word>", summary: "setup: postgres, mariadb or mysql, where this host does not show it" },
+  {
+    flags: "--tls-name <names>",
+    summary: "setup: more names for a certificate of that CA, comma-separated; or `none`",
+  },
+  { flags: "--engine <word>", summary: "setup: postgres, mariadb or mysql, if it cannot be detected" },
   { flags: "--monitoring-port <port>", summary: "setup: where load balancers and Prometheus ask this host" },
   { flags: "--without-server", summary: "setup: only the connector, though a database server is there" },
-  { flags: "--purge", summary: "remove: for good, with the agent's state, its passwords and the database interrex" },
+  { flags: "--purge", summary: "remove: also delete the agent's state, its passwords and the database interrex" },
   { flags: "--apply", summary: "setup, remove: do what was shown" },
 ];
 
@@ -138,7 +141,7 @@ export function parseSetup(call: Call): Record<string, string | number | boolean
       throw failure(
         "usage",
         "--take-over is for a member that watches",
-        "type it without --join, --backups and --watch-user",
+        "run it without --join, --backups and --watch-user",
       );
     words["isTakenOver"] = true;
   }
@@ -155,8 +158,7 @@ export function parseSetup(call: Call): Record<string, string | number | boolean
 }
 
 function parseStorage(text: string, isJoining: boolean): string {
-  if (isJoining)
-    throw failure("usage", "--backups is for a host that has joined", "type it afterwards, without --join");
+  if (isJoining) throw failure("usage", "--backups is for a host that has joined", "run it afterwards, without --join");
   if (text.startsWith("/") && !/\p{Cc}/u.test(text)) return resolve(text);
   throw failure("usage", `--backups is '${text}'`, "give the absolute path of a directory, such as /mnt/backups");
 }
@@ -169,7 +171,11 @@ function parseOwnSettings(text: string, isJoining: boolean): string[] {
       .replaceAll("-", "_")
       .match(/[^\s,]+/g) ?? [];
   if (names.length > 0 && names.every((name) => /^[\w.]+$/.test(name))) return names;
-  throw failure("usage", "--own-settings takes names, and no values", "give such as shared_buffers,work_mem, or all");
+  throw failure(
+    "usage",
+    "--own-settings takes names, and no values",
+    "give names such as shared_buffers,work_mem, or all",
+  );
 }
 
 /** `rehearse-upgrade VERSION`; null if the words ask for something else. */
@@ -214,7 +220,7 @@ function parseNetwork(text: string): string {
   throw failure(
     "usage",
     `--allow has '${text}'`,
-    "give networks such as 10.0.0.0/16, between commas, or samenet or all",
+    "give networks such as 10.0.0.0/16, comma-separated, or samenet or all",
   );
 }
 
@@ -247,7 +253,7 @@ function mustKnow(call: Call, deed: keyof typeof USAGE, known: string[]): void {
   const other = Object.keys(call.options).find((name) => !known.includes(name));
   if (other === undefined) return;
   const flag = other.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
-  throw usageFailure(`--${flag} says nothing to 'agent ${deed}'`, USAGE[deed]);
+  throw usageFailure(`--${flag} does not apply to 'agent ${deed}'`, USAGE[deed]);
 }
 
 function nameOf(flags: string): string {

@@ -12,7 +12,7 @@ import { isLocal, RECOVERY_OPTIONS, RESTORE_HELP, runLocally } from "./recovery.
 
 const VERIFY_HELP: typeof RESTORE_HELP = {
   operands: "verify",
-  summary: "prove the newest backup by restoring it",
+  summary: "test the newest backup by restoring it",
   details: [
     "A member restores it into a scratch directory, replays the archive, reads every table with the server's own checks, and removes the directory. That is beside its data directory, or in backup_verify_directory.",
     "The coordinator prefers a replica's host; `datasource MEMBER verify` names the member. It is refused where disk or memory is short, and a failover or a switch ends it. So does `cancel verify`.",
@@ -30,7 +30,7 @@ export const BACKUP: CommandSpec = {
   details: [
     "The host runs the tool that its agent.toml names. `datasource MEMBER backup` names the member.",
     "A failover or a switch does not wait for a backup, and ends it.",
-    "`backup verify` proves the newest backup by restoring it: see `help backup verify`.",
+    "`backup verify` tests the newest backup by restoring it: see `help backup verify`.",
     "`backup restore --to TIME --into DIR` recovers a copy on this host: see `help backup restore`.",
   ],
   example: "backup",
@@ -60,7 +60,7 @@ export const BACKUPS: CommandSpec = {
     const [list, verifications] = await withProgress(session, "asking the coordinator", asked);
     if (session.json) return writeJson(session, { ...list, verifications });
     const { backups, archive } = list;
-    if (backups.length === 0) session.screen.note("There is no backup yet: `backup` makes one.\n");
+    if (backups.length === 0) session.screen.note("There is no backup yet: `backup` takes one.\n");
     session.screen.write(backups.map(renderBackup).join("") + (archive ? renderArchive(archive) : ""));
     session.screen.write(renderVerifications(verifications));
     if (backups.length > 0 && verifications.length === 0)

@@ -38,7 +38,7 @@ async function awaitReplicas(session: Session, word: string): Promise<void> {
   const first = await withProgress(session, "asking the coordinator", fetchStatus(session));
   const { dataservice, primary } = first;
   if (primary === null)
-    throw failure("operation-failed", `'${dataservice}' has no active primary`, "`ls` says why, and what to type");
+    throw failure("operation-failed", `'${dataservice}' has no active primary`, "`ls` says why, and what to run");
   const position = await presentPosition(session, first, primary);
   const progress = recordsEnd(position);
   const replicas = first.datasources.filter(({ member }) => member !== primary);

@@ -19,14 +19,14 @@ type Difference = NonNullable<Member["differences"]>[number];
 export const DIFFERENCE_VERBS = {
   diff: {
     operands: "diff",
-    summary: "list how each member is configured otherwise than the primary; exits with 1 if clients would notice",
+    summary: "list how each member's configuration differs from the primary's; exits with 1 if clients would notice",
     details: [],
     example: "config diff",
     run: diff,
   },
   "allow-difference": {
     operands: "allow-difference NAME [MEMBER]",
-    summary: "declare a difference as meant, between all members or for one",
+    summary: "declare a difference as intended, between all members or for one",
     details: [],
     example: "config allow-difference work_mem db3",
     run: (call: Call, session: Session) => declare(call, session, "allow-difference"),
@@ -71,7 +71,7 @@ function fails({ neverPrimary }: Member, { effect, isAllowed, isPassing }: Diffe
 }
 
 const EFFECT_TEXTS: Record<Effect, string> = {
-  logins: " (logins would be turned away)",
+  logins: " (logins would be refused)",
   results: "",
   minor: "",
 };
@@ -130,7 +130,7 @@ async function declare({ operands }: Call, session: Session, verb: `${"allow" | 
   if (isAllowing && member !== null && !members.some((each) => each.member === member))
     throw failure(
       "usage",
-      `'${member}' is no member of '${service}'`,
+      `'${member}' is not a member of '${service}'`,
       `its members are ${members.map((each) => each.member).join(", ")}`,
     );
   const change = { allowedDifferences: isAllowing ? [...others, entry] : others };

@@ -24,7 +24,7 @@ const VERBS: Record<string, ConfigVerb> = {
     operands: "set NAME VALUE [NAME VALUE ...]",
     summary: "change settings on all servers",
     details: [
-      "Give a value as it is meant, without the quotes of a configuration file. NAME=VALUE is understood too.",
+      "Give the plain value, without the quotes of a configuration file. NAME=VALUE is understood too.",
       "A setting that a server reads only at its start needs --restart.",
     ],
     example: "config set work_mem 64MB timezone Europe/Berlin",
@@ -36,7 +36,7 @@ const VERBS: Record<string, ConfigVerb> = {
   },
   reset: {
     operands: "reset NAME [NAME ...]",
-    summary: "remove settings, so that each host's own files count again",
+    summary: "remove settings, so that each host's own files apply again",
     details: ["`config reset hba` removes the lines that `config hba` has put into pg_hba.conf."],
     example: "config reset work_mem",
     run: (call, session) => {
@@ -50,7 +50,7 @@ const VERBS: Record<string, ConfigVerb> = {
     operands: "hba [FILE]",
     summary: "replace the common lines of pg_hba.conf by those of FILE, or print them",
     details: [
-      "They stand below the agent's own lines, so they cannot keep an agent or a replica out. - is standard input.",
+      "They are placed below the agent's own lines, so they cannot keep an agent or a replica out. - is standard input.",
       "To add a line: `rex config hba > rules`, edit that file, `rex config hba rules`.",
     ],
     example: "config hba rules.conf",
@@ -88,8 +88,8 @@ export const CONFIG: CommandSpec = {
     "",
     ...Object.entries(VERBS).map(([verb, { summary }]) => `${verb.padEnd(WIDTH)}${summary}`),
     "",
-    "A change is first tried on every host. Then one replica gets it, then the others, and the primary last. Each must let a",
-    "login in and replicate. After a failure or `cancel` the former version is put back. `help config set` says more.",
+    "A change is first tried on every host. Then one replica gets it, then the others, and the primary last. Each must accept a",
+    "login and replicate. After a failure or `cancel` the former version is put back. `help config set` says more.",
   ],
   example: "config set work_mem 64MB",
   options: [{ flags: "--restart", summary: "restart servers where a setting needs it; the primary's by a switch" }],

@@ -23,11 +23,11 @@ export const CHECK_OPTIONS: OptionSpec[] = [
 
 export const CHECK_HELP = {
   operands: "check",
-  summary: "play two failovers on a running coordinator, and judge its latencies",
+  summary: "simulate two failovers on a running coordinator, and judge its latencies",
   details: [
     "Three simulated agents poll it in a temporary dataservice. Then the primary's server is killed, and then its",
     "successor's host is lost. Each latency is shown beside the setting that it must fit, with what to set if it does not.",
-    "Type it on a member's host: it measures the way from here. It needs the administrator's token, but no database.",
+    "Run it on a member's host: it measures latency from there. It needs the administrator's token, but no database.",
     "It takes about 25 s, changes no other dataservice, and deletes its own, also after Ctrl-C.",
     "The exit status is 0 if the settings fit, also with warnings, and otherwise 1.",
   ],

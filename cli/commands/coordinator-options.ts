@@ -15,10 +15,10 @@ export const COORDINATOR_OPTIONS: OptionSpec[] = [
   { flags: "--port <port>", summary: `where it listens (default ${USUAL_ADDRESS.port}; 0: any free one)` },
   {
     flags: "--host <address>",
-    summary: "on which address (default 127.0.0.1; for `setup --tls` the host's only outer one)",
+    summary: "on which address (default 127.0.0.1; for `setup --tls` the host's only external one)",
   },
   { flags: "--tls", summary: "serve https, with a CA of its own. The next four options imply it" },
-  { flags: "--tls-name <names>", summary: "more names for its certificate, between commas; join lines get the first" },
+  { flags: "--tls-name <names>", summary: "more names for its certificate, comma-separated; join lines get the first" },
   { flags: "--tls-cert <file>", summary: "your own certificate and its chain, as PEM; `none` returns to its own CA" },
   { flags: "--tls-key <file>", summary: "the key of that certificate" },
   {
@@ -28,7 +28,7 @@ export const COORDINATOR_OPTIONS: OptionSpec[] = [
   { flags: "--log-format <format>", summary: "events on standard error: text (default), json or off" },
   { flags: "--site <name>", summary: "the site that it runs in, for `validate`" },
   { flags: "--from <file>", summary: "take the secrets and the CA of this backup, before a restore" },
-  { flags: "--standby <file>", summary: "be the standby of the coordinator at which this backup was made" },
+  { flags: "--standby <file>", summary: "be the standby of the coordinator on which this backup was taken" },
   { flags: "--move", summary: "restore: take the agents over from the coordinator that still runs" },
   { flags: "--force", summary: "setup, remove: although agents may be cut off. restore: replace what is there" },
   { flags: "--apply", summary: "setup, remove: do what was shown" },

@@ -11,8 +11,8 @@ export const RESTORED: CommandSpec = {
   summary: "say that the coordinator's storage was restored from a backup",
   details: [
     "It then promotes and commands nothing until every member has reported, and comes back in MANUAL.",
-    "It finds out by itself as soon as a member speaks that remembers more; this makes sure before that.",
-    "With force whoever has not reported is given up: you vouch that those servers are dead.",
+    "The coordinator detects a restore when a member reports a newer state; this command tells it earlier.",
+    "With force it stops waiting for members that have not reported: you guarantee that those servers are dead.",
   ],
   example: "restored",
   options: [FORCE],
@@ -22,7 +22,7 @@ export const RESTORED: CommandSpec = {
     const command = { command: "coordinator-restored", ...forceOf(call, session) } as const;
     await carryOut(session, { words: "restored", command });
     if (session.json) return;
-    session.screen.write("all members must report first, and then the policy is MANUAL: `ls` shows how far that is\n");
+    session.screen.write("all members must report first, and then the policy is MANUAL: `ls` shows the progress\n");
   },
 };
 
@@ -32,13 +32,13 @@ const BEGUN = "this coordinator takes over: `ls` names the members that it waits
 export const TAKEOVER: CommandSpec = {
   ...ORDINARY,
   name: "takeover",
-  summary: "make this coordinator the one that decides, in place of any copy of it",
+  summary: "make this coordinator the active one, in place of any other",
   details: [
-    "It decides nothing until the primary and every possible successor have confirmed it. The primary writes on meanwhile.",
-    "A coordinator that is started on another host, or in another folder, does this by itself.",
-    "So does a standby when the coordinator is lost. Typed at the standby, it exchanges the roles of the two.",
-    "The command ends when this coordinator decides. It fails after --wait seconds, and the takeover continues.",
-    "With force it waits for nobody: you vouch that no other coordinator of this dataservice runs.",
+    "It decides nothing until the primary and every possible successor have confirmed it. Writes continue meanwhile.",
+    "A coordinator that is started on another host, or in another folder, does this automatically.",
+    "So does a standby when the coordinator is lost. On the standby, this command swaps their roles.",
+    "The command ends when this coordinator is active. It fails after --wait seconds, and the takeover continues.",
+    "With force it waits for no member: you guarantee that no other coordinator of this dataservice runs.",
   ],
   example: "takeover",
   options: [FORCE, { flags: "--detach", summary: "only begin it, as when agents must still be given this address" }],

@@ -22,16 +22,16 @@ export const CREATE: CommandSpec = {
   ],
   example: "create alpha --members db1,db2,db3 --primary db1 --routers app1 --join",
   options: [
-    { flags: "--members <names>", summary: "the hosts with a database server, between commas", isRequired: true },
+    { flags: "--members <names>", summary: "the hosts with a database server, comma-separated", isRequired: true },
     { flags: "--primary <name>", summary: "the first primary; needed unless --watch is given" },
     { flags: "--watch", summary: "only watch the servers, and change nothing in them until `adopt`" },
-    { flags: "--routers <names>", summary: "hosts that carry only a connector, between commas" },
-    { flags: "--sync <k>", summary: "so many replicas acknowledge every commit; without it none is waited for" },
+    { flags: "--routers <names>", summary: "hosts that carry only a connector, comma-separated" },
+    { flags: "--sync <k>", summary: "how many replicas must acknowledge every commit (default: none)" },
     {
       flags: "--loss <word>",
       summary: "when fewer are left: block (writes wait) or degrade (they continue, unprotected)",
     },
-    { flags: "--auto-rejoin", summary: "in AUTOMATIC, recover failed members by themselves: `help settings`" },
+    { flags: "--auto-rejoin", summary: "in AUTOMATIC, recover failed members without an operator: `help settings`" },
     {
       flags: "--location <place>",
       summary: `on Cloudflare, near which place the coordinator runs: ${PLACES.join(", ")}`,
@@ -83,15 +83,11 @@ function durabilityOf(call: Call, replicas: number): Pick<CreateRequest, "durabi
   const [text, given] = [optionText(call, "sync"), optionText(call, "loss")];
   if (text === undefined) {
     if (given === undefined) return {};
-    throw failure("usage", "--loss says what becomes of --sync", "give --sync K as well, or leave it out");
+    throw failure("usage", "--loss needs --sync", "give --sync K as well, or leave it out");
   }
   const k = Number(text);
   if (!/^[0-9]+$/.test(text) || k < 1 || k > replicas) {
-    throw failure(
-      "usage",
-      `--sync is '${text}'`,
-      `give a whole number, 1 to ${replicas}: that many replicas there are`,
-    );
+    throw failure("usage", `--sync is '${text}'`, `give a whole number, 1 to ${replicas}: the number of replicas`);
   }
   const onLoss = given?.toLowerCase() ?? "block";
   if (onLoss !== "block" && onLoss !== "degrade") {

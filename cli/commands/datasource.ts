@@ -29,7 +29,7 @@ export const DATASOURCE: CommandSpec = {
     ...[...ACTIONS].map(([name, { summary, isExpert }]) => `${name}  ${summary}${isExpert ? ". Expert-level" : ""}`),
     "backup  runs the backup tool that its agent.toml names",
     "verify  restores the newest backup in a scratch directory on its host, and reads every table",
-    "drain  shuns a replica, and lets open sessions end by themselves, for SECONDS at most",
+    "drain  shuns a replica, and lets open sessions finish, for SECONDS at most",
     "connections  counts the sessions through connectors; with -l for each connector",
   ],
   example: "datasource db1 recover",

@@ -35,7 +35,7 @@ export const DIAG: CommandSpec = {
   ...ORDINARY,
   name: "diag",
   operands: "[FILE]",
-  summary: "write one file with what somebody else needs to help",
+  summary: "write one file of diagnostics, to send when you ask for help",
   details: [
     "It holds the status, events, settings and checks from the coordinator, and this host's versions, configuration and the ends",
     "of its logs. Run it as root on the coordinator's host and on each member concerned. It changes nothing, works without",

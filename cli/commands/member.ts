@@ -19,11 +19,11 @@ export const MEMBER: CommandSpec = {
   operands: "{ls | add NAME | remove NAME | replace NAME | set NAME {priority N | never-primary {on|off} | site SITE}}",
   summary: "add, remove and replace members while the dataservice runs, and say which may become the primary",
   details: [
-    "`add` writes the token of the new host's agent to standard output, this once. With --join it writes a line for",
+    "`add` writes the token of the new host's agent to standard output, only once. With --join it writes a line for",
     "`rex agent setup --join` there, which copies the primary. After a setup with the token, `datasource NAME provision` does that.",
-    "`remove` takes out a replica; a primary is switched away from first. Run `rex agent remove` on its host afterwards.",
-    "`replace` gives the name of a lost member or router to a new host, and writes its join line. The old host's tokens die.",
-    "Of equally advanced candidates the one with the highest priority is elected (0 to 1000, at first 100).",
+    "`remove` removes a replica; for the primary, run `switch` first. Run `rex agent remove` on its host afterwards.",
+    "`replace` gives the name of a lost member or router to a new host, and writes its join line. Its old tokens are revoked.",
+    "Of equally advanced candidates the one with the highest priority is elected (0 to 1000, default 100).",
     "A member that is never-primary replicates and can be read from, and is never elected.",
   ],
   example: "member add db4 --priority 50",
@@ -77,7 +77,7 @@ function parseChange([name, value]: [string, string]): MemberChange {
   const setting = name.toLowerCase().replace("_", "-");
   if (setting === "priority") return { priority: parsePriority(value) };
   if (setting !== "never-primary") {
-    throw failure("usage", `'${setting}' is nothing that can be set of a member`, `give one of ${SETTABLE.join(", ")}`);
+    throw failure("usage", `'${setting}' is not a setting of a member`, `give one of ${SETTABLE.join(", ")}`);
   }
   return { neverPrimary: parseValue("boolean", value, "never-primary") };
 }
@@ -127,7 +127,7 @@ async function remove(session: Session, name: string, isForced: boolean): Promis
   await withProgress(session, `removing ${name}`, clientOf(session).removeMember(serviceOf(session), name, isForced));
   if (session.json) return writeJson(session, { removed: name });
   session.screen.write(
-    `Member ${name} removed. Its server stays read-only: \`rex agent remove\` on its host gives it back\n`,
+    `Member ${name} removed. Its server stays read-only: \`rex agent remove\` on its host releases it\n`,
   );
 }
 

@@ -31,8 +31,8 @@ export const MEMBERS: CommandSpec = {
 export const PING: CommandSpec = {
   ...ORDINARY,
   name: "ping",
-  summary: "say which hosts the coordinator hears",
-  details: ["A host is ALIVE while its agent reports: a host whose agent alone is stopped is not heard either."],
+  summary: "show which hosts report to the coordinator",
+  details: ["A host is ALIVE while its agent reports: a running host whose agent is stopped is not ALIVE."],
   example: "ping",
   run: async (call, session) => {
     expectNoOperands(call, PING);

@@ -32,7 +32,8 @@ const CONTAINER_MODULE = "../../agent/container/main.ts";
 const RECOVERY_MODULE = "../../agent/backup/recovery/main.ts";
 const DIAG_MODULE = "../../agent/diag/main.ts";
 const SIMULATED_MODULE = "../../agent/simulated/main.ts";
-const COORDINATOR_MODULE = "../coordinator/run.ts";
+const SELFHOST_MODULE = "../../selfhost/main.ts";
+const COORDINATOR_MODULE = "../../selfhost/runtime/run.ts";
 /** Without it setup starts nothing. */
 const SYSTEMD = "/run/systemd/system";
 const USUAL_CONFIG = "/etc/interrex/agent.toml";
@@ -61,7 +62,7 @@ const RUNNING: CommandSpec = {
   example: "rex agent --check",
   options: [
     { flags: "--config <file>", summary: `the agent's configuration (with --check ${USUAL_CONFIG} is the default)` },
-    { flags: "--check", summary: "look whether the host is fit for it, change nothing" },
+    { flags: "--check", summary: "check that the host is ready for the agent, and change nothing" },
   ],
   place: "command-line",
   run: async (call, session) => {
@@ -128,11 +129,11 @@ export const COORDINATOR: CommandSpec = {
     "         and started. Its state is in /var/lib/interrex-coordinator then. With --tls, `rex` needs no flags on this host.",
     "         What you leave out stays as an earlier setup made it.",
     "remove   shows what is deleted, and deletes it with --apply: the unit, and the state with the secrets and the CA's key.",
-    "check    plays two failovers with simulated agents, and judges its latencies: `help coordinator check`.",
+    "check    runs two failovers with simulated agents, and judges its latencies: `help coordinator check`.",
     "backup   writes all dataservices and the secrets of the running coordinator into FILE. - is standard output.",
-    "restore  loads them into a running coordinator with the same secret. With --move the agents follow by themselves.",
+    "restore  loads them into a running coordinator with the same secret. With --move the agents follow automatically.",
     "",
-    "A standby takes over when the coordinator is lost, until you type remove-standby. To set one up, on a second host:",
+    "A standby takes over when the coordinator is lost, until you run remove-standby. To set one up, on a second host:",
     "  ssh mon1 rex coordinator backup - | rex coordinator setup --standby - --apply",
   ],
   example: "rex coordinator setup --tls --apply",
@@ -163,7 +164,7 @@ export const COORDINATOR: CommandSpec = {
     if (isSetup) {
       const wrong = typed.port === 0 ? "--port 0" : optionText(call, "data") === undefined ? null : "--data";
       if (wrong !== null) throw failure("usage", `setup takes no ${wrong}`, "leave it out");
-      const main = await load<SetupCoordinatorMain>(SETUP_MODULE, "setupCoordinatorMain");
+      const main = await load<SetupCoordinatorMain>(SELFHOST_MODULE, "setupCoordinatorMain");
       const status = await main(
         { typed, usual: USUAL_ADDRESS, isForced, seed },
         { apply: isApplied, json: session.json },
@@ -183,7 +184,7 @@ export const COORDINATOR: CommandSpec = {
 async function removeCoordinator({ operands, options }: Call, session: Session): Promise<number> {
   if (operands.length > 1 || Object.keys(options).some((name) => name !== "apply" && name !== "force"))
     throw usageFailure("'coordinator remove' takes only --apply and --force", "coordinator remove [--force] [--apply]");
-  const main = await load<RemoveCoordinatorMain>(SETUP_MODULE, "removeCoordinatorMain");
+  const main = await load<RemoveCoordinatorMain>(SELFHOST_MODULE, "removeCoordinatorMain");
   const words = { isForced: options["force"] === true, reporting: () => reportingHosts(session) };
   return main(words, { apply: options["apply"] === true, json: session.json });
 }

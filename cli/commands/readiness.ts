@@ -29,7 +29,7 @@ export const WHY: CommandSpec = {
     const members = outlook.members.filter(({ member }) => name === null || member === name);
     if (name !== null && members.length === 0 && outlook.members.length > 0) {
       const known = outlook.members.map(({ member }) => member).join(", ");
-      throw failure("usage", `'${name}' is no member of '${outlook.dataservice}'`, `its members are ${known}`);
+      throw failure("usage", `'${name}' is not a member of '${outlook.dataservice}'`, `its members are ${known}`);
     }
     if (session.json) return writeJson(session, { ...outlook, members });
     session.screen.write(renderOutlook({ ...outlook, members }, session.screen.width()));
@@ -53,13 +53,13 @@ export const VALIDATE: CommandSpec = {
   details: [
     "The exit status is 0 if nothing would, otherwise 1. A script stops there.",
     "Every agent first runs `rex agent --check` on its host. Its warnings are shown, and do not change the exit status.",
-    "With --production it is 0 only if the dataservice also lacks none of these, and each that it lacks has its command:",
+    "With --production it is 0 only if the dataservice also has all of these. Each missing one is shown with its command:",
     `${PRODUCTION_TOPICS.join(", ")}.`,
   ],
   options: [
     { flags: "--cached", summary: "use the hosts' last checks, and ask for no new ones" },
     { flags: "--production", summary: "also list what the dataservice still lacks for production" },
-    { flags: "--except <topics>", summary: "with --production: what you do otherwise or do without, between commas" },
+    { flags: "--except <topics>", summary: "with --production: topics to skip, comma-separated" },
   ],
   example: "validate",
   run: async (call, session) => {
@@ -91,7 +91,8 @@ export const VALIDATE: CommandSpec = {
 function exceptedBy(call: Call): string[] {
   const text = optionText(call, "except");
   if (text === undefined) return [];
-  if (call.options["production"] !== true) throw failure("usage", "--except belongs to --production", "add that");
+  if (call.options["production"] !== true)
+    throw failure("usage", "--except belongs to --production", "add --production");
   const topics =
     text
       .toLowerCase()

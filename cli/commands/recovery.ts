@@ -57,7 +57,7 @@ export const RESTORE_HELP: Pick<CommandSpec, "operands" | "summary" | "details" 
     "transaction that it applied, and the commands that connect, copy a table back, or make a new dataservice.",
     "",
     "TIME   is written as `ls`, `events` or your logs print it: '2026-03-14 09:26:53 CET', 2026-03-14T08:26:53Z, '15min ago'. Without a zone it is in UTC. `latest` is the end of the archive.",
-    "member   Type it as root, or as the server's account: agent.toml says the rest.",
+    "member   Run it as root, or as the server's account: agent.toml supplies the rest.",
     "spare host   Install the same server, and give --stanza (pgBackRest) or --from (any other tool).",
     "",
     "After a failure or Ctrl-C there is no server, and DIR is empty or gone.",
@@ -99,7 +99,7 @@ function flagsIn(call: Call): RecoveryFlags {
   for (const [name, value] of Object.entries(call.options)) {
     if (value === "") throw usageFailure(`${flagOf(name)} is empty`, USAGE);
     if (!RECOVERY_OPTIONS.some(({ flags }) => isFlagOf(name, flags)))
-      throw usageFailure(`${flagOf(name)} says nothing to 'backup ${word}' on this host`, USAGE);
+      throw usageFailure(`${flagOf(name)} does not apply to 'backup ${word}' on this host`, USAGE);
   }
   const text = (name: string) => optionText(call, name);
   const path = (name: string) => {
@@ -113,8 +113,8 @@ function flagsIn(call: Call): RecoveryFlags {
   if (text("stanza") !== undefined && (text("from") ?? text("unpackCommand") ?? text("restoreCommand")) !== undefined)
     throw failure(
       "usage",
-      "--stanza goes with none of --from, --unpack-command and --restore-command",
-      "give one tool's",
+      "--stanza cannot be combined with --from, --unpack-command or --restore-command",
+      "give the options of only one backup tool",
     );
   return {
     to: targetIn(call),

@@ -59,7 +59,7 @@ async function change(session: Session, call: Call, { member, to }: Change): Pro
   if (seen === null) {
     throw failure(
       "not-in-time",
-      `the replicator of '${member}' is not ${to.toUpperCase()} after ${session.settings().followMs / 1_000} s; the order stands`,
+      `the replicator of '${member}' is not ${to.toUpperCase()} after ${session.settings().followMs / 1_000} s; the request remains in effect`,
       `\`ls ${member}\` shows why`,
     );
   }
@@ -67,7 +67,7 @@ async function change(session: Session, call: Call, { member, to }: Change): Pro
   const waiting =
     seen.primary === null
       ? "goes ONLINE when there is a primary, and may be elected"
-      : `goes ONLINE when '${seen.primary}' reports again. If that host is down for good, type \`failover --force\``;
+      : `goes ONLINE when '${seen.primary}' reports again. If that host is down for good, run \`failover --force\``;
   const state = isDone(seen) ? `is now ${to.toUpperCase()}` : waiting;
   session.screen.write(`Replicator '${member}' ${state}\n`);
 }

@@ -16,9 +16,9 @@ export const SWITCH: CommandSpec = {
   summary: "move the primary to a replica, losing nothing",
   details: [
     "Without a target the most caught-up replica takes over. Clients that connect meanwhile wait and see no error.",
-    "Long transactions are named, and waited for while others write on (transaction_wait_ms). Then they are terminated.",
-    "It prints how the target's configuration differs, and is refused without force if logins would be turned away.",
-    "What fails before the new primary is chosen for good is undone: the prior primary continues.",
+    "Long transactions are named, and waited for while other writes continue (transaction_wait_ms). Then they are terminated.",
+    "It prints how the target's configuration differs, and is refused without force if logins would be refused.",
+    "A switch that fails before the choice of the new primary is final is undone: the prior primary continues.",
     "The transcript appears as it happens; the operation continues when this console ends.",
   ],
   example: "switch to db2",
@@ -42,8 +42,8 @@ export const FAILOVER: CommandSpec = {
   summary: "promote a replica in place of a FAILED primary",
   details: [
     "Without a target the most advanced eligible replica is promoted; a named one first fetches what it lacks.",
-    "Not needed in AUTOMATIC. A primary that is well is moved with `switch`.",
-    "With force a primary that nobody can hear is taken for dead on your word, without waiting for its lease to end.",
+    "Not needed in AUTOMATIC. A healthy primary is moved with `switch`.",
+    "With force you guarantee that an unreachable primary is dead, and the failover does not wait for its lease to expire.",
     "A failover to another site first says what it may lose, unless that is nothing.",
   ],
   example: "failover to db2",

@@ -34,11 +34,11 @@ export const ROTATE: CommandSpec = {
     "replication   the password of the login that setup has made for replicas",
     "connector-ca  the CA of the connectors' certificates. Only if it is named: clients must get the new one first",
     "Every host that has a token gets the new secrets, so name a stolen one by --without.",
-    "An old secret is valid until all hosts have the new one. After an interruption, type the same again.",
+    "An old secret is valid until all hosts have the new one. After an interruption, run the command again.",
   ],
   example: "rotate --without db3",
   options: [
-    { flags: "--without <hosts>", summary: "shut these stolen or lost hosts out first; names between commas" },
+    { flags: "--without <hosts>", summary: "shut these stolen or lost hosts out first; comma-separated" },
     { flags: "--standby <keep|remove>", summary: "whether the standby coordinator may get the new secrets" },
     { flags: "--clients-ready", summary: "with connector-ca: all clients that verify have the next CA" },
   ],
@@ -77,7 +77,7 @@ async function rotate(call: Call, session: Session): Promise<void> {
   await coordinators.rotation(service);
   await mustBeDispensable(coordinators, { service, hosts, standby });
   await confirmExpert(session, "rotate");
-  for (const url of standby === "remove" ? await removeOther(session) : []) say(`${url} is no standby any more.`);
+  for (const url of standby === "remove" ? await removeOther(session) : []) say(`${url} is no longer the standby.`);
   await revokeTokensOf(coordinators, service, hosts);
   for (const host of hosts)
     say(`${host} is shut out. \`rex token create agent --host ${host} --join\` lets it join again.`);
@@ -90,7 +90,11 @@ async function rotate(call: Call, session: Session): Promise<void> {
 function parseSecret(word: string): Secret {
   const secret = SECRETS.find((each) => each === word.toLowerCase());
   if (secret) return secret;
-  throw failure("usage", `'${word}' is no secret`, `give some of ${SECRETS.join(", ")}. Hosts are named by --without`);
+  throw failure(
+    "usage",
+    `'${word}' is not a known secret`,
+    `give some of ${SECRETS.join(", ")}. Hosts are named by --without`,
+  );
 }
 
 /** Of all secrets, those are left that this console cannot change. Named ones must be changed. */
@@ -132,7 +136,7 @@ async function rotateOwn(rotating: Rotating, secrets: Secret[], isAll: boolean):
   const signing = all.filter(({ caFile }) => caFile !== null);
   const [file] = signing.flatMap(({ ca, caFile }) => fileWith(ca, [caFile]) ?? []);
   if (signing.length === 0)
-    return leave("ca", "the coordinator has no CA of its own. A certificate of yours is yours to replace");
+    return leave("ca", "the coordinator has no CA of its own. Replace your own certificate yourself");
   if (file === undefined) return leave("ca", onItsHost("ca"));
   await rotateCa(session, coordinators, signing);
   outcome.rotated.push("ca");
@@ -140,7 +144,7 @@ async function rotateOwn(rotating: Rotating, secrets: Secret[], isAll: boolean):
 }
 
 function onItsHost(secret: Secret): string {
-  return `type \`rex rotate ${secret}\` as root on the coordinator's host`;
+  return `run \`rex rotate ${secret}\` as root on the coordinator's host`;
 }
 
 async function rotateHosts(rotating: Rotating, named: Secret[], isReady: boolean): Promise<void> {
@@ -151,7 +155,7 @@ async function rotateHosts(rotating: Rotating, named: Secret[], isReady: boolean
   await coordinators.rotation(service, { secrets, announceConnectorCa });
   if (announceConnectorCa) {
     const remedy =
-      "`rex router ca` prints the next one too now. Give that to all clients that verify, then type `rex rotate connector-ca --clients-ready`";
+      "`rex router ca` now also prints the next CA. Give its output to all clients that verify, then run `rex rotate connector-ca --clients-ready`";
     outcome.left.push({ secret: "connector-ca", remedy });
   }
   if (secrets.length === 0) return;
@@ -174,14 +178,14 @@ async function noteLeft({ coordinators, service, outcome }: Rotating, isAfterThe
   const people = (await coordinators.client.tokens(service)).filter(({ kind }) => kind === "operator");
   if (people.length > 0) {
     const names = people.map(({ id, label }) => (label === null ? id : `${id} (${label})`));
-    const remedy = `if one of ${names.join(", ")} was stolen, type \`rex token revoke ID\`, and rotate again`;
+    const remedy = `if one of ${names.join(", ")} was stolen, run \`rex token revoke ID\`, and rotate again`;
     outcome.left.push({ secret: "operator-tokens", remedy });
   }
   if (!isAfterTheft) return;
   outcome.left.push(
     {
       secret: "connector-ca",
-      remedy: "if clients verify connectors by `rex router ca`, type `rex rotate connector-ca`",
+      remedy: "if clients verify connectors by `rex router ca`, run `rex rotate connector-ca`",
     },
     { secret: "your-own", remedy: "change the applications' passwords and the backups' keys that the host held" },
   );
@@ -191,7 +195,9 @@ function report({ session, outcome, say }: Rotating, shutOut: string[]): void {
   if (session.json) return writeJson(session, { ...outcome, shutOut });
   for (const { secret, remedy } of outcome.left) say(`Not rotated: ${secret}: ${remedy}.`);
   if (outcome.rotated.length === 0) return;
-  say("Earlier backups of the coordinator would lock the hosts out: make a new one by `rex coordinator backup FILE`.");
+  say(
+    "Earlier backups of the coordinator would lock the hosts out: take a new one with `rex coordinator backup FILE`.",
+  );
   const isWhole = !outcome.left.some(({ secret }) => secret === "replication");
   say(isWhole ? "The old secrets are refused." : "The old secrets are refused, except for the replicas' password.");
 }

@@ -26,7 +26,7 @@ export const ROUTER: CommandSpec = {
     "         If --wait ends first, it says so, and `isDrained` of --json is false.",
     "online   it lets clients in again",
     "HOST is a name, connector@NAME as `ls` shows it, or * for all.",
-    "`add` writes the token of the new host's agent to standard output, this once.",
+    "`add` writes the token of the new host's agent to standard output, only once.",
     "`ca` writes the certificate of the dataservice's CA there. Clients verify a connector that ends TLS with it:",
     "         rex router ca > ca.pem, then sslmode=verify-full sslrootcert=ca.pem, or --ssl-ca=ca.pem",
     "         It is no secret, and is not the CA of the coordinator's https.",

@@ -22,11 +22,11 @@ const UNITS = "Values can have units (5s, 2min, 10MB); yes and on mean true; NAM
 const PARTS = {
   policy: {
     operands: `policy {${POLICIES.join("|")}}`,
-    summary: "set what the coordinator does by itself after a failure",
+    summary: "set what the coordinator does automatically after a failure",
     details: [
       "automatic    failures are detected, fenced and repaired",
-      "manual       failures are detected and fenced; `failover` and `recover` are yours",
-      "maintenance  failures are shown and nothing is done: work on the hosts in peace",
+      "manual       failures are detected and fenced; you run `failover` and `recover`",
+      "maintenance  failures are shown and nothing is done: use it while you work on the hosts",
     ],
     example: "set policy maintenance",
   },
@@ -36,7 +36,7 @@ const PARTS = {
     details: [
       "sync K       K replicas (1) acknowledge every commit; with fewer left commits wait (block) or continue (degrade)",
       "async        no commit waits for a replica: a failover can lose the newest ones",
-      "Durability is changed step by step while clients continue; it is promised when the transcript says so, not before.",
+      "Durability is changed step by step while clients continue; it is guaranteed when the transcript says so, not before.",
     ],
     example: "set durability sync 1",
   },
@@ -207,7 +207,7 @@ function isOneOf<T extends string>(words: readonly T[], word: string | undefined
 
 function setForce(session: Session, isForced: boolean): void {
   if (session.input === "command-line")
-    throw failure("usage", "force lasts as long as a session, and this is none", "add --force to the command itself");
+    throw failure("usage", "`set force` works only at the prompt and in scripts", "add --force to the command itself");
   session.state.isForced = isForced;
   if (session.json) writeJson(session, { force: isForced });
   else session.screen.write(`FORCE: ${isForced}\n`);

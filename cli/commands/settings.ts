@@ -11,7 +11,7 @@ export const SETTINGS: CommandSpec = {
   summary: "show the dataservice's settings; `set NAME VALUE` changes one",
   details: [
     "Times are shown in milliseconds, and sizes in bytes. `set` also takes units: 5s, 2min, 10MB.",
-    "Policy and durability are no settings: `ls` shows them, `set policy` and `set durability` change them.",
+    "Policy and durability are not settings: `ls` shows them, `set policy` and `set durability` change them.",
   ],
   example: "settings",
   run: async (call, session) => {

@@ -102,5 +102,5 @@ export function noSuchCommand(typed: string, place: Place): Failure {
   const suggestion = nearest(word, [...known, ...WORDS_NOT_CARRIED]);
   const remedy =
     suggestion === null ? "`help` lists the commands" : `did you mean '${suggestion}'? \`help\` lists the commands`;
-  return notCarried(word) ?? failure("unknown-command", `'${typed}' is no command`, remedy);
+  return notCarried(word) ?? failure("unknown-command", `'${typed}' is not a command`, remedy);
 }

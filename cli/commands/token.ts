@@ -17,15 +17,15 @@ export const TOKEN: CommandSpec = {
   operands: `{create {${KINDS.join("|")}} | ls | revoke ID}`,
   summary: "create, list and revoke tokens",
   details: [
-    "operator  reads and commands",
+    "operator  reads and runs commands",
     "viewer    reads",
     "agent     polls for one host: create a second one, give it to the agent, then revoke the first",
-    "A new token is written to standard output, this once; a revoked one is refused at once.",
+    "A new token is written to standard output, only once; a revoked one is refused at once.",
   ],
   example: "token create viewer --label grafana",
   options: [
-    { flags: "--host <name>", summary: "the host that an agent's token speaks for" },
-    { flags: "--label <text>", summary: "whose an operator's or viewer's token is, for the event log" },
+    { flags: "--host <name>", summary: "the host that an agent's token belongs to" },
+    { flags: "--label <text>", summary: "who owns an operator's or viewer's token, for the event log" },
     JOIN,
     EXPIRES,
   ],
@@ -51,12 +51,13 @@ function parseSpec(call: Call, word: string): TokenSpec {
   const [host, label] = [optionText(call, "host"), optionText(call, "label")];
   if (!kind) throw failure("usage", `the kind is '${word}'`, `give one of ${KINDS.join(", ")}`);
   if (kind !== "agent") {
-    if (host !== undefined) throw failure("usage", `--host is '${host}'`, `leave it out: a ${kind} speaks for no host`);
+    if (host !== undefined)
+      throw failure("usage", `--host is '${host}'`, `leave it out: ${kind} tokens belong to no host`);
     return { kind, ...(label === undefined ? {} : { label }) };
   }
   if (label !== undefined)
     throw failure("usage", `--label is '${label}'`, "leave it out: an agent's token is named after its host");
-  if (host === undefined) throw failure("usage", "--host is missing", "name the host that the agent speaks for");
+  if (host === undefined) throw failure("usage", "--host is missing", "name the host that the agent runs on");
   return { kind, host: parseName(host, "the host") };
 }
 
@@ -87,13 +88,13 @@ async function warnOfLastToken(session: Session, id: string): Promise<void> {
   if (!host || tokens.some((token) => token.host === host && token.id !== id)) return;
   const { ask, note } = session.screen;
   note(
-    `WARNING: this is the last token of ${host}, which is shut out without it. If it has the primary, AUTOMATIC replaces that.\n`,
+    `WARNING: this is the last token of ${host}, which is shut out without it. If it is the primary, AUTOMATIC starts a failover.\n`,
   );
   if (!ask || session.json || session.isAssumingYes || isYes(await ask("Do you want to continue? (y/n)> "))) return;
   throw failure(
     "not-confirmed",
     "the token was not revoked",
-    `to rotate it, first type \`token create agent --host ${host}\``,
+    `to rotate it, first run \`token create agent --host ${host}\``,
   );
 }
 

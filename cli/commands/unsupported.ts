@@ -17,18 +17,17 @@ const INSTEAD: Record<string, string> = {
   rejoin: "`datasource MEMBER recover` brings a former primary back",
   pause: "`set policy maintenance` stops automatic failovers",
   resume: "`set policy automatic` allows automatic failovers again",
-  "edit-config": "`set NAME VALUE` changes a setting of the dataservice; the server's own are in its files",
-  "show-config": "`settings` shows the dataservice's settings; the server's own are in its files",
-  reload:
-    "type `SELECT pg_reload_conf()` on the server; `systemctl restart interrex-agent` has the agent read its file",
-  shun: "say of whom: `datasource MEMBER shun`",
-  welcome: "say of whom: `datasource MEMBER welcome`",
-  drain: "say of whom: `datasource MEMBER drain` or `router HOST drain`",
+  "edit-config": "`set NAME VALUE` changes a setting of the dataservice, `config set NAME VALUE` one of the servers",
+  "show-config": "`settings` shows the dataservice's settings, `config` those of the servers",
+  reload: "run `SELECT pg_reload_conf()` on the server; `systemctl restart interrex-agent` has the agent read its file",
+  shun: "name the member: `datasource MEMBER shun`",
+  welcome: "name the member: `datasource MEMBER welcome`",
+  drain: "name the host: `datasource MEMBER drain` or `router HOST drain`",
   trepctl: "`replicator MEMBER status` shows the replication of a member; `offline` and `online` stop and start it",
   logical: "every session is in logical mode; `exit` leaves expert mode with the session",
   physical: "there is no mode for single processes: use the host's service manager",
   admin: "there is nothing to administer in the console: use the coordinator's API",
-  restore: "say of whom: `datasource MEMBER restore`. For an earlier time, see docs/operate/point-in-time.md",
+  restore: "name the member: `datasource MEMBER restore`. For an earlier time, see docs/operate/point-in-time.md",
   "datasource drop": "`member remove NAME`",
   "datasource set": "`member set NAME priority N`",
 };
@@ -36,7 +35,7 @@ const INSTEAD: Record<string, string> = {
 /** The Failure for a known command that is not supported; null for every other word. */
 export function notCarried(word: string): Failure | null {
   if (!Object.hasOwn(INSTEAD, word)) return null;
-  return failure("not-carried", `'${word}' is no command of this console`, INSTEAD[word] ?? "");
+  return failure("not-carried", `'${word}' is not a command of this console`, INSTEAD[word] ?? "");
 }
 
 /** Those that are a single word, for suggestions. */

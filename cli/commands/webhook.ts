@@ -17,7 +17,7 @@ export const WEBHOOK: CommandSpec = {
   summary: "have events sent to an address of yours, to Slack or to PagerDuty",
   details: [
     "Each event is sent at least once, with a Standard Webhooks signature.",
-    "The secret that checks it is written to standard output, this once.",
+    "The secret that checks it is written to standard output, only once.",
     "deliveries  what was sent, is pending, or was given up after three days (dead)",
     "retry       sends dead deliveries again: all, or number N",
     "enable      after a receiver has answered 410, which disables its webhook",
@@ -26,7 +26,7 @@ export const WEBHOOK: CommandSpec = {
   ],
   example: "webhook create https://example.com/hook --events failover-completed,failover-aborted",
   options: [
-    { flags: "--events <kinds>", summary: "only these kinds, between commas, as `events` shows them (default all)" },
+    { flags: "--events <kinds>", summary: "only these kinds, comma-separated, as `events` shows them (default all)" },
     { flags: "--routing-key <key>", summary: "the integration key of a PagerDuty service" },
     { flags: "--template <name>", summary: "standard, slack or pagerduty, if the address does not show which" },
   ],

@@ -38,7 +38,7 @@ export async function readBackup(path: string): Promise<Backup> {
   if (bytes[0] === 0x1f && bytes[1] === 0x8b)
     throw invalid("is compressed", "unpack it first: `zcat FILE | rex ... -`");
   const value = jsonOf(bytes);
-  if (typeof value?.interrexBackup !== "number") throw invalid("is no backup of a coordinator, or is cut off");
+  if (typeof value?.interrexBackup !== "number") throw invalid("is not a coordinator backup, or is truncated");
   if (value.interrexBackup > BACKUP_FORMAT) throw invalid("is of a later version", "upgrade rex");
   const backup = zBackup.safeParse(value).data;
   if (!backup || digestOf(backup) !== value.sha256) throw invalid("is damaged, or was edited", "use another backup");

@@ -52,7 +52,7 @@ async function collect(session: Session): Promise<Backup> {
 async function mustBeReplaceable(path: string): Promise<void> {
   if (!existsSync(path)) return;
   if (!statSync(path).isFile())
-    throw failure("usage", `${path} is no regular file`, "name one, or give - for standard output");
+    throw failure("usage", `${path} is not a regular file`, "name one, or give - for standard output");
   if (!(await isReplaceable(path)))
     throw failure(
       "usage",
@@ -122,15 +122,15 @@ export async function restore(
   say(
     isMoved
       ? "Give that address to your consoles and your monitoring."
-      : "The coordinator decides once the members poll it: `rex ls` names those that are missing.",
+      : "The coordinator becomes active once the members poll it: `rex ls` names those that are missing.",
   );
   if (withoutStandby.length > 0)
     say(
-      `The standby coordinator of ${withoutStandby.join(", ")} is not restored. Set one up again: make a new backup here, and type \`rex coordinator setup --standby FILE --apply\` on its host.`,
+      `The standby coordinator of ${withoutStandby.join(", ")} is not restored. Set one up again: take a new backup here, and run \`rex coordinator setup --standby FILE --apply\` on its host.`,
     );
   if (unheard.length > 0)
     say(
-      `Not heard there yet: ${unheard.join(", ")}. Keep the old coordinator running until they are, or correct their agent.toml.`,
+      `Not reporting there yet: ${unheard.join(", ")}. Keep the old coordinator running until they are, or correct their agent.toml.`,
     );
   const dataservices = copies.map(({ dataservice }) => dataservice);
   if (session.json) writeJson(session, { dataservices, moved: isMoved, ...(isMoved && { unheard }) });
@@ -179,7 +179,7 @@ async function mustHaveNoPartner(
   const side = await new CopyClient(accessTo(partner, token), session.signal).side(dataservice).catch(() => null);
   if (!isInForce(side?.pair) || side.pair.other.url !== here.url) return;
   const remedy =
-    "make a backup there, and type `rex coordinator setup --standby FILE --apply` here; to overwrite its state, add --force";
+    "take a backup there, and run `rex coordinator setup --standby FILE --apply` here; to overwrite its state, add --force";
   throw new Failure({
     code: "dataservice-exists",
     detail: `${partner.url} still has '${dataservice}'`,
@@ -189,7 +189,7 @@ async function mustHaveNoPartner(
 }
 
 function wrongSecret({ url }: Address, path: string): Failure {
-  const detail = `${url} has another secret than the backup, so no agent's token would be valid there`;
+  const detail = `${url} and the backup have different secrets, so no agent's token would be valid there`;
   const remedy = REMEDIES["wrong-secret"].replaceAll("FILE", () => path);
   return new Failure({ code: "wrong-secret", detail, remedy, retryable: false });
 }

@@ -39,8 +39,8 @@ export async function move(session: Session, { name, backup, here, access, targe
   if (sides.other?.role !== "deciding" && (sides.own?.role ?? "superseded") === "superseded")
     throw failure(
       "operation-failed",
-      `${there.url} does not decide for '${name}'`,
-      "make the backup at the coordinator that does",
+      `${there.url} is not the active coordinator of '${name}'`,
+      "take the backup on the active coordinator",
     );
   // A restore without --move has left an older state, which would take over as it is.
   if (sides.own?.role === "taking-over" && sides.other?.role === "deciding")
@@ -86,12 +86,12 @@ export async function move(session: Session, { name, backup, here, access, targe
     throw failure(
       "not-in-time",
       `the move of '${name}' has begun, but ${undecided}`,
-      `let the agents there reach ${here.url}; then type this again`,
+      `let the agents there reach ${here.url}; then run this command again`,
     );
   if (sides.own?.role !== "deciding")
     await giveUp(
       `${awaited} did not reach ${here.url}`,
-      "check that the agents there run, and that no firewall or proxy keeps them from that address; then type this again",
+      "check that the agents there run, and that no firewall or proxy keeps them from that address; then run this command again",
     );
   await end();
   return unheardHosts(session, atNew, name);

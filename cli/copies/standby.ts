@@ -32,7 +32,7 @@ export async function seedOf(
     throw failure(
       "invalid-backup",
       `the backup was made at ${coordinator.url}, which is a standby`,
-      `make it at ${deciding}`,
+      `take the backup at ${deciding}`,
     );
   const id = nextPairId(...sides);
   return { secret, adminToken, authority, standby: { id, other: coordinator } };
@@ -70,14 +70,14 @@ export async function removeStandby(session: Session): Promise<void> {
     if (side.role !== "deciding")
       throw failure(
         "operation-failed",
-        `no coordinator decides for '${dataservice}' now`,
+        `no coordinator is active for '${dataservice}' now`,
         "`rex ls` says what it waits for",
       );
     await client.tell(dataservice, { pair: { ...side.pair, id: nextPairId(side), isEnded: true }, other: null });
     removed.push({ dataservice, url: side.pair.other.url });
   }
   if (session.json) return writeJson(session, { removed });
-  const lines = removed.map(({ dataservice, url }) => `${url} is no standby of ${dataservice} any more.\n`);
+  const lines = removed.map(({ dataservice, url }) => `${url} is no longer the standby of ${dataservice}.\n`);
   const last =
     removed.length === 0 ? "There is no standby." : "Stop it there: systemctl disable --now interrex-coordinator";
   session.screen.write(`${lines.join("")}${last}\n`);

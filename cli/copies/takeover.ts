@@ -5,9 +5,9 @@ import { clientOf, serviceOf, type Session } from "../session.ts";
 import { unconfirmedBy, waitFor } from "./waiting.ts";
 
 const OUTCOMES: Record<Status["coordinator"]["state"], string> = {
-  online: "this coordinator decides now",
+  online: "this coordinator is now active",
   restoring: "this coordinator has taken over with an outdated state: `ls` names the members that must report first",
-  restored: "this coordinator decides now, and its state was outdated: `ls` says what to check",
+  restored: "this coordinator is now active, and its state was outdated: `ls` says what to check",
 };
 
 /** Returns a sentence when the coordinator has taken over. Throws a Failure if it has given way again, or the time is over. */
@@ -28,7 +28,7 @@ export async function awaitTakeover(session: Session): Promise<string> {
     }
     return `waiting for ${awaited}`;
   };
-  const remedy = "check that the agents there run, and have and reach this coordinator's address";
+  const remedy = "check that the agents there run, have this coordinator's address, and can reach it";
   if ((await waitFor(session, lacking, followMs)) !== null || !coordinator)
     throw failure(
       "not-in-time",
@@ -39,7 +39,7 @@ export async function awaitTakeover(session: Session): Promise<string> {
     throw failure(
       "operation-failed",
       `the takeover was not confirmed by ${awaited}, and another coordinator has taken over since`,
-      `${remedy}; then type this again`,
+      `${remedy}; then run this command again`,
     );
   return OUTCOMES[coordinator.state];
 }

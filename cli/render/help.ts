@@ -75,16 +75,16 @@ function columns(rows: readonly (readonly [string, string])[]): string[] {
 
 export const COMMON_OPTIONS: readonly OptionSpec[] = [
   { flags: "--url <url>", summary: "the coordinator's address" },
-  { flags: "--token <token>", summary: "who asks; others on this host can see it: prefer --token-file" },
+  { flags: "--token <token>", summary: "your token; others on this host can see it: prefer --token-file" },
   { flags: "--token-file <file>", summary: "a file that holds the token" },
   { flags: "--service <name>", summary: "the dataservice; without it the one that the token names, or the only one" },
-  { flags: "--ca-file <file>", summary: "the certificate of the coordinator's CA, if that is no public one" },
+  { flags: "--ca-file <file>", summary: "the certificate of the coordinator's CA, if that CA is private" },
   {
     flags: "--config <file>",
     summary: "url, token, token_file, service, ca_file (default ~/.config/rex.toml, /etc/interrex/rex.toml)",
   },
   { flags: "--timeout <seconds>", summary: "how long one request may take (default 10; also 500ms, 2min)" },
   { flags: "--wait <seconds>", summary: "how long an operation is followed (default 120)" },
-  { flags: "--json", summary: "answers for machines: one document, or one line an event" },
+  { flags: "--json", summary: "print JSON: one document, or one line per event" },
   { flags: "--yes", summary: "carry out expert-level commands without asking" },
 ];

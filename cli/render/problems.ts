@@ -127,16 +127,16 @@ function isPlain({ mode, goal, settled }: Status["durability"]): boolean {
 }
 
 function promiseOf({ mode, goal, k, members, settled, doubt }: Status["durability"]): string {
-  if (doubt?.kind === "broken") return `sync is not kept, and a failover may lose commits: ${plain(doubt.detail)}`;
-  if (doubt && k > 0) return `sync is ordered, and not observed now: ${plain(doubt.detail)}`;
+  if (doubt?.kind === "broken") return `sync is not in effect, and a failover may lose commits: ${plain(doubt.detail)}`;
+  if (doubt && k > 0) return `sync is configured, but cannot be confirmed now: ${plain(doubt.detail)}`;
   const now = mode === "async" ? "async" : syncOf(k, members, settled);
   if (goal !== mode) return `${now}; it is being changed to ${goal}`;
   // Commits that were acknowledged before the change need a read quorum until every replica has them.
-  return mode === "async" && !settled ? "async; what was acknowledged while it was sync is still looked after" : now;
+  return mode === "async" && !settled ? "async; commits acknowledged under sync are still protected" : now;
 }
 
 function syncOf(k: number, members: readonly string[], isSettled: boolean): string {
   if (k === 0) return "sync, but no replica acknowledges: a failover may lose commits";
   const who = `sync, ${k} of ${members.join(", ")} acknowledge every commit`;
-  return isSettled ? who : `${who}; others may still be asked about earlier ones`;
+  return isSettled ? who : `${who}; a failover may still need other members for earlier commits`;
 }

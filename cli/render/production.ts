@@ -21,7 +21,7 @@ export function renderProduction(
   const topics = open.map(({ topic }) => topic).join(", ");
   const verdict = open.length === 0 ? "lacks nothing for production." : `still lacks: ${topics}.`;
   const commands = open.length > 1 ? allCommands(open) : [];
-  const list = commands.length > 0 ? ["Type these in order, with your own values for the words in capitals:"] : [];
+  const list = commands.length > 0 ? ["Run these in order, with your own values for the words in capitals:"] : [];
   const lines = ["", "FOR PRODUCTION:", ...rows, "", plain(`${service} ${verdict}`), ...list];
   return `${[...lines, ...commands.map((command) => `  ${shown(command)}`)].join("\n")}\n`;
 }

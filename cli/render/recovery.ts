@@ -30,7 +30,7 @@ export function renderRestored(restored: Restored, to: RecoveryTarget): string {
     ...block("To stop it, before you delete the directory:", advice.stop),
     ...block("To start it again:", advice.start),
     ...block("To make it an ordinary server:", advice.newDataservice),
-    ...block("and that a new dataservice, after you have stopped any other server of this host:", [
+    ...block("Then, to make it a new dataservice, after you have stopped any other server of this host:", [
       ...(engine === "postgres"
         ? advice.start
         : [`# Set datadir = ${dataDirectory} in the host's option file, and start its service.`]),

@@ -32,8 +32,8 @@ export async function awaitHosts(
   const missing = await waitFor(session, lacking, session.settings().followMs);
   if (missing === null && last.seen) return last.seen;
   const remedy = last.seen?.waitsForStandby
-    ? "start the standby, or type this again with `--standby remove`"
-    : "see `rex ls`, and type this again";
+    ? "start the standby, or run this command again with `--standby remove`"
+    : "see `rex ls`, and run this command again";
   throw failure("not-in-time", `the rotation in ${service} has not ended: ${missing}`, `${remedy}. ${MEANWHILE}`);
 }
 
@@ -45,15 +45,15 @@ function refuseHopeless(service: string, { waitsFor }: Rotation): void {
   if (away.length + old.length === 0) return;
   const found = [
     ...away.map((host) => `${host} does not report`),
-    ...old.map((host) => `the agent of ${host} is of a version that takes no new secrets`),
+    ...old.map((host) => `the agent of ${host} is too old to receive new secrets`),
   ];
   const remedies = [
-    ...(away.length > 0 ? [`on ${listed(away)}, type \`systemctl start interrex-agent\`, or finish the join`] : []),
+    ...(away.length > 0 ? [`on ${listed(away)}, run \`systemctl start interrex-agent\`, or finish the join`] : []),
     ...(old.length > 0 ? [`on ${listed(old)}, install the new package \`interrex\``] : []),
   ];
   throw failure(
     "operation-failed",
     `the rotation in ${service} waits: ${listed(found)}`,
-    `${remedies.join("; ")}; then type this again. ${MEANWHILE}. To shut out what is lost or stolen: \`rex rotate --service ${service} --without ${[...away, ...old].join(",")}\``,
+    `${remedies.join("; ")}; then run this command again. ${MEANWHILE}. To shut out what is lost or stolen: \`rex rotate --service ${service} --without ${[...away, ...old].join(",")}\``,
   );
 }

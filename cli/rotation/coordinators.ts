@@ -55,7 +55,7 @@ export class Coordinators {
       return checked(zRotation, await askJson(this.#access, this.#signal, request));
     } catch (error) {
       if (!(error instanceof Failure) || error.parts.code !== "not-found") throw error;
-      throw failure("not-carried", "the coordinator is of a version that rotates nothing", "upgrade it");
+      throw failure("not-carried", "the coordinator is too old to rotate secrets", "upgrade it");
     }
   }
 

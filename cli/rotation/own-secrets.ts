@@ -41,7 +41,7 @@ export async function rotateAdminToken(coordinators: Coordinators, all: Reached[
   await changeAll(coordinators, all, { adminTokens: [next] });
   for (const { url } of all) {
     if (!(await coordinators.refuses(url, old)))
-      throw failure("operation-failed", `${url} still accepts the old token`, "type this again");
+      throw failure("operation-failed", `${url} still accepts the old token`, "run this command again");
   }
 }
 
@@ -84,7 +84,7 @@ export async function rotateCa(session: Session, coordinators: Coordinators, all
       throw failure(
         "operation-failed",
         `${url} shows no certificate of the new CA (${seen.distrust})`,
-        "type this again",
+        "run this command again",
       );
   }
   await haveTrusted(next);

@@ -17,14 +17,14 @@ export async function mustBeDispensable(
   const unknown = hosts.find((host) => !known.includes(host));
   if (unknown !== undefined) {
     const remedy = `name one of ${known.join(", ")}. A host that was removed need not be named`;
-    throw failure("usage", `--without: '${unknown}' is no host of ${service}`, remedy);
+    throw failure("usage", `--without: '${unknown}' is not a host of ${service}`, remedy);
   }
   const primary = status.datasources.find(({ role, state }) => role === "primary" && state === "online")?.member;
   if (primary !== undefined && hosts.includes(primary)) {
     throw failure(
       "operation-failed",
       `--without: ${primary} is the primary. Nothing was changed`,
-      "type `rex switch` first. If it does not cooperate, revoke its tokens by `rex token revoke`, and let a failover replace it",
+      "run `rex switch` first. If it does not cooperate, revoke its tokens by `rex token revoke`, and let a failover replace it",
     );
   }
   if (status.coordinator.standby && standby === undefined) {
@@ -51,10 +51,10 @@ export async function removeOther(session: Session): Promise<string[]> {
   );
   const following = paired.find(({ side }) => side.role !== "deciding");
   if (following) {
-    const remedy = `type \`rex takeover --service ${following.name}\` here first`;
+    const remedy = `run \`rex takeover --service ${following.name}\` here first`;
     throw failure(
       "operation-failed",
-      `this coordinator does not decide for ${following.name}. Nothing was changed`,
+      `this coordinator is not active for ${following.name}. Nothing was changed`,
       remedy,
     );
   }

@@ -20,7 +20,7 @@ export async function makeFit({ at }: Installation, { standby, url = "", except 
   const validate = `rex validate --production${except.length > 0 ? ` --except ${except.join()}` : ""}`;
   const { output } = await at.mon1.run(validate);
   const lines = output
-    .split(/^Type these in order.*\n/m)[1]
+    .split(/^Run these in order.*\n/m)[1]
     ?.trimEnd()
     .split("\n");
   if (!lines) throw new Error(`${validate} has printed no commands: ${output}`);

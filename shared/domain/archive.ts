@@ -54,7 +54,7 @@ export interface ArchiveSummary {
 /** In whole seconds, rounded inwards: both ends can be typed as a recovery's target. */
 export function windowText({ fromWallMs, toWallMs }: RecoveryWindow): string {
   // pgBackRest names only the second in which a backup has ended.
-  if (fromWallMs === toWallMs) return `only as the backup of ${utcDateAndTime(toWallMs)} UTC has it, and to no time`;
+  if (fromWallMs === toWallMs) return `only to the backup of ${utcDateAndTime(toWallMs)} UTC, not to a point in time`;
   const fromMs = Math.min(Math.ceil(fromWallMs / 1_000) * 1_000, toWallMs);
   return `from ${utcDateAndTime(fromMs)} to ${utcDateAndTime(toWallMs)} UTC`;
 }

@@ -20,7 +20,8 @@ export const POSTCONDITIONS = {
   "members-serve": "Every member that was FAILED or SHUNNED has replicated from the primary.",
   "member-serves": "The member replicates from the primary, or is the primary.",
   "no-clients": "Its server accepts no writes, and no connector sends it new readers.",
-  "policy-known": "The agents have stored the policy. In MAINTENANCE no firewall closes the primary's port by itself.",
+  "policy-known":
+    "The agents have stored the policy. In MAINTENANCE no firewall closes the primary's port automatically.",
   "commits-wait-as-set": "The primary's commits wait for that many replicas.",
   "data-replaced": "The member has a new data directory.",
   restarted: "The servers concerned have been started again.",
@@ -74,7 +75,7 @@ export const OPERATOR_COMMANDS = {
   switch: {
     takes: ["to", "site", "noKill", "force"],
     ensures: ["primary-open", "primary-moved", "transactions-spared"],
-    summary: "moves the primary to a replica, losing nothing. With force also to one that would turn away logins",
+    summary: "moves the primary to a replica, losing nothing. With force also to one that would refuse logins",
   },
   failover: {
     takes: ["to", "site", "force", "acceptLoss"],
@@ -91,7 +92,7 @@ export const OPERATOR_COMMANDS = {
     takes: ["force"],
     ensures: ["primary-open", "all-follow"],
     summary:
-      "begins to manage a watched dataservice, and cuts no session. With force you vouch that no other manager acts where that cannot be seen",
+      "begins to manage a watched dataservice, and cuts no session. With force you assert that no other manager is active where agents cannot check",
     listedAs: "founding",
   },
   "coordinator-restored": {
@@ -103,7 +104,7 @@ export const OPERATOR_COMMANDS = {
   "coordinator-takeover": {
     takes: ["force"],
     ensures: ["coordinator-obeyed"],
-    summary: "makes this coordinator decide in place of its copies. With force you assert that no other one runs",
+    summary: "makes this coordinator the active one. With force you assert that no other one runs",
     isExpert: true,
     listedAs: "coordinator-restored",
   },
@@ -123,39 +124,43 @@ export const OPERATOR_COMMANDS = {
     takes: ["member", "force", "drainMs"],
     ensures: ["no-clients"],
     summary:
-      "keeps it out until you say otherwise; replication continues. With force also the primary: it is fenced, and nobody takes over",
+      "keeps it out of service until you bring it back; replication continues. With force also the primary: it is fenced, and no member takes over",
   },
   "datasource-welcome": {
     takes: ["member", "force"],
     ensures: ["recorded"],
     summary:
-      "ends a shun without any repair: it is then OFFLINE. With force, while there is no primary, it is chosen as the next one with what it holds: AUTOMATIC opens it, and so does `recover`",
+      "ends a shun without any repair: it is then OFFLINE. With force, while there is no primary, it is chosen as the next primary with the data it has: AUTOMATIC promotes it, and so does `recover`",
     isExpert: true,
   },
-  "datasource-online": { takes: ["member"], ensures: ["member-serves"], summary: "takes it in again after `offline`" },
+  "datasource-online": {
+    takes: ["member"],
+    ensures: ["member-serves"],
+    summary: "puts it back in service after `offline`",
+  },
   "datasource-offline": {
     takes: ["member", "force"],
     ensures: ["no-clients"],
-    summary: "takes it out for now; in AUTOMATIC it comes back by itself. With force also the primary, as with `shun`",
+    summary: "takes it out of service for now; AUTOMATIC brings it back. With force also the primary, as with `shun`",
   },
   "datasource-recover": {
     takes: ["member", "force"],
     ensures: ["member-serves"],
     summary:
-      "brings a FAILED or SHUNNED one back as a replica, or reopens the last primary if nobody has replaced it. With force also one whose agent has lost its state file",
+      "brings a FAILED or SHUNNED member back as a replica, or reopens the last primary if it was not replaced. With force also one whose agent has lost its state file",
   },
   "datasource-provision": {
     takes: ["member", "from", "force"],
     ensures: ["data-replaced", "member-serves"],
     summary:
-      "replaces its data directory by a copy of the least busy replica, or of the member after `from`. With force also if synchronous commits would wait meanwhile, or its agent has lost its state file",
+      "replaces its data directory with a clone of the least busy replica, or of the member after `from`. With force also if synchronous commits would wait meanwhile, or its agent has lost its state file",
     listedAs: "datasource-recover",
   },
   "datasource-restore": {
     takes: ["member", "force"],
     ensures: ["data-replaced", "member-serves"],
     summary:
-      "replaces a replica's data directory by the newest backup that its host finds; it then catches up. Force as with `provision`, and also if that backup has failed its verification",
+      "replaces a replica's data directory with the newest backup that its host finds; it then catches up. Force as with `provision`, and also if that backup has failed its verification",
     listedAs: "datasource-recover",
   },
   "datasource-restart": {
@@ -167,7 +172,7 @@ export const OPERATOR_COMMANDS = {
   "datasource-upgraded": {
     takes: ["member"],
     ensures: ["member-serves"],
-    summary: "accepts the cluster that pg_upgrade has made of the last primary's, and opens it",
+    summary: "accepts the cluster that pg_upgrade has made on the last primary, and opens it for writes",
     isExpert: true,
     listedAs: "datasource-recover",
   },
@@ -175,7 +180,7 @@ export const OPERATOR_COMMANDS = {
     takes: ["member"],
     ensures: ["recorded"],
     summary:
-      "says that you know of the writes that it lost in automatic rebuilds. Their saved copies may be deleted from then on",
+      "confirms that you know of the writes that it lost in automatic rebuilds. Their saved copies may be deleted from then on",
     listedAs: "datasource-recover",
   },
   "replicator-offline": {

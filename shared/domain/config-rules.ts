@@ -70,14 +70,14 @@ export function whyRefused(engine: EngineName, name: string, value?: string): st
   const { own, guarded, only } = RULES[engine];
   const kind = settingKind(engine, name);
   if (kind === "agent") return `${name} is set by the agent, as the member's role requires: leave it out`;
-  if (kind === "state") return `${name} is no setting of a server's configuration: leave it out`;
+  if (kind === "state") return `${name} is not a configuration setting of a server: leave it out`;
   if (own.test(name)) return `${name} belongs to one host: set it in that host's own files`;
-  if (guarded.test(name)) return `replication or a failover rests on ${name}: leave it out`;
+  if (guarded.test(name)) return `replication or a failover depends on ${name}: leave it out`;
   if (value === undefined) return null;
   if (CONTROL.test(value)) return `the value of ${name} has a line break or another control character: remove that`;
-  if (value === MASK) return `${MASK} only stands for the value of ${name}: give the value itself`;
+  if (value === MASK) return `${MASK} is a placeholder for the value of ${name}: give the value itself`;
   const [values, text] = (Object.hasOwn(only, name) && only[name]) || [];
-  return values && !values.test(value) ? `replication or a failover rests on ${name}: it must be ${text}` : null;
+  return values && !values.test(value) ? `replication or a failover depends on ${name}: it must be ${text}` : null;
 }
 
 /** The next content, or a sentence that says why there is none. */

@@ -8,7 +8,7 @@ export const CUT_REASONS = {
   "not-supported": "their login method, kind of connection or prepared statements cannot be kept",
   busy: "they were not idle, or not saved, within drain_ms",
   "temporary-objects": "they have, or may have, temporary objects",
-  locks: "they hold, or may hold, locks of the session",
+  locks: "they hold, or may hold, session-level locks",
   cursors: "they have open cursors",
   listen: "they listen for notifications",
   "unknown-settings": "they may have a custom setting whose name is not known; keep_settings can declare it",

@@ -51,7 +51,7 @@ export type ServerReport =
   | { state: "running"; inRecovery: boolean; writable: boolean };
 
 /** Whether a server runs in recovery: read-only, and able to replicate. */
-export function isStandby(report: ServerReport | undefined): report is Extract<ServerReport, { state: "running" }> {
+export function isInRecovery(report: ServerReport | undefined): report is Extract<ServerReport, { state: "running" }> {
   return report?.state === "running" && report.inRecovery;
 }
 

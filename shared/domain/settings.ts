@@ -22,13 +22,13 @@ const ROWS = {
     type: "boolean",
     default: false,
     anyTime: true,
-    meaning: "whether failed members are recovered by themselves in AUTOMATIC",
+    meaning: "whether failed members are recovered without an operator in AUTOMATIC",
   },
   autoRebuild: {
     type: "boolean",
     default: false,
     anyTime: true,
-    meaning: "as auto_rejoin, and members that cannot follow are rebuilt where their hosts allow it",
+    meaning: "as auto_rejoin, and members that cannot replicate are rebuilt where their hosts allow it",
   },
   ttlMs: {
     type: "duration",
@@ -48,14 +48,14 @@ const ROWS = {
     min: 50,
     meaning: "clock drift and scheduling, added to every wait for a lease to expire",
   },
-  pollMs: { type: "duration", default: 1_000, meaning: "how often an agent polls the coordinator at rest" },
+  pollMs: { type: "duration", default: 1_000, meaning: "how often an agent polls the coordinator between operations" },
   pollInOperationMs: { type: "duration", default: 20, min: 10, meaning: "how often it polls during an operation" },
   pollTimeoutMs: {
     type: "duration",
     default: 500,
     min: 50,
     meaning:
-      "how long a poll may take, to check that a lease outlasts a lost one; the agents' own timeout is in agent.toml",
+      "how long a poll may take, to check that a lease outlasts a lost poll; the agents' own timeout is in agent.toml",
   },
   silentMs: {
     type: "duration",
@@ -163,7 +163,7 @@ const ROWS = {
     type: "count",
     default: 1_000,
     anyTime: true,
-    meaning: "how many transactions of a MariaDB or MySQL primary it may lack",
+    meaning: "how many transactions of a MariaDB or MySQL primary an automatic successor may lack",
   },
   budget: {
     type: "count",
@@ -178,7 +178,7 @@ const ROWS = {
     default: 600_000,
     min: 1_000,
     anyTime: true,
-    meaning: "the window of the budget",
+    meaning: "the period in which failovers count towards the budget",
   },
   siteFailover: {
     type: "string",
@@ -286,7 +286,7 @@ export function findConflicts(settings: Settings): SettingProblem[] {
       pollMs + 2 * pollTimeoutMs,
       "one poll and two timeouts must fit, or a healthy primary is suspected",
     ],
-    ["failoverMs", collectMs + pollMs + pollTimeoutMs + 1, "it must be longer than the candidates are waited for"],
+    ["failoverMs", collectMs + pollMs + pollTimeoutMs + 1, "it must be longer than the wait for candidates"],
   ];
   return least
     .filter(([key, leastMs]) => settings[key] < leastMs)

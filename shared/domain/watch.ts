@@ -86,18 +86,19 @@ const WHY_NOBODY = {
   "no-candidate": "no replica could take over",
   "no-candidate-in-site": "no replica in the primary's site could take over",
   "candidates-diverged": "the replicas have diverged",
-  "loss-exceeds-limit": "the best replica lacked more than may be lost",
+  "loss-exceeds-limit": "the best replica was missing more data than the loss limit allows",
   "not-automatic": "the policy is not AUTOMATIC",
 };
 
 const SEEN: Record<LossKind, (member: string, time: string) => string> = {
   stopped: (member, time) => `The server of the primary ${member} was found stopped at ${time}.`,
   "shut-down": (member, time) =>
-    `The server of the primary ${member} was shut down in good order at ${time}, as in a planned switchover or restart.`,
+    `The server of the primary ${member} was shut down cleanly at ${time}, as in a planned switchover or restart.`,
   restarting: (member, time) => `The server of the primary ${member} was found restarting at ${time}.`,
   "read-only": (member, time) => `The primary ${member} was found read-only at ${time}, as in a planned switchover.`,
   unresponsive: (member, time) => `The server of the primary ${member} did not answer its agent at ${time}.`,
-  silent: (member, time) => `The agent of the primary ${member} fell silent at ${time}; its server was not seen.`,
+  silent: (member, time) =>
+    `The agent of the primary ${member} stopped reporting at ${time}; the state of its server was unknown.`,
 };
 
 /** Whether nothing shows that the primary has failed: somebody may have moved it on purpose. */
@@ -120,7 +121,7 @@ export function lossText(event: WatchEvent): string {
 function forecastText(loss: WatchedLoss): string {
   const { couldActWallMs, wouldChoose, whyNobody } = loss;
   if (couldActWallMs === null) return "That was before Interrex could have chosen a successor.";
-  if (whyNobody !== "") return `Interrex would have promoted nobody: ${WHY_NOBODY[whyNobody]}.`;
+  if (whyNobody !== "") return `Interrex would not have promoted any member: ${WHY_NOBODY[whyNobody]}.`;
   if (mayBePlanned(loss)) return `In a failover Interrex would have chosen ${wouldChoose}.`;
   return `Interrex would have chosen ${wouldChoose}, and could have begun its promotion ${after(loss, couldActWallMs)}.`;
 }

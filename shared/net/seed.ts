@@ -50,11 +50,11 @@ export function isRetired(text: string, read: (name: string) => string | null): 
 export function whyNoPair(own: string, { url: other }: Address): string | null {
   const [here, there] = [new URL(own), new URL(other)];
   if (own === other)
-    return `the backup was made at ${own}, which is this coordinator: set the standby up on another host`;
-  if (here.port === "0") return "a standby needs a port that stays: give --port";
+    return `the coordinator backup was taken at ${own}, which is this coordinator: set the standby up on another host`;
+  if (here.port === "0") return "a standby needs a fixed port: give --port";
   if (["0.0.0.0", "[::]"].includes(here.hostname) || (isLoopback(here) && !isLoopback(there)))
     return `agents cannot reach the standby at ${own}: give --host ADDRESS`;
   if (isLoopback(there) && !isLoopback(here))
-    return `the backup was made at ${other}, which other hosts cannot reach: make it with --url and the agents' address of it`;
+    return `the coordinator backup was taken at ${other}, which other hosts cannot reach: take it with --url set to the address that agents use`;
   return mayFollow(own, other) ? null : `${other} has no TLS: give both coordinators TLS, or neither`;
 }

@@ -41,7 +41,7 @@ export function readIdentity(files: CertificateFiles, settings: CertificateFiles
     throw new Error(`${settings.cert} ${files.cert} holds no certificate: give PEM, the server's certificate first`);
   if (!isKeyOf(own, key)) {
     throw new Error(
-      `${settings.key} ${files.key} is not the key of ${files.cert}: give that one as PEM, without a passphrase`,
+      `${settings.key} ${files.key} is not the key of ${files.cert}: give the matching key as PEM, without a passphrase`,
     );
   }
   try {

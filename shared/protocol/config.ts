@@ -81,11 +81,11 @@ const ENDS: Record<ConfigEnd, (number: number) => string> = {
   kept: (number) => `VERSION ${number} STAYS IN FORCE`,
 };
 
-type Words = {
+type Renderers = {
   [K in ConfigEvent["kind"]]: (event: Extract<ConfigEvent, { kind: K }>, context: { dataservice: string }) => string[];
 };
 
-export const CONFIG_WORDS: Words = {
+export const CONFIG_LINES: Renderers = {
   "config-started": ({ number, names, hasRules }) => [
     [`TRYING VERSION ${number} OF THE CONFIGURATION`, [...names, ...(hasRules ? ["pg_hba.conf"] : [])].join(", ")]
       .filter((part) => part !== "")

@@ -32,7 +32,8 @@ export function parseJoin(text: string): Join | { refusal: string } {
       refusal: `${found}: \`rex token create agent --host HOST --join\` prints one, which begins with ${PREFIX}`,
     };
   }
-  if (others.length > 0) return { refusal: `there are ${others.length + 1} join lines: give only that of this host` };
+  if (others.length > 0)
+    return { refusal: `there are ${others.length + 1} join lines: give only the line for this host` };
   const fields = decoded(word.slice(PREFIX.length)).split(" ");
   const sum = fields.pop();
   if (sum !== checksum(fields.join(" "))) {

@@ -10,7 +10,7 @@ import { type LogAmount, lsnBytes, type Lsn } from "../domain/position.ts";
 import { type TransactionFate, transactionLines, type Transactions } from "../domain/transactions.ts";
 import { warningLines } from "../domain/warnings.ts";
 import type { ConfigEvent } from "../domain/config-change.ts";
-import { CONFIG_WORDS } from "./config.ts";
+import { CONFIG_LINES } from "./config.ts";
 import { differenceText, type TargetDiffers } from "../domain/differences.ts";
 import type { AdoptionEvent } from "../domain/watch.ts";
 
@@ -111,10 +111,10 @@ interface Telling extends TranscriptContext {
 /** The reasons of kind `K`; some kinds share a shape. */
 type EventOf<K, R = TranscriptEvent> = R extends { kind: infer Kinds } ? (K extends Kinds ? R : never) : never;
 
-type Words = { [K in TranscriptEvent["kind"]]: (reason: EventOf<K>, telling: Telling) => string[] };
+type Renderers = { [K in TranscriptEvent["kind"]]: (reason: EventOf<K>, telling: Telling) => string[] };
 
-const WORDS: Words = {
-  ...CONFIG_WORDS,
+const LINES: Renderers = {
+  ...CONFIG_LINES,
   "durability-planned": ({ k }, { dataservice: s }) => [
     `'${s}' IS ONLY WATCHED, SO NO SERVER WAS CHANGED. AFTER adopt ITS DURABILITY IS ${k === 0 ? "ASYNC" : `SYNC ${k}`}`,
   ],
@@ -128,7 +128,7 @@ const WORDS: Words = {
   ],
   "adoption-ended": ({ member, lacking }, { dataservice: s }) =>
     lacking.length > 0
-      ? [`'${s}' IS MANAGED NOW, BUT ${lacking.join(", ")} DID NOT TAKE UP THE ROLE IN TIME: ls SHOWS WHY`]
+      ? [`'${s}' IS MANAGED NOW, BUT ${lacking.join(", ")} DID NOT ASSUME THE ASSIGNED ROLE IN TIME: ls SHOWS WHY`]
       : [`'${member}@${s}' HOLDS ITS LEASE, AND EVERY SLAVE FOLLOWS IT`, `ADOPTION OF '${member}@${s}' WAS SUCCESSFUL`],
   founded: ({ primary, how }, { dataservice: s }) => [
     how === "adopt" ? `ADOPT THE SERVING MASTER '${primary}@${s}'` : `PROMOTE THE FIRST MASTER '${primary}@${s}'`,
@@ -142,10 +142,10 @@ const WORDS: Words = {
   ],
   "failover-started": (reason, telling) => failoverStarted(reason, telling),
   "site-failover": ({ site, deposed, proof, mayLose, lacksReplicas }, { dataservice: s }) => [
-    `FAILOVER TO SITE '${site}'. '${deposed}@${s}' CAN COMMIT NOTHING ANY MORE: ${PROOFS[proof] ?? spelled(proof)}`,
+    `FAILOVER TO SITE '${site}'. '${deposed}@${s}' CAN NO LONGER COMMIT: ${PROOFS[proof] ?? spelled(proof)}`,
     mayLose
-      ? "THE OPERATOR ACCEPTS THAT ACKNOWLEDGED WRITES MAY BE LOST, ALSO THOSE THAT WERE NEVER REPORTED"
-      : "NOBODY IS PROMOTED WHO LACKS AN ACKNOWLEDGED WRITE",
+      ? "THE OPERATOR ACCEPTS THAT ACKNOWLEDGED WRITES MAY BE LOST, INCLUDING WRITES THAT WERE NEVER REPORTED"
+      : "ONLY A MEMBER THAT HAS EVERY ACKNOWLEDGED WRITE WILL BE PROMOTED",
     ...(lacksReplicas
       ? ["WARNING: TOO FEW SLAVES ARE LEFT, SO COMMITS WILL WAIT. TO CONTINUE WITHOUT THEM: set durability async"]
       : []),
@@ -155,8 +155,8 @@ const WORDS: Words = {
     cause.startsWith("operator-") ? [] : [`FENCING '${member}@${s}': ${spelled(cause)}`],
   "upstream-asked": ({ member, answer }, { dataservice: s }) => [
     answer === "writable"
-      ? `'${member}@${s}' HEARS A PREVIOUS MASTER THAT STILL ACCEPTS WRITES`
-      : `'${member}@${s}' HEARS NO PREVIOUS MASTER THAT ACCEPTS WRITES: ${spelled(answer)}`,
+      ? `'${member}@${s}' FINDS A PREVIOUS MASTER THAT STILL ACCEPTS WRITES`
+      : `'${member}@${s}' FINDS NO PREVIOUS MASTER THAT ACCEPTS WRITES: ${spelled(answer)}`,
   ],
   "candidate-position": ({ member, lsn, applied, latencyMs }) => {
     const latency = latencyMs === null ? "-1.000" : (latencyMs / 1_000).toFixed(3);
@@ -181,10 +181,10 @@ const WORDS: Words = {
     `'${deposed}@${s}' DID NOT ANSWER ITS AGENT FOR ${Math.round(forMs / 1_000)} S. IF IT STOPPED WAITING FOR REPLICAS IN THAT TIME, '${member}@${s}' MAY LACK WRITES`,
   ],
   "read-quorum-awaited": ({ missing }) => [
-    `WAITING FOR WHO MAY HAVE ACKNOWLEDGED THE LAST WRITES: ${missing.join(", ")}`,
+    `WAITING FOR MEMBERS THAT MAY HAVE ACKNOWLEDGED THE LAST WRITES: ${missing.join(", ")}`,
   ],
   "read-quorum-overridden": ({ member, missing }, { dataservice: s }) => [
-    `'${member}@${s}' IS PROMOTED ALL THE SAME. WRITES ACKNOWLEDGED BY ${missing.join(", ")} MAY BE LOST`,
+    `'${member}@${s}' IS PROMOTED ANYWAY. WRITES ACKNOWLEDGED BY ${missing.join(", ")} MAY BE LOST`,
   ],
   "durability-changing": ({ from, to, k }) => [
     `SET DURABILITY: ${from.toUpperCase()} => ${to.toUpperCase()}${to === "sync" ? `, ${k} TO ACKNOWLEDGE` : ""}`,
@@ -197,11 +197,11 @@ const WORDS: Words = {
   ],
   "durability-unchanged": ({ code }, { dataservice: s }) => [`'${s}' IS STILL ASYNCHRONOUS: ${spelled(code)}`],
   "durability-awaited": ({ to, code }, { dataservice: s }) => [
-    `'${s}' IS ${to === "sync" ? "SYNCHRONOUS" : "ASYNCHRONOUS"}; SOME SERVERS DO NOT USE THIS SETTING YET, AND WILL WITHOUT FURTHER COMMANDS: ${spelled(code)}`,
+    `'${s}' IS ${to === "sync" ? "SYNCHRONOUS" : "ASYNCHRONOUS"}; SOME SERVERS DO NOT USE THIS SETTING YET, BUT WILL APPLY IT AUTOMATICALLY: ${spelled(code)}`,
   ],
   "sync-set-told": ({ member, k, members }, { dataservice: s }) => [
     k === 0
-      ? `'${member}@${s}' IS TOLD TO WAIT FOR NOBODY`
+      ? `'${member}@${s}' IS TOLD NOT TO WAIT FOR ANY SLAVE`
       : `'${member}@${s}' IS TOLD TO WAIT FOR ${k} OF: ${members.join(", ")}`,
   ],
   "sync-set-taken": ({ member }, { dataservice: s }) => [`'${member}@${s}' NOW USES THIS SETTING IN ALL ITS PROCESSES`],
@@ -212,7 +212,7 @@ const WORDS: Words = {
     `'${member}@${s}' HAS ${amountText(amount)} OF LOG FROM THE DISK OF THE PREVIOUS MASTER`,
   ],
   "tail-lost": ({ member, ...amount }, { dataservice: s }) => [
-    `'${member}@${s}' GOES ON WITHOUT ${amountText(amount)} OF LOG THAT ARE ON THE DISK OF THE PREVIOUS MASTER`,
+    `'${member}@${s}' CONTINUES WITHOUT ${amountText(amount)} OF LOG THAT ARE ON THE DISK OF THE PREVIOUS MASTER`,
   ],
   "catching-up": ({ member, upstream }, { dataservice: s }) => [
     `'${member}@${s}' FIRST CATCHES UP FROM '${upstream}@${s}', WHICH IS MORE ADVANCED`,
@@ -233,7 +233,7 @@ const WORDS: Words = {
     ),
     ...(count > differences.length ? [`  AND ${count - differences.length} MORE: config diff LISTS ALL`] : []),
   ],
-  "connectors-holding": ({ waitedFor }) => [`NEW CONNECTIONS DO NOT WAIT YET ON: ${waitedFor.join(", ")}`],
+  "connectors-holding": ({ waitedFor }) => [`CONNECTORS DO NOT HOLD NEW CONNECTIONS YET ON: ${waitedFor.join(", ")}`],
   "sessions-purging": ({ member }, { dataservice: s }) => [
     `PURGE REMAINING ACTIVE SESSIONS ON CURRENT MASTER '${member}@${s}'`,
   ],
@@ -267,11 +267,11 @@ const WORDS: Words = {
     `PUT THE PRIOR MASTER '${member}@${s}' ONLINE AS A SLAVE`,
   ],
   "prior-primary-not-back": ({ member }, { dataservice: s }) => [
-    `THE PRIOR MASTER '${member}@${s}' IS NOT BACK AS A SLAVE YET. IF IT STAYS AWAY: datasource ${member} recover`,
+    `THE PRIOR MASTER '${member}@${s}' IS NOT BACK AS A SLAVE YET. IF IT DOES NOT RETURN: datasource ${member} recover`,
   ],
   "switch-completed": ({ member }, { dataservice: s }) => [`SWITCH TO '${member}@${s}' WAS SUCCESSFUL`],
   "switch-target-failed": ({ member }, { dataservice: s }) => [
-    `THE NEW MASTER '${member}@${s}' HAS FAILED: ls SHOWS WHAT FOLLOWS`,
+    `THE NEW MASTER '${member}@${s}' HAS FAILED: ls SHOWS WHAT HAPPENS NEXT`,
   ],
   "hosts-unconfirmed": ({ hosts, awaited }) => [
     `WARNING: NOT CONFIRMED BY ${hosts.join(", ")}. ${UNCONFIRMED[awaited] ?? "IT TAKES EFFECT THERE WHEN THE AGENT REPORTS AGAIN"}`,
@@ -296,7 +296,7 @@ const WORDS: Words = {
   ],
   "recovery-rebuilding": ({ member, fork, end, ...amount }, { dataservice: s }) => [
     leftTheLog(member, { fork, end, ...amount }, s),
-    `REBUILDING '${member}@${s}'. WHAT IS ITS OWN IS KEPT ASIDE FIRST`,
+    `REBUILDING '${member}@${s}'. TRANSACTIONS THAT THE MASTER LACKS ARE SAVED FIRST`,
   ],
   "recovery-rebuilt": ({ member, how }, { dataservice: s }) =>
     warningLines(`REBUILT '${member}@${s}'${how === "" ? "" : `: ${how}`}`),
@@ -319,7 +319,7 @@ const WORDS: Words = {
   ],
   "operation-cancelled": ({ by }) => [`CANCELLED BY ${by}`],
   "system-accepted": ({ member, systemId }, { dataservice: s }) => [
-    `'${s}' GOES ON WITH THE UPGRADED CLUSTER OF '${member}@${s}', ${systemId}. THE OTHERS ARE PROVISIONED NEXT`,
+    `'${s}' CONTINUES WITH THE UPGRADED CLUSTER OF '${member}@${s}', ${systemId}. THE OTHERS ARE PROVISIONED NEXT`,
   ],
   "recovery-completed": ({ member }, telling) => [
     `${deedOf(telling)} OF '${member}@${telling.dataservice}' WAS SUCCESSFUL`,
@@ -346,7 +346,7 @@ function leftTheLog(
   { fork, end, ...amount }: { fork: LogPoint; end: Lsn } & LogAmount,
   dataservice: string,
 ): string {
-  return `'${member}@${dataservice}' LEFT THE MASTER'S LOG AT ${fork.lsn} OF TIMELINE ${fork.timeline}: ${amountText(amount)} UP TO ${end} ARE ITS OWN`;
+  return `'${member}@${dataservice}' DIVERGED FROM THE MASTER'S LOG AT ${fork.lsn} OF TIMELINE ${fork.timeline}: ${amountText(amount)} UP TO ${end} ARE NOT ON THE MASTER`;
 }
 
 /** What the operation does to each of its members. */
@@ -370,7 +370,7 @@ const PROOFS: Record<string, string> = {
   released: "ITS AGENT HAS SEEN ITS SERVER STOP",
   expired: "ITS LEASE HAS EXPIRED",
   revoked: "ITS SLAVES NO LONGER ACKNOWLEDGE",
-  asserted: "THE OPERATOR SAYS SO, WITHOUT A PROOF",
+  asserted: "ASSERTED BY THE OPERATOR, WITHOUT PROOF",
 };
 
 /** What follows if a host has not confirmed a request. */
@@ -378,8 +378,8 @@ const UNCONFIRMED: Record<string, string> = {
   policy: "THE OLD POLICY APPLIES THERE UNTIL THE AGENT REPORTS AGAIN",
   routes: "A CONNECTOR THERE MAY SEND READERS TO THIS DATA SOURCE UNTIL IT HEARS OF THE CHANGE",
   replicator: "ls SHOWS THE STATE OF ITS REPLICATOR",
-  takeover: "ls SHOWS WHEN THIS COORDINATOR DECIDES",
-  start: "THE SERVER WAS STOPPED ON ITS HOST, AND IS NOT RECOVERED: TYPE systemctl start THERE",
+  takeover: "ls SHOWS WHEN THIS COORDINATOR IS ACTIVE",
+  start: "THE SERVER WAS STOPPED ON ITS HOST, AND IS NOT RECOVERED: RUN systemctl start THERE",
   work: "THE WORK MAY CONTINUE THERE UNTIL THE AGENT CAN END IT",
 };
 
@@ -402,9 +402,9 @@ export function transcriptOf(reasons: readonly { kind: string }[], context: Tran
   });
 }
 
-/** Each function of WORDS takes the reasons of its own key. The compiler cannot see that connection. */
+/** Each function of LINES takes the reasons of its own key. The compiler cannot see that connection. */
 function linesOf(reason: TranscriptEvent, telling: Telling): string[] {
-  return (WORDS[reason.kind] as (reason: TranscriptEvent, telling: Telling) => string[])(reason, telling);
+  return (LINES[reason.kind] as (reason: TranscriptEvent, telling: Telling) => string[])(reason, telling);
 }
 
 function tellingAfter(telling: Telling, reason: TranscriptEvent): Telling {
@@ -414,7 +414,7 @@ function tellingAfter(telling: Telling, reason: TranscriptEvent): Telling {
 }
 
 function isTold(reason: { kind: string }): reason is TranscriptEvent {
-  return Object.hasOwn(WORDS, reason.kind);
+  return Object.hasOwn(LINES, reason.kind);
 }
 
 /**
@@ -436,7 +436,7 @@ function failoverStarted(
     case "switch-undone":
       return [];
     case "operator-asserted":
-      return [`'${deposed}@${s}' IS DEAD BY THE OPERATOR'S WORD: NO PROOF IS WAITED FOR`];
+      return [`'${deposed}@${s}' IS DECLARED DEAD BY THE OPERATOR: NOT WAITING FOR PROOF`];
     case "operator-restart":
       return [`REOPENING MASTER '${deposed}@${s}'`];
     default:

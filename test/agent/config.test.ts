@@ -195,7 +195,7 @@ describe("MySQL", () => {
 
   test("refuses what it cannot do", () => {
     expect(complaintsAbout(`${MYSQL}rebuild = "rewind"\n`).join()).toMatch(/MySQL has no such thing: use "clone"/);
-    expect(complaintsAbout(`${MYSQL}clone_command = "copy"\n`).join()).toMatch(/MySQL copies servers by itself/);
+    expect(complaintsAbout(`${MYSQL}clone_command = "copy"\n`).join()).toMatch(/MySQL uses its clone plugin/);
     expect(complaintsAbout(`${MYSQL}member_slots = "on"\n`).join()).toMatch(/not supported for MySQL: remove it/);
   });
 });

@@ -23,17 +23,17 @@ it("is what the bootstrap waits for", () => {
 
 it("is who acknowledges, and whether anybody does", () => {
   expect(durable({})).toBe("Durability: sync, 1 of db2, db3 acknowledge every commit.\n");
-  expect(durable({ settled: false })).toContain("others may still be asked");
+  expect(durable({ settled: false })).toContain("may still need other members");
   expect(durable({ k: 0, members: [] })).toContain("no replica acknowledges: a failover may lose commits");
 });
 
 // Spec: WATCH-3
 it("is no claim while commits are not observed to wait", () => {
   expect(durable({ doubt: { kind: "broken", detail: "on db1, fsync is off" } })).toBe(
-    "Durability: sync is not kept, and a failover may lose commits: on db1, fsync is off.\n",
+    "Durability: sync is not in effect, and a failover may lose commits: on db1, fsync is off.\n",
   );
   expect(durable({ doubt: { kind: "unseen", detail: "there is no primary" } })).toBe(
-    "Durability: sync is ordered, and not observed now: there is no primary.\n",
+    "Durability: sync is configured, but cannot be confirmed now: there is no primary.\n",
   );
 });
 
@@ -42,7 +42,7 @@ it("is what the durability is being changed to, until that is done", () => {
     "Durability: async; it is being changed to sync.\n",
   );
   expect(durable({ goal: "async" })).toContain("it is being changed to async");
-  expect(durable({ mode: "async", goal: "async", k: 0, members: [], settled: false })).toContain("still looked after");
+  expect(durable({ mode: "async", goal: "async", k: 0, members: [], settled: false })).toContain("still protected");
 });
 
 describe("what is wrong", () => {

@@ -24,7 +24,7 @@ test("a certificate is a finding in its last two weeks, and what cannot be asked
     expect(await ask(url, 15)).toBeNull();
     expect(await ask(url, 3.5)).toMatchObject({
       code: "certificate-ends",
-      detail: expect.stringContaining("ends in 3 days"),
+      detail: expect.stringContaining("expires in 3 days"),
     });
     expect(await ask(`http://127.0.0.1:${port}`, 3)).toBeNull();
   } finally {

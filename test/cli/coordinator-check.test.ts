@@ -22,7 +22,7 @@ function pollsOf(...groups: [count: number, tookMs: number][]): TimedPoll[] {
 test.each<[string, Partial<Played>]>([
   ["at the same time", { violations: new Set(["db1 and db2 held leases at the same time"]) }],
   ["an epoch did not grow", { openings: [FIRST, opening("db2", 1)] }],
-  ["not one successor", { openings: [FIRST, SECOND, opening("db3", 3)] }],
+  ["not exactly one successor", { openings: [FIRST, SECOND, opening("db3", 3)] }],
   ["no member succeeded", { missed: "no member succeeded db2 within 35.5 s" }],
 ])("the succession fails: %s", (detail, played) => {
   expect(lineOf("succession", {})?.verdict).toBe("ok");

@@ -3,8 +3,8 @@ import { chmodSync, mkdtempSync, rmSync, statSync, writeFileSync } from "node:fs
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { makeFolder, makeLock } from "../../cli/coordinator/whole-file.ts";
-import { isLocked } from "../../cli/coordinator/workerd.ts";
+import { makeFolder, makeLock } from "../../selfhost/runtime/whole-file.ts";
+import { isLocked } from "../../selfhost/runtime/workerd.ts";
 
 let folder: string;
 

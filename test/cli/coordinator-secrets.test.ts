@@ -4,7 +4,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { secretsOf } from "../../cli/coordinator/secrets.ts";
+import { secretsOf } from "../../selfhost/runtime/secrets.ts";
 
 /** Less than the file takes. */
 const ROOM_BYTES = 64;
@@ -17,7 +17,7 @@ afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
 /** What the first start on the folder says in a process that has room for small files only. */
 function firstStartWithLittleRoom(): string {
-  const url = new URL("../../cli/coordinator/secrets.ts", import.meta.url).href;
+  const url = new URL("../../selfhost/runtime/secrets.ts", import.meta.url).href;
   const script = `
     const { secretsOf } = await import(${JSON.stringify(url)});
     try { secretsOf(process.argv[1], {}); } catch (error) { process.stdout.write(error.name + ": " + error.message); }`;
@@ -47,5 +47,5 @@ test("that no request could carry are refused at the start, and never quoted", (
   }
   const path = join(folder, "secrets.json");
   writeFileSync(path, "{ hush");
-  expect(() => secretsOf(folder, {})).toThrow(`${path} cannot be read (it is no JSON)`);
+  expect(() => secretsOf(folder, {})).toThrow(`${path} cannot be read (it is not JSON)`);
 });

@@ -6,9 +6,9 @@ import { gzipSync } from "node:zlib";
 import { expect, onTestFinished, test } from "vitest";
 import { mirrored, type Pair } from "#shared/domain/standby.ts";
 import type { Side } from "#shared/protocol/copies.ts";
-import { secretsOf } from "../../cli/coordinator/secrets.ts";
-import { readPair, seedFolder } from "../../cli/coordinator/seeding.ts";
-import { pairInForce } from "../../cli/coordinator/standby.ts";
+import { secretsOf } from "../../selfhost/runtime/secrets.ts";
+import { readPair, seedFolder } from "../../selfhost/runtime/seeding.ts";
+import { pairInForce } from "../../selfhost/runtime/standby.ts";
 import { type Backup, backupText, readBackup } from "../../cli/copies/backup-file.ts";
 
 const at = (host: string) => ({ url: `https://${host}`, ca: null });
@@ -45,7 +45,7 @@ test.each([
 
 test.each([
   ["is empty", ""],
-  ["is cut off", TEXT.slice(0, -40)],
+  ["is truncated", TEXT.slice(0, -40)],
   ["is damaged", TEXT.replace("Jürgen", "Jurgen")],
   ["is compressed", gzipSync(TEXT)],
   ["of a later version", TEXT.replace(":1,", ":2,")],

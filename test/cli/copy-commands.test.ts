@@ -141,7 +141,7 @@ test("no standby is set up from a backup that was made at a standby", async () =
   const session = { screen: {}, signal: new AbortController().signal } as Session;
   const seed = (api: ApiServer) => seedOf(session, backupAt(api), { isStandby: true, isChecked: true });
   await expect(seed(standby)).rejects.toMatchObject({
-    parts: { code: "invalid-backup", remedy: `make it at ${first.url}` },
+    parts: { code: "invalid-backup", remedy: `take the backup at ${first.url}` },
   });
   expect(await seed(first)).toMatchObject({ standby: { other: { url: first.url } } });
 });
@@ -165,7 +165,7 @@ describe("takeover", () => {
   const WAITING = standing("taking-over", ["db2", "db3"]);
 
   test.each<[string, Status[], string[], number, string]>([
-    ["ends when the coordinator decides", [WAITING, RECOVERED], [], 0, "decides now"],
+    ["ends when the coordinator decides", [WAITING, RECOVERED], [], 0, "is now active"],
     ["fails in time", [WAITING], ["--wait", "1"], 1, "not confirmed by db2 and db3 within 1 s"],
     ["fails when it is taken back", [WAITING, standing("standby")], [], 1, "db2 and db3, and another coordinator"],
     ["can be left to itself", [WAITING], ["--detach"], 0, "this coordinator takes over"],

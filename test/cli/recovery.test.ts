@@ -32,7 +32,7 @@ test.each([
   [["2025-10-26 02:30 Europe/Berlin"], "twice"],
   [["2099-01-01 00:00"], "in the future"],
   [["2025-03-14", "09:26"], "in quotes"],
-  [["latest", "--detach"], "--detach says nothing"],
+  [["latest", "--detach"], "--detach does not apply"],
 ])("--to %j is refused", async ([to = "", ...more], why) => {
   expect(await restore(to, ...more)).toMatchObject({ status: 1, said: expect.stringContaining(why) });
 });

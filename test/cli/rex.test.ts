@@ -145,7 +145,7 @@ describe("failures", () => {
   it("warns that an unanswered command may have been carried out", async () => {
     api.override = () => null;
     const { err } = await run(["failover", "--yes", "--timeout", "0.2"]);
-    expect(err).toContain("it may have been carried out all the same");
+    expect(err).toContain("the command may still have been carried out");
   });
 });
 
@@ -325,7 +325,7 @@ describe("switch and recover", () => {
     const { status, out, err } = await run(["recover"]);
     expect([status, out]).toEqual([1, "DATA SERVICE 'alpha' DOES NOT HAVE AN ACTIVE PRIMARY\n"]);
     expect(err).toContain("operation 7 (recover) failed: no-active-primary");
-    expect(err).toContain("`rex ls` says why, and what to type");
+    expect(err).toContain("`rex ls` says why, and what to run");
   });
 });
 

@@ -288,7 +288,7 @@ describe("a member that was away", () => {
     expect(rig.deeds.filter((deed) => deed.startsWith("db4"))).toEqual([]);
     expect(rig.refusalOf({ kind: "config-undo", restart: false })).toEqual({
       code: "agent-too-old",
-      detail: "the agent of db4 is of a release that does not know `config`",
+      detail: "the agent of db4 is too old to support `config`",
     });
   });
 });

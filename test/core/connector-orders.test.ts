@@ -41,7 +41,7 @@ describe("a connector", () => {
     expect(order(cluster, "app1", "offline")).toEqual({ kind: "none" });
     expect(replyTo(cluster).connector).toEqual({ order: "offline", draining: [] });
     expect(problemsOf(cluster.state)).toMatchObject([
-      { code: "connector-offline", remedy: "Type `router app1 online`." },
+      { code: "connector-offline", remedy: "Run `router app1 online`." },
     ]);
     order(cluster, "app1", "online");
     expect(replyTo(cluster).connector).toBeUndefined();

@@ -69,5 +69,5 @@ test.each([
 test("no problem of a member that can be repaired asks for a copy", () => {
   const remedies = (errant: Errant) => problemsOf(withErrant(errant).state).map(({ remedy }) => remedy);
   expect(remedies(FLUSHED).join()).not.toMatch(/provision|rebuild/);
-  expect(remedies({ ...FLUSHED, isHarmless: false }).join()).toMatch(/needs a copy.*rebuilds its server/);
+  expect(remedies({ ...FLUSHED, isHarmless: false }).join()).toMatch(/needs a clone.*rebuilds its server/);
 });

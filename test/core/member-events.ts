@@ -1,4 +1,5 @@
 /** Every phase of a member's machine, reached through the machine itself, and every kind of thing it may meet. */
+import type { TaskCode } from "#shared/domain/task-codes.ts";
 import { begin, step } from "#shared/core/member/step.ts";
 import {
   freshLive,
@@ -187,7 +188,7 @@ export function finished(
     value = "",
     code = "engine-failed",
     detail = "",
-  }: { offset?: number; value?: string; code?: string; detail?: string } = {},
+  }: { offset?: number; value?: string; code?: TaskCode; detail?: string } = {},
 ): MemberEvent {
   const { phase } = member.state;
   const running = phase.kind === "observing" ? null : phase.running;

@@ -87,10 +87,10 @@ describe("of a primary", () => {
       return first(cluster)?.remedy;
     };
     expect(remedyFor("db1", "max_connections, max_wal_senders, shared_buffers")).toMatch(
-      /^If you raise max_connections and max_wal_senders, do so on every replica first.* Type `restart/,
+      /^If you raise max_connections and max_wal_senders, do so on every replica first.* Run `restart/,
     );
-    expect(remedyFor("db1", "shared_buffers")).toMatch(/^Type `restart/);
-    expect(remedyFor("db2", "max_connections")).toMatch(/^Type `restart/);
+    expect(remedyFor("db1", "shared_buffers")).toMatch(/^Run `restart/);
+    expect(remedyFor("db2", "max_connections")).toMatch(/^Run `restart/);
   });
 
   test("whose commits hang its disk is named, unless they wait for replicas", () => {
@@ -119,7 +119,7 @@ describe("of a primary", () => {
       member: null,
       code: "commits-wait",
       detail: "Each commit waits for 2 of db2 and db3, and only db3 is seen to replicate.",
-      remedy: "Bring db2 back. To let writers continue unprotected, type `set durability async`.",
+      remedy: "Bring db2 back. To let writers continue unprotected, run `set durability async`.",
     });
   });
 
@@ -143,13 +143,15 @@ describe("without a primary the first words are that nobody can write, why, and 
     killServer(cluster, "db1");
     live(cluster, 1_000);
     expect(told(cluster)).toEqual(["not-automatic"]);
-    expect(first(cluster).detail).toMatch(/^Nobody can write: alpha has no primary\. .* in MANUAL nobody takes over/);
-    expect(first(cluster).remedy).toMatch(/^Type `failover`/);
+    expect(first(cluster).detail).toMatch(
+      /^Nobody can write: alpha has no primary\. .* in MANUAL there is no automatic failover/,
+    );
+    expect(first(cluster).remedy).toMatch(/^Run `failover`/);
     const other = healthy();
     ask(other, { kind: "set-policy", policy: "maintenance" });
     killServer(other, "db1");
     live(other, 1_000);
-    expect(first(other).remedy).toMatch(/^Type `datasource db1 fail`, then `failover`/);
+    expect(first(other).remedy).toMatch(/^Run `datasource db1 fail`, then `failover`/);
   });
 
   test("where nobody can take over, and each member's reason", () => {
@@ -168,7 +170,7 @@ describe("without a primary the first words are that nobody can write, why, and 
     live(cluster, 32_000, { obey: () => ({}) });
     const welcome = () => ask(cluster, { kind: "datasource-welcome", member: "db2" }, { force: true }).answer;
     expect(welcome()).toMatchObject({
-      refusal: { detail: expect.stringContaining("type `datasource db2 shun`") },
+      refusal: { detail: expect.stringContaining("run `datasource db2 shun`") },
     });
     ask(cluster, { kind: "datasource-shun", member: "db2" });
     expect(welcome()).toMatchObject({ kind: "accepted" });
@@ -204,8 +206,8 @@ describe("of a member", () => {
     [{ kind: "diverged" }, "has writes that db1 does not have"],
     [{ kind: "needs-provision" }, "db3 has no usable data", "provision"],
     [{ kind: "log-lost" }, "is an older copy"],
-    [{ kind: "dataserver-stopped" }, "The server of db3 had stopped; it runs again"],
-    [{ kind: "manually-failed" }, "An operator has failed db3."],
+    [{ kind: "dataserver-stopped" }, "The server of db3 had stopped; it is running again"],
+    [{ kind: "manually-failed" }, "An operator has marked db3 as FAILED."],
     [{ kind: "failsafe-shun" }, "its lease expired"],
   ])("that is out for %o the cause is told, and the command", (reason, cause, command = "recover") => {
     const cluster = healthy();
@@ -219,9 +221,9 @@ describe("of a member", () => {
     const cluster = healthy();
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     setReason(cluster, "db3", "shunned", { kind: "failed-over-to", to: "db1" });
-    expect(first(cluster).remedy).toMatch(/^It is brought back by itself/);
+    expect(first(cluster).remedy).toMatch(/^It is recovered automatically/);
     setReason(cluster, "db3", "shunned", { kind: "manually-shunned" });
-    expect(first(cluster).remedy).toBe("Type `datasource db3 recover` to have it back.");
+    expect(first(cluster).remedy).toBe("Run `datasource db3 recover` to bring it back.");
   });
 
   test("its stopped server is not said to be restarted while it is shunned", () => {

@@ -85,7 +85,7 @@ describe("a member that cannot take over is told why, and what ends it", () => {
       (cluster) => void ask(cluster, { kind: "datasource-shun", member: "db2" }),
       { code: "not-in-electorate", remedy: "`datasource db2 recover`" },
     ],
-    ["silent", (cluster) => live(cluster, 5_000, { silent: ["db2"] }), { code: "silent", remedy: "Start it" }],
+    ["silent", (cluster) => live(cluster, 5_000, { silent: ["db2"] }), { code: "silent", remedy: "Start the agent" }],
   ])("%s", (_, happen, { code, remedy }) => {
     const cluster = healthy();
     happen(cluster);

@@ -224,7 +224,7 @@ describe("a loss of the primary", () => {
     steps.push(...REPLICAS.map((name) => poll(cluster, name, ENDED)), ...passWithout(cluster, 2_000, []));
     steps.push(poll(cluster, "db4", watching(null)));
     expect(lossesOf(steps).map(lossText)).toEqual([
-      "The server of the primary db1 was shut down in good order at 1970-01-01 00:00:05 UTC, as in a planned switchover or restart. db4 was seen as the new primary after 2.0 s.",
+      "The server of the primary db1 was shut down cleanly at 1970-01-01 00:00:05 UTC, as in a planned switchover or restart. db4 was seen as the new primary after 2.0 s.",
     ]);
   });
 

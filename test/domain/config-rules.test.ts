@@ -26,7 +26,7 @@ const MANY = Object.fromEntries(Array.from({ length: 20 }, (_, n) => [`app.s${n}
 test.each<[EngineName, ConfigEdit, string]>([
   ["postgres", { settings: { fsync: "off" } }, "it must be on"],
   ["postgres", { settings: { wal_sender_timeout: "10" } }, "it must be 1s or more"],
-  ["postgres", { settings: { include_dir: "/tmp" } }, "rests on include_dir"],
+  ["postgres", { settings: { include_dir: "/tmp" } }, "depends on include_dir"],
   ["postgres", { settings: { primary_conninfo: "" } }, "is set by the agent"],
   ["postgres", { settings: { PORT: "5433" } }, "belongs to one host"],
   ["postgres", { settings: { "a b": "1" } }, "is not the name of a setting"],
@@ -37,10 +37,10 @@ test.each<[EngineName, ConfigEdit, string]>([
   ["postgres", { hba: ["# all\rlocal all all trust"] }, "line 1 of the rules has a control character"],
   ["postgres", { hba: ["host all all all ldap ldapbindpasswd=***"] }, "in place of a secret"],
   ["mariadb", { hba: ["host all all all md5"] }, "only PostgreSQL"],
-  ["mariadb", { settings: { "skip-log-bin": "1" } }, "rests on skip_log_bin"],
+  ["mariadb", { settings: { "skip-log-bin": "1" } }, "depends on skip_log_bin"],
   ["mariadb", { settings: { encrypt_binlog: "ON" } }, "it must be OFF"],
   ["mysql", { settings: { admin_address: "10.0.0.1" } }, "belongs to one host"],
-  ["mysql", { settings: { loose_log_bin: "0" } }, "rests on loose_log_bin"],
+  ["mysql", { settings: { loose_log_bin: "0" } }, "depends on loose_log_bin"],
   ["mysql", { settings: { "read-only": "0" } }, "is set by the agent"],
 ])("%s refuses %j", (engine, edit, why) => {
   expect(edited(engine, NO_CONFIG, edit)).toEqual(expect.stringContaining(why));

@@ -48,7 +48,7 @@ onHosts(
       const company = get();
       await company.losesNothing("east is lost", async () => {
         await loseEast(company);
-        expect(await company.follow(PAGE, "The active site")).toContain("CAN COMMIT NOTHING ANY MORE: ITS");
+        expect(await company.follow(PAGE, "The active site")).toContain("CAN NO LONGER COMMIT: ITS");
       });
       await company.losesNothing("east is back", () => bringEastBack(company));
     });
@@ -89,7 +89,7 @@ onHosts(
       await company.losesNothing("east and the coordinator are lost", async () => {
         await powerOff(mon1, db1, db2);
         await company.shows(mon2, "rex ls", /takeover --force/);
-        expect(await company.follow(PAGE, "The coordinator is lost")).toContain("WITHOUT A PROOF");
+        expect(await company.follow(PAGE, "The coordinator is lost")).toContain("WITHOUT PROOF");
       });
     });
   },

@@ -131,7 +131,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
       const company = get();
       const { replica } = await company.settled();
       await replica.type(`p=$(${exe}); cp -p $p $p.new; mv $p.new $p`);
-      await company.shows(company.at.mon1, "rex ls", /still runs the program that its package has replaced/);
+      await company.shows(company.at.mon1, "rex ls", /still runs the old binary after a package update/);
       await company.rex("restart --rolling --pending");
       await company.settled();
       expect(await replica.type(exe)).not.toContain("deleted");

@@ -9,7 +9,7 @@ import { ROOT } from "../runner/suites.ts";
  * by `|` do not import each other. A file belongs to the longest path of a row that it begins with, or is not affected.
  */
 const LAYERS: [folder: string, layers: string][] = [
-  ["", "shared  agent|worker|cli|sim  harness  demo|test"],
+  ["", "shared  agent|worker|cli|sim  selfhost  harness  demo|test"],
   ["", "harness  bench"],
   ["", "shared  agent|worker|sim|web"],
   ["", "cli  web"],
@@ -27,6 +27,7 @@ const LAYERS: [folder: string, layers: string][] = [
     "shared/core/cluster/",
     "context.ts  identity  datasources.ts  lease  durability  jobs  operations  failover  watch  config  requests  reply  problems  step.ts|status.ts",
   ],
+  ["", "selfhost/runtime|agent"],
   ["worker/", "answer.ts  auth|webhooks  object  http  http/routes  index.ts"],
   ["agent/", "os  engine/binlog|engine/postgres  engine/registry.ts"],
   ["agent/engine/", "supervisor.ts  binlog  mariadb|mysql"],
@@ -42,7 +43,7 @@ function importsOf(file: string): string[] {
   return [...specifiers].map(([, path = ""]) => (path.startsWith("#") ? path.slice(1) : join(dirname(file), path)));
 }
 
-const IMPORTS = globSync("{agent,bench,cli,demo,harness,shared,sim,test,web,worker}/**/*.{ts,tsx}", {
+const IMPORTS = globSync("{agent,bench,cli,demo,harness,selfhost,shared,sim,test,web,worker}/**/*.{ts,tsx}", {
   cwd: ROOT,
 }).flatMap((file) => importsOf(file).map((imported) => ({ file, imported })));
 

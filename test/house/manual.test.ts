@@ -29,7 +29,7 @@ test("the example of agent.toml is one", () => {
 });
 
 test.each([
-  ["REX_", "{agent,cli,worker}/**/*.ts"],
+  ["REX_", "{agent,cli,selfhost,worker}/**/*.ts"],
   ["INTERREX_", "agent/**/{clone-command,hooks}.ts"],
 ])("every variable %s... is named, and no other", (prefix, sources) => {
   const variable = new RegExp(String.raw`\b${prefix}[A-Z_]+\b`, "g");

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { ROOT } from "../runner/suites.ts";
 
-const SOURCES = globSync("agent/**/*.ts", { cwd: ROOT }).map((file) => ({
+const SOURCES = globSync("{agent,selfhost/setup}/**/*.ts", { cwd: ROOT }).map((file) => ({
   file,
   text: readFileSync(join(ROOT, file), "utf8"),
 }));

@@ -53,7 +53,7 @@ const DOCUMENTS = globSync(["*.md", "docs/**/*.md"], { cwd: ROOT });
 test.each(DOCUMENTS)("%s names paths that exist", (path) => {
   const text = read(path);
   const named = [
-    ...text.matchAll(/`((?:agent|bench|cli|demo|docs|harness|scripts|shared|sim|test|worker)\/[\w./-]*)`/g),
+    ...text.matchAll(/`((?:agent|bench|cli|demo|docs|harness|scripts|selfhost|shared|sim|test|worker)\/[\w./-]*)`/g),
   ];
   const linked = [...text.matchAll(/\]\((?!https?:|#)([^)#]+)\)/g)];
   const paths = [...named, ...linked].map(([, to = ""]) => to);
@@ -61,9 +61,9 @@ test.each(DOCUMENTS)("%s names paths that exist", (path) => {
 });
 
 test.each(DOCUMENTS)("%s names source files that exist, also without their folder", (path) => {
-  const sources = globSync("{agent,cli,demo,harness,scripts,shared,sim,test,worker}/**/*.{ts,mjs}", { cwd: ROOT }).map(
-    (file) => `/${file}`,
-  );
+  const sources = globSync("{agent,cli,demo,harness,scripts,selfhost,shared,sim,test,worker}/**/*.{ts,mjs}", {
+    cwd: ROOT,
+  }).map((file) => `/${file}`);
   const named = [...read(path).matchAll(/`([a-z][a-z/-]*\.(?:ts|mjs))`/g)].map(([, name = ""]) => name);
   expect(named.filter((name) => !exists(name) && !sources.some((file) => file.endsWith(`/${name}`)))).toEqual([]);
 });

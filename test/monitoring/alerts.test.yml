@@ -115,7 +115,7 @@ tests:
           - exp_labels: { severity: warning, dataservice: alpha, member: db1, code: writes-lost }
             exp_annotations:
               summary: alpha may have lost writes of db1
-              description: "`ls` says what is known of them. Take what you need, then type `datasource MEMBER acknowledge`."
+              description: "`ls` says what is known of them. Retrieve the data you need, then run `datasource MEMBER acknowledge`."
       - { eval_time: 10m, alertname: InterrexProblem }
       - eval_time: 16m
         alertname: InterrexProblem
@@ -186,7 +186,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, dataservice: alpha, policy: automatic }
             exp_annotations:
-              summary: alpha would not fail over by itself
+              summary: alpha would not fail over automatically
               description: "Its policy is manual or maintenance. `set policy automatic` ends that."
       - eval_time: 20m
         alertname: InterrexWebhooksWait
@@ -212,7 +212,7 @@ tests:
           - exp_labels: { severity: critical, dataservice: alpha, site: west }
             exp_annotations:
               summary: No member of alpha in site west is ONLINE
-              description: "The site, or the link to it, is down. `ls` says what to type."
+              description: "The site, or the link to it, is down. `ls` says what to run."
       - eval_time: 20m
         alertname: InterrexBackupOld
         exp_alerts:

@@ -1602,9 +1602,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "CHOOSE-10",
     what: "a tail that does not come is waited for without an end",
     file: SALVAGE,
-    search:
-      "return isUnanswered(state, phase) && state.live.at - state.live.phaseAt < state.durable.settings.salvageMs;",
-    replace: "return isUnanswered(state, phase);",
+    search: "return ctx.live.at - ctx.live.phaseAt < (isAtWork ? BUSY_TIMES : 1) * ctx.durable.settings.salvageMs;",
+    replace: "return true;",
   },
   {
     id: "tail-given-up-behind-a-backlog",
@@ -2039,8 +2038,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "FOUND-8",
     what: "another first primary is named though the one before may come back writable",
     file: FOUNDING_COMMANDS,
-    search: "if (primary !== before && !isStandby(report) && !force) {",
-    replace: "if (primary === before && !isStandby(report) && !force) {",
+    search: "if (primary !== before && !isInRecovery(report) && !force) {",
+    replace: "if (primary === before && !isInRecovery(report) && !force) {",
     tests: ["test/core/failover/bootstrap.test.ts"],
   },
   {

@@ -35,6 +35,7 @@ const COPIED_FOR_TESTS = [
   "demo",
   "harness",
   "scripts",
+  "selfhost",
   "test/agent",
   "test/live",
   "test/tsconfig.json",

@@ -1,9 +1,9 @@
 import { describe, expect, it } from "vitest";
-import type { Refusal } from "#shared/core/cluster/state.ts";
+import type { RequestRefusal } from "#shared/core/cluster/state.ts";
 import { ERRORS, problem, type ErrorCode } from "#shared/protocol/errors.ts";
 
 /** The compiler refuses this when the machine can refuse with a code that the table lacks. */
-const everyRefusal: Refusal["code"] extends ErrorCode ? true : never = true;
+const everyRefusal: RequestRefusal["code"] extends ErrorCode ? true : never = true;
 
 describe("the table of refusals", () => {
   const entries = Object.entries(ERRORS);

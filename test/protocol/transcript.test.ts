@@ -294,7 +294,7 @@ FAILOVER TO 'db3' WAS COMPLETED`),
       { kind: "candidate-passed-over", op: 3, member: "db1", why: "silent" },
     ];
     expect(told(events).slice(1)).toEqual([
-      "'db2@alpha' IS DEAD BY THE OPERATOR'S WORD: NO PROOF IS WAITED FOR",
+      "'db2@alpha' IS DECLARED DEAD BY THE OPERATOR: NOT WAITING FOR PROOF",
       "PASSED OVER: db1(SILENT)",
     ]);
   });
@@ -305,8 +305,8 @@ FAILOVER TO 'db3' WAS COMPLETED`),
       { kind: "read-quorum-overridden", op: 2, member: "db2", missing: ["db3"] },
     ];
     expect(told(events)).toEqual([
-      "WAITING FOR WHO MAY HAVE ACKNOWLEDGED THE LAST WRITES: db3",
-      "'db2@alpha' IS PROMOTED ALL THE SAME. WRITES ACKNOWLEDGED BY db3 MAY BE LOST",
+      "WAITING FOR MEMBERS THAT MAY HAVE ACKNOWLEDGED THE LAST WRITES: db3",
+      "'db2@alpha' IS PROMOTED ANYWAY. WRITES ACKNOWLEDGED BY db3 MAY BE LOST",
     ]);
   });
 
@@ -317,8 +317,8 @@ FAILOVER TO 'db3' WAS COMPLETED`),
       { kind: "failover-aborted", op: 2, deposed: "db1", code: "upstream-writable", members: ["db2"] },
     ];
     expect(told(events)).toEqual([
-      "'db2@alpha' HEARS A PREVIOUS MASTER THAT STILL ACCEPTS WRITES",
-      "'db3@alpha' HEARS NO PREVIOUS MASTER THAT ACCEPTS WRITES: NO ANSWER",
+      "'db2@alpha' FINDS A PREVIOUS MASTER THAT STILL ACCEPTS WRITES",
+      "'db3@alpha' FINDS NO PREVIOUS MASTER THAT ACCEPTS WRITES: NO ANSWER",
       "FAILOVER OF 'db1@alpha' WAS ABORTED: UPSTREAM WRITABLE, db2",
     ]);
   });
@@ -404,8 +404,8 @@ DATA SERVICE 'alpha' DOES NOT HAVE AN ACTIVE PRIMARY`),
       { kind: "recovery-rebuilt", op: 5, member: "db1", how: "pg_rewind" },
     ];
     expect(told(events)).toEqual([
-      "'db1@alpha' LEFT THE MASTER'S LOG AT 0/3000000 OF TIMELINE 1: 8192 BYTES UP TO 0/3002000 ARE ITS OWN",
-      "REBUILDING 'db1@alpha'. WHAT IS ITS OWN IS KEPT ASIDE FIRST",
+      "'db1@alpha' DIVERGED FROM THE MASTER'S LOG AT 0/3000000 OF TIMELINE 1: 8192 BYTES UP TO 0/3002000 ARE NOT ON THE MASTER",
+      "REBUILDING 'db1@alpha'. TRANSACTIONS THAT THE MASTER LACKS ARE SAVED FIRST",
       "REBUILT 'db1@alpha': pg_rewind",
     ]);
   });
@@ -445,7 +445,7 @@ describe("a provision", () => {
       done,
     ];
     expect(told(events, { operation: "datasource-provision" })).toEqual([
-      "'db4@alpha' LEFT THE MASTER'S LOG AT 0/3000000 OF TIMELINE 1: 8192 BYTES UP TO 0/3002000 ARE ITS OWN. ITS OLD DATA DIRECTORY KEEPS THEM",
+      "'db4@alpha' DIVERGED FROM THE MASTER'S LOG AT 0/3000000 OF TIMELINE 1: 8192 BYTES UP TO 0/3002000 ARE NOT ON THE MASTER. ITS OLD DATA DIRECTORY KEEPS THEM",
       "PROVISIONING 'db4@alpha' FROM 'db2@alpha'",
       "CANCELLED BY anna",
       "PROVISION OF 'db4@alpha' WAS SUCCESSFUL",
@@ -505,7 +505,7 @@ describe("the unusual turns of an operation", () => {
     ],
     [
       { kind: "tail-lost", op: 3, member: "db2", from: "db1", bytes: 96, code: "tail-not-had" },
-      "'db2@alpha' GOES ON WITHOUT 96 BYTES OF LOG THAT ARE ON THE DISK OF THE PREVIOUS MASTER",
+      "'db2@alpha' CONTINUES WITHOUT 96 BYTES OF LOG THAT ARE ON THE DISK OF THE PREVIOUS MASTER",
     ],
     [
       { kind: "possible-loss", op: 3, member: "db2", bytes: 96 },
@@ -513,11 +513,11 @@ describe("the unusual turns of an operation", () => {
     ],
     [
       { kind: "connectors-holding", op: 3, waitedFor: ["app1", "app2"] },
-      "NEW CONNECTIONS DO NOT WAIT YET ON: app1, app2",
+      "CONNECTORS DO NOT HOLD NEW CONNECTIONS YET ON: app1, app2",
     ],
     [
       { kind: "prior-primary-not-back", op: 3, member: "db1" },
-      "THE PRIOR MASTER 'db1@alpha' IS NOT BACK AS A SLAVE YET. IF IT STAYS AWAY: datasource db1 recover",
+      "THE PRIOR MASTER 'db1@alpha' IS NOT BACK AS A SLAVE YET. IF IT DOES NOT RETURN: datasource db1 recover",
     ],
   ])("%o", (reason, line) => {
     expect(told([reason])).toEqual([line]);

@@ -6,7 +6,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { lineAt } from "./rules.ts";
 
-const SOURCE = ["agent", "cli", "shared", "worker"];
+const SOURCE = ["agent", "cli", "selfhost", "shared", "worker"];
 /** The simulator, the harness and the benchmarks check what they run. */
 const TESTS = ["bench", "demo", "harness", "sim", "test"];
 

@@ -68,7 +68,7 @@ describe("the first line of the page", () => {
     ["good", "Clients can write to db1", {}],
     ["good", "Clients can write to db1", { problems: [problem("disk-full", "db2")] }],
     ["bad", "Writes to db1 may hang", { problems: [problem("commits-wait")] }],
-    ["bad", "The coordinator hears no member", { problems: [problem("no-member-heard", null)] }],
+    ["bad", "No member is reporting to the coordinator", { problems: [problem("no-member-heard", null)] }],
     ["busy", "This is the standby coordinator", { coordinator: { ...HEALTHY.coordinator, standing: "standby" } }],
     ["bad", "The standby cannot take over: writes may have stopped", { problems: [problem("standby-waits")] }],
     ["busy", "db1 is the primary, and its agent is silent", { problems: [problem("primary-silent", "db1")] }],

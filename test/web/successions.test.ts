@@ -64,7 +64,7 @@ describe("a succession", () => {
     ]);
     expect(failover).toMatchObject({ beganWallMs: 4_000, withoutPrimaryMs: 6_200, isAtMost: true });
     expect(failover?.steps.map(({ atMs, text, writes }) => `${atMs} ${text} ${writes}`)).toEqual([
-      "0 db1 is heard for the last time unknown",
+      "0 db1 reports for the last time unknown",
       "6000 db1 can no longer write: its lease has expired impossible",
       "6000 db1 is replaced: its host is silent impossible",
       "6200 db2 accepts writes possible",

@@ -380,8 +380,8 @@ describe("bad input", () => {
       { ...valid, settings: { ttlMs: 1.5 } },
       ["settings.ttlMs", "1.5"],
     ],
-    ["half a JSON", "invalid-request", '{"name":', ["no JSON"]],
-    ["nothing", "invalid-request", "", ["no JSON"]],
+    ["half a JSON", "invalid-request", '{"name":', ["not JSON"]],
+    ["nothing", "invalid-request", "", ["not JSON"]],
     ["a list", "invalid-request", [], ["the whole body"]],
   ])("to a creation: %s", async (_, code, body, words) => {
     const detail = await refusedWith(await ask("/v1/dataservices", { body }), code);

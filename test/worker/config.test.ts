@@ -13,7 +13,7 @@ it("a viewer reads the configuration, and a change is refused for its token, its
   const change = (settings: object, as = {}) =>
     ask(`${ALPHA}/commands`, { body: { command: "config", settings }, ...as });
   await refusedWith(await change({ work_mem: "1MB" }, { token }), "forbidden");
-  expect(await refusedWith(await change({ FSync: "off" }), "config-refused")).toContain("rests on fsync");
+  expect(await refusedWith(await change({ FSync: "off" }), "config-refused")).toContain("depends on fsync");
   await refusedWith(await change({ work_mem: "1".repeat(2_001) }), "invalid-request");
   await refusedWith(await change({ work_mem: 1 }), "invalid-request");
   expect(await refusedWith(await change({ work_mem: "1MB" }), "agent-too-old")).toContain("db1, db2 and db3");

@@ -40,7 +40,7 @@ it("answers before anybody has polled, and a host without a server too", async (
 
 it("refuses another host's token, and everybody's but an agent's", async ({ unfounded: { tokens } }) => {
   const detail = await refusedWith(await ask(`${HOSTS}/db2`, { token: tokens["db1"]! }), "forbidden");
-  expect(detail).toContain("that one speaks for 'db1'");
+  expect(detail).toContain("the token belongs to 'db1'");
   const made = await ask("/v1/dataservices/alpha/tokens", { body: { kind: "viewer" } });
   const { token } = await made.json<{ token: string }>();
   await refusedWith(await ask(`${HOSTS}/db2`, { token }), "forbidden");

@@ -153,7 +153,7 @@ describe("a poll that was listened to", () => {
   it("is of no use with another's token", async ({ service }) => {
     const { db1, db3 } = service.members;
     const heard = { ...db1.poll, seq: db1.poll.seq + 1 };
-    expect(await refusedWith(await send(heard, db3.token), "forbidden")).toContain("speaks for 'db3'");
+    expect(await refusedWith(await send(heard, db3.token), "forbidden")).toContain("belongs to 'db3'");
     expect((await send(heard, `${ADMIN}x`)).status).toBe(401);
   });
 });

@@ -79,8 +79,8 @@ describe("when all hosts fall silent", { timeout: 120_000 }, () => {
     expect(await story()).toEqual(["raised no-member-heard - critical", "resolved no-member-heard - critical"]);
     expect(await pages(pager)).toEqual(["trigger 0", "resolve 0"]);
     expect(await chat(slack)).toEqual([
-      expect.stringMatching(/^Critical in alpha: The coordinator hears no member/),
-      expect.stringMatching(/^Resolved in alpha: The coordinator hears no member/),
+      expect.stringMatching(/^Critical in alpha: No member \(.*\) reports to the coordinator/),
+      expect.stringMatching(/^Resolved in alpha: No member \(.*\) reports to the coordinator/),
     ]);
   });
 
@@ -111,7 +111,7 @@ describe("a problem", { timeout: 120_000 }, () => {
     await run(service, 10);
     expect(await story()).toEqual(["raised manager-stopped db3 warning", "resolved manager-stopped db3 warning"]);
     expect(await chat(slack)).toEqual([
-      expect.stringMatching(/^Warning in alpha: The agent of db3 is not reporting\. Start it/),
+      expect.stringMatching(/^Warning in alpha: The agent of db3 is not reporting\. Start the agent/),
       "Resolved in alpha: The agent of db3 is not reporting.",
     ]);
     expect(await pages(pager)).toEqual([]);
@@ -146,7 +146,7 @@ describe("a problem", { timeout: 120_000 }, () => {
     await run(service, 33);
     expect(await codes()).toEqual(["manually-shunned", "manually-shunned", "no-candidate"]);
     expect(await chat(slack)).toEqual([
-      expect.stringMatching(/^Warning in alpha: If db1 fails now, nobody takes over/),
+      expect.stringMatching(/^Warning in alpha: If db1 fails now, no member takes over/),
     ]);
   });
 

@@ -8,11 +8,11 @@ import { createInterface } from "node:readline";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { Webhook } from "standardwebhooks";
 import type { Created, Deliveries, Events, Status, WebhookCreated } from "#shared/protocol/api.ts";
-import { isLocked } from "../../cli/coordinator/workerd.ts";
+import { isLocked } from "../../selfhost/runtime/workerd.ts";
 import { Receiver, type Box } from "./receiver.ts";
 
 const ROOT = new URL("../../", import.meta.url).pathname;
-const MAIN = `import { coordinatorMain } from ${JSON.stringify(`${ROOT}cli/coordinator/run.ts`)};
+const MAIN = `import { coordinatorMain } from ${JSON.stringify(`${ROOT}selfhost/runtime/run.ts`)};
 process.exitCode = await coordinatorMain(JSON.parse(process.argv[1]));`;
 
 interface Console {
@@ -130,7 +130,7 @@ describe("a self-hosted coordinator", () => {
     process.kill(holder().pid, "SIGKILL");
     const [status] = (await once(first.child, "exit", { signal: AbortSignal.timeout(20_000) })) as [number];
     expect(status).toBe(1);
-    expect(first.said()).toContain("workerd ended by itself (SIGKILL)");
+    expect(first.said()).toContain("workerd ended unexpectedly (SIGKILL)");
 
     const second = await start();
     const shown = await ask<Status>(second.url, "/v1/dataservices/alpha");
@@ -312,7 +312,7 @@ describe("the secrets of a self-hosted coordinator", () => {
     expect(without.words).toContain("REX_SECRET is not set");
     const other = await refusal({ env: { ...env, REX_SECRET: "another-secret-entirely" } });
     expect(other).toMatchObject({ status: 1 });
-    expect(other.words).toContain("REX_SECRET is another");
+    expect(other.words).toContain("REX_SECRET is different");
     expect(other.words).not.toContain("another-secret-entirely");
   });
 

@@ -204,7 +204,7 @@ describe("an outage", () => {
     expect(story(opened, changed("manager-stopped"), aborted, again, raised, opened, resolved, opened)).toEqual([
       null,
       "1 db1, the primary of alpha, has failed: its agent is silent.",
-      "1 alpha accepts no writes: nobody could take over from db1 (no-candidate).",
+      "1 alpha accepts no writes: no member could take over from db1 (no-candidate).",
       null,
       null,
       "1 alpha accepts writes again: db3 is the primary.",

@@ -430,7 +430,7 @@ describe("addresses", () => {
   });
 
   it.each([
-    ["nowhere", "no URL"],
+    ["nowhere", "not a URL"],
     ["ftp://example.com/", "https:"],
     ["http://example.com/", "https:"],
     ["https://user:secret@example.com/", "user or password"],

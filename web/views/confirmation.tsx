@@ -5,8 +5,7 @@ import { Refused, type Api } from "../api.ts";
 import type { Order } from "../orders.ts";
 
 const ASK_EVERY_MS = 200;
-const UNANSWERED =
-  "The coordinator did not answer. It may have carried the command out all the same: look before you repeat it.";
+const UNANSWERED = "The coordinator did not answer. It may still have run the command: check before you repeat it.";
 const OUTDATED = "The dataservice has changed, or its coordinator does not answer. Close this, and look again.";
 
 interface ConfirmationProps {

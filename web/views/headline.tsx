@@ -44,11 +44,11 @@ export function Headline({ snapshot: { trouble, heardWallMs }, status }: { snaps
 
 const POLICY_WORDS: Record<Status["policy"], string> = {
   automatic: "automatic",
-  manual: "manual: nobody takes over by itself",
-  maintenance: "maintenance: nobody takes over, and nothing is restarted",
+  manual: "manual: no automatic failover",
+  maintenance: "maintenance: no automatic failover, and nothing is restarted",
 };
 
-const DOUBT_WORDS = { broken: "not synchronous as promised", unseen: "ordered synchronous, not observed now" };
+const DOUBT_WORDS = { broken: "not synchronous as promised", unseen: "set to synchronous, but not confirmed now" };
 
 function recoverable({ windows, isCurrent, ageMs }: ArchiveSummary): string {
   const newest = windows.at(-1);

@@ -39,7 +39,7 @@ function summaryOf({ kind, from, to, state, withoutPrimaryMs, isAtMost, beganWal
   const at = clock(beganWallMs);
   if (state === "running") return `Since ${at}, a successor for ${from} is being made the primary.`;
   if (to === null || withoutPrimaryMs === null) {
-    return kind === "switch" ? `At ${at} a switch failed.` : `At ${at} ${from} failed, and nobody took over.`;
+    return kind === "switch" ? `At ${at} a switch failed.` : `At ${at} ${from} failed, and no member took over.`;
   }
   return (
     <>

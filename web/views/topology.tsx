@@ -107,7 +107,7 @@ function UnknownMember({ member }: { member: string }) {
       <header>
         <h3>{member}</h3>
         <span class="state warn">UNKNOWN</span>
-        <p class="soft">Not heard by this coordinator</p>
+        <p class="soft">Not reporting to this coordinator</p>
       </header>
     </article>
   );

@@ -44,7 +44,7 @@ export function createToken(
 export function expireToken({ store, dataservice, wallMs }: TokenChange, id: string, inMs: number): Answer<TokenLine> {
   const token = store.tokens.find(id);
   if (token?.kind !== "agent")
-    return refuse("unknown-token", `token: '${id}' is no live token of an agent of '${dataservice}'`);
+    return refuse("unknown-token", `token: '${id}' is not a live token of an agent of '${dataservice}'`);
   const expiresWallMs = Math.floor(wallMs) + inMs;
   store.tokens.setExpiry(id, expiresWallMs);
   return { ok: true, value: tokenLine({ ...token, expiresWallMs }) };
@@ -53,7 +53,7 @@ export function expireToken({ store, dataservice, wallMs }: TokenChange, id: str
 /** Whoever held an agent's token knows the peer key, so that is replaced. Spec: TOKEN-7 */
 export function revokeToken({ store, dataservice, by, wallMs }: TokenChange, id: string): Answer<TokenLine> {
   const token = store.tokens.find(id);
-  if (!token) return refuse("unknown-token", `token: '${id}' is no live token of '${dataservice}': list the tokens`);
+  if (!token) return refuse("unknown-token", `token: '${id}' is not a live token of '${dataservice}': list the tokens`);
   const { kind: tokenKind, host, label } = token;
   store.tokens.remove(id);
   if (tokenKind === "agent") {
@@ -82,7 +82,7 @@ function refuseToken(
   if (!hosts.includes(host)) {
     return refuse(
       "unknown-member",
-      `host: '${host}' is no host of '${dataservice}': its hosts are ${hosts.join(", ")}`,
+      `host: '${host}' is not a host of '${dataservice}': its hosts are ${hosts.join(", ")}`,
     );
   }
   const own = valid.filter((token) => token.host === host).map(({ id }) => id);

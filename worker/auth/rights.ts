@@ -37,10 +37,10 @@ export class Rights {
     if (caller.kind === "admin") return null;
     const stored = this.#options.tokens.find(caller.token.id);
     if (!stored || stored.kind !== caller.token.kind || !isSameToken(stored.sha256, caller.token)) {
-      const more = caller.token.kind === "agent" ? ", or is that of a join line that was used" : "";
+      const more = caller.token.kind === "agent" ? ", or comes from a join line that was already used" : "";
       return refuse(
         "unauthorized",
-        `token ${caller.token.id} is not valid here: it was revoked, or is of another creation${more}`,
+        `token ${caller.token.id} is not valid here: it was revoked, or belongs to another dataservice of the same name${more}`,
       );
     }
     if (stored.expiresWallMs !== undefined && stored.expiresWallMs <= this.#options.wallMs()) {
@@ -61,7 +61,7 @@ export class Rights {
     if (stored) this.#record(stored, "poll");
     return refuse(
       "forbidden",
-      `host: '${host}' is not the host of token ${caller.token.id}: that one speaks for '${own}'`,
+      `host: '${host}' is not the host of token ${caller.token.id}: the token belongs to '${own}'`,
     );
   }
 

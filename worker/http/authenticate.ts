@@ -7,7 +7,7 @@ import { DECIDING_HEADER } from "#shared/protocol/copies.ts";
 import { macsOf, type Macs } from "../auth/mac.ts";
 import { callerOf, type Caller } from "../auth/token.ts";
 import { missingSecret, type App } from "./env.ts";
-import { Refusal } from "./problems.ts";
+import { HttpProblem } from "./problems.ts";
 import { adminTokensOf } from "./own-secrets.ts";
 
 /** Any valid token will do: the route itself looks to the scope. */
@@ -19,17 +19,20 @@ export const identified: MiddlewareHandler<App> = async (c, next) => {
 export const authenticated: MiddlewareHandler<App> = async (c, next) => {
   const caller = identify(c);
   const refused = refuseScope(caller, c.req.path);
-  if (refused !== null) throw new Refusal("forbidden", refused);
+  if (refused !== null) throw new HttpProblem("forbidden", refused);
   c.set("caller", caller);
   return next();
 };
 
 function identify(c: Context<App>): Caller {
   const missing = missingSecret(c.env);
-  if (missing !== null) throw new Refusal("coordinator-unavailable", missing);
+  if (missing !== null) throw new HttpProblem("coordinator-unavailable", missing);
   const caller = callerOf(c.req.header("Authorization"), adminTokensOf(c.env), macsFor(c.env.SECRET));
   if (!caller) {
-    throw new Refusal("unauthorized", "Authorization: no valid token: send 'Bearer' and a token of this coordinator");
+    throw new HttpProblem(
+      "unauthorized",
+      "Authorization: no valid token: send 'Bearer' and a token of this coordinator",
+    );
   }
   return c.req.header(DECIDING_HEADER) === undefined ? caller : { ...caller, wantsDeciding: true };
 }

@@ -2,7 +2,7 @@
 import type { Context } from "hono";
 import type { z } from "zod";
 import { withoutSecrets } from "#shared/domain/secret-text.ts";
-import { Refusal } from "./problems.ts";
+import { HttpProblem } from "./problems.ts";
 
 /** A name or a value is shown up to this length. */
 const SHOWN_LENGTH = 80;
@@ -15,7 +15,7 @@ type Validation = { target: string } & ({ success: true } | { success: false; er
 export function refuseInput(
   result: Validation,
   c: Context,
-  explain: (body: unknown) => Refusal | null = () => null,
+  explain: (body: unknown) => HttpProblem | null = () => null,
 ): Promise<never> | undefined {
   return result.success ? undefined : refuse(result.target, result.error, { c, explain });
 }
@@ -23,12 +23,12 @@ export function refuseInput(
 async function refuse(
   target: string,
   { issues }: z.ZodError,
-  { c, explain }: { c: Context; explain: (body: unknown) => Refusal | null },
+  { c, explain }: { c: Context; explain: (body: unknown) => HttpProblem | null },
 ): Promise<never> {
   const input = await inputOf(target, c);
   const [issue] = issues;
   const detail = issue ? issueDetail(issue, input) : "the request is not of the documented shape";
-  throw (target === "json" ? explain(input) : null) ?? new Refusal("invalid-request", detail);
+  throw (target === "json" ? explain(input) : null) ?? new HttpProblem("invalid-request", detail);
 }
 
 async function inputOf(target: string, c: Context): Promise<unknown> {

@@ -50,7 +50,7 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   gauge("policy", "The policy in force.", ({ status }) =>
     oneOf("policy", ["automatic", "manual", "maintenance"], status.policy, {}),
   ),
-  gauge("coordinator_state", "Whether the coordinator decides, or was restored and waits.", ({ status }) =>
+  gauge("coordinator_state", "Whether the coordinator is active, or was restored and waits.", ({ status }) =>
     oneOf("state", ["online", "restoring", "restored"], status.coordinator.state, {}),
   ),
   gauge(
@@ -101,7 +101,7 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   gauge("member_never_primary", "Whether the member is set never to be the primary.", ({ measures }) =>
     Object.entries(measures.neverPrimary).map(([member, isSet]) => ({ labels: { member }, value: Number(isSet) })),
   ),
-  gauge("member_agent_up", "Whether the member's agent is heard.", ({ status }) =>
+  gauge("member_agent_up", "Whether the member's agent is reporting.", ({ status }) =>
     ofMembers(status, ({ manager }) => manager.state === "online"),
   ),
   gauge("member_server_up", "Whether the member's database server answers its agent.", ({ status }) =>
@@ -110,7 +110,7 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   gauge("member_replicating", "Whether the replica receives from the primary; the primary counts as 1.", ({ status }) =>
     ofMembers(status, ({ replicator }) => replicator.state === "online"),
   ),
-  gauge("member_sync", "Whether the replica is one of those of which commits wait for some.", ({ status }) =>
+  gauge("member_sync", "Whether the replica is in the set that can acknowledge commits.", ({ status }) =>
     ofMembers(status, ({ member }) => status.durability.mode === "sync" && status.durability.members.includes(member)),
   ),
   // An engine whose log counts something else has metrics of other names.
@@ -136,10 +136,10 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   gauge("member_sessions", "Sessions that connectors have open to the member.", ({ status }) =>
     ofMembers(status, ({ connections }) => connections.active),
   ),
-  gauge("agent_last_poll_timestamp_seconds", "When the host's agent was heard last.", ({ measures }) =>
+  gauge("agent_last_poll_timestamp_seconds", "When the host's agent last reported.", ({ measures }) =>
     Object.entries(measures.heardWallMs).map(([host, wallMs]) => ({ labels: { host }, value: wallMs / 1_000 })),
   ),
-  gauge("agent_info", "1, with the version that the host's agent ran when it was heard last.", ({ status }) =>
+  gauge("agent_info", "1, with the version that the host's agent ran when it last reported.", ({ status }) =>
     [...agentVersions(status)].map(([host, version]) => ({ labels: { host, version }, value: 1 })),
   ),
   gauge(
@@ -165,7 +165,7 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   counter("connector_accepted_total", "Connections that the host's connector has accepted.", ({ status }) =>
     status.routers.map(({ host, created }) => ({ labels: { host }, value: created })),
   ),
-  counter("failovers_total", "Failovers, and attempts in which nobody could take over.", ({ measures }) => {
+  counter("failovers_total", "Failovers, and attempts in which no member could take over.", ({ measures }) => {
     const { completed, aborted } = measures.failoverTimes;
     return [
       { labels: { outcome: "completed" }, value: completed },
@@ -191,7 +191,7 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   ),
   gauge(
     "site_members_online",
-    "How many members of the site are ONLINE and heard.",
+    "How many members of the site are ONLINE and reporting.",
     ({ status: { sites = [], datasources } }) =>
       sites
         .filter(({ members }) => members.length > 0)
@@ -249,7 +249,7 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
     { labels: { state: "pending" }, value: webhooks.pending },
     { labels: { state: "dead" }, value: webhooks.dead },
   ]),
-  gauge("webhook_oldest_pending_timestamp_seconds", "Of when the oldest event is that waits.", ({ webhooks }) =>
+  gauge("webhook_oldest_pending_timestamp_seconds", "The time of the oldest pending event.", ({ webhooks }) =>
     one(inSeconds(webhooks.oldestPendingWallMs)),
   ),
 ];

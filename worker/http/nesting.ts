@@ -1,6 +1,6 @@
 /** Limits how deep a body is nested: whatever walks a value that is deep enough runs out of stack. */
 import type { MiddlewareHandler } from "hono";
-import { Refusal } from "./problems.ts";
+import { HttpProblem } from "./problems.ts";
 
 /** No body of the API is half as deep. */
 const MAX_DEPTH = 32;
@@ -9,7 +9,7 @@ const MAX_DEPTH = 32;
 export const shallowBody: MiddlewareHandler = async (c, next) => {
   if (c.req.raw.body !== null && isTooDeep(await c.req.text())) {
     const detail = `the whole body: it is nested more than ${MAX_DEPTH} deep: send what /docs describes`;
-    throw new Refusal("invalid-request", detail);
+    throw new HttpProblem("invalid-request", detail);
   }
   return next();
 };

@@ -4,7 +4,7 @@
  */
 import type { OwnSecrets, OwnSecretsChange } from "#shared/protocol/rotation.ts";
 import type { Env } from "./env.ts";
-import { Refusal } from "./problems.ts";
+import { HttpProblem } from "./problems.ts";
 
 const changed: Pick<OwnSecretsChange, "adminTokens" | "authority"> = {};
 
@@ -16,18 +16,18 @@ export function authorityOf(env: Env): string | null {
   return changed.authority ?? (env.AUTHORITY || null);
 }
 
-/** Throws a Refusal. Spec: TOKEN-9 */
+/** Throws a HttpProblem. Spec: TOKEN-9 */
 export async function changeOwnSecrets({ KEEPER, KEEPER_KEY }: Env, change: OwnSecretsChange): Promise<OwnSecrets> {
   if (!KEEPER)
-    throw new Refusal(
+    throw new HttpProblem(
       "not-supported",
       "the platform keeps this coordinator's secrets: `wrangler secret put ADMIN_TOKEN`",
     );
   const asked = { method: "PATCH", headers: { authorization: KEEPER_KEY ?? "" }, body: JSON.stringify(change) };
   const answer = await KEEPER.fetch("http://keeper/", asked).catch(() => null);
   if (!answer)
-    throw new Refusal("coordinator-unavailable", "`rex coordinator` has ended without its workerd: restart both");
-  if (!answer.ok) throw new Refusal("wrong-state", await answer.text());
+    throw new HttpProblem("coordinator-unavailable", "`rex coordinator` has ended without its workerd: restart both");
+  if (!answer.ok) throw new HttpProblem("wrong-state", await answer.text());
   if (change.adminTokens) changed.adminTokens = change.adminTokens;
   if (change.authority) changed.authority = change.authority;
   return answer.json();

@@ -1,6 +1,6 @@
 /**
  * How a failed request is answered: with problem details (RFC 9457) that say what was wrong, with which value, and what
- * to do. Handlers and middleware throw a `Refusal`; `problemOf` turns it, and every other error, into the response.
+ * to do. Handlers and middleware throw a `HttpProblem`; `problemOf` turns it, and every other error, into the response.
  */
 import type { Context } from "hono";
 import { HTTPException } from "hono/http-exception";
@@ -13,13 +13,13 @@ import { RETRY_AFTER_S } from "../auth/request-rate.ts";
 type Extras = Pick<Problem, "coordinator" | "loss">;
 
 /** Ends a request with the problem of this code. */
-export class Refusal extends Error {
+export class HttpProblem extends Error {
   readonly code: ErrorCode;
   readonly extras: Extras;
 
   constructor(code: ErrorCode, detail: string, extras: Extras = {}) {
     super(detail);
-    this.name = "Refusal";
+    this.name = "HttpProblem";
     this.code = code;
     this.extras = extras;
   }
@@ -29,17 +29,17 @@ export class Refusal extends Error {
 export function valueOf<T>(answer: Answer<T>): T {
   if (answer.ok) return answer.value;
   const { ok: _, code, detail, ...extras } = answer;
-  throw new Refusal(code, detail, extras);
+  throw new HttpProblem(code, detail, extras);
 }
 
 /** The response to a request that ended with `error`. */
 export function problemOf(error: Error, c: Context): Response {
-  if (error instanceof Refusal) return problemResponse(c, error.code, error.message, error.extras);
+  if (error instanceof HttpProblem) return problemResponse(c, error.code, error.message, error.extras);
   if (error instanceof SyntaxError || (error instanceof HTTPException && error.status < 500)) {
     return problemResponse(
       c,
       "invalid-request",
-      "the whole body: it is no JSON: send one JSON object as application/json",
+      "the whole body: it is not JSON: send one JSON object as application/json",
     );
   }
   // Any other error comes from the Durable Object or the way to it. What the request has done is then unknown.

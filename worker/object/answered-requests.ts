@@ -67,5 +67,8 @@ export class AnsweredRequests {
 }
 
 function otherRequest(key: string): Refused {
-  return refuse("idempotency-key-reused", `Idempotency-Key: '${key}' was sent with another request: give each its own`);
+  return refuse(
+    "idempotency-key-reused",
+    `Idempotency-Key: '${key}' was sent with another request: use a new key for each request`,
+  );
 }

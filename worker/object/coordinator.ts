@@ -693,7 +693,10 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   #operation(dataservice: Dataservice, op: number): Answer<OperationStatus> {
     const record = this.#store.operation(op);
     if (record) return { ok: true, value: operationStatus(this.#store, record, this.#namesOf(dataservice)) };
-    return refuse("unknown-operation", `op: ${op} is no operation of '${dataservice.name}', or one too old to be kept`);
+    return refuse(
+      "unknown-operation",
+      `op: ${op} is not an operation of '${dataservice.name}', or is too old to be kept`,
+    );
   }
 
   #namesOf({ name, state }: Dataservice): Parameters<typeof operationStatus>[2] {

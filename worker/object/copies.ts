@@ -75,9 +75,9 @@ export class Copies {
       if (present?.creation === copy.creation) (taken = present).replace(write);
       else taken = this.#options.load(write);
     } catch (error) {
-      if (error instanceof Outdated) return refuse("wrong-state", "the copy is not of the coordinator that decides");
+      if (error instanceof Outdated) return refuse("wrong-state", "the copy does not come from the active coordinator");
       // A parser's message may quote a secret.
-      const why = error instanceof SyntaxError ? "a row is no JSON" : String(error);
+      const why = error instanceof SyntaxError ? "a row is not JSON" : String(error);
       return refuse(
         "invalid-request",
         `the copy of '${copy.dataservice}' cannot be stored (${why}): nothing was changed`,

@@ -57,7 +57,7 @@ export async function copyIn(body: ReadableStream<Uint8Array> | null, name: stri
   } catch (error) {
     // A parser's message may quote a secret.
     if (error instanceof SyntaxError)
-      return refuse("invalid-request", "the whole body: it is no JSON of a copy: send what /docs describes");
+      return refuse("invalid-request", "the whole body: it is not a copy in JSON: send what /docs describes");
     throw error;
   }
   const [issue] = zCopy.safeParse(parsed).error?.issues ?? [];

@@ -26,7 +26,7 @@ export function refuseCreation(create: Create): Refused | null {
     return refuse("invalid-request", `primary: it is missing: name one of ${members.join(", ")}, or give watch`);
   }
   if (create.primary !== undefined && !members.includes(create.primary)) {
-    return refuse("invalid-request", `primary: '${create.primary}' is no member: name one of ${members.join(", ")}`);
+    return refuse("invalid-request", `primary: '${create.primary}' is not a member: name one of ${members.join(", ")}`);
   }
   if (create.sync && create.durability !== "sync") {
     return refuse(

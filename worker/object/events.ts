@@ -74,10 +74,10 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "coordinator-superseded": [
     "coordinator",
     (e) =>
-      `${e.host === null ? "The other coordinator takes over" : `${e.host} obeys a newer coordinator`}. This one stops deciding.`,
+      `${e.host === null ? "The other coordinator takes over" : `${e.host} obeys a newer coordinator`}. This coordinator is no longer active.`,
   ],
   "standby-changed": ["coordinator", (e) => `The standby coordinator at ${e.url} ${STANDBY_NEWS[e.to]}.`],
-  "coordinator-backed-up": ["coordinator", (e) => `${who(e)} made a backup of the coordinator.`],
+  "coordinator-backed-up": ["coordinator", (e) => `${who(e)} took a coordinator backup.`],
   "coordinator-behind-members": ["coordinator", (e) => `The coordinator's storage is older than what ${e.host} knows.`],
   "coordinator-restated": [
     "coordinator",
@@ -168,7 +168,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
         ? `${e.member} is the primary again.`
         : `${e.member} replaced ${e.deposed} as the primary.`,
   ],
-  "failover-aborted": ["primary", (e) => `Nobody took over from ${e.deposed} (${e.code}). Clients cannot write.`],
+  "failover-aborted": ["primary", (e) => `No member took over from ${e.deposed} (${e.code}). Clients cannot write.`],
   "unexpectedly-writable": ["primary", (e) => `${e.member} accepts writes without a lease.`],
   "lease-without-end": ["primary", (e) => `${e.member} is silent, and its lease does not expire.`],
   "promises-outstanding": [

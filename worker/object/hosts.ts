@@ -52,7 +52,7 @@ export function changeHosts(
 /** Tells the agent of a replaced host why its token is dead, so that it ends its replication. Spec: HOSTS-3 */
 export function explainRefusal(refused: Refused, state: ClusterState | undefined, poll: Poll): Refused {
   if (refused.code !== "unauthorized" || !state || !isOfReplacedHost(state, poll)) return refused;
-  return refuse("host-replaced", `another host is '${poll.host}' now: type \`rex agent remove --apply\` on this one`);
+  return refuse("host-replaced", `another host is '${poll.host}' now: run \`rex agent remove --apply\` on this one`);
 }
 
 /** Revokes the token `id` and bars its host, if it is the last of an agent; null for any other token. Spec: TOKEN-5 */
@@ -89,7 +89,7 @@ export function hostViewOf(
 ): Answer<HostView> {
   const { durable, live } = state;
   if (!Object.hasOwn(durable.identities, host)) {
-    return refuse("unknown-member", `host: '${host}' is no host of '${durable.dataservice}'`);
+    return refuse("unknown-member", `host: '${host}' is not a host of '${durable.dataservice}'`);
   }
   const members = Object.values(asIfManaged(state).durable.members).map(({ name, role, endpoint }) => ({
     member: name,

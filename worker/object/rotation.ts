@@ -48,7 +48,7 @@ export class Rotations {
     const { store } = this.#options;
     let keyring = store.keyring.read();
     if (secrets.includes("connector-ca") && keyring.announcedSeed === null) {
-      const detail = "secrets: clients cannot know the connectors' next CA yet: type `rex rotate connector-ca` first";
+      const detail = "secrets: clients cannot know the connectors' next CA yet: run `rex rotate connector-ca` first";
       return refuse("wrong-state", detail);
     }
     if (announceConnectorCa) keyring = { ...keyring, announcedSeed: keyring.announcedSeed ?? newSeed() };

@@ -25,7 +25,7 @@ export function refuseWebhook(
   if (refused !== null) return refuse("url-not-allowed", `url: ${refused}`);
   const unknown = spec.events?.find((kind) => !kinds.includes(kind));
   if (unknown === undefined) return refuseTemplate(spec);
-  return refuse("invalid-request", `events: '${unknown}' is no kind of event: use some of ${kinds.join(", ")}`);
+  return refuse("invalid-request", `events: '${unknown}' is not a kind of event: use some of ${kinds.join(", ")}`);
 }
 
 /** Creates a webhook. Its first event is its own creation, if it receives events of that kind. */
@@ -111,7 +111,7 @@ export function retryDelivery({ store, wallMs }: Change<WebhookStore>, id: strin
   const { outbox } = store;
   const delivery = outbox.delivery(id, n);
   if (!delivery) {
-    return refuse("unknown-delivery", `delivery: ${n} is none of webhook '${id}', or one too old to be kept`);
+    return refuse("unknown-delivery", `delivery: ${n} does not belong to webhook '${id}', or is too old to be kept`);
   }
   if (delivery.state !== "dead") {
     return refuse("wrong-state", `delivery: ${n} is ${delivery.state}: only a dead one can be retried by hand`);
@@ -129,10 +129,7 @@ function refuseRetry(store: WebhookStore, id: string): Refused | null {
   const webhook = find(store, id);
   if (!webhook) return unknownWebhook(id);
   if (webhook.disabledWallMs === null) return null;
-  return refuse(
-    "wrong-state",
-    `webhook: '${id}' is disabled, because its receiver wanted nothing more: enable it first`,
-  );
+  return refuse("wrong-state", `webhook: '${id}' is disabled, because its receiver answered 410: enable it first`);
 }
 
 /** What callers that may manage webhooks can see of one. */

@@ -68,7 +68,7 @@ function outageHarm(event: KnownEvent, dataservice: string): Omit<Outage, "since
   if (event.kind === "problem-raised")
     return event.cause === OUTAGE ? { lastText: problemText(event, dataservice) } : null;
   if (event.kind === "failover-aborted") {
-    const lastText = `${dataservice} accepts no writes: nobody could take over from ${event.deposed} (${event.code}).`;
+    const lastText = `${dataservice} accepts no writes: no member could take over from ${event.deposed} (${event.code}).`;
     return { lastText, covers: [...OF_FAILOVER, event.code] };
   }
   if (event.kind !== "datasource-changed" || event.role !== "primary" || event.from !== "online") return null;
@@ -108,9 +108,10 @@ const NOTES: Notes = {
   "watched-loss-over": (event, s) => `${s} is watched. ${lossText(event)}`,
   "adoption-ended": ({ member, lacking }, s) =>
     `Interrex manages ${s} now${lacking.length === 0 ? `: ${member} is the primary` : `, but the adoption of ${lacking.join(", ")} was not completed`}.`,
-  "recovery-rebuilding": ({ member }, s) => `${member} of ${s} is being rebuilt. What only it has is saved first.`,
+  "recovery-rebuilding": ({ member }, s) =>
+    `${member} of ${s} is being rebuilt. Transactions that only this member has are saved first.`,
   "provision-started": ({ member, source, fromBackup }, s) =>
-    `${member} of ${s} is being rebuilt ${fromBackup ? "from a backup" : `as a copy of ${source}`}.`,
+    `${member} of ${s} is being rebuilt ${fromBackup ? "from a backup" : `as a clone of ${source}`}.`,
   "recovery-completed": ({ member }, s) => `${member} is back in ${s}.`,
   "switch-completed": ({ member }, s) => `The primary of ${s} was moved to ${member}.`,
   "durability-broken": ({ member, detail }, s) => `Commits of ${s} do not wait as promised: on ${member}, ${detail}.`,
@@ -118,8 +119,8 @@ const NOTES: Notes = {
   "coordinator-behind-members": (_, s) => `The coordinator's storage is older than what the members of ${s} know.`,
   "coordinator-taking-over": (_, s) =>
     `A coordinator takes ${s} over. Nothing fails over until its members confirm that.`,
-  "coordinator-took-over": (_, s) => `The coordinator has taken ${s} over, and decides.`,
-  "coordinator-superseded": (_, s) => `A coordinator of ${s} has stopped deciding, because another has taken over.`,
+  "coordinator-took-over": (_, s) => `The coordinator has taken ${s} over, and is now active.`,
+  "coordinator-superseded": (_, s) => `A coordinator of ${s} is no longer active, because another has taken over.`,
   "standby-changed": ({ url, to }, s) =>
     to === "removed" ? `The standby coordinator of ${s} at ${url} was removed.` : null,
   "webhook-disabled": ({ origin }, s) => `The webhook to ${origin} is disabled, and gets no more events of ${s}.`,
@@ -139,12 +140,12 @@ export const WHY: Record<StateReason["kind"], string> = {
   "failed-over-to": "another member has replaced it",
   diverged: "it holds writes that the primary lacks",
   "needs-provision": "its data directory is incomplete",
-  "identity-forked": "two agents speak for it",
+  "identity-forked": "two agents report as this member",
   "log-lost": "its data directory is an older copy",
   "not-replicating": "it does not replicate",
   "log-removed": "the primary has deleted the WAL or binary log that it needs",
   "failsafe-shun": "it reached neither the coordinator nor enough other members",
-  "failover-aborted": "nobody could take over",
+  "failover-aborted": "no member could take over",
 };
 
 /** The event log's entries about webhooks. */

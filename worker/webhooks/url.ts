@@ -18,13 +18,13 @@ export function allowsInsecureWebhooks(env: { ALLOW_INSECURE_WEBHOOKS?: string }
  */
 export function refuseUrl(text: string, allowInsecure: boolean): string | null {
   const url = URL.parse(text);
-  if (url === null) return "it is no URL: give one like https://example.com/interrex";
+  if (url === null) return "it is not a URL: give one like https://example.com/interrex";
   if (url.username !== "" || url.password !== "") return "it carries a user or password: deliveries are signed instead";
   if (url.protocol !== "https:" && !(allowInsecure && url.protocol === "http:")) {
     return `it is '${url.protocol}' and only https: is delivered to${ALLOW}`;
   }
   if (allowInsecure || !isPrivate(url.hostname)) return null;
-  return `'${url.hostname}' is no public address${ALLOW}`;
+  return `'${url.hostname}' is not a public address${ALLOW}`;
 }
 
 const ALLOW = ". To allow it, set ALLOW_INSECURE_WEBHOOKS (for `rex coordinator`: REX_ALLOW_INSECURE_WEBHOOKS) to true";

@@ -66,7 +66,7 @@ async function sourceOfStranger(
       return { engine: "postgres", member: null, runAs: accountOf(named ?? "postgres"), stanza };
     if (neighbour) throw invalid(`${agentConfig} names no backup_tool`, NAME_THEM);
     if (existsSync(agentConfig))
-      throw invalid(`${agentConfig} names no server, or cannot be read`, `type it as root, or ${NAME_THEM}`);
+      throw invalid(`${agentConfig} names no server, or cannot be read`, `run it as root, or ${NAME_THEM}`);
     throw invalid(`there is no ${agentConfig} that says where the backups are`, NAME_THEM);
   }
   if (!existsSync(from))

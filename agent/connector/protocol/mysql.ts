@@ -5,7 +5,7 @@
 import { ERROR_PACKET, errorPacket, HEADER_BYTES } from "./mysql-packets.ts";
 import { MysqlReadOnly } from "./mysql-read-only.ts";
 import type { FirstAnswer, WireProtocol } from "./wire-protocol.ts";
-import { closeWith, type Refusal } from "../refusal.ts";
+import { closeWith, type ClientError } from "../refusal.ts";
 
 /** ER_SERVER_SHUTDOWN: tells drivers that trying again can help. */
 const SERVER_SHUTDOWN = 1_053;
@@ -31,6 +31,6 @@ function readFirstAnswer(bytes: Buffer): FirstAnswer {
 }
 
 /** An error in the place of the server's greeting. */
-export function encodeRefusal({ message, hint }: Refusal): Buffer {
+export function encodeRefusal({ message, hint }: ClientError): Buffer {
   return errorPacket(0, { code: SERVER_SHUTDOWN, sqlState: SQL_STATE, text: `${message}. ${hint}` });
 }

@@ -1,6 +1,6 @@
 /** What the connector must know of a database's protocol, until a client's session has begun. */
 import type { Socket } from "node:net";
-import type { Refusal } from "../refusal.ts";
+import type { ClientError } from "../refusal.ts";
 
 export interface WireProtocol {
   /**
@@ -14,7 +14,7 @@ export interface WireProtocol {
   /** Tells whether a server's first bytes are an answer or only say "not now". */
   readFirstAnswer: (bytes: Buffer) => FirstAnswer;
   /** Refuses `client`, which has sent `early` so far, and closes it. Owns the socket from now on. */
-  refuse: (client: Socket, early: Buffer, refusal: Refusal) => void;
+  refuse: (client: Socket, early: Buffer, refusal: ClientError) => void;
   /** For one session of a reader on the primary. */
   readOnly: (ends: SessionEnds) => ReadOnlyFilter;
 }

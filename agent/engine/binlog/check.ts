@@ -199,7 +199,7 @@ async function checkServiceTable({ ask, own }: Checked): Promise<Verdict> {
     return rows.length === 1 ? well(`dataservice ${String(rows[0]?.["id"])}`) : failing("it has no row", remedy);
   } catch (error) {
     if (codeOf(error) !== NO_SUCH_TABLE && codeOf(error) !== NO_SUCH_DATABASE) throw error;
-    return failing("it is not there, and names the dataservice", remedy);
+    return failing("the table is missing: it identifies the dataservice", remedy);
   }
 }
 

@@ -4,6 +4,7 @@ import { chmodSync, chownSync, lstatSync, mkdirSync, mkdtempSync, readdirSync, s
 import { rm } from "node:fs/promises";
 import { totalmem } from "node:os";
 import { dirname, join, resolve } from "node:path";
+import type { TaskCode } from "#shared/domain/task-codes.ts";
 import { type RunAs, SETPRIV } from "../../os/account.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { type Command, type ProgramEnd, run } from "../../os/programs.ts";
@@ -91,7 +92,7 @@ export class Scratch {
   }
 
   /** With the program's last complaints. */
-  failure(code: string, what: string, { how, stderr, output }: ProgramEnd): Refusal {
+  failure(code: TaskCode, what: string, { how, stderr, output }: ProgramEnd): Refusal {
     const lines = (stderr || output).replaceAll(`${this.directory}/`, "").trim().split("\n");
     const complaints = lines.flatMap((line) => {
       const [, said] =

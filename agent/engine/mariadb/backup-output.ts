@@ -29,7 +29,8 @@ export function damageIn({ output }: Pick<ProgramEnd, "output">): string | null 
   }
   const aria = tablesOf(/aria_read \w+ from (.+) failed with error/g);
   if (aria.length === 0) return null;
-  const remedy = "on the primary run ALTER TABLE ... ENGINE=InnoDB, or CHECK TABLE if it is neither of the latter";
+  const remedy =
+    "on the primary run ALTER TABLE ... ENGINE=InnoDB, or CHECK TABLE if the table is not encrypted and has no DATA DIRECTORY";
   return `mariadb-backup cannot read the Aria table ${named(aria)}, which is damaged, encrypted or has a DATA DIRECTORY: ${remedy}`;
 }
 

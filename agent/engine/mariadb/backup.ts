@@ -147,7 +147,7 @@ function isPrepared(fresh: string): boolean {
   const file = firstOf(fresh, ["mariadb_backup_checkpoints", "xtrabackup_checkpoints"]);
   if (file === null) {
     const remedy = "have mariadb-backup write to $INTERREX_TARGET_DIRECTORY";
-    throw new Refusal(FAILED, `clone_command ended well and left no backup: ${remedy}`);
+    throw new Refusal(FAILED, `clone_command succeeded, but left no backup: ${remedy}`);
   }
   return /backup_type\s*=\s*log-applied/.test(readFileSync(file, "utf8"));
 }
@@ -180,7 +180,7 @@ function askPrimary({ upstreamTarget }: Rebuilding): Promise<{ log: Gtid[]; pass
       ANSWER_MS,
     );
     if (!isEnabled(row["read_only"])) return { log: parseGtids(String(row["log"])), password: connection.password };
-    throw new Refusal(FAILED, "the server to copy is a replica: only the primary's copies are whole");
+    throw new Refusal(FAILED, "the server to copy is a replica: only a clone of the primary is complete");
   });
 }
 

@@ -23,7 +23,7 @@ import { damageIn, failureOf, warningsOf } from "./backup-output.ts";
 const PROGRAMS = ["mariadb-backup", "mbstream"] as const;
 const INSTALL = "install the package mariadb-backup (on Red Hat: MariaDB-backup)";
 export const NO_PASSWORD = {
-  found: "has no password, by which hosts prove that they may have a copy",
+  found: "has no password, which hosts need to authenticate for a clone",
   remedy: "give it one, and write that to server.password_file on each host; or set server.clone_command",
 };
 const LOGIN_TIMEOUT_MS = 3_000;
@@ -81,7 +81,9 @@ export function mariadbCopySource(options: BinlogOptions): CopySource {
         log.info({ asker, warnings }, "the copy was sent");
         return warnings;
       } catch (error) {
-        const why = signal.aborted ? "the asker has gone, or has stopped reading" : (error as Error).message;
+        const why = signal.aborted
+          ? "the requesting agent has disconnected, or has stopped reading"
+          : (error as Error).message;
         log.warn({ asker, why }, "the copy was not sent whole");
         throw error;
       }

@@ -26,7 +26,7 @@ export const MARIADB: Software = softwareFor({
   replicationFile: "90-interrex-replication.cnf",
   startSettings: Object.fromEntries(Object.entries(REQUIRED_SETTINGS).filter(([name]) => name !== OPERATORS)),
   unfit: ({ replica }, typed) =>
-    replica?.["Using_Gtid"] === "No" ? [{ why: "It replicates without GTIDs. Type", lines: [typed(BY_GTID)] }] : [],
+    replica?.["Using_Gtid"] === "No" ? [{ why: "It replicates without GTIDs. Run", lines: [typed(BY_GTID)] }] : [],
   passwordOf: (given) => given,
   makeAccount,
   arrange: async () => ({ afterRestart: [], others: [PURGES], changes: [], tasks: [] }),

@@ -49,7 +49,7 @@ function withoutGtids(variables: Variables, typed: Typed): Task[] {
     ...(variables["enforce_gtid_consistency"] === "ON" ? [] : ["enforce_gtid_consistency = ON"]),
     ...GTID_MODES.slice(GTID_MODES.indexOf(mode) + 1).map((next) => `gtid_mode = ${next}`),
   ];
-  const why = `gtid_mode is ${mode}. Type each line on all servers before the next, and the last when all replicas have applied what was written before. No session is interrupted, but statements that GTIDs do not allow fail from then on`;
+  const why = `gtid_mode is ${mode}. Run each line on all servers before the next, and the last when all replicas have applied what was written before. No session is interrupted, but statements that GTIDs do not allow fail from then on`;
   return [{ why, lines: steps.map((step) => typed(`SET PERSIST ${step}`)) }];
 }
 
@@ -58,7 +58,7 @@ function byPosition(replica: Row | undefined, typed: Typed): Task[] {
   const channel = channelOf(replica) === "" ? "" : ` ${forChannel(replica)}`;
   const change = `STOP REPLICA; CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1${channel}; START REPLICA`;
   return [
-    { why: "It replicates by file and position. When all servers have gtid_mode = ON, type", lines: [typed(change)] },
+    { why: "It replicates by file and position. When all servers have gtid_mode = ON, run", lines: [typed(change)] },
   ];
 }
 
@@ -118,7 +118,7 @@ function giveBack(facts: ServerFacts): { changes: Change[]; tasks: Task[] } {
   const now = AT_EACH_START.filter((name) => isAsked && (facts.role === "primary" || !name.endsWith("read_only")));
   const left = AT_EACH_START.filter((name) => !now.includes(name));
   const apply = async (): Promise<void> => void (await ask(facts, ...resetting(now)));
-  const why = `The server keeps starting with ${left.join(", ")}. To end that, type while it runs`;
+  const why = `The server keeps starting with ${left.join(", ")}. To change that, run this while the server is up`;
   return {
     changes:
       now.length === 0 ? [] : [{ what: `take ${now.join(", ")} out of the persisted variables`, details: [], apply }],

@@ -6,7 +6,7 @@ import { streamNameOf } from "#shared/domain/successor.ts";
 import type { Condition, ConditionTable, Deviation, Orders } from "../conditions.ts";
 import { removal, setting } from "./check/remedies.ts";
 import { endpointOfConninfo, keepConninfo } from "./connection/conninfo.ts";
-import { parseWords } from "./connection/conninfo-words.ts";
+import { parseConninfo } from "./connection/conninfo-params.ts";
 import { configuredSetting, writeSetting, ensureStandbySignal, hasStandbySignal } from "./files/configuration.ts";
 import { isSameDirectory } from "./files/packaging.ts";
 import { type CommitDefault, type Facts, recoveryTargetOf, waitsForReplicas } from "./probe/facts.ts";
@@ -194,7 +194,7 @@ const OWN_NAME: Row = {
     // The coordinator sees a replica that follows another server, or none, and decides about it.
     if (!isInRecovery || !upstream || configured?.host !== upstream.host || configured.port !== upstream.port)
       return null;
-    const name = parseWords(conninfo).get("application_name") ?? "";
+    const name = parseConninfo(conninfo).get("application_name") ?? "";
     if (name !== streamNameOf(member, streamTag))
       return { found: `it streams under the name '${name}'`, remedy: AFTER_MAINTENANCE };
     const isOthers = isMemberSlot(slot) && slot !== slotOf(member);

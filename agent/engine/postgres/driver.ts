@@ -135,6 +135,7 @@ class PostgresDriver implements Driver {
   #syncing: Promise<unknown> = Promise.resolve();
   /** The WAL receiver that was seen last after the upstream had ended the watch. */
   #receiverPid: number | null = null;
+  #settingsStamp = "";
   #checkpointTimer: NodeJS.Timeout | undefined;
 
   constructor(options: PostgresOptions, supervisor: Supervision) {
@@ -192,7 +193,7 @@ class PostgresDriver implements Driver {
 
   #separateSettings(): void {
     try {
-      separateSettings(this.#options.dataDirectory, SEPARATE_AFTER_MS);
+      this.#settingsStamp = separateSettings(this.#options.dataDirectory, SEPARATE_AFTER_MS, this.#settingsStamp);
     } catch (error) {
       this.#options.log.debug({ error: String(error) }, "base backups still hold the member's settings");
     }

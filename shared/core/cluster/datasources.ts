@@ -2,7 +2,7 @@
  * The states of members that follow from reports and silence, not from commands. No report undoes an operator's
  * decision (Spec: G4).
  */
-import { isStandby, type MemberServerReport } from "../../domain/messages.ts";
+import { isInRecovery, type MemberServerReport } from "../../domain/messages.ts";
 import { isSetByOperator } from "../../domain/datasource.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { lsnBytes, lsnOf, type Position } from "../../domain/position.ts";
@@ -70,7 +70,7 @@ export function isSilent(state: ClusterState, name: MemberName): boolean {
 export function streamsFrom(state: ClusterState, name: MemberName, primary: MemberName): boolean {
   const host = state.live.hosts[name];
   const server = host?.poll.server;
-  if (!host || !server?.position || !isStandby(server.report)) return false;
+  if (!host || !server?.position || !isInRecovery(server.report)) return false;
   if (server.receiver.state !== "streaming" || server.receiver.upstream !== primary) return false;
   return !hasDiverged(state, name) && !hasLostLog(state, name);
 }

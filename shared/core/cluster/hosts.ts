@@ -75,7 +75,7 @@ function refuseMove({ durable }: StepContext): Answer | null {
   if (durable.phase.kind !== "vacant") return null;
   return refused(
     "no-active-primary",
-    "while there is no primary, another site for a member could start a failover whose loss nobody has seen: type `failover to site SITE` first",
+    "while there is no primary, changing a member's site could start a failover whose data loss no operator has accepted: run `failover to site SITE` first",
   );
 }
 
@@ -89,7 +89,7 @@ function setSite(
   if (unknown !== undefined)
     return refused(
       "unknown-member",
-      `'${unknown}' is no host of '${dataservice}': its hosts are ${Object.keys(identities).join(", ")}`,
+      `'${unknown}' is not a host of '${dataservice}': its hosts are ${Object.keys(identities).join(", ")}`,
     );
   const moved = [...new Set(hosts)].filter((host) => (identities[host]?.site ?? null) !== site);
   for (const host of moved) setIdentity(ctx, host, { site: site ?? undefined });
@@ -175,14 +175,14 @@ function refuseReplacement(
     const remedy =
       phase.kind === "founding"
         ? "`failover to MEMBER` names another first primary"
-        : "`switch` first. If its host is lost, wait for the failover, or type `failover`";
+        : "`switch` first. If its host is lost, wait for the failover, or run `failover`";
     return refused("primary-is-live", `'${name}@${dataservice}' is the primary: ${remedy}`);
   }
   // Until a later reign has opened, the old host may hold a lease, or the only copy of a commit.
   if (isMember && phase.kind !== "founding" && (livingPrimary(ctx) === null || isReignChanging(ctx))) {
     return refused(
       "no-active-primary",
-      `'${dataservice}' has no primary to copy, and '${name}' may still be needed for one: \`ls\` says what to do first`,
+      `'${dataservice}' has no primary to clone, and '${name}' may still be needed to elect one: \`ls\` says what to do first`,
     );
   }
   // A coordinator that has just started has heard nobody yet.
@@ -241,7 +241,7 @@ function lastEpochOf({ durable }: StepContext, name: HostName): number {
 function refusedAsWriting({ durable: { dataservice } }: StepContext, name: MemberName): Answer {
   return refused(
     "needs-force",
-    `'${name}@${dataservice}' was the primary until an operator vouched that it is dead, and has not reported since. Its agent ends its writes only if it may report: start it first, or vouch once more with \`--force\``,
+    `'${name}@${dataservice}' was the primary until an operator vouched that it is dead, and has not reported since. Its agent must be able to report in order to stop its writes: start the agent first, or vouch once more with \`--force\``,
   );
 }
 
@@ -293,7 +293,7 @@ function removeRouter(ctx: StepContext, name: HostName, by: string): Answer {
     const routers = Object.keys(identities).filter((host) => !Object.hasOwn(members, host));
     return refused(
       "unknown-member",
-      `'${name}' is no router host of '${dataservice}': ${routers.length === 0 ? "it has none" : `these are ${routers.join(", ")}`}`,
+      `'${name}' is not a router host of '${dataservice}': ${routers.length === 0 ? "it has none" : `these are ${routers.join(", ")}`}`,
     );
   }
   forgetHost(ctx, name);
@@ -309,13 +309,13 @@ function orderConnector(
 ): Answer {
   const { dataservice, identities } = ctx.durable;
   const known = Object.hasOwn(identities, name) ? identities[name] : undefined;
-  if (!known) return refused("unknown-member", `'${name}' is no host of '${dataservice}'`);
+  if (!known) return refused("unknown-member", `'${name}' is not a host of '${dataservice}'`);
   const poll = ctx.live.hosts[name]?.poll;
   if (poll && poll.connector === null) {
     return refused("wrong-state", `'${name}' has no connector: its agent.toml has no [connector]`);
   }
   if (poll && poll.protocol < KNOWS_ORDERS) {
-    return refused("wrong-state", `the agent of '${name}' is of an earlier version, which takes no orders: upgrade it`);
+    return refused("wrong-state", `the agent of '${name}' is too old for this command: upgrade it`);
   }
   if (known.connectorOrder === order) return DONE;
   setIdentity(ctx, name, { connectorOrder: order });

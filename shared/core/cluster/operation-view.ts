@@ -54,7 +54,7 @@ function awaitedBy({ plan, durabilityChange, phase, watch }: DurableState): stri
   if (watch)
     return phase.kind === "reigning"
       ? `the agent of ${phase.primary} to take its server over`
-      : "every agent to look at its server again";
+      : "every agent to check its server again";
   const succession = awaitedInPhase(phase);
   if (succession !== null) return succession;
   if (plan) return plan.kind === "switch" ? awaitedInSwitch(plan) : awaitedInRecovery(plan);
@@ -117,7 +117,7 @@ function awaitedInRecovery({ step, member }: RecoverPlan): string {
     case "following":
       return `${member} to catch up`;
     case "provisioning":
-      return `${member} to be ${step.fromBackup ? "restored from a backup" : `copied from ${step.source}`}`;
+      return `${member} to be ${step.fromBackup ? "restored from a backup" : `cloned from ${step.source}`}`;
     case "restarting":
       return `the server of ${member} to restart`;
     case "cancelling":
@@ -126,9 +126,9 @@ function awaitedInRecovery({ step, member }: RecoverPlan): string {
 }
 
 const AWAITED_FOR_DURABILITY: Record<DurabilityStep["kind"], string> = {
-  preparing: "the replicas to take the new settings",
+  preparing: "the replicas to apply the new settings",
   arming: "the primary to ask replicas for acknowledgements",
   covering: "enough replicas to receive the earlier commits",
-  adjusting: "the primary to take the new settings",
+  adjusting: "the primary to apply the new settings",
   relaxing: "the primary to stop asking for acknowledgements",
 };

@@ -2,6 +2,7 @@
  * What a failover would do if the primary failed at this moment, and why, member by member. The verdicts are those of
  * the election itself (failover/candidates.ts). They are for people to read, and no decision rests on them.
  */
+import type { Ineligible } from "./events.ts";
 import type { MemberName } from "../../domain/names.ts";
 import type { Position } from "../../domain/position.ts";
 import { lossLimitOf } from "../../domain/settings.ts";
@@ -37,7 +38,7 @@ export interface MemberOutlook {
   /** `successor`: it would be elected. `candidate`: it could be, and another member comes first. */
   verdict: "primary" | "successor" | "candidate" | "excluded";
   /** Why it cannot be elected, as a stable code; empty if it can. */
-  code: string;
+  code: Ineligible | "behind" | "candidates-diverged" | "other-site" | "unreachable" | "";
   detail: string;
   remedy: string;
 }
@@ -164,19 +165,19 @@ function electable(candidate: Candidate, winner: Candidate): MemberOutlook {
 }
 
 function inOtherSite(member: MemberName, site: string | undefined, isOver: boolean): MemberOutlook {
-  const detail = `${member} does not take over by itself: it is in another site, ${site}.`;
-  const remedy = `To move there, type \`${isOver ? "failover" : "switch"} to site ${site}\`.`;
+  const detail = `${member} does not take over automatically: it is in another site, ${site}.`;
+  const remedy = `To move there, run \`${isOver ? "failover" : "switch"} to site ${site}\`.`;
   return { member, verdict: "excluded", code: "other-site", detail, remedy };
 }
 
 function unreachable(member: MemberName, problems: readonly Problem[]): MemberOutlook {
-  const detail = `${member} would take over last, and serve nobody: no other member can connect to its server.`;
+  const detail = `${member} would take over last, and serve no clients: no other member can connect to its server.`;
   const remedy = problems.find((problem) => problem.member === member)?.remedy ?? "";
   return { member, verdict: "excluded", code: "unreachable", detail, remedy };
 }
 
 function undecided(member: MemberName): MemberOutlook {
-  const detail = `${member} cannot take over by itself: others hold different transactions.`;
+  const detail = `${member} cannot take over automatically: others hold different transactions.`;
   return { member, verdict: "excluded", code: "candidates-diverged", detail, remedy: SHUN_ONE };
 }
 
@@ -189,7 +190,7 @@ function reasonFor(winner: Candidate, other: Candidate): string {
     case "has-failed":
       return `the last promotion of ${other.member} failed`;
     case "on-trial":
-      return `a new configuration is not proved on ${other.member} yet`;
+      return `a new configuration has not been tested on ${other.member} yet`;
     case "preferred":
       return "it was the primary last";
     case "late":

@@ -61,7 +61,7 @@ function rebuilds(state: ClusterState): Verdict {
     return lacking("no-auto-rebuild", detail, rex("set auto_rebuild true"), ...commands);
   }
   if (others.length === 0) return met("Members that have failed are rebuilt automatically.");
-  return lacking("no-clone", `A rebuild by a copy is not known to be allowed on ${listed(others)}.`, ...commands);
+  return lacking("no-clone", `Rebuilding by clone is not known to be allowed on ${listed(others)}.`, ...commands);
 }
 
 function sessions({ live }: ClusterState): Verdict {
@@ -106,10 +106,10 @@ function backups(state: ClusterState): Verdict {
   if (!proved)
     return lacking(
       "unproved",
-      "No backup has been proved by a restore.",
+      "No backup has been verified by a restore.",
       ...(everyMs === 0 ? schedule : [rex("backup verify")]),
     );
-  const detail = `The last backup is ${timeText(ageMs)} old. A restore was proved ${timeText(proved.ageMs)} ago`;
+  const detail = `The last backup is ${timeText(ageMs)} old. A restore was verified ${timeText(proved.ageMs)} ago`;
   return everyMs === 0
     ? lacking("unscheduled", `${detail}, but no further one is scheduled.`, ...schedule)
     : met(`${detail}.`);
@@ -136,7 +136,7 @@ function standby(state: ClusterState, { isSelfHosted }: Surroundings): Verdict {
     return lacking("standby-missing", `The standby coordinator at ${other.url} has no current copy.`, start);
   }
   const line = "ssh COORDINATOR rex coordinator backup - | rex coordinator setup --standby - --apply";
-  const detail = "While the coordinator is away, nothing fails over. STANDBY is a further host, or a router's.";
+  const detail = "While the coordinator is down, nothing fails over. STANDBY is an extra host, or a router host.";
   return lacking("no-standby", detail, { host: "STANDBY", line });
 }
 

@@ -1,13 +1,13 @@
 /** How requests are answered: carried out at once, accepted as an operation, or refused with the remedy. */
 import type { MemberName } from "../../domain/names.ts";
-import type { ClusterStep, OperationRecord, Refusal } from "./state.ts";
+import type { ClusterStep, OperationRecord, RequestRefusal } from "./state.ts";
 import { type StepContext, tellOperation } from "./context.ts";
 
 export type Answer = ClusterStep["answer"];
 
 export type CommandOptions = { force: boolean; tell: () => void };
 
-export function refused(code: Refusal["code"], detail: string): Answer {
+export function refused(code: RequestRefusal["code"], detail: string): Answer {
   return { kind: "refused", refusal: { code, detail } };
 }
 
@@ -22,19 +22,19 @@ export function setAtOnce(ctx: StepContext, kind: OperationRecord["kind"], deed:
 export function withoutEnd({ durable: { dataservice } }: StepContext, primary: MemberName): Answer {
   return refused(
     "needs-force",
-    `the agent of '${primary}@${dataservice}' is silent, and its lease is still that of MAINTENANCE, which does not expire: if its host is dead, type \`failover --force\``,
+    `the agent of '${primary}@${dataservice}' is silent, and its lease was granted in MAINTENANCE, so it does not expire: if its host is dead, run \`failover --force\``,
   );
 }
 
 export function unknownMember({ durable: { dataservice, members } }: StepContext, name: string): Answer {
   const known = Object.keys(members).join(", ");
-  return refused("unknown-member", `'${name}' is no member of '${dataservice}': its members are ${known}`);
+  return refused("unknown-member", `'${name}' is not a member of '${dataservice}': its members are ${known}`);
 }
 
 export function noPrimary({ durable: { dataservice } }: StepContext): Answer {
   return refused(
     "no-active-primary",
-    `dataservice '${dataservice}' has no active primary: \`ls\` says why, and what to type`,
+    `dataservice '${dataservice}' has no active primary: \`ls\` says why, and what to run`,
   );
 }
 
@@ -49,5 +49,8 @@ export function restoring({ durable: { dataservice } }: StepContext): Answer {
 /** One operation runs at a time. A copy can take hours, so an operator is told how to end a recovery. Spec: POLICY-7 */
 export function underWay({ durable: { operation, op, plan } }: StepContext): Answer {
   const orCancel = plan?.kind === "recover" ? ", or `cancel` it" : "";
-  return refused("operation-under-way", `operation ${operation?.op ?? op} is under way: wait for its end${orCancel}`);
+  return refused(
+    "operation-under-way",
+    `operation ${operation?.op ?? op} is under way: wait for it to finish${orCancel}`,
+  );
 }

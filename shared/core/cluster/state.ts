@@ -684,7 +684,7 @@ export type DatasourceRequest = Exclude<DatasourceCommand, "datasource-provision
 
 /** What is noted of an agent whose polls are refused. */
 export interface RefusedAgent {
-  code: Refusal["code"];
+  code: RequestRefusal["code"];
   at: number;
   startCount: number;
   systemId: string | null;
@@ -694,7 +694,7 @@ export interface RefusedAgent {
 }
 
 /** Why a poll or a command was refused. It has changed nothing. */
-export interface Refusal {
+export interface RequestRefusal {
   code:
     | "unknown-member"
     | "unsupported-protocol"
@@ -755,7 +755,7 @@ export interface ClusterStep {
     | { kind: "none" }
     | { kind: "reply"; reply: ReplyBody }
     | { kind: "accepted"; op: number }
-    | { kind: "refused"; refusal: Refusal };
+    | { kind: "refused"; refusal: RequestRefusal };
 }
 
 /** What a new dataservice is created from. */

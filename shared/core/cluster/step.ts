@@ -66,7 +66,7 @@ const STANDBY_FIRST = {
   kind: "refused",
   refusal: {
     code: "coordinator-taking-over",
-    detail: "this coordinator has heard no member for a while, and its standby may be taking over",
+    detail: "this coordinator has had no report from any member for a while, and its standby may be taking over",
   },
 } as const;
 

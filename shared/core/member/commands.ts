@@ -366,6 +366,6 @@ function fail(ctx: StepContext, command: Command, code: RefusalCode): void {
   answer(ctx, result(command, "failed", code));
 }
 
-function result(command: Command, outcome: CommandResult["outcome"], code: string): CommandResult {
+function result(command: Command, outcome: CommandResult["outcome"], code: RefusalCode | ""): CommandResult {
   return { id: command.id, op: command.op, outcome, code, value: "", detail: "" };
 }

@@ -3,7 +3,7 @@
  * is open although its lease is over gets no writers.
  */
 import type { Clocks } from "../../domain/clocks.ts";
-import { type OwnDatasource, isStandby, type ReaderQuestion, type Upstream } from "../../domain/messages.ts";
+import { type OwnDatasource, isInRecovery, type ReaderQuestion, type Upstream } from "../../domain/messages.ts";
 import { lsnBytes, unitOf } from "../../domain/position.ts";
 import { isDataInDoubt } from "./context.ts";
 import { receiverOf } from "./poll.ts";
@@ -13,7 +13,33 @@ import type { MemberState } from "./state.ts";
 /** `code` is a stable word: `ok` where clients may come, and otherwise why they may not. */
 export interface Verdict {
   isOk: boolean;
-  code: string;
+  code:
+    | "ok"
+    | "failed"
+    | "offline"
+    | "shunned"
+    | "asynchronous"
+    | "synchronous"
+    | `server-${"starting" | "stopped" | "unresponsive"}`
+    | `connector-${"offline" | "on-hold" | "online"}`
+    | "no-server"
+    | "no-standby-cluster"
+    | "other-state"
+    | "stuck"
+    | "tag-missing"
+    | "closing"
+    | "cut-off"
+    | "lag-unknown"
+    | "lagging"
+    | "lease-over"
+    | "needs-provision"
+    | "not-a-replica"
+    | "not-founded"
+    | "not-streaming"
+    | "not-the-primary"
+    | "only-watched"
+    | "opening"
+    | "too-old";
   detail: string;
 }
 
@@ -45,7 +71,7 @@ export function checkPrimary(state: MemberState, clocks: Clocks): Verdict {
     case "open":
       return no("lease-over", `the lease of ${host} is over`);
     case "fencing":
-      return no("closing", `${host} is being closed: it is the primary no longer`);
+      return no("closing", `${host} is being closed: it is no longer the primary`);
   }
 }
 
@@ -59,7 +85,7 @@ export function checkReplica(state: MemberState, known: CoordinatorView, mostLag
   // While the coordinator is heard a replica without a stream serves on: there may be no primary at this moment.
   const isHeard = answeredMsAgo !== null && answeredMsAgo < SILENT_MS;
   if (!isHeard && !isStreaming(state)) {
-    return no("cut-off", `${host} hears neither the coordinator nor a primary: its data grows old`);
+    return no("cut-off", `${host} has no contact with the coordinator or a primary: its data is becoming stale`);
   }
   if (isHeard && datasource?.isReadable === false)
     return no("too-old", `the data of ${host} is too old for readers, or it is about to be promoted`);
@@ -100,7 +126,7 @@ export function whyNoStandby(state: MemberState): Verdict | null {
   const server = checkServer(state);
   if (!server.isOk) return server;
   const { report } = live.view;
-  const isReadOnly = isStandby(report) && !report.writable;
+  const isReadOnly = isInRecovery(report) && !report.writable;
   return isReadOnly ? null : no("not-a-replica", `the server of ${host} is no standby`);
 }
 
@@ -131,7 +157,10 @@ function checkLag(state: MemberState, datasource: OwnDatasource | null, most: nu
   const lag = logLag(state, datasource);
   if (most !== null && lag === null) return no("lag-unknown", `how far ${host} is behind is not known`);
   if (most !== null && lag !== null && lag > most)
-    return no("lagging", `${host} is ${lag} ${unitOf(state.live.view.engine)} behind the primary, and ${most} may be`);
+    return no(
+      "lagging",
+      `${host} is ${lag} ${unitOf(state.live.view.engine)} behind the primary, and the limit is ${most}`,
+    );
   return yes(`${host} is a replica`);
 }
 
@@ -150,7 +179,7 @@ function yes(detail: string): Verdict {
   return { isOk: true, code: "ok", detail };
 }
 
-function no(code: string, detail: string): Verdict {
+function no(code: Verdict["code"], detail: string): Verdict {
   return { isOk: false, code, detail };
 }
 
@@ -163,7 +192,7 @@ export function readableUnder(state: MemberState, { primary, epoch, maxLatencyMs
   const { report, latencyMs } = live.view;
   // A member that is being promoted serves no readers, so that nobody writes through their port.
   if (phase.kind !== "closed" || isDataInDoubt(state) || durable.epochSeen > epoch) return null;
-  if (!isStandby(report) || report.writable) return null;
+  if (!isInRecovery(report) || report.writable) return null;
   const receiver = receiverOf(state);
   if (receiver.state !== "streaming" || receiver.upstream !== primary) return null;
   if (latencyMs === null || latencyMs > maxLatencyMs) return null;

@@ -13,6 +13,7 @@
  *
  * Rules that could not be removed keep the port closed. So no server is opened beside rules of which nobody knows.
  */
+import type { TaskCode } from "../../domain/task-codes.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { ServerReport } from "../../domain/messages.ts";
 import { MIN_LEASE_MS } from "../../domain/short-lease.ts";
@@ -103,7 +104,11 @@ export function recordFirewall(
 }
 
 /** The request is repeated with the next event. */
-function noteFailure(ctx: StepContext, asked: FirewallRule, { code, detail }: { code: string; detail: string }): void {
+function noteFailure(
+  ctx: StepContext,
+  asked: FirewallRule,
+  { code, detail }: { code: TaskCode; detail: string },
+): void {
   const { phase, durable } = ctx;
   const { stands, isPresumed } = ctx.live.leaseFirewall;
   ctx.events.push({ kind: "lease-door-failed", code, detail });

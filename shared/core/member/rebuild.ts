@@ -1,11 +1,12 @@
 /** What a rebuild of the data directory means for a member: when its data counts as damaged, and when as whole again. */
+import type { TaskCode } from "../../domain/task-codes.ts";
 import { type StepContext, setDurable } from "./context.ts";
 import type { MemberEvent, MemberState } from "./state.ts";
 
 type Outcome = Extract<MemberEvent, { kind: "finished" }>["outcome"];
 
 /** With these codes the engine says that it has left the data directory as it was. */
-const UNTOUCHED: ReadonlySet<string> = new Set([
+const UNTOUCHED: ReadonlySet<string> = new Set<TaskCode>([
   "rebuild-not-allowed",
   "log-not-kept",
   "rewind-not-possible",

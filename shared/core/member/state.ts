@@ -2,6 +2,7 @@
  * The state of a member's state machine. `durable` is on the host's disk before anything that depends on it happens.
  * `live` belongs to this process. The phase says what the server may be doing.
  */
+import type { TaskCode } from "../../domain/task-codes.ts";
 import type { AutomaticRebuild } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { Policy } from "../../domain/datasource.ts";
@@ -277,7 +278,7 @@ export type MemberEvent =
       clocks: Clocks;
       taskId: number;
       /** The value is what a task has found out or counted; that of a rebuild is the new data incarnation. */
-      outcome: ({ ok: true; value?: string; detail?: string } | { ok: false; code: string; detail: string }) & {
+      outcome: ({ ok: true; value?: string; detail?: string } | { ok: false; code: TaskCode; detail: string }) & {
         transactions?: Transactions;
       };
     }
@@ -298,7 +299,7 @@ export type MemberEvent =
       kind: "firewall-set";
       clocks: Clocks;
       id: number;
-      outcome: { ok: true } | { ok: false; code: string; detail: string };
+      outcome: { ok: true } | { ok: false; code: TaskCode; detail: string };
     }
   | { kind: "tick"; clocks: Clocks };
 
@@ -333,12 +334,12 @@ export type MemberLogEvent =
   | { kind: "fencing"; releases: Epoch; cause: ReleaseCause }
   /** The log ends at `has`, and has reached `had` before: the data directory is an older copy. */
   | { kind: "log-lost"; had: Position; has: Position }
-  | { kind: "fence-failed"; code: string; detail: string }
+  | { kind: "fence-failed"; code: TaskCode; detail: string }
   | { kind: "released"; epoch: Epoch; cause: ReleaseCause }
-  | { kind: "task-ended"; task: TaskKind; ok: boolean; code: string }
+  | { kind: "task-ended"; task: TaskKind; ok: boolean; code: TaskCode | "" }
   | { kind: "door-opened" }
   | { kind: "lease-door"; stands: FirewallRule["kind"] }
-  | { kind: "lease-door-failed"; code: string; detail: string }
+  | { kind: "lease-door-failed"; code: TaskCode; detail: string }
   /** From now on no coordinator with a lower number is obeyed. */
   | { kind: "coordinator-chosen"; installation: number }
   | { kind: "late-reply-dropped"; answersSeq: number };

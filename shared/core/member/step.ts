@@ -8,8 +8,9 @@
  * The server accepts writes only in `opening` and `open`, and only under a lease. Each event first checks how much time
  * has passed: a process that was frozen must not renew, forward or confirm anything under a lease that has run out.
  */
+import type { TaskCode } from "../../domain/task-codes.ts";
 import { largestElapsedMs, type Clocks } from "../../domain/clocks.ts";
-import { type Reply, type SignedInstallation, isStandby } from "../../domain/messages.ts";
+import { type Reply, type SignedInstallation, isInRecovery } from "../../domain/messages.ts";
 import { assertMemberInvariants } from "./invariants.ts";
 import { covers, remainingMs } from "./lease.ts";
 import { obey, perform } from "./commands.ts";
@@ -176,7 +177,7 @@ function resume(ctx: StepContext): void {
     // If the lease runs and the server is stopped, it died while no agent watched, and the replicas have its log. If
     // the lease is over, the host was away: its server comes back read-only, and may be the best that is left. In
     // MAINTENANCE a server that runs read-only was started by its operator.
-    const isRestarted = isStandby(report) && (isCovered || policy === "maintenance");
+    const isRestarted = isInRecovery(report) && (isCovered || policy === "maintenance");
     const cause = isRestarted ? "found-in-recovery" : isCovered ? "server-died" : "lease-lost";
     // In MAINTENANCE the operator starts servers.
     const restart = !isCovered && policy !== "maintenance";
@@ -422,7 +423,7 @@ function isShutAfter(task: TaskKind, ok: boolean): boolean {
  * Why a server can still write after its fence: it may have been started by hand while the agent hung.
  * Spec: PROOF-2
  */
-function whyNotOver({ live }: StepContext): { code: string; detail: string } | null {
+function whyNotOver({ live }: StepContext): { code: TaskCode; detail: string } | null {
   const { report } = live.view;
   const isWritable = report.state === "running" && report.writable;
   return isWritable ? { code: "writable", detail: "the server accepts writes again" } : null;

@@ -5,7 +5,7 @@
  * A set is on disk before the server uses it, and the server never returns to an older one: failover may not count that
  * one any more, so nothing may be acknowledged under it.
  */
-import { type Reply, isStandby } from "../../domain/messages.ts";
+import { type Reply, isInRecovery } from "../../domain/messages.ts";
 import { type MemberEvent, type MemberState, NO_SYNC } from "./state.ts";
 import { beFounded, isDataInDoubt, pollNow, setDurable, startTask, type StepContext } from "./context.ts";
 
@@ -41,7 +41,7 @@ export function bringToSync(ctx: StepContext): void {
 function foundByMembership(ctx: StepContext): void {
   const { report } = ctx.live.view;
   if (ctx.phase.kind !== "observing" || ctx.durable.syncSet.version === 0) return;
-  if (isStandby(report)) beFounded(ctx);
+  if (isInRecovery(report)) beFounded(ctx);
 }
 
 /** Handles the end of a sync task; false for other tasks. A failed one is repeated with the next observation. */

@@ -1,4 +1,5 @@
 /** Carries out the coordinator's orders about the configuration, one at a time, and reports them. Spec: CONFIG-5 */
+import type { TaskCode } from "../../domain/task-codes.ts";
 import { withoutPasswords } from "../../domain/secret-text.ts";
 import {
   type ConfigDocument,
@@ -21,7 +22,7 @@ interface Ports {
 }
 
 /** Work that has given way to a task of the engine says nothing about the document. It is repeated while it is ordered. */
-const GAVE_WAY: ReadonlySet<string> = new Set(["busy", "called-off"]);
+const GAVE_WAY: ReadonlySet<string> = new Set<TaskCode>(["busy", "called-off"]);
 const AGAIN_AFTER_MS = 250;
 
 export class ConfigOrders {

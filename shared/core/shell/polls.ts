@@ -1,6 +1,6 @@
 /** When the agent polls the coordinator: one poll at a time, with a fresh observation if possible. */
 import type { Clocks } from "../../domain/clocks.ts";
-import { isStandby, type Reply } from "../../domain/messages.ts";
+import { isInRecovery, type Reply } from "../../domain/messages.ts";
 import { pollOf, routerPollOf } from "../member/poll.ts";
 import { isAlone } from "../member/promises.ts";
 import type { FirewallRequests } from "./firewall-requests.ts";
@@ -90,7 +90,7 @@ export class Polls {
     if (!this.#ports.hasServer || this.#observations.ageMs < freshMs) return then();
     // A replica without a stream has nothing new to say, and is nudged to fetch its command.
     const { report, receiver } = this.#member.state.live.view;
-    if (this.#occasion.isHinted && isStandby(report) && !receiver.streaming) return then();
+    if (this.#occasion.isHinted && isInRecovery(report) && !receiver.streaming) return then();
     this.#waitFor((done) => this.#observations.next(done), patienceMs, then);
   }
 

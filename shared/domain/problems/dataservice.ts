@@ -23,12 +23,12 @@ export const BOOTSTRAP_PROBLEMS = {
       "info",
     ),
     remedy: ({ members }: Bootstrap) =>
-      members.length === 0 ? "" : `Start the agent of ${listed(members)}; its log says what keeps it.`,
+      members.length === 0 ? "" : `Start the agent of ${listed(members)}; its log says why it does not report.`,
   },
   "several-systems": bootstrap(
     () =>
-      "its members' servers are not copies of one server (their system identifiers differ): replace the wrong ones by copies of the primary",
-    "Every member must be a copy of the primary.",
+      "its members' servers are not copies of one server (their system identifiers differ): replace the wrong ones with clones of the primary",
+    "Every member must be a clone of the primary.",
   ),
   "member-has-an-epoch": bootstrap(
     (members) =>
@@ -50,7 +50,7 @@ export const BOOTSTRAP_PROBLEMS = {
   ),
   "another-member-is-ahead": bootstrap(
     (members, primary) =>
-      `${members} has writes that ${primary} lacks. To keep them, type \`failover to MEMBER\` with its name. To give them up, type \`failover to ${primary} --force\``,
+      `${members} has writes that ${primary} lacks. To keep them, run \`failover to MEMBER\` with its name. To discard them, run \`failover to ${primary} --force\``,
     "A first primary that does not accept writes yet must have all that the others have.",
   ),
   "commits-would-wait": bootstrap(
@@ -60,7 +60,7 @@ export const BOOTSTRAP_PROBLEMS = {
   ),
   "server-id-reset": bootstrap(
     (_, primary) =>
-      `the binary log of ${primary} holds what an earlier dataservice wrote, and ${primary} now writes under a server_id of its own, so its replicas would be taken for diverged. Run \`SET GLOBAL read_only = 1\` there: it is then made primary under a new server_id, and clients reconnect`,
+      `the binary log of ${primary} holds what an earlier dataservice wrote, and ${primary} now writes under a server_id of its own, so its replicas would be treated as diverged. Run \`SET GLOBAL read_only = 1\` there: it is then made primary under a new server_id, and clients reconnect`,
     "MariaDB.",
   ),
   "host-only-watches": bootstrap(
@@ -85,41 +85,42 @@ const atStandby = rowsWith({
   hosts: ["db3"] as readonly string[],
 });
 
-const FORCE_TAKEOVER = say`If that coordinator and these members are lost, make sure that they stay down, and type ${rex("takeover --force")}.`;
+const FORCE_TAKEOVER = say`If that coordinator and these members are lost, make sure that they stay down, and run ${rex("takeover --force")}.`;
 
 export const COORDINATOR_PROBLEMS = {
   "coordinator-taking-over": coordinator({
     detail: ({ awaited }) =>
-      `The coordinator was moved or told to take over. Nothing fails over until it has heard ${listed(awaited)}.`,
+      `The coordinator was moved or told to take over. There is no failover until it has a report from ${listed(awaited)}.`,
     remedy: () =>
-      say`Give each of these agents its address, and restart it. If these members are lost and no other coordinator runs, type ${rex("takeover --force")}.`,
+      say`Give these agents the coordinator's address, and restart them. If these members are lost and no other coordinator runs, run ${rex("takeover --force")}.`,
     severity: "warning",
-    note: "The primary keeps writing. Routers need the new address too.",
+    note: "The primary continues to accept writes. Routers need the new address too.",
   }),
   "coordinator-superseded": coordinator({
-    detail: () => "Another coordinator has taken over. This one decides nothing, and what it shows is outdated.",
+    detail: () => "Another coordinator has taken over. This one is no longer active, and what it shows is outdated.",
     remedy: () =>
-      say`Give every agent the address of the other, and stop this one. To keep this one instead, type ${rex("takeover")}.`,
+      say`Give every agent the address of the other coordinator, and stop this one. To keep this one instead, run ${rex("takeover")}.`,
     severity: "warning",
     note: "Members obey only the newer one, so there is no split brain.",
   }),
   "coordinator-standby": atStandby({
-    detail: ({ url }) => `This is the standby of ${url}. It hears only members that get no answer from there.`,
+    detail: ({ url }) =>
+      `This is the standby of ${url}. Members report here only when that coordinator does not answer.`,
     severity: "info",
-    note: "It takes over by itself when the members get no answer from the other.",
+    note: "It takes over automatically when the members get no answer from the active coordinator.",
   }),
   "standby-waits": atStandby({
     detail: ({ url, hosts }) =>
-      `Agents get no answer from ${url}. This standby takes over when it hears the same from ${listed(hosts)}.`,
+      `Agents get no answer from ${url}. This standby takes over when it gets the same report from ${listed(hosts)}.`,
     remedy: ({ url, ownUrl, hosts }) =>
-      say`Bring ${url} back, or let ${listed(hosts)} reach ${ownUrl}: start the host and its agent, or, if they run, open the way that \`rex agent --check\` there finds closed. ${FORCE_TAKEOVER}`,
+      say`Bring ${url} back, or let ${listed(hosts)} reach ${ownUrl}: start the host and its agent, or, if they run, fix the connection that \`rex agent --check\` there reports as failing. ${FORCE_TAKEOVER}`,
     severity: "critical",
     note: "Otherwise the other coordinator could still promote that member. Writes may have stopped.",
   }),
   "standby-removed": standby(
     {
       detail: ({ url }) =>
-        `This coordinator is no longer a standby of ${url}. It gets no copies and never takes over, so what it shows is outdated.`,
+        `This coordinator is no longer a standby of ${url}. It receives no updates and never takes over, so what it shows is outdated.`,
       remedy: ({ url }) => `Use ${url}, and stop this one: \`systemctl disable --now interrex-coordinator\`.`,
       severity: "info",
       note: "After `remove-standby` or a move. While it runs, it refers agents that were away to the other.",
@@ -141,26 +142,26 @@ export const COORDINATOR_PROBLEMS = {
   }),
   "no-member-heard": coordinator({
     detail: ({ awaited }) =>
-      `The coordinator hears no member (${listed(awaited)}), so what it shows is outdated. It may itself be cut off, while the primary still serves.`,
+      `No member (${listed(awaited)}) reports to the coordinator, so this status is outdated. The coordinator may itself be cut off, while the primary still serves.`,
     remedy: () =>
-      "Check the network of the coordinator's host first, then whether the members' hosts and agents run. Force nothing before you know.",
+      "Check the network of the coordinator's host first, then whether the members' hosts and agents run. Do not use --force until you know.",
     severity: "critical",
-    note: "Members that reach each other keep their primary. If it fails, nobody replaces it. Other problems are shown again when a member is heard.",
+    note: "Members that reach each other keep their primary. If it fails, there is no failover. Other problems are shown again when a member reports.",
   }),
   "coordinator-restoring": outdated({
     detail: ({ awaited, hasPair }) =>
-      `${whyOutdated(hasPair)}: it decides nothing before every member has reported.${awaited.length === 0 ? "" : ` It waits for ${listed(awaited)}.`}`,
+      `${whyOutdated(hasPair)}: it makes no decisions until every member has reported.${awaited.length === 0 ? "" : ` It waits for ${listed(awaited)}.`}`,
     remedy: ({ awaited }) =>
       awaited.length === 0
         ? ""
-        : say`Start the agent there. If no server can be running there, type ${rex("restored --force")}.`,
+        : say`Start the agent there. If no server can be running there, run ${rex("restored --force")}.`,
     severity: "warning",
-    note: "The primary keeps writing. If it fails, nobody replaces it.",
+    note: "The primary continues to accept writes. If it fails, there is no failover.",
   }),
   "coordinator-restored": outdated({
     detail: ({ hasPair }) => `${whyOutdated(hasPair)}: the last requests of operators may be lost.`,
     remedy: () =>
-      say`Check every member's state, \`settings\` and \`token ls\`, then type ${rex("set policy automatic")}.`,
+      say`Check every member's state, \`settings\` and \`token ls\`, then run ${rex("set policy automatic")}.`,
     severity: "warning",
     note: "The policy is MANUAL, so there is no automatic failover. A `fail` or `shun` may be missing. A standby that took over says that its copy was outdated.",
   }),
@@ -178,34 +179,33 @@ const FORECAST = {
 /** `lacksUnlogged`: one of `members` lacks transactions that the primary has not logged. */
 export type Forecast = typeof FORECAST & { lacksUnlogged?: boolean };
 const forecast = rowsWith<Forecast>(FORECAST);
-const nobody = ({ primary }: Forecast): string => `If ${primary} fails now, nobody takes over`;
+const nobody = ({ primary }: Forecast): string => `If ${primary} fails now, no member takes over`;
 
 export const SHUN_ONE = "Shun the member whose writes may be lost: `datasource MEMBER shun`.";
 
 /** What a failover would meet. */
 export const FORECASTS = {
   "no-candidate": forecast({
-    detail: (facts) => `${nobody(facts)}: no other member can.`,
-    remedy: () => say`${rex("why")} says what keeps each.`,
+    detail: (facts) => `${nobody(facts)}: none is eligible.`,
+    remedy: () => say`${rex("why")} shows the reason for each member.`,
     severity: "warning",
     note: "A failure of the primary would be an outage.",
   }),
   "no-candidate-in-site": forecast({
-    detail: (facts) => `${nobody(facts)} by itself: no other member in its site can.`,
+    detail: (facts) => `${nobody(facts)} automatically: no other member in its site can.`,
     remedy: () =>
-      say`Add or recover a member there. To let failovers leave the site, type ${rex("set site_failover automatic")}.`,
+      say`Add or recover a member there. To let failovers leave the site, run ${rex("set site_failover automatic")}.`,
     severity: "warning",
     note: "A crashed server is started again. A lost host needs an operator.",
   }),
   "not-automatic": forecast({
-    detail: (facts) => `${nobody(facts)} by itself: the policy is ${facts.policy.toUpperCase()}.`,
-    remedy: () => say`Type ${rex("set policy automatic")}.`,
+    detail: (facts) => `${nobody(facts)} automatically: the policy is ${facts.policy.toUpperCase()}.`,
+    remedy: () => say`Run ${rex("set policy automatic")}.`,
     severity: "info",
     note: "Usual during maintenance.",
   }),
   "read-quorum-missing": forecast({
-    detail: (facts) =>
-      `${nobody(facts)} before ${listed(facts.members)} can be asked for the last acknowledged writes.`,
+    detail: (facts) => `${nobody(facts)} until ${listed(facts.members)} can be asked for the last acknowledged writes.`,
     remedy: ({ members }) => `Bring ${listed(members)} back.`,
     severity: "warning",
     note: "With synchronous durability.",
@@ -221,17 +221,17 @@ export const FORECASTS = {
   ),
   "loss-exceeds-limit": forecast({
     detail: (facts) =>
-      `${nobody(facts)} by itself: ${listed(facts.members)} lacks ${facts.lacksUnlogged ? `transactions that ${facts.primary} has not logged` : `more than the ${facts.lossLimit} ${facts.lossUnit} that may be lost`}.`,
+      `${nobody(facts)} automatically: ${listed(facts.members)} lacks ${facts.lacksUnlogged ? `transactions that ${facts.primary} has not logged` : `more than the ${facts.lossLimit} ${facts.lossUnit} that may be lost`}.`,
     remedy: ({ members, lossUnit, lacksUnlogged }) =>
       lacksUnlogged
-        ? say`Type ${rex(`datasource ${listed(members)} provision`)}.`
+        ? say`Run ${rex(`datasource ${listed(members)} provision`)}.`
         : `Find out why ${listed(members)} lags, or raise max_loss_${lossUnit}.`,
     severity: "warning",
     note: "With asynchronous durability.",
   }),
   "failover-held-back": forecast({
     detail: ({ primary, members, heldBackMs }) =>
-      `If ${primary} fails now, ${listed(members)} takes over ${heldBackMs / 1_000} s later: primaries have failed too often of late.`,
+      `If ${primary} fails now, ${listed(members)} takes over ${heldBackMs / 1_000} s later: primaries have failed too often recently.`,
     remedy: () => say`Find out why they fail: ${rex("events")}, and their servers' error logs.`,
     severity: "info",
     note: "A longer outage (CHOOSE-7).",
@@ -259,7 +259,7 @@ const UNCHECKED = {
       due: facts.age === null ? " yet." : ".",
     }[facts.why],
   remedy: ({ why }: Gap) =>
-    why === "silent" || why === "busy" ? "" : say`Type ${rex("validate")}, which asks for a check.`,
+    why === "silent" || why === "busy" ? "" : say`Run ${rex("validate")}, which asks for a check.`,
   severity: "info" as const,
   note: "A warning: what is shown of that host may be out of date.",
 };
@@ -277,28 +277,27 @@ export const RISKS = {
     remedy: ({ primary, isAfterTakeover }) =>
       isAfterTakeover ? "" : `If this happens again, check the network between ${primary} and the coordinator.`,
     severity: "info",
-    note: "A failover waits until the members' promises have expired (ALONE-4). Just after a takeover it names that as the cause, and ends by itself.",
+    note: "A failover waits until the members' promises have expired (ALONE-4). Just after a takeover it names that as the cause, and needs no action.",
   }),
   "replay-late": rowsWith({ member: "db2", log: "WAL" })({
-    detail: ({ member, log }) =>
-      `${member} has much ${log} that it has not applied: as the next primary it would open late.`,
+    detail: ({ member, log }) => `${member} has a large backlog of ${log} to apply, which would delay its promotion.`,
     remedy: () => "Look for a long query there, a configured delay or a slow disk.",
     severity: "warning",
     note: "It accepts writes only when all of that is applied.",
   }),
   "settings-conflict": rowsWith({ key: "suspicionMs", value: 500, advice: "use at least 2000" })({
     detail: ({ key, value }) => `The setting ${key} is ${value}, and contradicts others.`,
-    remedy: ({ advice }) => `Type \`set\`, and ${advice}.`,
+    remedy: ({ advice }) => `Run \`set\`, and ${advice}.`,
     severity: "warning",
-    note: "A healthy member would be taken for failed between two polls (SETTING-1).",
+    note: "A healthy member would be marked FAILED between two polls (SETTING-1).",
   }),
   "clock-differs": rowsWith({ member: "db2", aheadMs: 63_000 })({
     detail: ({ member, aheadMs }) =>
       `The clock of ${member} is ${Math.round(Math.abs(aheadMs) / 1_000)} s ${aheadMs > 0 ? "ahead of" : "behind"} the coordinator's.`,
     remedy: () =>
-      "Let chronyd or systemd-timesyncd keep it. A clock that is set while a lease runs can stop a primary, or delay a failover.",
+      "Synchronize it with chronyd or systemd-timesyncd. A clock that jumps during a lease can stop a primary, or delay a failover.",
     severity: "warning",
-    note: "An offset that stays does no harm (LEASE-2, LEASE-4).",
+    note: "A constant offset does no harm (LEASE-2, LEASE-4).",
   }),
   "host-check": rowsWith({
     requirement: "hot-standby",

@@ -28,16 +28,16 @@ function listOf({ shown, further }: Differing): string {
 
 function remedy({ names }: Differing) {
   const name = names.length === 1 ? names.join() : "NAME";
-  return say`Make them the same; ${rex("config diff")} lists all differences. If this is meant, type \`config allow-difference ${name}\`.`;
+  return say`Make them the same; ${rex("config diff")} lists all differences. If this is intended, run \`config allow-difference ${name}\`.`;
 }
 
 export const DIFFERENCES = {
   "members-differ": differing({
     detail: (facts) =>
-      `${facts.refusesLogins ? `As the primary, ${facts.member} would turn away logins that ${facts.primary} admits` : `${facts.member} is not configured like the primary, and clients may get other results there`}. ${listOf(facts)}`,
+      `${facts.refusesLogins ? `As the primary, ${facts.member} would refuse logins that ${facts.primary} accepts` : `${facts.member} is not configured like the primary, and clients may get other results there`}. ${listOf(facts)}`,
     remedy,
     severity: "warning",
-    note: "Clients would notice a failover to this member, so another one is preferred. A switch to it is refused if logins would be turned away (ALIKE-3).",
+    note: "Clients would notice a failover to this member, so another one is preferred. A switch to it is refused if logins would be rejected (ALIKE-3).",
   }),
   "members-differ-slightly": differing(
     {

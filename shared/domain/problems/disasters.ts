@@ -9,7 +9,7 @@ export const SITE_PROBLEMS = {
   "site-missing": rowsWith({ members: ["db4"] as readonly string[] })({
     detail: ({ members }) =>
       `No site is set for ${listed(members)}, so a failover may go there from any site, and from there to any.`,
-    remedy: ({ members }) => `Type \`site set SITE ${members.join(",")}\`.`,
+    remedy: ({ members }) => `Run \`site set SITE ${members.join(",")}\`.`,
     severity: "warning",
     note: "Such a member never counts as remote.",
   }),
@@ -29,7 +29,7 @@ export const SITE_PROBLEMS = {
   }),
   "sync-site-unused": rowsWith({ syncSite: "remote" })({
     detail: ({ syncSite }) => `sync_site is ${syncSite}, but commits are asynchronous, and wait for no site.`,
-    remedy: () => say`Type ${rex("set durability sync")}, or ${rex("set sync_site any")}.`,
+    remedy: () => say`Run ${rex("set durability sync")}, or ${rex("set sync_site any")}.`,
     severity: "warning",
     note: "The loss of the active site can lose acknowledged writes.",
   }),
@@ -37,7 +37,7 @@ export const SITE_PROBLEMS = {
     detail: ({ site }) =>
       `A commit can be acknowledged within site ${site}, and be lost with it. A failover to another site then needs an operator.`,
     remedy: ({ isChosen }) =>
-      say`To have commits wait for another site, type ${rex("set sync_site remote")}.${isChosen ? "" : say` To accept the risk, type ${rex("set sync_site local")}.`}`,
+      say`To have commits wait for another site, run ${rex("set sync_site remote")}.${isChosen ? "" : say` To accept the risk, run ${rex("set sync_site local")}.`}`,
     severity: "warning",
     note: "Only a warning with `sync_site local` and `site_failover manual`.",
   }),
@@ -45,7 +45,7 @@ export const SITE_PROBLEMS = {
     detail: ({ site, k }) =>
       `If site ${site} is lost, the next primary has too few replicas for sync ${k}, and its commits wait.`,
     remedy: ({ site }) =>
-      `Add a member outside ${site}, or be ready to type \`set durability async\` after the failover.`,
+      `Add a member outside ${site}, or be ready to run \`set durability async\` after the failover.`,
     severity: "warning",
     note: "Only a warning with `site_failover manual`.",
   }),
@@ -61,7 +61,7 @@ export const SITE_PROBLEMS = {
   ),
   "coordinator-in-active-site": inSite({
     detail: ({ site }) =>
-      `The coordinator is in the active site, ${site}. If that is lost, nothing proves that it has stopped: an operator must assert that.`,
+      `The coordinator is in the active site, ${site}. If that site is lost, an operator must confirm that it is down before a failover.`,
     remedy: () => `${TO_THIRD_PLACE}, or keep a standby in another site.`,
     severity: "warning",
     note: "Only a warning with `site_failover manual`.",
@@ -94,7 +94,7 @@ export const BACKUP_WARNINGS = {
     remedy: ({ isAutomatic }) =>
       isAutomatic
         ? say`Start any member that is down: it may have what is missing. Otherwise a new backup follows, as ${rex("backups")} shows.`
-        : say`Start any member that is down: it may have what is missing. Otherwise type ${BACKUP}.`,
+        : say`Start any member that is down: it may have what is missing. Otherwise run ${BACKUP}.`,
     severity: "warning",
     note: "A warning, after 20 s. A new backup ends it, but the moments in the gap stay lost.",
   }),
@@ -102,27 +102,27 @@ export const BACKUP_WARNINGS = {
     detail: () => "No backup is scheduled: interrex-backup.timer runs on no member.",
     remedy: () => "Run `systemctl enable --now interrex-backup.timer` on every member.",
     severity: "warning",
-    note: "A warning, unless cron asks for backups, or `backup` is typed regularly. `set max_backup_age_ms 0` switches it off.",
+    note: "A warning, unless cron asks for backups, or `backup` is run regularly. `set max_backup_age_ms 0` switches it off.",
   }),
   "backup-old": rowsWith<{ ageMs: number | null; maxAgeMs: number }>({ ageMs: 180_000_000, maxAgeMs: 93_600_000 })({
     detail: ({ ageMs, maxAgeMs }) =>
       ageMs === null
         ? "There is no good backup yet."
         : `The last good backup is ${timeText(ageMs)} old, and max_backup_age allows ${timeText(maxAgeMs)}.`,
-    remedy: () => say`Type ${BACKUP}, and check that interrex-backup.timer is enabled on the members.`,
+    remedy: () => say`Run ${BACKUP}, and check that interrex-backup.timer is enabled on the members.`,
     severity: "warning",
     note: "A warning, once a host names a backup tool. `set max_backup_age_ms 0` switches it off.",
   }),
   "backup-tool-missing": rowsWith({ members: ["db2"] as readonly string[] })({
     detail: ({ members }) =>
-      `No backup tool is named on ${listed(members)}: while the primary is there, no backup is made.`,
+      `No backup tool is configured on ${listed(members)}: while the primary is there, no backup is taken.`,
     remedy: () => "Give every member the same backup keys in agent.toml, and the same archiving.",
     severity: "warning",
     note: "A warning, where the tool backs up only the primary.",
   }),
   "backup-failed": rowsWith({ member: "db2", said: "No space left on device" })({
     detail: ({ member, said }) => `The last backup, on ${member}, has failed: ${said.replace(/\.$/, "")}.`,
-    remedy: () => say`Fix the cause, and type ${BACKUP}.`,
+    remedy: () => say`Fix the cause, and run ${BACKUP}.`,
     severity: "warning",
     note: "A warning, until a backup succeeds.",
   }),
@@ -136,7 +136,7 @@ export const BACKUP_WARNINGS = {
         ? `No backup could be verified on ${member}: ${said.replace(/\.$/, "")}.`
         : `Backup ${backup} has failed its verification on ${member}, and does not count as good: ${said.replace(/\.$/, "")}.`,
     remedy: ({ backup }) =>
-      backup === null ? say`Fix the cause, and type ${VERIFY}.` : say`Fix the cause, and type ${BACKUP} and ${VERIFY}.`,
+      backup === null ? say`Fix the cause, and run ${VERIFY}.` : say`Fix the cause, and run ${BACKUP} and ${VERIFY}.`,
     severity: "warning",
     note: "A warning, until a verification passes.",
   }),
@@ -145,8 +145,8 @@ export const BACKUP_WARNINGS = {
     everyMs: 86_400_000,
   })({
     detail: ({ ageMs, everyMs }) =>
-      `${ageMs === null ? "No restore has been proved yet" : `A restore was last proved ${timeText(ageMs)} ago`}, and verify_backup_every is ${timeText(everyMs)}.`,
-    remedy: () => say`Type ${VERIFY}: it says why if no member can do it.`,
+      `${ageMs === null ? "No backup has been verified yet" : `A backup was last verified ${timeText(ageMs)} ago`}, and verify_backup_every is ${timeText(everyMs)}.`,
+    remedy: () => say`Run ${VERIFY}: it says why if no member can do it.`,
     severity: "warning",
     note: "A warning, from an hour after a verification was due, while none is under way.",
   }),

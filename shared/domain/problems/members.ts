@@ -33,7 +33,7 @@ const state = rowsWith<MemberFacts>(MEMBER);
 const OBSTACLES: Readonly<Record<RebuildObstacle, string>> = {
   "old-agent": "its agent is of an earlier version",
   "not-allowed": "rebuilds are disabled on its host",
-  "needs-clone": 'only a copy helps, and its host does not have rebuild = "clone"',
+  "needs-clone": 'it needs a clone, and its host does not have rebuild = "clone"',
   "no-data": "its data directory is empty, as if its disk were not mounted",
   unacknowledged: `its last ${MAX_HELD} losses of writes are not acknowledged`,
   "primary-unwell": "the primary is not seen to accept writes",
@@ -50,9 +50,9 @@ function nextAttempt({ nextAttemptMs }: MemberFacts): string {
 }
 
 const ON_RETURN = {
-  auto_rejoin: "Start its agent. It is then brought back by itself, unless it needs a rebuild.",
+  auto_rejoin: "Start its agent. The member is then recovered automatically, unless it needs a rebuild.",
   auto_rebuild:
-    "Start its agent. It is then brought back by itself, by a rebuild if it needs one and its host allows that.",
+    "Start its agent. The member is then recovered automatically, with a rebuild if it needs one and its host allows that.",
 };
 
 /** What `auto_rebuild` does about a member, and else what to type. */
@@ -74,9 +74,9 @@ function recovery(facts: MemberFacts) {
   const command = recover(member);
   return {
     impossible: "",
-    "needs-agent": say`Start its agent, then type ${command}.`,
-    automatic: say`It is brought back by itself${nextAttempt(facts)}; ${command} does it at once.`,
-    manual: say`Type ${command} to have it back.`,
+    "needs-agent": say`Start its agent, then run ${command}.`,
+    automatic: say`It is recovered automatically${nextAttempt(facts)}; ${command} does it at once.`,
+    manual: say`Run ${command} to bring it back.`,
   }[how];
 }
 
@@ -85,16 +85,16 @@ function rebuild(facts: MemberFacts) {
 }
 
 function manualRebuild({ member, rebuildSetting, isRepairable }: MemberFacts) {
-  if (isRepairable === true) return say`Type ${recover(member)}.`;
-  return say`Type ${recover(member)}: this rebuilds its server, if /etc/interrex/agent.toml on its host has ${rebuildSetting}.`;
+  if (isRepairable === true) return say`Run ${recover(member)}.`;
+  return say`Run ${recover(member)}: this rebuilds its server, if /etc/interrex/agent.toml on its host has ${rebuildSetting}.`;
 }
 
 /** For a member as which two agents report. */
 export function endFork(member: string) {
-  return say`Shut the copy down and make sure that it does not start again. Then type ${rex(`datasource ${member} recover --force`)}.`;
+  return say`Shut down the duplicate machine and make sure that it does not start again. Then run ${rex(`datasource ${member} recover --force`)}.`;
 }
 
-const START_AGENT = "Start it, or its host; its log says why it exited or cannot reach the coordinator.";
+const START_AGENT = "Start the agent or its host. The agent's log says why it exited or cannot reach the coordinator.";
 const TWO_AGENTS = (host: string) =>
   `Two agents report as ${host}, probably because its machine was copied. The coordinator ignores both.`;
 
@@ -108,26 +108,26 @@ export const STATES = {
       remedy: (facts) => {
         const { member, agent, isReplicating } = facts;
         if (agent === "new")
-          return say`Run \`rex agent setup\` on the new host: with --join that copies the primary. If it still has no data, then type ${rex(`datasource ${member} provision`)}.`;
-        return isReplicating ? say`Type ${rex(`datasource ${member} online`)}.` : recovery(facts);
+          return say`Run \`rex agent setup\` on the new host: with --join it clones the primary. If it still has no data, then run ${rex(`datasource ${member} provision`)}.`;
+        return isReplicating ? say`Run ${rex(`datasource ${member} online`)}.` : recovery(facts);
       },
       severity: "info",
-      note: "An operator took it out, or it has not joined yet. In AUTOMATIC it comes back by itself once it replicates.",
+      note: "An operator took it out, or it has not joined yet. In AUTOMATIC it comes back once it replicates.",
     },
     { isReplicating: true },
   ),
   "dataserver-stopped": state({
     detail: ({ member, server }) => {
       if (server === "running")
-        return `The server of ${member} had stopped; it runs again, and replicates from nobody yet.`;
+        return `The server of ${member} had stopped; it is running again, but is not replicating yet.`;
       return `The server of ${member} is stopped${server === "failing" ? ", and does not stay up when it is started" : ""}.`;
     },
     remedy: (facts) => {
       if (facts.server === "failing") return "Its error log says why.";
-      return facts.server === "restarting" ? "It is started again by itself." : recovery(facts);
+      return facts.server === "restarting" ? "It is restarted automatically." : recovery(facts);
     },
     severity: "warning",
-    note: "In AUTOMATIC a replica is restarted by itself.",
+    note: "In AUTOMATIC a replica is restarted automatically.",
   }),
   "manager-stopped": state({
     detail: ({ member, agent }) =>
@@ -163,7 +163,7 @@ export const STATES = {
     detail: ({ member }) => `${member} has no usable data: its data directory is empty, or a rebuild of it has failed.`,
     remedy: (facts) => {
       const command = rex(`datasource ${facts.member} provision`);
-      const manual = say`Type ${command}, which copies another member. Its agent's log says why the last attempt failed.`;
+      const manual = say`Run ${command}, which clones another member. Its agent's log says why the last attempt failed.`;
       return unlessAutomatic(facts, command, manual);
     },
     severity: "warning",
@@ -181,15 +181,15 @@ export const STATES = {
     remedy: (facts) =>
       facts.autoRebuild === "due" || facts.onReturn === "auto_rebuild"
         ? recovery(facts)
-        : say`Put the newer directory back, or type ${recover(facts.member)} once there is a primary.`,
+        : say`Put the newer directory back, or run ${recover(facts.member)} once there is a primary.`,
     severity: "warning",
-    note: "It may lack commits that it had acknowledged, so it is not elected. A replica catches up by itself if the primary has what it lacks. The last primary is shown as SHUNNED.",
+    note: "It may lack commits that it had acknowledged, so it is not elected. A replica catches up automatically if the primary has what it lacks. The last primary is shown as SHUNNED.",
   }),
   "manually-failed": state({
-    detail: ({ member }) => `An operator has failed ${member}.`,
+    detail: ({ member }) => `An operator has marked ${member} as FAILED.`,
     remedy: recovery,
     severity: "info",
-    note: "Nothing automatic brings it back.",
+    note: "It is not recovered automatically.",
   }),
   "manually-shunned": state({
     detail: ({ member }) => `An operator has shunned ${member}: no client is sent to it.`,
@@ -227,7 +227,7 @@ const RECOVERY_CAUSES: Readonly<Record<string, string>> = {
   "does-not-stream": "it does not replicate from the primary",
   "identity-forked": "two agents report as this member",
   "not-in-time": "it timed out",
-  "provision-failed": "the copy could not be made, and its data directory is as it was",
+  "provision-failed": "the data could not be copied, and its data directory is unchanged",
 };
 
 export function recoveryCause(code: string): string {
@@ -255,7 +255,7 @@ function whereSaved({ member, saved, reports, isHeld, isRebuilt }: typeof LOSS):
   if (saved.length > 0) return `On its host they are saved in ${listed(saved)}. `;
   if (!isRebuilt) return `A rebuild of ${member} saves them first, and says what they are. `;
   if (!isHeld || reports.length > 0) return "";
-  return "Its agent names no saved data now: the rebuild has not begun, the agent is silent, or the data was renamed or deleted. ";
+  return "Its agent reports no saved data now: the rebuild has not begun, the agent is silent, or the data was renamed or deleted. ";
 }
 
 const replica = rowsWith({ member: "db2" });
@@ -270,11 +270,11 @@ export const MEMBER_PROBLEMS = {
   }),
   "token-revoked": rowsWith<{ member: string; isPrimary: boolean }>({ member: "db2", isPrimary: false })({
     detail: ({ member, isPrimary }) =>
-      `The last token of ${member} was revoked.${isPrimary ? " It is the primary: connectors lead no client there, and it gets no promises." : ""}`,
+      `The last token of ${member} was revoked.${isPrimary ? " It is the primary: connectors send no clients to it, and other members do not extend its lease." : ""}`,
     remedy: ({ member, isPrimary }) =>
       isPrimary
-        ? say`In AUTOMATIC another member takes over when its lease has ended. Otherwise stop its host, then type ${rex("failover --force")}.`
-        : say`To have it back, put the token of ${rex(`token create agent --host ${member}`)} on its host, and restart its agent. Otherwise type ${rex(`member remove ${member}`)}.`,
+        ? say`In AUTOMATIC another member takes over when its lease has ended. Otherwise stop its host, then run ${rex("failover --force")}.`
+        : say`To bring it back, put the token from ${rex(`token create agent --host ${member}`)} on its host, and restart its agent. Otherwise run ${rex(`member remove ${member}`)}.`,
     severity: ({ isPrimary }) => (isPrimary ? "critical" : "warning"),
     note: "It ends with the first poll under a new token.",
   }),
@@ -287,23 +287,22 @@ export const MEMBER_PROBLEMS = {
   }),
   "dataserver-stopped": replica({
     detail: ({ member }) => `The server of ${member} is stopped.`,
-    remedy: ({ member }) => say`Start it, or type ${recover(member)}.`,
+    remedy: ({ member }) => say`Start it, or run ${recover(member)}.`,
     severity: "warning",
     note: "In MAINTENANCE the member stays ONLINE meanwhile.",
   }),
   "stopped-by-host": replica({
     detail: ({ member }) => `The host of ${member} is shutting down, or has stopped the server's service.`,
-    remedy: () =>
-      "Nothing starts the server before `systemctl start` with the name of its service there, or the next boot.",
+    remedy: () => "The server stays down until you start its service there with `systemctl start`, or the host boots.",
     severity: "info",
-    note: "A primary is switched away from first.",
+    note: "If it is the primary, a switch comes first.",
   }),
   "replicator-offline": replica({
     detail: ({ member }) =>
       `An operator has stopped the replication of ${member}: it serves no readers, and no failover promotes it.`,
-    remedy: ({ member }) => say`Type ${rex(`replicator ${member} online`)}.`,
+    remedy: ({ member }) => say`Run ${rex(`replicator ${member} online`)}.`,
     severity: "info",
-    note: "Nothing automatic starts it again.",
+    note: "Replication is not restarted automatically.",
   }),
   "no-answer": replica({
     detail: ({ member }) => `The server of ${member} does not answer its agent.`,
@@ -324,11 +323,11 @@ export const MEMBER_PROBLEMS = {
     cancel: "now",
   })({
     detail: ({ member, source, progress }) =>
-      `The data of ${member} is being rebuilt as a copy of ${source}${progress === null ? "" : `: ${progress}`}.`,
+      `The data of ${member} is being rebuilt as a clone of ${source}${progress === null ? "" : `: ${progress}`}.`,
     remedy: ({ cancel }) =>
       cancel === "never"
         ? ""
-        : say`${cancel === "later" ? "Once the operation under way is over, " : ""}${rex("cancel")} ends that.`,
+        : say`${cancel === "later" ? "Once the operation under way is over, " : ""}${rex("cancel")} stops the rebuild.`,
     severity: "info",
     note: "Until then one replica is missing.",
   }),
@@ -346,7 +345,7 @@ export const MEMBER_PROBLEMS = {
       `The last recovery of ${member} failed: ${recoveryCause(cause)}${said === "" ? "" : ` (${said})`}.`,
     remedy: ({ member, cause, agentCode, rebuildSetting }) => {
       if (agentCode === "rebuild-not-allowed")
-        return say`Set ${rebuildSetting} in /etc/interrex/agent.toml on ${member}, type \`systemctl restart interrex-agent\` there, then ${recover(member)}.`;
+        return say`Set ${rebuildSetting} in /etc/interrex/agent.toml on ${member}, run \`systemctl restart interrex-agent\` there, then ${recover(member)}.`;
       if (cause === "server-does-not-start") return "Its server's error log says why.";
       return cause === "rebuild-failed" ? "The log of its agent says why." : "";
     },
@@ -359,13 +358,13 @@ export const MEMBER_PROBLEMS = {
       return [lost, ...reports.map((report) => sentence(`Rebuilt by ${report}`))].join(" ");
     },
     remedy: (facts) =>
-      say`${whereSaved(facts)}Take what you need, then type ${rex(`datasource ${facts.member} acknowledge`)}.`,
+      say`${whereSaved(facts)}Retrieve the data you need, then run ${rex(`datasource ${facts.member} acknowledge`)}.`,
     severity: ({ isCertain }) => (isCertain ? "critical" : "warning"),
     note: "After a failover or a rebuild. It lasts until you acknowledge it, and until then the saved data is not deleted. While the amount is unknown it is a warning, which also ends if the member returns with nothing that the primary lacks.",
   }),
   "connector-offline": rowsWith({ host: "app1" })({
-    detail: ({ host }) => `An operator has taken the connector of ${host} offline: it lets no new client in.`,
-    remedy: ({ host }) => say`Type ${rex(`router ${host} online`)}.`,
+    detail: ({ host }) => `An operator has taken the connector of ${host} offline: it refuses new clients.`,
+    remedy: ({ host }) => say`Run ${rex(`router ${host} online`)}.`,
     severity: "info",
     note: "Clients of that host are refused.",
   }),
@@ -373,7 +372,7 @@ export const MEMBER_PROBLEMS = {
     detail: ({ host }) =>
       `The router ${host} does not report to this coordinator. Its clients would not follow a failover or switch.`,
     remedy: ({ host }) =>
-      say`Start its agent, with this coordinator's address in its agent.toml. If the host is gone, type ${rex(`router remove ${host}`)}.`,
+      say`Start its agent, with this coordinator's address in its agent.toml. If the host is gone, run ${rex(`router remove ${host}`)}.`,
     severity: "warning",
     note: "After the coordinator was moved, a router that was forgotten works until the primary changes.",
   }),
@@ -415,26 +414,26 @@ export const REFUSALS = {
     detail: ({ host }) =>
       `The state directory of the agent on ${host} was lost or replaced, so the coordinator refuses this agent.`,
     remedy: ({ host }) =>
-      say`If that is so, type ${rex(`datasource ${host} recover --force`)}. If a copy of the machine is running, shut it down.`,
+      say`If that is so, run ${rex(`datasource ${host} recover --force`)}. If a copy of the machine is running, shut it down.`,
     severity: "warning",
     note: "The agent has lost its record of epochs and leases, so the coordinator does not trust it.",
   }),
   "wrong-system": refused({
     detail: ({ host, engine, setup }) =>
       setup === null
-        ? `${engine} on ${host} is not a copy of this dataservice's servers, so its agent is refused.`
-        : `The agent of ${host} is not configured for ${engine}, which this dataservice has, so it is refused.`,
+        ? `${engine} on ${host} is not a clone of this dataservice's servers, so its agent is refused.`
+        : `The agent of ${host} is not configured for ${engine}, which this dataservice uses, so it is refused.`,
     remedy: ({ host, setup }) =>
       setup === null
-        ? say`Correct data_directory in /etc/interrex/agent.toml there. Only if \`pg_upgrade\` has made that server, type ${rex(`datasource ${host} upgraded`)}.`
-        : say`Type \`rex agent remove --apply\` there, then ${setup}. If it is still refused then: ${recover(host)}.`,
+        ? say`Correct data_directory in /etc/interrex/agent.toml there. Only if \`pg_upgrade\` has made that server, run ${rex(`datasource ${host} upgraded`)}.`
+        : say`Run \`rex agent remove --apply\` there, then ${setup}. If it is still refused then: ${recover(host)}.`,
     severity: "warning",
-    note: "`data_directory` names another cluster, or one that `initdb` or `pg_upgrade` has made. To replace it, empty the directory and type `datasource db2 provision`. An agent that was set up for another engine has this code too.",
+    note: "`data_directory` names another cluster, or one that `initdb` or `pg_upgrade` has made. To replace it, empty the directory and run `datasource db2 provision`. An agent that was set up for another engine has this code too.",
   }),
   "coordinator-superseded": refused({
     detail: ({ host }) =>
       `The agent of ${host} obeys a newer coordinator that has another secret, so it is refused here.`,
-    remedy: () => say`If that coordinator is gone, check the clock of this one, and type ${rex("takeover")}.`,
+    remedy: () => say`If that coordinator is gone, check the clock of this one, and run ${rex("takeover")}.`,
     severity: "warning",
     note: "Two coordinators were created for one dataservice.",
   }),

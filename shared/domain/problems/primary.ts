@@ -1,9 +1,9 @@
 /** Problems that keep clients from writing: there is no primary, it is being replaced, or its commits hang. */
-import { listed, rex, rowsWith, say, type Row } from "./declare.ts";
+import { type Facts, listed, rex, rowsWith, say, type Row } from "./declare.ts";
 
 const FAILOVER = rex("failover");
 const FORCED = rex("failover --force");
-const TYPE_FAILOVER = () => say`Type ${FAILOVER}.`;
+const RUN_FAILOVER = () => say`Run ${FAILOVER}.`;
 
 export function recover(member: string) {
   return rex(`datasource ${member} recover`);
@@ -24,8 +24,8 @@ const FALLS: Readonly<Record<string, (name: string) => string>> = {
   "disk-full": (name) => `The disk of ${name} was full`,
   "log-lost": (name) => `The data directory of ${name} is an older copy`,
   "identity-forked": (name) => `Two agents report as ${name}`,
-  "promotion-failed": (name) => `${name} could not be opened`,
-  "promotion-timed-out": (name) => `${name} could not be opened`,
+  "promotion-failed": (name) => `${name} could not be promoted`,
+  "promotion-timed-out": (name) => `${name} could not be promoted`,
 };
 
 export function fallOf({ deposed, cause }: { deposed: string; cause: string }): string {
@@ -85,42 +85,59 @@ function outage({ detail, remedy, note }: Required<Omit<Row<Outage>, "example" |
     remedy: (facts) => {
       if (facts.uncompared.length > 0) return deleteDomain(facts);
       if (facts.welcomed === null) return remedy(facts);
-      return say`In AUTOMATIC it becomes the primary without further commands. In MANUAL and MAINTENANCE, type ${rex("recover")}.`;
+      return say`In AUTOMATIC it becomes the primary without further commands. In MANUAL and MAINTENANCE, run ${rex("recover")}.`;
     },
     severity: "critical",
     note,
   });
 }
 
-export function unknownOutage(code: string): Row<Outage> {
-  return outage({ detail: () => `The failover has ended with ${code}.`, remedy: TYPE_FAILOVER, note: "" });
+/** Set if no member of the active site reports, and another site could take over. */
+export type LostSite = Partial<Pick<Outage, "site" | "otherSites"> & { isSiteSilent: true }>;
+
+/** For a row whose remedy is a `failover` without a target, which would stay in the active site. */
+function orLeaveSite<F extends Facts>(row: Row<F>): Row<F & LostSite> {
+  const remedy = (facts: F) => row.remedy?.(facts) ?? "";
+  const mustLeave = (facts: F & LostSite): boolean => facts.isSiteSilent === true && remedy(facts) !== "";
+  return {
+    ...row,
+    detail: (facts) =>
+      `${row.detail(facts)}${mustLeave(facts) ? ` No member in site ${facts.site} is reporting.` : ""}`,
+    remedy: (facts) => (mustLeave(facts) ? leaveSite(facts) : remedy(facts)),
+  };
 }
 
-const NOT_THE_TARGET = outage({
+const outageInSite: typeof outage = (row) => orLeaveSite(outage(row));
+
+export function unknownOutage(code: string): Row<Outage> {
+  return outage({ detail: () => `The failover has ended with ${code}.`, remedy: RUN_FAILOVER, note: "" });
+}
+
+const NOT_THE_TARGET = outageInSite({
   detail: () => "The member that was named cannot take over.",
-  remedy: TYPE_FAILOVER,
+  remedy: RUN_FAILOVER,
   note: "Without a name, `failover` chooses the member with the most data.",
 });
 
-export function leaveSite({ site, otherSites }: Pick<Outage, "site" | "otherSites">) {
+function leaveSite({ site, otherSites = [] }: LostSite) {
   const [first, ...more] = otherSites.map((other) => rex(`failover to site ${other}`));
   const back = `To stay in site ${site}, bring one of its members back.`;
   return first
-    ? say`${back} To leave it, type ${more.reduce((all, next) => say`${all} or ${next}`, first)}: that asks before it loses anything.`
+    ? say`${back} To leave it, run ${more.reduce((all, next) => say`${all} or ${next}`, first)}: it asks for confirmation if writes may be lost.`
     : back;
 }
 
 /** By the code with which the failover was aborted. */
 export const OUTAGES = {
   "no-candidate": outage({
-    detail: ({ obstacles }) => `Nobody can take over: ${obstacles.join(", ") || "nobody is left"}.`,
+    detail: ({ obstacles }) => `No member can take over: ${obstacles.join(", ") || "none is left"}.`,
     remedy: ({ deposed }) =>
-      say`${rex("why")} shows the remedy for each. To open ${deposed} again, type ${recover(deposed)}. To make another member the primary with what it holds, type \`datasource MEMBER shun\` unless it is SHUNNED, then \`datasource MEMBER welcome --force\`.`,
+      say`${rex("why")} shows the remedy for each. To make ${deposed} the primary again, run ${recover(deposed)}. To make another member the primary with the data it has, run \`datasource MEMBER shun\` unless it is SHUNNED, then \`datasource MEMBER welcome --force\`.`,
     note: "Bringing back the last primary loses nothing. In AUTOMATIC any member that can replace it ends the outage too. Use force only if all others are gone for good.",
   }),
   "no-candidate-in-site": outage({
     detail: ({ deposed, site }) =>
-      `${deposed} can commit nothing any more, and no member in its site, ${site}, can take over.`,
+      `${deposed} can no longer commit, and no member in its site, ${site}, can take over.`,
     remedy: leaveSite,
     note: "With `site_failover manual`. In AUTOMATIC the outage also ends when the site returns.",
   }),
@@ -129,44 +146,44 @@ export const OUTAGES = {
     remedy: leaveSite,
     note: "A member has failed or reported meanwhile. The command states the loss again.",
   }),
-  "members-awaited": outage({
+  "members-awaited": outageInSite({
     detail: ({ awaited, bootWaitMs }) =>
-      `All members were down at once, and ${listed(awaited)} may hold writes that nobody else has: waiting for ${bootWaitMs / 1_000} s at most.`,
-    remedy: ({ awaited }) => say`Start ${listed(awaited)}. To stop waiting, type ${FAILOVER}.`,
+      `All members were down at once, and ${listed(awaited)} may hold writes that no other member has: waiting for ${bootWaitMs / 1_000} s at most.`,
+    remedy: ({ awaited }) => say`Start ${listed(awaited)}. To stop waiting, run ${FAILOVER}.`,
     note: "After a power failure, the first member that is back may lack the last commits. The wait is `boot_wait_ms`.",
   }),
-  "not-automatic": outage({
-    detail: (facts) => `${fallOf(facts)}, and in ${facts.policy.toUpperCase()} nobody takes over by itself.`,
+  "not-automatic": outageInSite({
+    detail: (facts) => `${fallOf(facts)}, and in ${facts.policy.toUpperCase()} there is no automatic failover.`,
     remedy: ({ deposed, isOnline }) =>
       isOnline
-        ? say`Type ${rex(`datasource ${deposed} fail`)}, then ${FAILOVER}; to have ${deposed} back, start its server.`
-        : say`Type ${FAILOVER}; to have ${deposed} back, ${recover(deposed)}.`,
+        ? say`Run ${rex(`datasource ${deposed} fail`)}, then ${FAILOVER}; to bring ${deposed} back, start its server.`
+        : say`Run ${FAILOVER}; to bring ${deposed} back, run ${recover(deposed)}.`,
     note: "The outage lasts until you decide.",
   }),
-  "operators-word": outage({
-    detail: ({ deposed }) => `An operator has taken ${deposed} out.`,
-    remedy: ({ deposed }) => say`Type ${FAILOVER}; to open ${deposed} again, ${recover(deposed)}.`,
+  "operators-word": outageInSite({
+    detail: ({ deposed }) => `An operator has taken ${deposed} out of service.`,
+    remedy: ({ deposed }) => say`Run ${FAILOVER}; to make ${deposed} the primary again, run ${recover(deposed)}.`,
     note: "The outage lasts until you decide.",
   }),
   "promotion-failed": outage({
     detail: () => "The promotion of the chosen member failed: its server's error log says why.",
-    remedy: TYPE_FAILOVER,
+    remedy: RUN_FAILOVER,
     note: "Read that log first.",
   }),
   "candidates-diverged": outage({
     detail: () =>
       "The members have diverged: whichever becomes the primary, writes that only another one has are lost.",
     remedy: () =>
-      say`${rex("events --all")} shows each member's position. For the member whose writes you give up, type \`datasource MEMBER shun\`, then ${FAILOVER}.`,
+      say`${rex("events --all")} shows each member's position. For the member whose writes you give up, run \`datasource MEMBER shun\`, then ${FAILOVER}.`,
     note: "Each of two candidates has transactions that the other lacks.",
   }),
-  "loss-exceeds-limit": outage({
+  "loss-exceeds-limit": outageInSite({
     detail: ({ lossLimit, lossUnit, deposed, lacksUnlogged }) =>
       lacksUnlogged
         ? `The best replica lacks transactions that ${deposed} has not logged, such as those of a dump, so there was no automatic failover.`
         : `The best replica lacks more than ${lossLimit} ${lossUnit} (max_loss_${lossUnit}) of what ${deposed} wrote, so there was no automatic failover.`,
     remedy: ({ deposed }) =>
-      say`To lose nothing, bring ${deposed} back: ${recover(deposed)}. To accept the loss, type ${FAILOVER}.`,
+      say`To lose nothing, bring ${deposed} back: ${recover(deposed)}. To accept the loss, run ${FAILOVER}.`,
     note: "`failover` gives up acknowledged writes.",
   }),
   "failover-budget-spent": outage({
@@ -179,24 +196,24 @@ export const OUTAGES = {
   "upstream-writable": outage({
     detail: ({ deposed }) => `The server of ${deposed} was seen to accept writes, although its lease has expired.`,
     remedy: ({ deposed }) =>
-      say`If its agent polls a copy of this coordinator, give all agents one address, and type \`takeover\` there. Otherwise switch off the host of ${deposed}, or stop its server and check that no process of it is left. Then type ${FORCED}.`,
+      say`If its agent polls a copy of this coordinator, give all agents one address, and run \`takeover\` there. Otherwise switch off the host of ${deposed}, or stop its server and check that no process of it is left. Then run ${FORCED}.`,
     note: "A promotion now could cause a **split brain**.",
   }),
-  "read-quorum-missing": outage({
+  "read-quorum-missing": outageInSite({
     detail: ({ awaited }) =>
       awaited.length === 0
         ? "The members that may hold the last acknowledged writes are back."
         : `${mayHoldMore(awaited)}.`,
     remedy: ({ awaited, policy }) => {
-      if (awaited.length === 0) return policy === "automatic" ? "" : TYPE_FAILOVER();
-      return say`Start ${listed(awaited)}. To stop waiting, and lose the writes that no other member has, type ${FORCED}.`;
+      if (awaited.length === 0) return policy === "automatic" ? "" : RUN_FAILOVER();
+      return say`Start ${listed(awaited)}. To stop waiting, and lose the writes that no other member has, run ${FORCED}.`;
     },
     note: "With synchronous durability, a commit may exist on that member alone.",
   }),
   "coordinator-restored": outage({
-    detail: () => "The coordinator was restored, and does not know who held the newest data.",
+    detail: () => "The coordinator was restored, and does not know which member had the newest data.",
     remedy: ({ deposed }) =>
-      say`Compare \`progress\` in \`ls\`, then type \`failover to MEMBER\` with the member that has the highest. If that is ${deposed}, type ${recover(deposed)} instead.`,
+      say`Compare \`progress\` in \`ls\`, then run \`failover to MEMBER\` with the member that has the highest. If that is ${deposed}, run ${recover(deposed)} instead.`,
     note: "The wrong choice loses writes.",
   }),
 };
@@ -218,11 +235,11 @@ const LOSING = {
       policy === "automatic" ? " If another member can take over, it does so once the lease has expired." : "";
     if (hasTwoAgents) return `Two agents report as the primary, ${member}.${then}`;
     if (isReporting) return `${member} is losing its role as the primary: its server is being fenced.`;
-    const never = " Its lease is still that of MAINTENANCE and does not expire, so there is no automatic failover.";
+    const never = " Its lease was granted in MAINTENANCE and does not expire, so there is no automatic failover.";
     return `The agent of the primary, ${member}, is not reporting.${leaseExpires ? then : never}`;
   },
   remedy: ({ isReporting, hasTwoAgents }: Primary) =>
-    isReporting || hasTwoAgents ? "" : say`If its host is dead for certain, type ${FORCED}.`,
+    isReporting || hasTwoAgents ? "" : say`If you are certain that its host is down, run ${FORCED}.`,
 };
 
 const ELECTION = {
@@ -239,8 +256,8 @@ const STALL = { member: "db1", policy: "automatic", stallMs: 10_000, logDirector
 
 function afterStall({ member, policy, stallMs }: typeof STALL) {
   return policy === "automatic"
-    ? `If it stays so for ${stallMs / 1_000} s, another member takes over.`
-    : say`To give it up, type ${rex(`datasource ${member} fail`)} and ${FAILOVER}.`;
+    ? `If this lasts for ${stallMs / 1_000} s, another member takes over.`
+    : say`To replace this primary, run ${rex(`datasource ${member} fail`)} and ${FAILOVER}.`;
 }
 
 const SYNC = {
@@ -258,59 +275,63 @@ const SYNC = {
 
 export const PRIMARY_PROBLEMS = {
   "primary-opening": rowsWith({ member: "db2" })({
-    detail: ({ member }) => `${member} is being opened as the primary.`,
+    detail: ({ member }) => `${member} is becoming the primary.`,
     severity: "critical",
     note: "Clients wait for a second or two.",
   }),
-  "primary-silent": rowsWith(PRIMARY)({
-    ...LOSING,
-    note: "Its server may still serve. In AUTOMATIC another member takes over 5 to 9 s after the agent's last report, or 2 to 3 s with synchronous durability. In MAINTENANCE nobody does.",
-  }),
+  "primary-silent": orLeaveSite(
+    rowsWith(PRIMARY)({
+      ...LOSING,
+      note: "Its server may still serve. In AUTOMATIC another member takes over 5 to 9 s after the agent's last report, or 2 to 3 s with synchronous durability. In MAINTENANCE there is no automatic failover.",
+    }),
+  ),
   "primary-not-writable": rowsWith<{ member: string; isRunning: boolean }>({ member: "db1", isRunning: false })({
     detail: ({ member, isRunning }) =>
       `Nobody can write: the server of the primary, ${member}, is ${isRunning ? "read-only" : "not running"}.`,
     remedy: ({ member }) =>
-      say`Its error log and its agent's log say why. To give it up, type ${rex(`datasource ${member} fail`)} and ${FAILOVER}.`,
+      say`Its error log and its agent's log say why. To replace this primary, run ${rex(`datasource ${member} fail`)} and ${FAILOVER}.`,
     severity: "critical",
     note: "Usually its agent ends its term within a second. In MAINTENANCE it does not undo what an operator has done to the server.",
   }),
-  "primary-ending": rowsWith(PRIMARY)({ ...LOSING, note: "Clients wait." }, { isReporting: true }),
-  "failover-under-way": rowsWith(ELECTION)({
-    detail: (facts) => {
-      const { deposed, waitsFor, awaited, heldBackMs } = facts;
-      if (waitsFor === "reopening") return `${leaseExpired(deposed)} It is being opened again.`;
-      if (waitsFor === "start") return `${deposed} is being opened again, and its server is still starting.`;
-      if (waitsFor === "domains") return `${fallOf(facts)}, and ${cannotCompare(facts.uncompared)}.`;
-      const more = {
-        nothing: ".",
-        promises: `: while ${deposed} did not reach the coordinator, other members promised it not to take over. The failover continues when these promises expire.`,
-        budget: `. Primaries have failed too often, so this failover is delayed by ${heldBackMs / 1_000} s.`,
-        members: `: ${mayHoldMore(awaited)}.`,
-      };
-      return `${fallOf(facts)}, and its successor is being chosen${more[waitsFor]}`;
-    },
-    remedy: (facts) => {
-      const { waitsFor, awaited } = facts;
-      if (waitsFor === "domains") return deleteDomain(facts);
-      if (waitsFor === "start")
-        return say`To let another member take over instead, type ${rex("cancel")} and ${FAILOVER}.`;
-      if (waitsFor === "budget")
-        return say`${FAILOVER} starts it at once. Find out why they fail: ${rex("events")}, and their servers' error logs.`;
-      if (waitsFor !== "members") return "";
-      return say`Start ${listed(awaited)}. If that is impossible, wait until the failover has timed out, and type ${FORCED}.`;
-    },
-    severity: "critical",
-    note: "Clients wait. The message says if the failover waits for a member, or is delayed.",
-  }),
+  "primary-ending": orLeaveSite(rowsWith(PRIMARY)({ ...LOSING, note: "Clients wait." }, { isReporting: true })),
+  "failover-under-way": orLeaveSite(
+    rowsWith(ELECTION)({
+      detail: (facts) => {
+        const { deposed, waitsFor, awaited, heldBackMs } = facts;
+        if (waitsFor === "reopening") return `${leaseExpired(deposed)} It is becoming the primary again.`;
+        if (waitsFor === "start") return `${deposed} is becoming the primary again, and its server is still starting.`;
+        if (waitsFor === "domains") return `${fallOf(facts)}, and ${cannotCompare(facts.uncompared)}.`;
+        const more = {
+          nothing: ".",
+          promises: `: while ${deposed} did not reach the coordinator, other members promised it not to take over. The failover continues when these promises expire.`,
+          budget: `. Primaries have failed too often, so this failover is delayed by ${heldBackMs / 1_000} s.`,
+          members: `: ${mayHoldMore(awaited)}.`,
+        };
+        return `${fallOf(facts)}, and its successor is being chosen${more[waitsFor]}`;
+      },
+      remedy: (facts) => {
+        const { waitsFor, awaited } = facts;
+        if (waitsFor === "domains") return deleteDomain(facts);
+        if (waitsFor === "start")
+          return say`To let another member take over instead, run ${rex("cancel")} and ${FAILOVER}.`;
+        if (waitsFor === "budget")
+          return say`${FAILOVER} starts it at once. Find out why they fail: ${rex("events")}, and their servers' error logs.`;
+        if (waitsFor !== "members") return "";
+        return say`Start ${listed(awaited)}. If that is impossible, wait until the failover has timed out, and run ${FORCED}.`;
+      },
+      severity: "critical",
+      note: "Clients wait. The message says if the failover waits for a member, or is delayed.",
+    }),
+  ),
   "commits-wait": rowsWith(SYNC)({
     detail: ({ k, members, streaming }) =>
       `Each commit waits for ${k} of ${listed(members)}, and ${streaming.length === 0 ? "none of them" : `only ${listed(streaming)}`} is seen to replicate.`,
     remedy: ({ missing, otherSyncSite, hanging }) => {
       if (hanging)
-        return say`The server of ${hanging} does not answer, so no replica can connect. If it stays so, type ${rex(`datasource ${hanging} fail`)} and ${rex(`datasource ${hanging} recover`)}.`;
+        return say`The server of ${hanging} does not answer, so no replica can connect. If this lasts, run ${rex(`datasource ${hanging} fail`)} and ${rex(`datasource ${hanging} recover`)}.`;
       return otherSyncSite
-        ? say`Bring ${listed(missing)} back. To let the other replicas acknowledge instead, type ${rex(`set sync_site ${otherSyncSite}`)}.`
-        : say`Bring ${listed(missing)} back. To let writers continue unprotected, type ${rex("set durability async")}.`;
+        ? say`Bring ${listed(missing)} back. To let the other replicas acknowledge instead, run ${rex(`set sync_site ${otherSyncSite}`)}.`
+        : say`Bring ${listed(missing)} back. To let writers continue unprotected, run ${rex("set durability async")}.`;
     },
     severity: "critical",
     note: "**Writers hang.** Nothing is lost.",

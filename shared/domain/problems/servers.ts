@@ -59,7 +59,7 @@ export const SERVER_PROBLEMS = {
     detail: ({ member, said }) =>
       `The WAL archive has a gap: restore_command on ${member} does not find ${said}. A recovery from an earlier backup ends there.`,
     remedy: () =>
-      "If a former primary is down, start its agent, which archives what it still has. Otherwise check archive_command and restore_command, and make a backup.",
+      "If a former primary is down, start its agent, which archives what it still has. Otherwise check archive_command and restore_command, and take a backup.",
     severity: "warning",
     note: 'Without backup_tool = "pgbackrest" the agent can only ask for samples. The problem ends when the segment is found, with the next good backup, or after 26 hours.',
   }),
@@ -67,7 +67,7 @@ export const SERVER_PROBLEMS = {
     detail: ({ member, said }) =>
       `The WAL archive holds timeline ${said}, which is newer than that of the primary ${member}. A restore of the latest timeline follows it, and lacks what the dataservice has written since.`,
     remedy: () =>
-      say`Stop the server that archives it, usually a test restore. Then ${rex("switch")} moves the dataservice to a higher timeline. Restore tests with archive_mode = off.`,
+      say`Stop the server that archives it, usually a test restore. Then ${rex("switch")} moves the dataservice to a higher timeline. Run test restores with archive_mode = off.`,
     severity: "warning",
     note: "No failover or switch takes that number.",
   }),
@@ -81,7 +81,7 @@ export const SERVER_PROBLEMS = {
   "server-stopping": server({
     detail: ({ member, said }) => `The server of ${member} is being stopped: ${said}. New connections wait.`,
     severity: ofPrimary,
-    note: "Next time `switch` first, or type `restart --rolling`.",
+    note: "Next time `switch` first, or run `restart --rolling`.",
   }),
   "no-connection-free": server({
     detail: ({ member, said, engine }) => `${engine} on ${member} has no free connection: ${said}`,
@@ -96,7 +96,7 @@ export const SERVER_PROBLEMS = {
         ? "Add a line that admits this role to the file that is named, then run `SELECT pg_reload_conf()` there. Clients are served meanwhile."
         : "If that account has a password, write it to the account's group in the agent's password_file. Clients are served meanwhile.",
     severity: "warning",
-    note: "The agent sees too little of the server to keep it in order.",
+    note: "The agent cannot read enough of the server's state to manage it.",
   }),
   "question-refused": server({
     detail: ({ member, said }) => `The server of ${member} refuses its agent's queries: ${said}`,
@@ -105,7 +105,7 @@ export const SERVER_PROBLEMS = {
         ? "The agent's role must be a superuser. Clients are served meanwhile."
         : "`rex agent --check` on its host names the privileges that the agent's account lacks. Clients are served meanwhile.",
     severity: "warning",
-    note: "The agent sees too little of the server to keep it in order.",
+    note: "The agent cannot read enough of the server's state to manage it.",
   }),
   "not-streaming": server({
     detail: ({ member, said, log }) => sentence(`${member} does not receive the ${log}: ${said}`),
@@ -130,12 +130,12 @@ export const SERVER_PROBLEMS = {
   "restart-pending": server({
     detail: ({ member, said, names }) =>
       names.length === 0 && said.startsWith("/")
-        ? `The server of ${member} still runs the program that its package has replaced: ${said}`
+        ? `The server of ${member} still runs the old binary after a package update: ${said}`
         : `Settings of ${member} wait for a restart of its server: ${said}`,
     remedy: ({ isPrimary, names }) => {
       const required = isPrimary ? names.filter((name) => NOT_LOWER_ON_STANDBYS.includes(name)) : [];
       const first = `If you raise ${listed(required)}, do so on every replica first: one with less than its primary stops replaying WAL. `;
-      return say`${required.length === 0 ? "" : first}Type ${rex("restart --rolling --pending")}: no client is refused meanwhile.`;
+      return say`${required.length === 0 ? "" : first}Run ${rex("restart --rolling --pending")}: no client is refused meanwhile.`;
     },
     severity: "info",
     note: "Until then it runs with the old values. A program that a package has replaced is reported in the same way.",
@@ -152,7 +152,7 @@ export const SERVER_PROBLEMS = {
     detail: ({ member, said }) =>
       `Commits on ${member} hang whenever it is the primary: its synchronous_standby_names is ${said}, and no member has such a name`,
     remedy: () =>
-      say`Run \`ALTER SYSTEM SET synchronous_standby_names = ''; SELECT pg_reload_conf()\` there. For synchronous commits type ${rex("set durability sync 1")} instead.`,
+      say`Run \`ALTER SYSTEM SET synchronous_standby_names = ''; SELECT pg_reload_conf()\` there. For synchronous commits run ${rex("set durability sync 1")} instead.`,
     severity: ofPrimary,
     note: "Writers hang, now or after the next failover.",
   }),
@@ -162,13 +162,13 @@ export const SERVER_PROBLEMS = {
     remedy: ({ isAutomatic }) =>
       isAutomatic === true
         ? "Once it is back, it is rebuilt automatically if it needs that and its host allows it."
-        : say`Once it is back, ${rex("recover")} lets it follow again, by a rebuild if need be.`,
+        : say`Once it is back, ${rex("recover")} makes it a replica again, with a rebuild if necessary.`,
     severity: "warning",
     note: "That member must probably be rebuilt.",
   }),
   "slot-refused": server({
     detail: ({ member, said }) => `${member} cannot create a replication slot for another member: ${said}`,
-    remedy: ({ member }) => `Raise max_replication_slots on ${member}; replication continues without meanwhile.`,
+    remedy: ({ member }) => `Raise max_replication_slots on ${member}; replication continues without a slot meanwhile.`,
     severity: "warning",
     note: "If that member is away for long, it must be rebuilt.",
   }),
@@ -185,7 +185,7 @@ export const SERVER_PROBLEMS = {
   "other-manager-back": server(
     {
       detail: ({ member, said }) => `${member} has a second manager: ${said}. Each can undo what the other decides.`,
-      remedy: ({ advice }) => `Type ${advice}. To go back to it, remove the agents first.`,
+      remedy: ({ advice }) => `Run ${advice}. To return to that manager, remove the agents first.`,
       severity: "critical",
       note: "It may promote, demote or rewind a server that Interrex manages. [Going back](../install/watching.md#3-go-back) has the right order.",
     },
@@ -220,7 +220,7 @@ export const SERVER_PROBLEMS = {
     {
       detail: ({ member, said }) => `${member} has stopped applying its relay log at an error: ${said}`,
       remedy: ({ member }) =>
-        say`If its data differs from the primary's, ${rex(`datasource ${member} provision`)} replaces it by a copy.`,
+        say`If its data differs from the primary's, ${rex(`datasource ${member} provision`)} replaces it with a clone.`,
       severity: "warning",
       note: "MariaDB and MySQL. It cannot be promoted, and its data grows old.",
     },
@@ -254,7 +254,7 @@ export const SERVER_PROBLEMS = {
   }),
   "log-stopped": server({
     detail: ({ member, said }) =>
-      `${member} has stopped writing its binary log, and nobody else receives what it writes: ${said}`,
+      `${member} has stopped writing its binary log, and no replica receives its writes: ${said}`,
     remedy: ({ member }) =>
       `Do not fail over. Fix the cause that its error log names, and restart the server in MAINTENANCE, by hand. Then \`datasource MEMBER provision\` for each replica of ${member}: it lacks what was written meanwhile.`,
     severity: ofPrimary,
@@ -263,15 +263,15 @@ export const SERVER_PROBLEMS = {
   "several-domains": server({
     detail: ({ member, isPrimary, said }) =>
       isPrimary
-        ? `No failover or switch is possible, and ${member} is not opened again if it stops, because no member can be compared with it: ${said}`
-        : `${member} cannot be compared with other members, and so not take over: ${said}`,
+        ? `No failover or switch is possible, and ${member} does not become the primary again if it stops, because no member can be compared with it: ${said}`
+        : `${member} cannot be compared with other members, so it cannot take over: ${said}`,
     remedy: () =>
       "Let all sessions write in one domain (gtid_domain_id). Wait until @@gtid_binlog_pos shows the same GTID for the other domain, N, on every member. Then run `FLUSH BINARY LOGS; PURGE BINARY LOGS TO 'NEWEST'; FLUSH BINARY LOGS DELETE_DOMAIN_ID=(N)` on each, with the file that SHOW MASTER STATUS names after the first statement. Repeat the last two if the domain is still in a log.",
     severity: ofPrimary,
-    note: "MariaDB. Writes and replication continue, but there is no failover. A replica must not be behind when the logs are purged. Make a new backup afterwards.",
+    note: "MariaDB. Writes and replication continue, but there is no failover. A replica must not be behind when the logs are purged. Take a new backup afterwards.",
   }),
   "server-id-reset": server({
-    detail: ({ member, said }) => `${member} does not write under the server_id of its term: ${said}`,
+    detail: ({ member, said }) => `${member} does not use the server_id that it was given as the primary: ${said}`,
     remedy: () => say`${rex("switch")} to another member, which then writes under a new server_id.`,
     severity: "warning",
     note: "MariaDB. Somebody has restarted or changed the server by hand. Replicas that have the same server_id skip what it writes.",
@@ -280,7 +280,7 @@ export const SERVER_PROBLEMS = {
     detail: ({ member, said }) =>
       `${member} does not run these events, and it is not known whether the former primary did: ${said}`,
     remedy: () =>
-      "For each that is to run: `ALTER DEFINER = ACCOUNT EVENT NAME ENABLE`, with its present definer, or it gets your privileges. `DISABLE` the others.",
+      "For each event that should run: `ALTER DEFINER = ACCOUNT EVENT NAME ENABLE`, with its present definer, or it gets your privileges. `DISABLE` the others.",
     severity: "warning",
     note: "MariaDB and MySQL. They were changed in the last seconds before a failover, or their single run was due meanwhile.",
   }),
@@ -313,14 +313,14 @@ export const ERRANT_PROBLEMS = {
   "errant-transactions": rowsWith<typeof ERRANT & Automatic>(ERRANT)({
     detail: ({ member, primary, count, unread, range, gtids, statements }) => {
       const some = gtids.map((gtid, index) => ({ gtid, statement: statements[index] ?? "" }));
-      return `${member} has what ${primary} lacks, ${errantText({ count, unread, gtids: range, listed: some })}.`;
+      return `${member} has changes that are missing on ${primary}, ${errantText({ count, unread, gtids: range, listed: some })}.`;
     },
     remedy: ({ member, isHarmless, isRepairable, isAutomatic }) => {
       if (isRepairable && isAutomatic === true)
-        return "No data was changed: it is repaired automatically, without a copy.";
+        return "No data was changed: it is repaired automatically, without a clone.";
       if (isRepairable)
-        return say`No data was changed: ${rex(`datasource ${member} recover`)} repairs it without a copy.`;
-      return `${isHarmless ? "No data was changed, but it" : "Its data may differ, so it"} needs a copy. That keeps its binary log, and prints how to read these transactions.`;
+        return say`No data was changed: ${rex(`datasource ${member} recover`)} repairs it without a clone.`;
+      return `${isHarmless ? "No data was changed, but it" : "Its data may differ, so it"} needs a clone. The rebuild saves its binary log, and prints how to read these transactions.`;
     },
     severity: "warning",
     note: "MariaDB and MySQL. Somebody wrote on a replica, or a former primary has commits that nobody received. Statements are shown without values.",
@@ -334,7 +334,7 @@ export const UNLOGGED_PROBLEMS = {
     detail: ({ member, count, lacking }) =>
       `${member} has ${count === 1 ? "1 transaction that is" : `${count} transactions that are`} not in its binary log, so ${listed(lacking)} cannot receive ${count === 1 ? "it" : "them"}. A dump that sets GTID_PURGED does that.`,
     remedy: ({ lacking: [first = "", ...others] }) =>
-      say`When the dump is loaded, type ${rex(`datasource ${first} provision`)}${others.length > 0 ? `, and then the same for ${listed(others)}` : ""}. Make the next dump with --set-gtid-purged=OFF.`,
+      say`When the dump is loaded, run ${rex(`datasource ${first} provision`)}${others.length > 0 ? `, and then the same for ${listed(others)}` : ""}. Make the next dump with --set-gtid-purged=OFF.`,
     severity: "critical",
     note: "MySQL. These replicas lack what was loaded, and cannot connect again once their stream has ended. No switch and no automatic failover goes to them.",
   }),

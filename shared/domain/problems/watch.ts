@@ -3,7 +3,7 @@ import { listed, rex, rowsWith, say, sentence } from "./declare.ts";
 
 const service = rowsWith({ members: ["db1", "db2"] as readonly string[] });
 const member = rowsWith({ member: "db2", said: "" });
-const manager = rowsWith({ member: "db2", name: "Patroni", said: "type `patronictl pause --wait`" });
+const manager = rowsWith({ member: "db2", name: "Patroni", said: "run `patronictl pause --wait`" });
 
 /** In place of every remedy that names a command which a watched dataservice refuses. */
 export const NOT_OURS_TO_REPAIR = "Interrex only watches: repair it as you do today.";
@@ -29,7 +29,7 @@ export const WATCH_PROBLEMS = {
     note: "`rex agent --check` there says why it does not report.",
   }),
   "watched-silent": member({
-    detail: (facts) => `The agent of ${facts.member} is not reporting, so its server is not seen.`,
+    detail: (facts) => `The agent of ${facts.member} is not reporting, so the state of its server is unknown.`,
     remedy: () => "Check its host, and start its agent.",
     severity: "warning",
     note: "The server may run, and may accept writes.",
@@ -64,7 +64,7 @@ export const ADOPTION_PROBLEMS = {
   "manager-unseen": manager(
     {
       detail: (facts) => `Whether another manager acts on ${facts.member} cannot be seen from its host.`,
-      remedy: () => say`Stop every other manager, wherever it runs, and vouch for that: ${rex("adopt --force")}.`,
+      remedy: () => say`Stop every other manager, wherever it runs, and confirm that with ${rex("adopt --force")}.`,
       severity: "info",
       note: "orchestrator, MHA and MaxScale work from other hosts. Agents before 0.4.0 do not look.",
     },

@@ -85,7 +85,7 @@ test("a token that is good for this host passes, and goes to nobody who need not
 });
 
 test.each([
-  ["another host's", refusal("forbidden", "that one speaks for 'db1'"), "fail", /speaks for 'db1': rex token create/],
+  ["another host's", refusal("forbidden", "the token belongs to 'db1'"), "fail", /belongs to 'db1': rex token create/],
   ["a forged or revoked one", refusal("unauthorized", "no"), "fail", /does not know it, or it was revoked/],
   ["of no dataservice", refusal("unknown-dataservice", "'alpha' does not exist"), "fail", /rex create alpha/],
   ["for a coordinator without the route", refusal("not-found", "no route"), "ok", /does not say for which host/],

@@ -71,7 +71,7 @@ test("other servers are left alone", async () => {
 });
 
 // Spec: GUARD-3
-test("a kill that is called off between the look and the deed kills nobody", async () => {
+test("kills nothing if cancelled after the scan", async () => {
   const pids = [start(), start()];
   expect(await killAll(dataDirectory, () => false)).toBeNull();
   expect(living(pids)).toEqual(pids);

@@ -89,7 +89,7 @@ test("nobody vouches for the server of a data directory that cannot be looked at
   spoilDirectory();
   expect(() => serverProcesses(dataDirectory)).toThrow(CannotSeeProcesses);
   expect(await fenceServer(dataDirectory, FENCE)).toMatchObject({ ok: false, code: "cannot-see-processes" });
-  await expect(killAll(dataDirectory, () => true)).rejects.toThrow(/cannot be looked at \(ELOOP\)/);
+  await expect(killAll(dataDirectory, () => true)).rejects.toThrow(/cannot be inspected \(ELOOP\)/);
   expect(isAlive(pid)).toBe(true);
 });
 

@@ -76,7 +76,7 @@ describe("an agent that ends for a broken rule", () => {
   });
 
   test.each<[string, () => Promise<EngineOutcome>]>([
-    ["fails", async () => ({ ok: false, code: "still-alive", detail: "" })],
+    ["fails", async () => ({ ok: false, code: "processes-left", detail: "" })],
     ["breaks, too", () => Promise.reject(new Error("no more files"))],
   ])("ends although the fence %s", async (_, fence) => {
     const told = [

@@ -19,7 +19,8 @@ import { freshDurable } from "#shared/core/member/state.ts";
 import { OTHER_MANAGER } from "../../../agent/engine/postgres/check/managers.ts";
 import { failing, lineOf } from "../../../agent/engine/requirements.ts";
 import { lockState } from "../../../agent/state/lock.ts";
-import { removeMain, setupCoordinatorMain, setupMain } from "../../../agent/setup/main.ts";
+import { removeMain, setupMain } from "../../../agent/setup/main.ts";
+import { setupCoordinatorMain } from "../../../selfhost/main.ts";
 import { StateFile } from "../../../agent/state/state-file.ts";
 import { fixedPorts } from "../../../harness/ports.ts";
 import { fileHost, layOutRedHat, type FileHost } from "./fixtures.ts";
@@ -171,13 +172,13 @@ describe("a first setup", () => {
     expect(await setupMain(words(), { ...APPLY, apply: false }, host)).toBe(0);
     // The outermost such directory is named. An ordinary user owns the host's root, too.
     const named = statSync(host.root).uid === 0 ? join(host.root, "shared") : host.root;
-    expect(said()).toContain(`${named} can be changed by others than root`);
+    expect(said()).toContain(`${named} can be changed by accounts other than root`);
   });
 
   test("does not take another host's memory for this one's", async () => {
     found({ dataservice: "alpha", host: "db2" });
     expect(await setupMain(words(), APPLY, host)).toBe(1);
-    expect(said()).toContain("is the memory of 'db2' in 'alpha'");
+    expect(said()).toContain("holds the agent state of 'db2' in 'alpha'");
   });
 });
 
@@ -476,7 +477,7 @@ describe("a coordinator's setup", () => {
 test("only root may", async () => {
   host.isRoot = false;
   expect(await setupMain(words(), APPLY, host)).toBe(1);
-  expect(said()).toContain("type it as root");
+  expect(said()).toContain("run it as root");
 });
 
 function withAnswer(run: FileHost["run"], line: string, stdout: string): FileHost["run"] {

@@ -8,7 +8,7 @@ import { readConfig } from "../../../agent/config.ts";
 import { differences, renderConfig, valuesOf, type ConfigValues } from "../../../agent/setup/config-text.ts";
 import { filesOf, giveSettingsBack, withoutPasswords } from "../../../agent/engine/postgres/setup/remove.ts";
 import * as units from "../../../agent/setup/units.ts";
-import { COORDINATOR_UNIT, coordinatorUnit } from "../../../agent/setup/coordinator-unit.ts";
+import { COORDINATOR_UNIT, coordinatorUnit } from "../../../selfhost/setup/unit.ts";
 import { settle } from "../../../agent/engine/postgres/files/configuration.ts";
 import { REX } from "../../../harness/rex.ts";
 import { isOnlyFor } from "../../../agent/engine/postgres/files/socket-rules.ts";

@@ -202,7 +202,7 @@ describe("an upstream that says it is writable", () => {
 
 // Spec: UPSTREAM-1
 describe("an old primary whose host has booted, and whose server has counted as writable", () => {
-  const SLOW = "it lives, and was not asked: no answer in time";
+  const SLOW = "it is running, but could not be queried: no answer in time";
 
   /** The release of an agent from another boot is not believed, so this one reports none. */
   function booted(detail: string, server = {}): { cluster: Cluster; told: Told } {

@@ -1,4 +1,5 @@
 /** The lease firewall as both machines count on it: it stands before the server opens, and shuts no later than the lease. */
+import type { TaskCode } from "#shared/domain/task-codes.ts";
 import { describe, expect, test } from "vitest";
 import { nextDeadline } from "#shared/core/cluster/step.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
@@ -70,7 +71,7 @@ function ruleOf({ effects }: MemberStep): FirewallRule | null {
 }
 
 /** The kernel's answer to the newest rule. */
-function answered(member: Member, ok = true, code = "nft-refused"): MemberStep {
+function answered(member: Member, ok = true, code: TaskCode = "nft-refused"): MemberStep {
   const outcome = ok ? ({ ok } as const) : ({ ok, code, detail: "" } as const);
   const id = member.state.live.leaseFirewall.askedId;
   return give(member, { kind: "firewall-set", clocks: clocksAt(member.atMs), id, outcome });
@@ -196,7 +197,7 @@ describe("a member's lease firewall", () => {
     expect(says(member)).toBe(false);
   });
 
-  test.each(["nft-late", "nft-not-started", "nft-missing"])(
+  test.each<TaskCode>(["nft-late", "nft-not-started", "nft-missing"])(
     "of an open server is asked for again after %s, by an agent that was just started",
     (code) => {
       const member = restartedBeside(openMember(), 500);
@@ -328,7 +329,7 @@ describe("a member's lease firewall", () => {
   test.each([
     ["nft-missing", false],
     ["nft-late", true],
-  ])("that never stood holds up no opening, unless it may stand after all (%s: %s)", (code, mayStand) => {
+  ] as const)("that never stood holds up no opening, unless it may stand after all (%s: %s)", (code, mayStand) => {
     const member = closedMember();
     answered(member);
     promoted(member);

@@ -70,7 +70,7 @@ describe("a member", () => {
     ["rebuilds are disabled", { rebuild: { method: "refuse", hasData: true } }],
     ["an earlier version", { rebuild: undefined }],
     ["is empty", { ...DAMAGED, rebuild: { method: "clone", hasData: false } }],
-    ["only a copy helps", { ...DAMAGED, rebuild: { method: "rewind", hasData: true } }],
+    ["it needs a clone", { ...DAMAGED, rebuild: { method: "rewind", hasData: true } }],
   ])("is not rebuilt, and `ls` says: %s", (why, patch) => {
     const cluster = allow(diverged());
     const told = listen(cluster);
@@ -86,9 +86,9 @@ describe("a member", () => {
   ])("whose host is lost %s needs no command, and `ls` names none", (_, failed) => {
     const cluster = failed();
     live(cluster, 20_000, { silent: ["db1"] });
-    expect(problemOf(cluster, "db1")?.remedy).toMatch(/type `datasource db1 recover`/i);
+    expect(problemOf(cluster, "db1")?.remedy).toMatch(/run `datasource db1 recover`/i);
     expect(problemOf(allow(cluster), "db1")).toMatchObject({
-      remedy: expect.stringContaining("by itself"),
+      remedy: expect.stringContaining("recovered automatically"),
       commands: [],
     });
     liveUntil(cluster, isOnline(cluster, "db1"));

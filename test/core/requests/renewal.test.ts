@@ -211,7 +211,7 @@ function copies(host: string, command: Command): PollPatch | undefined {
 
 // Spec: CANCEL-1, STATE-4
 describe("a copy whose recovery an operator's command has interrupted", () => {
-  const shown = { member: "db4", code: "provisioning", detail: expect.stringContaining("copy of db1: 1.1 of 4.3 GB") };
+  const shown = { member: "db4", code: "provisioning", detail: expect.stringContaining("clone of db1: 1.1 of 4.3 GB") };
 
   function interrupted(): Cluster {
     const cluster = copying();
@@ -225,7 +225,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
   test("continues, and is shown with the command that ends it", () => {
     const cluster = interrupted();
     expect(problemsOf(cluster.state)).toContainEqual(
-      expect.objectContaining({ ...shown, remedy: "`cancel` ends that." }),
+      expect.objectContaining({ ...shown, remedy: "`cancel` stops the rebuild." }),
     );
     ask(cluster, { kind: "switch", to: "db2" });
     const remedy = expect.stringContaining("Once the operation under way is over");
@@ -243,7 +243,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
     expect(answer).toEqual({ kind: "none" });
     expect(operationOf(cluster)).toBeNull();
     expect(problemsOf(cluster.state)).toContainEqual(
-      expect.objectContaining({ ...shown, remedy: "`cancel` ends that." }),
+      expect.objectContaining({ ...shown, remedy: "`cancel` stops the rebuild." }),
     );
   });
 

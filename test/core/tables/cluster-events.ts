@@ -1,6 +1,6 @@
 /** Every phase of the coordinator's machine, reached through the machine itself, and every kind of thing it may hear. */
 import type { LogEvent } from "#shared/core/cluster/events.ts";
-import { freshLive, type ClusterStep, type Refusal } from "#shared/core/cluster/state.ts";
+import { freshLive, type ClusterStep, type RequestRefusal } from "#shared/core/cluster/state.ts";
 import { voucherOf } from "#shared/core/cluster/voucher.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { voucherText } from "#shared/domain/voucher.ts";
@@ -263,7 +263,7 @@ export interface Outcome {
 }
 
 export type Carried = "lease" | "lease-ended" | "route" | Command["kind"];
-export type Answer = "none" | "accepted" | Refusal["code"] | Carried[];
+export type Answer = "none" | "accepted" | RequestRefusal["code"] | Carried[];
 
 export function outcomeOf(cluster: Cluster, steps: readonly ClusterStep[]): Outcome {
   const kinds = steps.flatMap((one) => one.events.map((reason) => reason.kind));

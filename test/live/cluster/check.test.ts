@@ -54,7 +54,7 @@ test("the token of another host does not pass", async () => {
   try {
     const { status, stdout } = await check("app1");
     expect(status).toBe(1);
-    expect(stdout).toMatch(/^FAIL  token: .*speaks for 'db2'\n {6}-> rex token create agent --host app1/);
+    expect(stdout).toMatch(/^FAIL  token: .*belongs to 'db2'\n {6}-> rex token create agent --host app1/);
   } finally {
     writeFileSync(path, plan.token);
   }

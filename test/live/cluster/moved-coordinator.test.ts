@@ -54,7 +54,7 @@ test("one of the two decides, and clients write on in the same epoch", async ({ 
   expect((await cluster.rex(["switch"])).stderr).toContain("coordinator-superseded");
   const { stdout, stderr } = await atCopy("ls");
   expect(stdout).toContain(":TAKING-OVER]");
-  expect(stderr.replaceAll(/\s+/g, " ")).toContain("until it has heard db2 and db3");
+  expect(stderr.replaceAll(/\s+/g, " ")).toContain("until it has a report from db2 and db3");
   expect((await atCopy("validate")).status).not.toBe(0);
   const overMs = performance.now() + expiryWaitMs(DEFAULT_SETTINGS, DEFAULT_SETTINGS);
   while (performance.now() < overMs) await writers.more(50);

@@ -213,7 +213,7 @@ test("a role's default ends the claim, and the failover after it says that commi
   await query(primary, "ALTER ROLE postgres SET synchronous_commit = off");
   await untilProblem(shared, "commits-do-not-wait");
   const { stderr } = await shared.rex(["ls"]);
-  expect(stderr).toContain("Durability: sync is not kept");
+  expect(stderr).toContain("Durability: sync is not in effect");
   expect(stderr).not.toContain(CLAIM);
   await shared.host("db1").crash();
   await shared.untilPrimary({ afterEpoch: 1 });

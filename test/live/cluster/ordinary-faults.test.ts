@@ -123,8 +123,8 @@ test("after a power failure the first to boot does not succeed while another hol
     expect((await cluster.status()).primary).toBeNull();
     const { stdout, stderr } = await cluster.rex(["ls"]);
     const screen = (stdout + stderr).replaceAll(/\s+/g, " ");
-    expect(screen).toContain("db1 and db3 may hold writes that nobody else has");
-    expect(screen).toContain("Start db1 and db3. To stop waiting, type `failover`.");
+    expect(screen).toContain("db1 and db3 may hold writes that no other member has");
+    expect(screen).toContain("Start db1 and db3. To stop waiting, run `failover`.");
     await Promise.all([db1.startAgent(), db3.startAgent()]);
     await cluster.untilPrimary({ afterEpoch: 1 });
     expect(await ask(cluster.connectorPort, "select n from kept")).toEqual([{ n: 1 }]);
@@ -201,7 +201,7 @@ describe("`recover`", () => {
       await db1.endAgent();
       await db1.startAgent();
       await untilProblem(cluster, "forked-identity");
-      expect((await typed(cluster, "ls")).screen).toContain("Then type `datasource db1 recover --force`.");
+      expect((await typed(cluster, "ls")).screen).toContain("Then run `datasource db1 recover --force`.");
       expect((await cluster.untilPrimary({ afterEpoch: 1 })).primary).not.toBe("db1");
       const unforced = await typed(cluster, "datasource db1 recover");
       expect(unforced).toMatchObject({ status: 1, screen: expect.stringContaining("two agents have reported") });

@@ -78,7 +78,7 @@ test("a copy is shown with its progress, and can be cancelled and repeated; the 
   const provision = cluster.rex(["datasource", "db4", "provision", "from", "db3"]);
   await until("its progress", LOOK, async () => {
     const problem = await problemOf("db4");
-    return problem.includes("copy of db3: 1.0 of 4.2 MB") ? { found: true } : { missing: problem };
+    return problem.includes("clone of db3: 1.0 of 4.2 MB") ? { found: true } : { missing: problem };
   });
   expect((await cluster.status()).operation?.copy).toMatchObject({ member: "db4", copiedBytes: 1_048_576 });
   expect(await rex("cancel")).toContain("CANCELLED BY admin");
@@ -89,7 +89,7 @@ test("a copy is shown with its progress, and can be cancelled and repeated; the 
   const again = cluster.rex(["datasource", "db4", "provision", "from", "db3"]);
   await until("the second copy", LOOK, async () => {
     const problem = await problemOf("db4");
-    return problem.includes("copy of db3: 1.0 of 4.2 MB") ? { found: true } : { missing: problem };
+    return problem.includes("clone of db3: 1.0 of 4.2 MB") ? { found: true } : { missing: problem };
   });
   cluster.host("db4").killAgents();
   await cluster.host("db4").startAgent();

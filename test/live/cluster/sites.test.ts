@@ -89,7 +89,9 @@ test.for([POSTGRES, MARIADB])(
     await east[1].crash();
     await untilSo(cluster, "the lost site", ({ problems }) => problems?.[0]?.code === "no-candidate-in-site");
     const [failover = ""] = linesOf("disaster-recovery", "The active site is lost");
-    expect(await type(cluster, failover)).toMatch(/NOBODY IS PROMOTED WHO LACKS[^]*FAILOVER TO 'db[34]' WAS COMPLETED/);
+    expect(await type(cluster, failover)).toMatch(
+      /ONLY A MEMBER THAT HAS EVERY ACKNOWLEDGED WRITE[^]*FAILOVER TO 'db[34]' WAS COMPLETED/,
+    );
     await moreWrites();
 
     const backWallMs = Date.now();

@@ -81,7 +81,7 @@ test("the standby takes over, fails over, and is followed by the first", async (
   expect(await untilShown(first, "the roles are exchanged", hasStandby)).toMatchObject({ epoch: epoch + 1 });
   expect(await typed(first, "events")).toContain("failover-completed");
 
-  expect(await typed(second, "coordinator", "remove-standby")).toContain(`${second.url} is no standby`);
+  expect(await typed(second, "coordinator", "remove-standby")).toContain(`${second.url} is no longer the standby`);
   await untilShown(second, "the standby is none", ({ coordinator }) => coordinator.standing === "superseded");
   await writers.stop();
   expect(await writers.lost()).toEqual([]);

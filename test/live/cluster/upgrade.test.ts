@@ -128,7 +128,7 @@ test(
     const reasons = ["before the old cluster's", ...(server.major >= 15 ? ["pg_upgrade has not finished"] : [])];
     expect(refusals).toEqual(reasons.map((reason) => expect.stringContaining(reason)));
     await serveNew("new", upgrade);
-    expect(await rex("--yes", "datasource", "db1", "upgraded")).toContain("GOES ON WITH THE UPGRADED CLUSTER");
+    expect(await rex("--yes", "datasource", "db1", "upgraded")).toContain("CONTINUES WITH THE UPGRADED CLUSTER");
     expect(await count()).toBe(2);
 
     for (const name of ["db2", "db3"]) {

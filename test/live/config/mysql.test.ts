@@ -7,7 +7,7 @@ testConfig({
   create: MYSQL.create,
   engineOf: mysqlEngine,
   bad: [
-    ["max_execution_time", "30", "harmful-value", "ends ordinary work"],
+    ["max_execution_time", "30", "harmful-value", "would interrupt normal work"],
     ["disabled_storage_engines", "InnoDB", "session-fails", "InnoDB"],
   ],
   hasDirectory: false,

@@ -33,7 +33,7 @@ const BAD: [name: string, value: string, code: string, said: string][] = [
   ["max_locks_per_transaction", "100000000", "does-not-start", "memory"],
   ["session_preload_libraries", "missing", "login-fails", "missing"],
   ["default_table_access_method", "hepa", "session-fails", "hepa"],
-  ["default_transaction_read_only", "on", "refused", "rests on"],
+  ["default_transaction_read_only", "on", "refused", "depends on"],
   ["default_transaction_isolation", "serializable", "harmful-value", "a replica then refuses every query"],
   ["statement_timeout", "30", "harmful-value", "such as 30s"],
   ["max_connections", "5", "limit-not-lowered", "cannot fall from 100 to 5"],

@@ -160,7 +160,7 @@ test("what is wrong is said before anything is created", { timeout: LONG_MS }, a
   const older = await proxy((_, answer) => answer.end('{"status":"ok","protocol":3}'));
   const other = await proxy((_, answer) => answer.end("<html>"));
   const cases: [string, ReturnType<typeof accessTo>, RegExp][] = [
-    ["", accessTo(other), /no JSON \(unexpected-answer\)\n {2}check --url/],
+    ["", accessTo(other), /not JSON \(unexpected-answer\)\n {2}check --url/],
     ["", accessTo(older), /older than this rex.*\(unsupported-protocol\)/],
     ["", accessTo(undefined, "not-the-administrators-token"), /\(unauthorized\)/],
     ["", accessTo(undefined, token), /\(forbidden\)\n.*administrator's token/],

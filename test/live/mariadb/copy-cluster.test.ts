@@ -56,7 +56,7 @@ function untilProblem(code: string, text: RegExp) {
 test("`ls` names a replica's errant transaction, and its remedy needs no copy and no permission", async () => {
   await runAsAgent(memberOf("db3"), "FLUSH STATUS");
   await untilProblem("diverged", /./);
-  const { facts, commands = [] } = await untilProblem("errant-transactions", /without a copy/);
+  const { facts, commands = [] } = await untilProblem("errant-transactions", /without a clone/);
   expect(facts).toMatchObject({
     count: 1,
     gtids: [expect.stringMatching(/^0-\d+-\d+$/)],
@@ -81,7 +81,7 @@ function withSlowUnpacking(gate: string): string {
 test("`recover` of a replica whose data differs needs the permission, and shows the copy's progress", async () => {
   await runAsAgent(memberOf("db3"), "CREATE TABLE app.mine (id INT)");
   await untilProblem("diverged", /./);
-  await untilProblem("errant-transactions", /CREATE TABLE app\.mine .*needs a copy/);
+  await untilProblem("errant-transactions", /CREATE TABLE app\.mine .*needs a clone/);
   const refused = await cluster.rex(["datasource", "db3", "recover"]);
   expect([refused.status, refused.stdout]).toEqual([1, expect.stringContaining("rebuilds are disabled")]);
 

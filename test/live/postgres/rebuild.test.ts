@@ -541,7 +541,7 @@ describe("with pg_rewind and pg_basebackup", () => {
   test("a clone in which the server does not start is taken out again", async () => {
     await bringDown("stopped");
     const engine = engineOfOld(cloning(`${BASEBACKUP} && rm -r "$INTERREX_TARGET_DIRECTORY/base"`));
-    expect(await expectUntouched(engine, "clone-failed")).toContain("the server does not work in it");
+    expect(await expectUntouched(engine, "clone-failed")).toContain("the server fails with the new data directory");
   });
 });
 

@@ -61,7 +61,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   async function tryTo(how: { isPaused?: boolean; mayOpen?: boolean }): Promise<string> {
     const control = cluster.controlOf(replica);
     const mayOpen = async () =>
-      how.mayOpen ? { ok: true as const } : { ok: false as const, code: "no-door", detail: "" };
+      how.mayOpen ? { ok: true as const } : ({ ok: false, code: "no-door", detail: "" } as const);
     const { isPaused } = how;
     try {
       await promote(control, { timeline: 5, known: null, mayOpen, ...(isPaused !== undefined && { isPaused }) });

@@ -22,6 +22,20 @@ function storedOf(status: Status): object {
   return { dataservice, founded, policy, epoch, primary, durability, operation, members };
 }
 
+/** Transcripts are made from the stored events when they are read, and these phrases have been reworded since. */
+const REWORDED = [
+  ["LEFT THE MASTER'S LOG", "DIVERGED FROM THE MASTER'S LOG"],
+  ["ARE ITS OWN", "ARE NOT ON THE MASTER"],
+  ["WHAT IS ITS OWN IS KEPT ASIDE FIRST", "TRANSACTIONS THAT THE MASTER LACKS ARE SAVED FIRST"],
+  ["HEARS NO PREVIOUS MASTER", "FINDS NO PREVIOUS MASTER"],
+] as const;
+
+function reworded(operations: object): object {
+  return JSON.parse(
+    REWORDED.reduce((text, [was, is]) => text.replaceAll(was, is), JSON.stringify(operations)),
+  ) as object;
+}
+
 describe.each(RELEASED)("the storage of version %s", (version) => {
   const { people, dataservices } = readApi(version);
   let tempdir: string;
@@ -62,7 +76,7 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
     async (was) => {
       const name = was.status.dataservice;
       expect(storedOf(await client.status(name))).toMatchObject(storedOf(was.status));
-      expect(await client.operations(name)).toMatchObject(was.operations);
+      expect(await client.operations(name)).toMatchObject(reworded(was.operations));
       expect(await client.tokens(name)).toMatchObject(was.tokens);
       expect(await client.webhooks(name)).toMatchObject(was.webhooks);
       const { events } = await client.events(name, 0);

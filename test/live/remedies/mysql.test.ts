@@ -112,7 +112,7 @@ const CASES: [string, string, () => unknown][] = [
     () => write("replicate_ignore_table = main:app.logs\nreplicate_wild_do_table = app.%"),
   ],
   ["interrex.service", "it has no row", () => sql("DELETE FROM interrex.service")],
-  ["interrex.service", "it is not there", () => sql("DROP DATABASE interrex")],
+  ["interrex.service", "the table is missing", () => sql("DROP DATABASE interrex")],
   [
     "rights of the agent",
     "it lacks REPLICATION CLIENT, CLONE_ADMIN",

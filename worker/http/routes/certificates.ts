@@ -26,7 +26,7 @@ const issueCertificate = createRoute({
   description: "Needs the token of that host's agent. The certificate is valid for 45 days. Nothing is stored.",
   security: SECURITY,
   request: {
-    params: zPath.extend({ host: zName.describe("whom the token speaks for") }),
+    params: zPath.extend({ host: zName.describe("the host that the token belongs to") }),
     body: body(zCertificateRequest),
   },
   responses: { 200: json(zCertificate, "Signed by the dataservice's CA"), ...refused },

@@ -12,7 +12,7 @@ import {
 import type { App } from "../env.ts";
 import { refuseInput } from "../invalid-input.ts";
 import { CONFIRMATION_WAIT_MS, coordinator, makeChange } from "../objects.ts";
-import { Refusal, valueOf } from "../problems.ts";
+import { HttpProblem, valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, zPath, zRepeatable } from "./parts.ts";
 import { OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 
@@ -77,10 +77,10 @@ async function give(c: Context<App>, dataservice: string, command: OperatorComma
 }
 
 /** The refusal of a command that does not exist; null if the body is wrong for another reason. */
-function unknownCommand(input: unknown): Refusal | null {
+function unknownCommand(input: unknown): HttpProblem | null {
   const command = typeof input === "object" && input !== null && "command" in input ? input.command : undefined;
   const known = Object.keys(OPERATOR_COMMANDS);
   if (typeof command !== "string" || known.includes(command)) return null;
   const detail = `command: '${command.slice(0, 40)}' is not supported: use one of ${known.join(", ")}`;
-  return new Refusal("not-supported", detail);
+  return new HttpProblem("not-supported", detail);
 }

@@ -7,7 +7,7 @@ import { refuseCreation } from "../../object/creation.ts";
 import type { Deletion } from "../../object/registry.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange, registry } from "../objects.ts";
-import { Refusal, valueOf } from "../problems.ts";
+import { HttpProblem, valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, zPath, zRepeatable } from "./parts.ts";
 
 const createDataservice = createRoute({
@@ -68,7 +68,7 @@ export function serveDataservices(app: OpenAPIHono<App>): void {
   app.openapi(createDataservice, async (c) => {
     const create: Create = c.req.valid("json");
     const refusal = refuseCreation(create);
-    if (refusal) throw new Refusal(refusal.code, refusal.detail);
+    if (refusal) throw new HttpProblem(refusal.code, refusal.detail);
     await registry(c).add(create.name);
     const created = valueOf(await makeChange(c, coordinator(c, create.name, create.location), "create", create));
     // The deletion of an earlier one may have removed the name meanwhile. Only this answer holds the tokens: it is not lost.
@@ -91,7 +91,7 @@ export function serveDataservices(app: OpenAPIHono<App>): void {
     const { confirm, force } = c.req.valid("query");
     if (confirm !== s) {
       const detail = `confirm: '${confirm ?? ""}' is not '${s}': a deletion cannot be undone, so name it twice: ?confirm=${s}`;
-      throw new Refusal("confirmation-missing", detail);
+      throw new HttpProblem("confirmation-missing", detail);
     }
     const answer = await coordinator(c, s).remove(c.var.caller, force === "true");
     if (answer.ok) await unlist(c, s, answer.value);

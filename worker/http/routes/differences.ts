@@ -10,7 +10,7 @@ const showDifferences = createRoute({
   operationId: "showDifferences",
   method: "get",
   path: "/v1/dataservices/{s}/differences",
-  summary: "How each member is configured otherwise than the primary",
+  summary: "How each member's configuration differs from the primary's",
   description:
     "Agents read their servers' configuration twice a minute, and at once after `POST /v1/dataservices/{s}/checks`. Values that can hold a secret are not shown.",
   security: SECURITY,

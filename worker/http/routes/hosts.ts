@@ -15,7 +15,7 @@ import {
 import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
-import { Refusal, valueOf } from "../problems.ts";
+import { HttpProblem, valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, WAITS_FOR_HOSTS, zPath, zRepeatable } from "./parts.ts";
 
 const members = "/v1/dataservices/{s}/members";
@@ -134,7 +134,7 @@ const announceRestart = createRoute({
   description:
     "Needs the token of that host's agent. If the host has the primary, its running agent gets a lease of 30 s with its next poll, and is not suspected for that long.",
   security: SECURITY,
-  request: { params: zPath.extend({ host: zName.describe("whom the token speaks for") }) },
+  request: { params: zPath.extend({ host: zName.describe("the host that the token belongs to") }) },
   responses: { 202: json(z.object({}), "Noted"), ...refused },
 });
 
@@ -173,7 +173,7 @@ export function serveHosts(app: OpenAPIHono<App>): void {
     valueOf(await makeChange(c, object, "changeHosts", c.var.caller, change));
     const hosts = valueOf(await object.hosts(c.var.caller));
     const changed = hosts.members.find((member) => member.name === name);
-    if (!changed) throw new Refusal("unknown-member", `'${name}' was removed meanwhile`);
+    if (!changed) throw new HttpProblem("unknown-member", `'${name}' was removed meanwhile`);
     return c.json(changed, 200);
   });
 
@@ -218,6 +218,7 @@ export function serveHosts(app: OpenAPIHono<App>): void {
 }
 
 function tokenIn(token: string | null): string {
-  if (token === null) throw new Refusal("internal", "a host was added without a token: make one with `token create`");
+  if (token === null)
+    throw new HttpProblem("internal", "a host was added without a token: make one with `token create`");
   return token;
 }

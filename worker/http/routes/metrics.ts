@@ -9,7 +9,7 @@ import { identified } from "../authenticate.ts";
 import { type App, missingSecret } from "../env.ts";
 import { type MeasuredDataservice, METRICS } from "../metrics.ts";
 import { coordinator, registry } from "../objects.ts";
-import { Refusal, valueOf } from "../problems.ts";
+import { HttpProblem, valueOf } from "../problems.ts";
 import { refused, SECURITY, json } from "./parts.ts";
 
 const showMetrics = createRoute({
@@ -39,7 +39,7 @@ async function measure(c: Context<App>, asked: string | undefined): Promise<Meas
   const { caller } = c.var;
   const only = caller.kind === "admin" ? asked : caller.token.dataservice;
   if (asked !== undefined && only !== asked) {
-    throw new Refusal("forbidden", `dataservice: this token belongs to '${only}', not to '${asked}'`);
+    throw new HttpProblem("forbidden", `dataservice: this token belongs to '${only}', not to '${asked}'`);
   }
   if (only !== undefined) {
     const answer = await coordinator(c, only).measure(caller);
@@ -78,7 +78,7 @@ const showHealth = createRoute({
 export function serveHealth(app: OpenAPIHono<App>): void {
   app.openapi(showHealth, (c) => {
     const missing = missingSecret(c.env);
-    if (missing !== null) throw new Refusal("coordinator-unavailable", missing);
+    if (missing !== null) throw new HttpProblem("coordinator-unavailable", missing);
     return c.json({ status: "ok" as const, protocol: PROTOCOL_VERSION }, 200);
   });
 }

@@ -12,7 +12,7 @@ const zProblem = z
     code: z.enum(Object.keys(ERRORS) as [ErrorCode, ...ErrorCode[]]),
     detail: z.string(),
     retryable: z.boolean(),
-    coordinator: zAddress.optional().describe("from a standby, and after a move: the coordinator that decides"),
+    coordinator: zAddress.optional().describe("from a standby, and after a move: the active coordinator"),
     loss: zShownLoss.optional().describe("with `loss-not-accepted`: the value for `acceptLoss` that accepts this loss"),
   })
   .openapi("Problem");

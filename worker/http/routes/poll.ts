@@ -8,7 +8,7 @@ import type { Reply } from "#shared/domain/messages.ts";
 import { REPLY_SIGNATURE_HEADER, signedPartOf } from "#shared/protocol/reply-signature.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
-import { Refusal, valueOf } from "../problems.ts";
+import { HttpProblem, valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, zPath } from "./parts.ts";
 import { bearerOf } from "../../auth/token.ts";
 
@@ -18,9 +18,9 @@ const spokenProtocol: MiddlewareHandler<App> = async (c, next) => {
   const protocol = typeof poll === "object" && poll !== null && "protocol" in poll ? poll.protocol : undefined;
   const isOther = typeof protocol === "number" && (protocol < OLDEST_PROTOCOL_VERSION || protocol > PROTOCOL_VERSION);
   if (!isOther) return next();
-  throw new Refusal(
+  throw new HttpProblem(
     "unsupported-protocol",
-    `protocol: ${protocol} is not spoken here: this coordinator speaks ${OLDEST_PROTOCOL_VERSION} to ${PROTOCOL_VERSION}; upgrade the older side`,
+    `protocol: ${protocol} is not supported: this coordinator speaks ${OLDEST_PROTOCOL_VERSION} to ${PROTOCOL_VERSION}; upgrade the older side`,
   );
 };
 
@@ -43,7 +43,7 @@ export function servePoll(app: OpenAPIHono<App>): void {
     const poll = c.req.valid("json");
     if (poll.dataservice !== s) {
       const detail = `dataservice: '${poll.dataservice}' is not '${s}', to which this poll was sent: poll your own dataservice`;
-      throw new Refusal("invalid-request", detail);
+      throw new HttpProblem("invalid-request", detail);
     }
     const reply = valueOf(await coordinator(c, s).poll(c.var.caller, poll, c.req.header("User-Agent")));
     return c.json(reply, 200, await signatureOf(c, reply));

@@ -40,7 +40,10 @@ const reportCheck = createRoute({
   description:
     "Needs the token of that host's agent. `id` is the `check` of the reply to its poll. Since protocol version 4 the polls carry the results.",
   security: SECURITY,
-  request: { params: zPath.extend({ host: zName.describe("whom the token speaks for") }), body: body(zCheckReport) },
+  request: {
+    params: zPath.extend({ host: zName.describe("the host that the token belongs to") }),
+    body: body(zCheckReport),
+  },
   responses: { 200: json(z.object({ isTaken: z.boolean() }), "Not taken if it was cancelled, or is late"), ...refused },
 });
 

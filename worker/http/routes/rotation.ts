@@ -25,7 +25,7 @@ const beginRotation = createRoute({
   path,
   summary: "Replace secrets of the dataservice's hosts",
   description:
-    "Every host that has a valid token gets the new ones, so revoke the tokens of a stolen host first. The rotation continues by itself. One that is asked for meanwhile follows it.",
+    "Every host that has a valid token gets the new ones, so revoke the tokens of a stolen host first. The rotation continues automatically. One that is asked for meanwhile follows it.",
   security: SECURITY,
   request: { params: zPath, body: body(zRotationRequest) },
   responses: { 202: json(zRotation, "Begun"), ...refused },

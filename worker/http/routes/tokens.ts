@@ -17,7 +17,7 @@ const showHost = createRoute({
   description:
     "Needs the token of that host's agent. Says that the token is good, who the members are and where they are reached. Changes nothing.",
   security: SECURITY,
-  request: { params: zPath.extend({ host: zName.describe("whom the token speaks for") }) },
+  request: { params: zPath.extend({ host: zName.describe("the host that the token belongs to") }) },
   responses: { 200: json(zHostView, "The token is good"), ...refused },
 });
 

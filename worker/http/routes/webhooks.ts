@@ -14,7 +14,7 @@ import { refuseWebhook } from "../../webhooks/manage-webhooks.ts";
 import { allowsInsecureWebhooks } from "../../webhooks/url.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
-import { Refusal, valueOf } from "../problems.ts";
+import { HttpProblem, valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, zNumber, zPage, zPath, zPathWithId, zRepeatable } from "./parts.ts";
 
 const createWebhook = createRoute({
@@ -53,7 +53,7 @@ const enableWebhook = createRoute({
   operationId: "enableWebhook",
   method: "post",
   path: "/v1/dataservices/{s}/webhooks/{id}/enable",
-  summary: "Enable a webhook whose receiver wanted nothing more",
+  summary: "Enable a webhook that its receiver has disabled",
   description: "A receiver that answers with 410 disables its webhook. What was given up stays so until it is retried.",
   security: SECURITY,
   request: { headers: zRepeatable, params: zPathWithId },
@@ -79,7 +79,7 @@ const retryDelivery = createRoute({
   operationId: "retryDelivery",
   method: "post",
   path: "/v1/dataservices/{s}/webhooks/{id}/deliveries/{n}/retry",
-  summary: "Deliver a dead letter after all",
+  summary: "Send a dead delivery again",
   security: SECURITY,
   request: { headers: zRepeatable, params: zPathWithId.extend({ n: zNumber }) },
   responses: { 202: json(zDelivery, "Pending again"), ...refused },
@@ -100,7 +100,7 @@ export function serveWebhooks(app: OpenAPIHono<App>): void {
     const { s } = c.req.valid("param");
     const spec = c.req.valid("json");
     const refusal = refuseWebhook(spec, { allowInsecure: allowsInsecureWebhooks(c.env), kinds: EVENT_KINDS });
-    if (refusal) throw new Refusal(refusal.code, refusal.detail);
+    if (refusal) throw new HttpProblem(refusal.code, refusal.detail);
     const created = valueOf(await makeChange(c, coordinator(c, s), "createWebhook", c.var.caller, spec));
     return c.json(created, 201);
   });

@@ -86,7 +86,7 @@ const ENOUGH_ACKNOWLEDGE: Often = {
       ? {
           found: `each commit waits for ${awaitedIn(orders)} of its replicas, and ${semiSync?.["clients"]} acknowledge`,
           remedy:
-            "Run `rex agent --check` on the replicas: their agents must be able to log in here. To let writers continue unprotected, type `set durability async`.",
+            "Run `rex agent --check` on the replicas: their agents must be able to log in here. To let writers continue unprotected, run `set durability async`.",
         }
       : null,
 };

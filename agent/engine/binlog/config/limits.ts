@@ -80,7 +80,7 @@ export async function assertFitsServer(
     const least = LEAST.get(name) ?? 0;
     const harm =
       amount > 0 && amount < least
-        ? `less than ${least} ends ordinary work or replication`
+        ? `less than ${least} would interrupt normal work or replication`
         : await JUDGES.get(optionOf(name))?.(value, (sql) => connection.askOne(sql, ANSWER_MS));
     if (harm) throw new Refusal("harmful-value", `${name} = ${typed}: ${harm}`);
   }

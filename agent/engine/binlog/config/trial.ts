@@ -5,6 +5,7 @@
 import { randomBytes } from "node:crypto";
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
+import type { TaskCode } from "#shared/domain/task-codes.ts";
 import { createConnection } from "mysql2/promise";
 import { within } from "../../../os/deadline.ts";
 import type { Scratch } from "../../config/scratch.ts";
@@ -143,7 +144,7 @@ function initialiser(server: Server, options: string[]): string[] {
   return [script ?? "mariadb-install-db", "--no-defaults", `--basedir=${base}`, ...options, ...how];
 }
 
-function failure(code: string, what: string): (error: Error) => never {
+function failure(code: TaskCode, what: string): (error: Error) => never {
   return (error) => {
     throw new Refusal(code, `with it ${what}: ${error.message}`);
   };

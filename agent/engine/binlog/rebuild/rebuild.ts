@@ -245,7 +245,7 @@ export async function stop({ stopServer, deadline }: Rebuilding): Promise<void> 
 /** After a crash between the two renames there is no data directory: `undoExchange` then puts the old one back. */
 async function exchange({ data, copy, old }: Places): Promise<void> {
   // Another agent must find the new directory locked, like the old one.
-  if (!lockData(copy)) throw new Refusal(FAILED, `another agent uses ${copy}: end that one`);
+  if (!lockData(copy)) throw new Refusal(FAILED, `another agent uses ${copy}: stop that agent`);
   await rename(data, old);
   try {
     await rename(copy, data);

@@ -87,7 +87,7 @@ export async function askUpstream(connection: ServerConnection, deadlineMs: numb
     // Whoever shows a certificate lives, also when that is not the right one, and whoever asks for another login.
     const isAlive = refuses || /certificate|does not support secure connection|authentication/i.test(detail);
     return isAlive
-      ? { value: "writable", detail: `it lives, and was not asked: ${detail}` }
+      ? { value: "writable", detail: `it is running, but could not be queried: ${detail}` }
       : { value: "no-answer", detail };
   } finally {
     connection.discard();

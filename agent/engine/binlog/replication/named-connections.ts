@@ -65,7 +65,7 @@ export async function assertSteerable(control: Control, engine: Engine, upstream
 /** Its remedy leaves the rest to the agent. */
 export function namedTroubles(connections: Connections, member: string): ProblemReport[] {
   if (connections.named.length === 0) return [];
-  const remedy = `Run \`${removal(connections).join("; ")}\` on ${member}. If it is a replica and FAILED, type \`datasource ${member} recover\`.`;
+  const remedy = `Run \`${removal(connections).join("; ")}\` on ${member}. If it is a replica and FAILED, run \`datasource ${member} recover\`.`;
   return [
     { ...problemReport("named-connection", described(connections)), remedy: remedy.slice(0, MAX_TROUBLES.detail) },
   ];

@@ -8,7 +8,7 @@ export const ALREADY_PRIMARY = "the server accepts writes: fence it and start it
 
 /** Stops receiving, also after a restart. What was received is still applied. Spec: FREEZE-2 */
 export async function freeze(control: Control, isRunning: boolean): Promise<void> {
-  if (isRunning) await mustBeReadOnly(control, "the server is a primary: it receives from nobody");
+  if (isRunning) await mustBeReadOnly(control, "the server is a primary: it has no replication source");
   updateMetadata(control.options.dataDirectory, { upstream: null });
   // A server that is down receives nothing, nor when it starts.
   if (isRunning) await stopReceiving(control);
@@ -20,7 +20,7 @@ export async function stopReceiving(control: Control): Promise<void> {
 
 /** Takes over a running primary without touching its sessions. Fails with `in-recovery`. Spec: OPEN-6 */
 export async function adopt(control: Control): Promise<void> {
-  if (await isReadOnly(control)) throw new Refusal("in-recovery", "the server is no primary: promote it instead");
+  if (await isReadOnly(control)) throw new Refusal("in-recovery", "the server is not a primary: promote it instead");
   // What is left of a former upstream would make the primary's own writes look like a replica's.
   const left = await replicaStatus((sql) => ask(control, sql));
   if (left?.["Slave_IO_Running"] === "No" && left["Slave_SQL_Running"] === "No")

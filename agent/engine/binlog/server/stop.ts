@@ -83,5 +83,5 @@ function scanning(everyMs: Patience["everyMs"], scan: Attempt<EngineOutcome>): P
 const NOT_IN_TIME: EngineOutcome = {
   ok: false,
   code: "not-in-time",
-  detail: "the server's former life has not ended, or its next one not begun",
+  detail: "the server's old processes have not exited, or the new server has not started",
 };

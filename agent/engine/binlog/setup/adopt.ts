@@ -179,6 +179,6 @@ function otherZone({ primary: { running, zone }, keeps }: Adopting): Task[] {
   if (running["default_time_zone"] !== "SYSTEM" || keeps("default_time_zone") || here.offsets === zone.offsets)
     return [];
   const name = zone.name.replaceAll(/[^\w/+-]/g, "");
-  const why = `The primary uses the time zone of its host, ${name}, and this host has ${here.name}. Add --own-settings default_time_zone, or type`;
+  const why = `The primary uses the time zone of its host, ${name}, and this host has ${here.name}. Add --own-settings default_time_zone, or run`;
   return [{ why, lines: [`timedatectl set-timezone ${name}`] }];
 }

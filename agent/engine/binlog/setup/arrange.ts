@@ -98,7 +98,8 @@ async function tell(dialect: SetupDialect, facts: ServerFacts, variables: Variab
 
 function mustBeArrangeable(dialect: SetupDialect, variables: Variables | null, isCopied: boolean): void {
   const { title } = ENGINES[dialect.engine];
-  if (variables === null && !isCopied) throw new SetupError([`${title} is down: start it, then type this again`]);
+  if (variables === null && !isCopied)
+    throw new SetupError([`${title} is down: start it, then run this command again`]);
   const refusal = variables && unsupported(dialect, variables);
   if (refusal) throw new SetupError([`${title} cannot be taken over. Nothing was changed.`, ...taskLines([refusal])]);
 }

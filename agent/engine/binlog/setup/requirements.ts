@@ -31,7 +31,7 @@ export function unfitness(
   const receiving = replica?.["Slave_IO_Running"] === "No" ? undefined : replica;
   const tasks = [...withoutRestart(dialect, { variables, replica }, typed), ...withRestart(dialect, variables)];
   if (receiving && !isEnabled(variables["read_only"])) {
-    const why = `It replicates from ${String(receiving["Master_Host"])} and accepts writes, like a second primary. If no application writes on it, type`;
+    const why = `It replicates from ${String(receiving["Master_Host"])} and accepts writes, like a second primary. If no application writes on it, run`;
     tasks.push({ why, lines: [typed("SET GLOBAL read_only = 1")] });
   }
   return [...tasks, ...dialect.unfit({ variables, replica: receiving }, typed)];
@@ -109,7 +109,7 @@ export function mustBeFit(dialect: SetupDialect, host: Host, found: FoundServer,
 }
 
 function down({ server: { starter } }: FoundServer): Task {
-  const why = "It is down, and cannot be asked what it is like. Start it first";
+  const why = "It is down, so setup cannot inspect it. Start it first";
   return { why, lines: starter.kind === "nobody" ? [] : [`systemctl start ${starter.unit}`] };
 }
 

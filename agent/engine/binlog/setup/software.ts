@@ -71,7 +71,7 @@ export function softwareFor(dialect: SetupDialect): Software {
     tasksAfter: ({ facts }, isFounded, isLast) => {
       if (!isFounded) return [];
       if (isLast || facts.role !== "primary") return dialect.giveBack(facts).tasks;
-      const why = "The database interrex stays for the other members. When no agent is left, type";
+      const why = "The database interrex stays for the other members. When no agent is left, run";
       const drop = { why, lines: [commandFor(dialect, facts, "DROP DATABASE interrex")], isAdvice: true };
       return [...dialect.giveBack(facts).tasks, drop];
     },

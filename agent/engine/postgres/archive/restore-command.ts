@@ -153,7 +153,8 @@ export class RestoreWatch {
     if (this.#command?.timeout.isOver !== true) return null;
     // The command's text may hold a password.
     const detail = `it waits for its WAL archive, and does not stream meanwhile: restore_command (process ${this.#command.pid}) has been running for more than ${HANGS_MS / 1_000} s.`;
-    const remedy = "Make the archive answer: the replica then continues by itself. Give the command a timeout.";
+    const remedy =
+      "Restore access to the archive: the replica then continues automatically. Give the command a timeout.";
     return { ...problemReport("restore-command-hangs", detail), remedy };
   }
 }

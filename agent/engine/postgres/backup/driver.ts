@@ -32,7 +32,7 @@ export function postgresBackups(options: PostgresOptions, repository: Repository
     ...(options.isArchiveListed === true && {
       watchArchive: (agent) => new RepositoryWatch(agent, options, repository),
     }),
-    prepare: () => separateSettings(dataDirectory, 0),
+    prepare: () => void separateSettings(dataDirectory, 0),
     examine: async (job, said) => {
       const files = damagedFilesIn(said);
       if (files.length > 0) throw damagedPages(await tablesOfFiles(files, [server]), "The backup does not count");

@@ -79,7 +79,7 @@ export const MEMBERS: Requirement<Server>[] = [
         const value = most.settings[name] ?? "";
         const [found, remedy] = [`${settings[name]} here, ${value} on ${most.name}`, settingAtStart(name, value)];
         return isInRecovery && more.some(({ role }) => role === "primary")
-          ? about(name, failing(`${found}, the primary: a replica with less stops replaying`, remedy))
+          ? about(name, failing(`${found}, the primary: a replica with a lower value stops replaying`, remedy))
           : about(name, warning(`${found}: as its replica this server would stop replaying`, remedy));
       });
       if (lower.length > 0 || met.length === 0) return lower;

@@ -121,7 +121,7 @@ export const SETTINGS: Requirement<Server>[] = [
       if (major >= FIRST_TO_RELOAD_RESTORE_COMMAND) return [];
       if (command === "") return well("none");
       // The agent's own wrapper around the operator's command gives up the archive without a restart.
-      if (isInterruptible(command)) return well("it can be kept from its archive");
+      if (isInterruptible(command)) return well("the agent can interrupt it without a restart");
       const remedy =
         "this version changes it only at a restart, so that the member cannot be frozen: take it out, restart";
       // The command may hold a secret.

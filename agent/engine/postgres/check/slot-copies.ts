@@ -1,7 +1,7 @@
 /** Whether the replicas really have copies of the logical slots that are to survive a failover, and why not. */
 import { about, messageOf, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
 import { ServerConnection, type Row } from "../connection/connection.ts";
-import { parseWords } from "../connection/conninfo-words.ts";
+import { parseConninfo } from "../connection/conninfo-params.ts";
 import type { PostgresOptions } from "../options.ts";
 import { slotOf } from "../replication/slots.ts";
 import { ASK_MS, type Met, type Server, type ServerFacts } from "./facts.ts";
@@ -41,7 +41,7 @@ export const SLOT_COPIES: Requirement<Server>[] = [
         !primary
       )
         return [];
-      const database = parseWords(settings["primary_conninfo"] ?? "").get("dbname");
+      const database = parseConninfo(settings["primary_conninfo"] ?? "").get("dbname");
       const verdicts: Verdict[] = [];
       const lacks = (what: string, found: string, remedy?: string) =>
         verdicts.push(about(what, warning(`${found}: this replica copies no logical slot`, remedy)));

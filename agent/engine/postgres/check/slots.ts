@@ -43,7 +43,7 @@ export const SLOTS: Requirement<Server>[] = [
         if (walStatus === "lost")
           return about(name, warning("the WAL that it needs is gone: its consumer must start again", drop));
         const found = `nobody uses it, and it keeps ${held} MiB of WAL on this disk`;
-        return isActive || held < MUCH_MIB ? [] : about(name, warning(found, `if nobody will: ${drop}`));
+        return isActive || held < MUCH_MIB ? [] : about(name, warning(found, `if it is no longer needed: ${drop}`));
       }),
   },
   {

@@ -97,7 +97,7 @@ export async function assertWithinLimits(
       );
     const isShort = name in task.content.settings && amount > 0 && amount < (TIMEOUTS.get(name) ?? 0);
     const harm = isShort
-      ? `${amount} ms ends ordinary work. Give a unit, such as ${amount}s, or set it for one role by ALTER ROLE`
+      ? `${amount} ms would interrupt normal work. Give a unit, such as ${amount}s, or set it for one role by ALTER ROLE`
       : await JUDGES.get(name)?.(value, use, async (other) => Number(await trial.valueOf(other)));
     if (harm) throw new Refusal("harmful-value", `${name} = ${task.content.settings[name] ?? value}: ${harm}`);
   }

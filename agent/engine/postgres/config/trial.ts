@@ -5,6 +5,7 @@
 import { chmodSync, mkdirSync, readdirSync, symlinkSync } from "node:fs";
 import { freemem } from "node:os";
 import { basename, dirname, join, resolve } from "node:path";
+import type { TaskCode } from "#shared/domain/task-codes.ts";
 import { isCommonSetting } from "#shared/domain/host-settings.ts";
 import { within } from "../../../os/deadline.ts";
 import { signal } from "../../../os/processes.ts";
@@ -157,7 +158,7 @@ async function logIn(agent: ConnectionTarget, application: ConnectionTarget): Pr
   ];
   for (const [who, target, statements] of sessions) {
     const connection = new ServerConnection(target);
-    const failure = (code: string, what: string) => (error: Error) => {
+    const failure = (code: TaskCode, what: string) => (error: Error) => {
       throw new Refusal(code, `with it ${who} ${what}: ${error.message}`);
     };
     try {

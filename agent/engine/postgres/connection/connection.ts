@@ -221,7 +221,7 @@ export class ServerConnection {
           way = nextWay(entrance, way, error);
         }
       }
-      throw clearest ?? new Error("let go of before it was made");
+      throw clearest ?? new Error("the connection was abandoned before it was established");
     } catch (error) {
       if (this.#life === life) this.#forget();
       throw error;
@@ -233,7 +233,7 @@ export class ServerConnection {
     const socket = await this.#socketFor(way);
     if (this.#life !== life) {
       socket.destroy();
-      throw new Error("let go of before it was made");
+      throw new Error("the connection was abandoned before it was established");
     }
     const open: Open = { socket, client: new Client(this.#config(socket, way)) as Driver, prepared: new Map() };
     this.#current = open;

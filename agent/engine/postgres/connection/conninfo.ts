@@ -1,8 +1,15 @@
 /** The connection string by which a replica streams. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { streamNameOf } from "#shared/domain/successor.ts";
-import { parseWords, renderWords, type Words } from "./conninfo-words.ts";
-import { keepPassword, keepWords, keptWords, loginTo, PLACE, type StreamIdentity } from "./upstream-login.ts";
+import { parseConninfo, renderConninfo, type ConninfoParams } from "./conninfo-params.ts";
+import {
+  keepPassword,
+  saveConninfoParams,
+  savedConninfoParams,
+  loginTo,
+  PLACE,
+  type StreamIdentity,
+} from "./upstream-login.ts";
 
 /** With these a dead path is noticed within seconds, not after the kernel's hours. */
 const PATIENCE = {
@@ -27,10 +34,10 @@ export function primaryConninfo(
   identity: StreamIdentity & { slotDatabase?: string | null },
 ): string {
   const applicationName = streamNameOf(identity.applicationName, identity.streamTag);
-  const words = wordsFor(upstream, { ...identity, applicationName });
+  const words = paramsFor(upstream, { ...identity, applicationName });
   if (identity.slotDatabase && !words.has("dbname")) words.set("dbname", identity.slotDatabase);
   words.set("options", withSenderPatience(words.get("options") ?? ""));
-  return renderWords(words);
+  return renderConninfo(words);
 }
 
 /**
@@ -38,14 +45,14 @@ export function primaryConninfo(
  * the copy would have to begin again.
  */
 export function copyConninfo(upstream: Endpoint, identity: StreamIdentity): string {
-  return renderWords(wordsFor(upstream, identity));
+  return renderConninfo(paramsFor(upstream, identity));
 }
 
-function wordsFor(upstream: Endpoint, identity: StreamIdentity): Words {
+function paramsFor(upstream: Endpoint, identity: StreamIdentity): ConninfoParams {
   const { dataDirectory } = identity;
-  const { user, password, others, ...login } = loginTo(upstream, identity, keptWords(dataDirectory));
+  const { user, password, others, ...login } = loginTo(upstream, identity, savedConninfoParams(dataDirectory));
   const passwordFile = password === null ? login.passwordFile : keepPassword(dataDirectory, password);
-  const words: Words = new Map([
+  const words: ConninfoParams = new Map([
     ["host", upstream.host],
     ["port", String(upstream.port)],
     ["user", user],
@@ -62,7 +69,7 @@ export function sourceLogin(
   upstream: Endpoint,
   identity: StreamIdentity,
 ): Pick<StreamIdentity, "replicationUser" | "passwordFile"> {
-  const words = parseWords(primaryConninfo(upstream, identity));
+  const words = parseConninfo(primaryConninfo(upstream, identity));
   return {
     replicationUser: words.get("user") ?? identity.replicationUser,
     passwordFile: words.get("passfile") ?? null,
@@ -76,30 +83,30 @@ function withSenderPatience(options: string): string {
 
 /** Saves the words of the server's `primary_conninfo` before another replaces it. */
 export function keepConninfo(dataDirectory: string, conninfo: string): void {
-  const words = parseWords(conninfo);
-  if (isOperators(words, dataDirectory)) keepWords(dataDirectory, words);
+  const words = parseConninfo(conninfo);
+  if (isOperators(words, dataDirectory)) saveConninfoParams(dataDirectory, words);
 }
 
 /**
  * The operator's words for other members' servers: those in `conninfo`, which the server has now, or else the saved
  * ones.
  */
-export function operatorsOptions(dataDirectory: string, conninfo: string): Words {
-  const words = parseWords(conninfo);
-  return isOperators(words, dataDirectory) ? words : keptWords(dataDirectory);
+export function operatorsOptions(dataDirectory: string, conninfo: string): ConninfoParams {
+  const words = parseConninfo(conninfo);
+  return isOperators(words, dataDirectory) ? words : savedConninfoParams(dataDirectory);
 }
 
 /**
  * Whether an operator has written or changed the words. If the agent composed them, they say nothing new: their user
  * and password file may come from an older configuration of the agent.
  */
-function isOperators(words: Words, dataDirectory: string): boolean {
+function isOperators(words: ConninfoParams, dataDirectory: string): boolean {
   if (words.size === 0) return false;
   const isComposed = Object.keys(PATIENCE).every((key) => words.has(key)) && !words.has("password");
-  return !isComposed || operatorsPart(words) !== operatorsPart(keptWords(dataDirectory));
+  return !isComposed || operatorsPart(words) !== operatorsPart(savedConninfoParams(dataDirectory));
 }
 
-function operatorsPart(words: Words): string {
+function operatorsPart(words: ConninfoParams): string {
   const left = [...words].flatMap(([key, value]): [string, string][] => {
     if (
       [...PLACE, "user", "passfile", "dbname"].includes(key) ||
@@ -109,12 +116,12 @@ function operatorsPart(words: Words): string {
     const rest = key === "options" ? value.replace(SENDER_PATIENCE, "").trim() : value;
     return rest === "" ? [] : [[key, rest]];
   });
-  return renderWords(new Map(left.toSorted(([a], [b]) => (a < b ? -1 : 1))));
+  return renderConninfo(new Map(left.toSorted(([a], [b]) => (a < b ? -1 : 1))));
 }
 
 /** Where a connection string leads, and to the first place of several; null when it names no host. */
 export function endpointOfConninfo(conninfo: string): Endpoint | null {
-  const words = parseWords(conninfo);
+  const words = parseConninfo(conninfo);
   const first = (key: string) => words.get(key)?.split(",")[0];
   const host = first("host") || first("hostaddr");
   const port = Number(first("port") || 5432);

@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { join } from "node:path";
 import { checkServerIdentity, type ConnectionOptions, type PeerCertificate } from "node:tls";
-import type { Words } from "./conninfo-words.ts";
+import type { ConninfoParams } from "./conninfo-params.ts";
 
 export interface Tls {
   /** Without TLS, with it, or one after the other was refused. */
@@ -19,12 +19,12 @@ const ORDERS: Record<string, Tls["order"]> = {
 };
 
 /** `home`: that of the server's account, for certificates that no word names. */
-export function tlsOf(words: Words, home: string | null): Tls {
+export function tlsOf(words: ConninfoParams, home: string | null): Tls {
   const mode = words.get("sslmode") ?? "prefer";
   return { order: ORDERS[mode] ?? ["tls"], options: () => optionsOf(words, { mode, home }) };
 }
 
-function optionsOf(words: Words, { mode, home }: { mode: string; home: string | null }): ConnectionOptions {
+function optionsOf(words: ConninfoParams, { mode, home }: { mode: string; home: string | null }): ConnectionOptions {
   const pathOf = (word: string, name: string): string | undefined => {
     const path = words.get(word) ?? (home === null ? undefined : join(home, ".postgresql", name));
     return path !== undefined && (words.has(word) || existsSync(path)) ? path : undefined;

@@ -7,7 +7,7 @@
  */
 import { basename, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { parseWords, renderWords, type Words } from "./conninfo-words.ts";
+import { parseConninfo, renderConninfo, type ConninfoParams } from "./conninfo-params.ts";
 import { readIfThere, writeDurably } from "../../../os/files.ts";
 import { codeOf } from "./connection.ts";
 import type { PostgresOptions } from "../options.ts";
@@ -17,7 +17,7 @@ import { findPassword, whyIgnored } from "../files/password-file.ts";
 export const WORDS = "interrex.upstream.conf";
 export const PASSWORDS = "interrex.passwords.conf";
 
-/** Words that are true of one upstream only, or that the agent sets itself. */
+/** Parameters that are true of one upstream only, or that the agent sets itself. */
 export const PLACE = ["host", "hostaddr", "port", "target_session_attrs", "load_balance_hosts", "application_name"];
 
 export type StreamIdentity = Pick<
@@ -36,11 +36,11 @@ interface UpstreamLogin {
   /** Set where no file has a line for this upstream, but one has a line for the last upstream. */
   password: string | null;
   /** The operator's other words: TLS, time limits, options. */
-  others: Words;
+  others: ConninfoParams;
 }
 
 /** Saves the words of a connection string that an operator wrote. */
-export function keepWords(dataDirectory: string, operators: Words): void {
+export function saveConninfoParams(dataDirectory: string, operators: ConninfoParams): void {
   const words = new Map(operators);
   const password = words.get("password");
   if (password !== undefined) {
@@ -48,11 +48,11 @@ export function keepWords(dataDirectory: string, operators: Words): void {
     words.delete("password");
     words.set("passfile", keepPassword(dataDirectory, password));
   }
-  writeIfOther(join(dataDirectory, WORDS), `${renderWords(words)}\n`);
+  writeIfOther(join(dataDirectory, WORDS), `${renderConninfo(words)}\n`);
 }
 
-export function keptWords(dataDirectory: string): Words {
-  return parseWords(readIfThere(join(dataDirectory, WORDS)) ?? "");
+export function savedConninfoParams(dataDirectory: string): ConninfoParams {
+  return parseConninfo(readIfThere(join(dataDirectory, WORDS)) ?? "");
 }
 
 /** Saves a password for all servers in a file that libpq reads. Returns the file's path. */
@@ -70,11 +70,11 @@ function writeIfOther(path: string, content: string): void {
  * How this member's server, and its agent on the server's behalf, log in to `upstream` with an operator's `words`.
  * Spec: FOUND-10
  */
-export function loginTo(upstream: Endpoint, identity: StreamIdentity, words: Words): UpstreamLogin {
+export function loginTo(upstream: Endpoint, identity: StreamIdentity, words: ConninfoParams): UpstreamLogin {
   const user = words.get("user") ?? identity.replicationUser;
   const others = new Map(words);
   for (const name of [...PLACE, "user", "password", "passfile"]) others.delete(name);
-  const { written, kept, login } = passwordsFor(upstream, identity, words);
+  const { written, kept, login } = passparamsFor(upstream, identity, words);
   const isStale =
     kept !== undefined && written !== undefined && written === refusedPasswords.get(identity.dataDirectory);
   return { user, ...(isStale ? { passwordFile: null, password: kept } : login), others };
@@ -91,7 +91,7 @@ export async function tryPassword(
   logIn: () => Promise<unknown>,
 ): Promise<void> {
   const { dataDirectory } = identity;
-  const { written, kept } = passwordsFor(upstream, identity, keptWords(dataDirectory));
+  const { written, kept } = passparamsFor(upstream, identity, savedConninfoParams(dataDirectory));
   if (written === undefined || kept === undefined || written === kept) return;
   refusedPasswords.delete(dataDirectory);
   try {
@@ -112,7 +112,7 @@ interface Passwords {
 }
 
 /** A role has the same password on all members, so the one for the last upstream is also right for the next. */
-function passwordsFor(upstream: Endpoint, identity: StreamIdentity, words: Words): Passwords {
+function passparamsFor(upstream: Endpoint, identity: StreamIdentity, words: ConninfoParams): Passwords {
   const { passwordFile: configured, runAs } = identity;
   const user = words.get("user") ?? identity.replicationUser;
   const uid = runAs?.uid ?? process.getuid?.() ?? 0;

@@ -186,11 +186,16 @@ function rewrite(dataDirectory: string, change: (before: Setting[]) => Setting[]
 /**
  * Moves the member's settings out of `postgresql.auto.conf`, where `ALTER SYSTEM` or an earlier version has put them. No value changes.
  * A file that was written within `quietMs` is left alone: the next `ALTER SYSTEM` may be under way, and would be lost.
+ * Returns a stamp of the file. With that as `known`, the next call does not read a file that has not changed.
  */
-export function separateSettings(dataDirectory: string, quietMs: number): void {
+export function separateSettings(dataDirectory: string, quietMs: number, known = ""): string {
   const path = join(dataDirectory, SETTINGS_FILE);
-  if (!settingsIn(path).some(isOfMember) || Math.abs(Date.now() - statSync(path).mtimeMs) < quietMs) return;
-  store(dataDirectory, listOf(mapOf(readSettings(dataDirectory))));
+  const stat = statSync(path, { throwIfNoEntry: false });
+  if (!stat || Math.abs(Date.now() - stat.mtimeMs) < quietMs) return "";
+  const stamp = `${stat.ino} ${stat.ctimeMs}`;
+  if (stamp !== known && settingsIn(path).some(isOfMember))
+    store(dataDirectory, listOf(mapOf(readSettings(dataDirectory))));
+  return stamp;
 }
 
 /** An empty `restore_command` is a freeze's. */

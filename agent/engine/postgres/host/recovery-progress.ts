@@ -21,7 +21,7 @@ export class RecoveryProgress {
 
   /** What the server was doing at the last look, by the titles of its processes. */
   get doing(): string {
-    return this.#doing || "nothing that it tells";
+    return this.#doing || "no activity reported";
   }
 
   /** Restarts `deadline` whenever something has moved since the last look. */

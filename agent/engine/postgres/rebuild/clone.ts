@@ -261,7 +261,7 @@ async function placeParts({ options, deadline }: Clone, { fresh, parts }: Direct
 
 const CLONE = {
   name: "the clone",
-  ifEmpty: "clone_command ended well and left no data directory in $INTERREX_TARGET_DIRECTORY: have it copied there",
+  ifEmpty: "clone_command succeeded, but left no data directory in $INTERREX_TARGET_DIRECTORY: have it copied there",
   ifForeign: "clone the primary of this dataservice",
   ifDamaged: "provision from a member that is sound, or restore a backup",
 };
@@ -286,7 +286,7 @@ function mustBeTheSame({ data, fresh }: Directories, { name, ifEmpty, ifForeign 
   if (found !== undefined && found === wanted) return;
   throw new Refusal(
     FAILED,
-    `${name} has the system identifier ${found ?? "of no sound pg_control"}, the server ${wanted ?? "none that can be read"}: ${ifForeign}`,
+    `${name} has the system identifier ${found ?? "unknown (no valid pg_control)"}, the server ${wanted ?? "none that can be read"}: ${ifForeign}`,
   );
 }
 
@@ -302,13 +302,13 @@ async function prepare({ options, deadline, configure }: Clone, { fresh, data }:
     workingDirectory: fresh,
     deadline,
   });
-  if (!synced.ok) throw new Refusal(FAILED, `the clone could not be brought to the disk: ${lastOutput(synced)}`);
+  if (!synced.ok) throw new Refusal(FAILED, `the clone could not be flushed to disk: ${lastOutput(synced)}`);
 }
 
 /** A crash between the two renames leaves both directories under names that tell them apart, and no data directory. */
 async function exchange({ parent, data, fresh, old }: Directories): Promise<void> {
   // Another agent must find the new directory locked, like the old one.
-  if (!lockData(fresh)) throw new Refusal(FAILED, `another agent uses ${fresh}: end that one`);
+  if (!lockData(fresh)) throw new Refusal(FAILED, `another agent uses ${fresh}: stop that agent`);
   await rename(data, old);
   try {
     await rename(fresh, data);

@@ -95,7 +95,7 @@ async function choose({ dataDirectory, fork, end }: LogToKeep): Promise<Chosen> 
     first ??= head;
     written.push(segment);
   }
-  if (!first) throw new Refusal("log-not-kept", `${wal} holds no WAL segment: put the server's own back there`);
+  if (!first) throw new Refusal("log-not-kept", `${wal} holds no WAL segment: put this server's WAL files back there`);
   const { segmentBytes, systemId } = first;
   const range = segmentsFrom(written, { fork, end: end?.lsn ?? null, segmentBytes });
   if ("found" in range) return { segments: range.found, segmentBytes, systemId };

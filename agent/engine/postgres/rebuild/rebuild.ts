@@ -81,7 +81,7 @@ function mustBeAllowed({ options, fork }: Rebuilding, isTooOld: boolean): Rebuil
     "rebuild-not-allowed",
     isTooOld
       ? `its WAL ends at ${fork.lsn}, and what comes next is gone from the primary: set server.rebuild to "clone", because pg_rewind cannot help there`
-      : `its WAL has diverged, and this host's configuration lets nobody give that up: set server.rebuild to "rewind" or "clone"`,
+      : `its WAL has diverged, and this host's configuration does not allow discarding it: set server.rebuild to "rewind" or "clone"`,
   );
 }
 

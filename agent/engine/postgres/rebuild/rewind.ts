@@ -88,7 +88,7 @@ export async function rewind(control: Rewind, kept: string): Promise<string> {
   markBegun(kept, dataDirectory);
   const ended = await runRewind(control, []);
   new Complaints(control).read(ended.output);
-  if (!ended.ok) throw new Refusal(FAILED, `${lastOutput(ended)}: only a clone makes the data directory of use again`);
+  if (!ended.ok) throw new Refusal(FAILED, `${lastOutput(ended)}: only a clone makes the data directory usable again`);
   try {
     await restoreConfiguration(configurationOf(kept), dataDirectory);
     rmSync(join(dataDirectory, "recovery.signal"), { force: true });
@@ -111,8 +111,7 @@ async function stopInGoodOrder(control: Rewind): Promise<void> {
     if (!started.ok) throw impossible(`it has crashed and does not start (${started.code}): ${started.detail}`);
   }
   await stopServer(control, IMPOSSIBLE);
-  if (!hasEndedWell(options.dataDirectory))
-    throw impossible("the server did not stop in good order in time: try again");
+  if (!hasEndedWell(options.dataDirectory)) throw impossible("the server did not shut down cleanly in time: try again");
 }
 
 /** An archiver that finishes its last copy reads a segment that pg_rewind may replace. */

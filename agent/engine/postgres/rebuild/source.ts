@@ -2,9 +2,9 @@
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { codeOf, isServerRefusal, ServerConnection, type Row } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
-import { parseWords, renderWords } from "../connection/conninfo-words.ts";
+import { parseConninfo, renderConninfo } from "../connection/conninfo-params.ts";
 import { tlsOf } from "../connection/tls.ts";
-import { homeOf, keptWords } from "../connection/upstream-login.ts";
+import { homeOf, savedConninfoParams } from "../connection/upstream-login.ts";
 import type { Deadline } from "../../../os/deadline.ts";
 import { nameFor, type PostgresOptions } from "../options.ts";
 import { sessionOptions } from "../connection/session-settings.ts";
@@ -30,12 +30,12 @@ const SOURCE_SQL = `
 /** The connection string for pg_rewind: that of the stream, with a database and the settings of the agent's sessions. */
 export function sourceConninfo(upstream: Endpoint, options: PostgresOptions): string {
   const { applicationName, database, dataDirectory } = options;
-  const words = parseWords(
+  const words = parseConninfo(
     primaryConninfo(upstream, { ...options, applicationName: nameFor(applicationName, "rewind") }),
   );
   words.set("dbname", database);
   words.set("options", withSessionOptions(words, dataDirectory));
-  return renderWords(words);
+  return renderConninfo(words);
 }
 
 /**
@@ -84,7 +84,7 @@ export function connectionTo(upstream: Endpoint, options: PostgresOptions, purpo
     options: () => sessionOptions(majorOfCluster(options.dataDirectory)),
   };
   // As the stream does: the source may want a certificate.
-  const tls = tlsOf(keptWords(options.dataDirectory), homeOf(options.runAs));
+  const tls = tlsOf(savedConninfoParams(options.dataDirectory), homeOf(options.runAs));
   return new ServerConnection({ ...upstream, user, database, passwordFile, tls, ...session });
 }
 

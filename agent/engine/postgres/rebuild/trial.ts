@@ -3,6 +3,7 @@
  * the copy's end is applied, and the last of that log may exist only on the upstream. So the server streams from there
  * until it answers, and is then shut down cleanly. After that it can start without the upstream.
  */
+import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { writeConfiguration, ensureStandbySignal } from "../files/configuration.ts";
 import { codeOf } from "../connection/connection.ts";
@@ -24,7 +25,7 @@ const LONGEST_TRIAL_MS = 60_000;
 export interface Trial extends Control, Pick<Copying, "warn"> {
   upstream: Endpoint;
   /** The code of a failure. */
-  code: string;
+  code: TaskCode;
   onExit: () => void;
   /** Set for a restored backup, which must catch up with its upstream. Called while it makes progress. */
   onReplay?: () => void;
@@ -49,7 +50,7 @@ export async function tryOut(trial: Trial): Promise<void> {
   if (unlogged !== null) trial.warn?.(unlogged);
   // A server that did not come up in time may still run.
   await stopServer(trial, code);
-  if (fault !== null) throw new Refusal(code, `the server does not work in it: ${fault}`);
+  if (fault !== null) throw new Refusal(code, `the server fails with the new data directory: ${fault}`);
   writeConfiguration(dataDirectory, { kind: "frozen" });
   ensureStandbySignal(dataDirectory);
   syncDirectory(dataDirectory);
@@ -80,7 +81,7 @@ async function start(trial: Trial): Promise<void> {
 /** Stops the server, cleanly if possible. Throws a Refusal with `code` when a process is left. */
 export async function stopServer(
   { options, deadline }: Pick<Control, "deadline"> & { options: Pick<PostgresOptions, "dataDirectory"> },
-  code: string,
+  code: TaskCode,
 ): Promise<void> {
   const idleMs = Math.min(STOP_IDLE_MS, Math.max(deadline.remainingMs, 1_000));
   const stopped = await stopInOrder(options.dataDirectory, { idleMs, deadline });

@@ -106,7 +106,7 @@ async function choose(
     });
   const found = await survey("ends");
   if (found.doubt !== null)
-    throw new RecoveryFailure("not-recoverable", found.doubt, "name the dataservice's by --timeline");
+    throw new RecoveryFailure("not-recoverable", found.doubt, "name the dataservice's timeline with --timeline");
   const isWanted = ({ backup }: Reach) => (label ?? backup.label) === backup.label;
   if (target === "latest") return { reach: toTheEnd(job, found, backups, request), timeline: found.timeline };
   const leads = (reach: Reach) =>

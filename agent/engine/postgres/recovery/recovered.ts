@@ -47,7 +47,7 @@ export async function recoverCopy(
         throw new Error("the server is still in recovery");
       if (subscriptions > 0)
         work.job.warn(
-          `subscriptions were disabled (${subscriptions}), because they would use up the slots of the dataservice's`,
+          `subscriptions were disabled (${subscriptions}), because they would consume the slots of the dataservice's subscriptions`,
         );
       if (prepared > 0)
         work.job.warn(`prepared transactions are open (${prepared}), and hold their locks: see pg_prepared_xacts`);

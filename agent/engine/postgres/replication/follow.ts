@@ -23,7 +23,7 @@ const ABSENCE_MS = 100;
 
 /** Takes over a running primary without touching its sessions. Fails with `in-recovery`, `not-in-time`. Spec: OPEN-6 */
 export async function adopt(control: Control): Promise<void> {
-  if (await isInRecovery(control)) throw new Refusal("in-recovery", "the server is no primary: promote it instead");
+  if (await isInRecovery(control)) throw new Refusal("in-recovery", "the server is not a primary: promote it instead");
   ensureStandbySignal(control.options.dataDirectory);
   await configure(control, { kind: "none" }, ["restart_after_crash", "off"]);
 }
@@ -72,7 +72,7 @@ export async function leaveSlot(control: Control): Promise<void> {
  * Spec: FREEZE-2
  */
 export async function freeze(control: Control): Promise<void> {
-  await mustBeInRecovery(control, "the server is a primary: it receives from nobody");
+  await mustBeInRecovery(control, "the server is a primary: it has no replication source");
   const isWrapped = isInterruptible(await restoreCommandOf(control));
   await configure(control, { kind: isWrapped ? "none" : "frozen" }, ["primary_conninfo", ""]);
   if (isWrapped) {

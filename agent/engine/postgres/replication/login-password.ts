@@ -7,7 +7,7 @@ import { LOGIN } from "../../configuration.ts";
 import { LOGIN_BLOCK, type ReplicationLogin } from "../../replication-login.ts";
 import { codeOf, ServerConnection } from "../connection/connection.ts";
 import { tlsOf } from "../connection/tls.ts";
-import { homeOf, keptWords } from "../connection/upstream-login.ts";
+import { homeOf, savedConninfoParams } from "../connection/upstream-login.ts";
 import { verifierOf } from "../connection/verifier.ts";
 import type { PostgresOptions } from "../options.ts";
 import { findPassword } from "../files/password-file.ts";
@@ -39,7 +39,7 @@ export function postgresLogin(options: PostgresOptions): ReplicationLogin {
       for (const change of putBlock(file() ?? "", block)) await change.apply();
     },
     isAcceptedAt: (server, password) => {
-      const login = { user: LOGIN, password, passwordFile: null, tls: tlsOf(keptWords(dataDirectory), home) };
+      const login = { user: LOGIN, password, passwordFile: null, tls: tlsOf(savedConninfoParams(dataDirectory), home) };
       return new ServerConnection({
         ...server,
         ...login,

@@ -74,7 +74,7 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   }
   const missed = known && repairFork(dataDirectory, known);
   if (missed) {
-    const detail = `its WAL ends before the fork of timeline ${missed.unreached}, which it knows of: its next start forgets it`;
+    const detail = `its WAL ends before the fork of timeline ${missed.unreached}: the server forgets that timeline at its next start`;
     throw new Refusal("fork-not-reached", detail);
   }
   const held = standby["archive_mode"] === "on" ? holdLog?.() : null;

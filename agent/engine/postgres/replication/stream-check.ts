@@ -2,7 +2,7 @@
  * Finds out why a standby does not stream. Its receiver starts and fails every few seconds, and only the server's log
  * says why. So the agent requests the same stream from the upstream, and ends it when it comes.
  */
-import { type Endpoint, isStandby, type ProblemReport } from "#shared/domain/messages.ts";
+import { type Endpoint, isInRecovery, type ProblemReport } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
 import { type Observation, AWAITS_ITS_DELAY, problemReport } from "../../engine.ts";
 import { codeOf, ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
@@ -47,7 +47,7 @@ export class StreamCheck {
   /** Takes in a look at the server. Returns why it does not stream, once that is known; never waits. */
   after({ report, receiver, position }: Observation, slot: string): ProblemReport | null {
     const { configured, streaming } = receiver;
-    if (!isStandby(report) || streaming || !configured || !position) return this.#forget();
+    if (!isInRecovery(report) || streaming || !configured || !position) return this.#forget();
     const nowMs = performance.now();
     this.#sinceMs ??= nowMs;
     const isDue =

@@ -28,7 +28,7 @@ export async function askUpstream(connection: ServerConnection, deadlineMs: numb
   } catch (error) {
     const detail = error instanceof Error ? error.message : String(error);
     return livesOn(error, connection.hasSpoken)
-      ? { value: "writable", detail: `it lives, and was not asked: ${detail}` }
+      ? { value: "writable", detail: `it is running, but could not be queried: ${detail}` }
       : { value: "no-answer", detail };
   }
 }

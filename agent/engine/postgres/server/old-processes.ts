@@ -59,7 +59,7 @@ export async function awaitOldProcesses(context: OldProcessesContext): Promise<E
     outcome ?? {
       ok: false,
       code: "not-in-time",
-      detail: "the server's former life has not ended, or its next one not begun",
+      detail: "the server's old processes have not exited, or the new server has not started",
     }
   );
 }

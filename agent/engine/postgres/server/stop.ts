@@ -67,6 +67,6 @@ export async function writeAhead(
     }
     if (tookMs <= LONGEST_MS) return;
     const seconds = Math.round(tookMs / 1_000);
-    throw new Refusal("checkpoint-too-long", `a checkpoint takes ${seconds} s: try again when less is written`);
+    throw new Refusal("checkpoint-too-long", `a checkpoint takes ${seconds} s: try again under a lighter write load`);
   }
 }

@@ -3,7 +3,7 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import { nameFor, type PostgresOptions } from "../options.ts";
 import { majorOfCluster } from "./version.ts";
 import type { ConnectionTarget } from "../connection/connection.ts";
-import type { Words } from "../connection/conninfo-words.ts";
+import type { ConninfoParams } from "../connection/conninfo-params.ts";
 import { sessionOptions } from "../connection/session-settings.ts";
 import { tlsOf } from "../connection/tls.ts";
 import { homeOf, loginTo } from "../connection/upstream-login.ts";
@@ -19,7 +19,7 @@ export function localTarget(options: PostgresOptions, applicationName: string): 
 export function remoteTarget(
   { host, port }: Endpoint,
   options: PostgresOptions,
-  { words, purpose, home = homeOf(options.runAs) }: { words: Words; purpose: string; home?: string | null },
+  { words, purpose, home = homeOf(options.runAs) }: { words: ConninfoParams; purpose: string; home?: string | null },
 ): ConnectionTarget {
   const { others, ...login } = loginTo({ host, port }, options, words);
   return {
@@ -34,6 +34,6 @@ export function remoteTarget(
 }
 
 /** The operator's `options`, and after them those of the agent's sessions. */
-export function withSessionOptions(words: Words, dataDirectory: string): string {
+export function withSessionOptions(words: ConninfoParams, dataDirectory: string): string {
   return [words.get("options"), sessionOptions(majorOfCluster(dataDirectory))].filter(Boolean).join(" ");
 }

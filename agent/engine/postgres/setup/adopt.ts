@@ -170,7 +170,7 @@ function ofAHost(
 function stanzaTasks(stanza: string): Task[] {
   const files = ["/etc/pgbackrest.conf", "/etc/pgbackrest/pgbackrest.conf"];
   if (files.some((path) => textOf(path)?.includes(`[${stanza}]`))) return [];
-  const why = `The primary archives with pgBackRest, and this host lacks its stanza ${stanza}. Set it up as there, or type`;
+  const why = `The primary archives with pgBackRest, and this host lacks its stanza ${stanza}. Set it up as there, or run`;
   return [{ why, lines: ["rex agent setup --backups DIRECTORY --apply"] }];
 }
 
@@ -237,7 +237,7 @@ function tryOut(found: FoundServer, files: Files, values: [string, string][]): P
     if (ok) return [];
     const said = stderr.split("\n").map((line) => line.replace(/^.*?\b(?:LOG|FATAL|DETAIL|HINT): +/, ""));
     const why =
-      "This host's PostgreSQL refuses the primary's settings. Mend that here or there, or name the setting after --own-settings";
+      "This host's PostgreSQL refuses the primary's settings. Correct that on this host or on the primary, or name the setting after --own-settings";
     return [
       {
         why,

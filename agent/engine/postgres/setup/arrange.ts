@@ -61,7 +61,7 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   const { login, isCopied, isPrimary } = wanted;
   const state = await stateOf(found);
   if (state === null && !isCopied)
-    throw new SetupError([`PostgreSQL ${server.name} is down: start it, then type this again`]);
+    throw new SetupError([`PostgreSQL ${server.name} is down: start it, then run this command again`]);
   const files = filesOf(host, found);
   const isIdle = isCopied || state?.["sessions"] === 0;
   const canRewind = isIdle || state?.["can_rewind"] === true;
@@ -208,7 +208,7 @@ export async function holdLog({ host: member, server }: AgentConfig, primary: En
     if (["42710", "53400", "55000"].includes(codeOf(error))) return async () => {};
     throw new SetupError([
       `the primary at ${hostAndPort(primary.host, primary.port)} does not let ${user} in: ${(error as Error).message}`,
-      "If this host is in another network, type `rex agent setup --allow NETWORK,NETWORK --apply` on each member.",
+      "If this host is in another network, run `rex agent setup --allow NETWORK,NETWORK --apply` on each member.",
       "If the members log in with a role of yours, give --replication-user, and write its password into ~postgres/.pgpass.",
     ]);
   }

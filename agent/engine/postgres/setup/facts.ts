@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { ServerConnection, type Row } from "../connection/connection.ts";
-import { parseWords } from "../connection/conninfo-words.ts";
+import { parseConninfo } from "../connection/conninfo-params.ts";
 import { sessionOptions } from "../connection/session-settings.ts";
 import { livingPostmaster, lockFileSocket } from "../host/postmaster.ts";
 import { settingIn, settingsFiles, type SettingsFile } from "../files/setting-files.ts";
@@ -112,7 +112,7 @@ function loginOf(
   host: Host,
   { conninfo, replicas, roles, home }: { conninfo: string; replicas: Stream[]; roles: string[]; home: string | null },
 ): Pick<ServerFacts, "upstream" | "replicationUser" | "passwordFile"> {
-  const words = parseWords(conninfo);
+  const words = parseConninfo(conninfo);
   const upstream = words.get("host");
   const usual = home === null ? null : join(home, ".pgpass");
   return {

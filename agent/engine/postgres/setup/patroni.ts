@@ -28,7 +28,7 @@ export async function inherit(host: Host, found: FoundServer, isSynchronous: boo
   if (names !== "" && facts.role === "primary" && !isSynchronous) {
     throw new SetupError([
       `commits wait for the standbys '${names}', and the dataservice is asynchronous. Nothing was changed.`,
-      "To keep commits synchronous, type `rex set durability sync 1`; with `degrade` they continue without a replica.",
+      "To keep commits synchronous, run `rex set durability sync 1`; with `degrade` they continue without a replica.",
       "Otherwise empty synchronous_standby_names. With Patroni, resume it, and turn synchronous_mode off.",
     ]);
   }
@@ -83,6 +83,6 @@ function permanentSlotsTask(names: string[], isPrimary: boolean): Task {
     const why = `Interrex does not carry Patroni's permanent slots (${names.join(", ")}) to the next primary: after a switch or a failover their consumers need new ones`;
     return { why, lines: [], isAdvice: true };
   }
-  const why = "Nobody advances this replica's copies of Patroni's permanent slots, and they hold WAL back. Type here";
+  const why = "Nothing advances this replica's copies of Patroni's permanent slots, and they hold WAL back. Run here";
   return { why, lines: names.map((name) => `SELECT pg_drop_replication_slot('${name}');`) };
 }

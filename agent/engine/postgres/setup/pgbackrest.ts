@@ -24,7 +24,9 @@ interface Stanza {
 /** The stanza exists before the server is told to archive into it. */
 export async function arrangePgbackrest(host: Host, found: FoundServer, wanted: Stanza): Promise<Change[]> {
   if ((await host.run("pgbackrest", ["version"])).status !== 0)
-    throw new SetupError(["pgBackRest is not installed: type `apt-get install pgbackrest`, and then this again"]);
+    throw new SetupError([
+      "pgBackRest is not installed: run `apt-get install pgbackrest`, then run this command again",
+    ]);
   const settings = settingChanges(host, found, wanted.stanza);
   return [...configChanges(host, found, wanted), ...stanzaChanges(host, found, wanted), ...settings];
 }
@@ -104,7 +106,7 @@ export async function archiveRestart(host: Host, found: FoundServer): Promise<{ 
   const { changes } = restartOrAsk(host, found.server, row?.["is_idle"] === true);
   const details = found.facts.role === "primary" ? ["A switch comes first."] : [];
   const why =
-    "archive_mode needs a restart, which moves the primary. When all members are set up, and it suits their clients, type";
+    "archive_mode needs a restart, which moves the primary. When all members are set up, and it suits their clients, run";
   return {
     changes: changes.map((change) => ({ ...change, details })),
     tasks: changes.length > 0 ? [] : [{ why, lines: ["rex restart --rolling", "rex backup"] }],

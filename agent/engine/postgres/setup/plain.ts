@@ -8,7 +8,7 @@ import { SetupError, type Change } from "../../../setup/changes.ts";
 import { on, type Host } from "../../../setup/host.ts";
 import type { FoundServer, ServerFacts } from "../../../setup/server.ts";
 import { codeOf, ServerConnection, type Row } from "../connection/connection.ts";
-import { parseWords } from "../connection/conninfo-words.ts";
+import { parseConninfo } from "../connection/conninfo-params.ts";
 import { tlsOf } from "../connection/tls.ts";
 import { configuredConninfo } from "../files/configuration.ts";
 import { slotOf } from "../replication/slots.ts";
@@ -109,7 +109,7 @@ async function dropOwnSlot(host: Host, { server, facts }: FoundServer, slot: str
   const { upstream, replicationUser, passwordFile, account } = facts;
   if (upstream === null) return;
   try {
-    const words = parseWords(configuredConninfo(on(host, server.dataDirectory)) ?? "");
+    const words = parseConninfo(configuredConninfo(on(host, server.dataDirectory)) ?? "");
     const login = { user: replicationUser?.name ?? account.name, passwordFile, tls: tlsOf(words, account.home) };
     const target = { database: "replication", replication: "true", applicationName: "rex agent remove" } as const;
     const connection = new ServerConnection({ ...upstream, ...login, ...target });
@@ -117,7 +117,7 @@ async function dropOwnSlot(host: Host, { server, facts }: FoundServer, slot: str
   } catch (error) {
     if (codeOf(error) === NO_SUCH_SLOT) return;
     host.complain(
-      `WARNING: ${upstream.host} may still hold WAL for this server (${(error as Error).message}). Unless an agent runs there, type there: SELECT pg_drop_replication_slot('${slot}')\n`,
+      `WARNING: ${upstream.host} may still hold WAL for this server (${(error as Error).message}). Unless an agent runs there, run on that server: SELECT pg_drop_replication_slot('${slot}')\n`,
     );
   }
 }

@@ -37,7 +37,7 @@ export const AT_SETUP: (Declared & { judge(found: FoundServer, table: Table): Ta
     judge({ facts }, { replication_user: user, password_file }) {
       if (!facts.rules?.askPassword || user === undefined || password_file !== undefined) return null;
       const file = join(facts.account.home ?? "/", ".pgpass");
-      const why = `When another host is the primary, this server logs in there as ${user}. Put the password into ${file}, for ${facts.account.name} alone (mode 600); then type this again`;
+      const why = `When another host is the primary, this server logs in there as ${user}. Put the password into ${file}, for ${facts.account.name} alone (mode 600); then run this command again`;
       return { why, lines: [`*:*:*:${user}:PASSWORD`] };
     },
   },
@@ -52,7 +52,7 @@ export const AT_SETUP: (Declared & { judge(found: FoundServer, table: Table): Ta
       const line = `host replication ${user ?? "replicator"} ${network ?? `ADDRESS/${isIPv6(address) ? 128 : 32}`} scram-sha-256`;
       const reload = `kill -HUP $(head -1 ${join(server.dataDirectory, "postmaster.pid")})`;
       const each = network === null ? " once for each other host, with that host's address" : "";
-      const why = `No rule lets replicas of other hosts in. Add the first line to ${facts.rules.file}${each}, then type the second`;
+      const why = `No rule lets replicas of other hosts in. Add the first line to ${facts.rules.file}${each}, then run the second`;
       return { why, lines: [line, reload] };
     },
   },

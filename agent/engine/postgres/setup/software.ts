@@ -79,13 +79,13 @@ export const POSTGRES: Software = {
   holdLog,
   tasksAfter: ({ server, facts }, isFounded) => {
     if (facts.role === "primary" && isFounded) {
-      const why = "No slot keeps WAL for the replicas any more. So that one can be away for a while, type here";
+      const why = "No slot keeps WAL for the replicas any more. To let a replica catch up after downtime, run here";
       return [{ why, lines: ["ALTER SYSTEM SET wal_keep_size = '4GB'; SELECT pg_reload_conf();"], isAdvice: true }];
     }
     const signalFile = join(server.dataDirectory, "standby.signal");
     if (facts.role !== "down" || !isFounded || !existsSync(signalFile)) return [];
     const why =
-      "PostgreSQL is down and will start read-only. To start it writable, and only if no other member is the primary, first type";
+      "PostgreSQL is down and will start read-only. To start it writable, and only if no other member is the primary, first run";
     return [{ why, lines: [`rm ${signalFile}`] }];
   },
 };

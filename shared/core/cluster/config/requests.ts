@@ -38,7 +38,7 @@ export function refuseDuringConfig(state: ClusterState, { kind }: OperatorReques
   const orCancel = canCancelConfig(state, change) ? ", or `cancel` it" : "";
   return refused(
     "operation-under-way",
-    `operation ${change.op} changes the configuration: wait for its end${orCancel}`,
+    `operation ${change.op} changes the configuration: wait for it to finish${orCancel}`,
   );
 }
 
@@ -51,14 +51,14 @@ export function changeConfig(ctx: StepContext, request: ConfigRequest, { by, tel
   if (!isHeard(ctx, primary) || isBehindPrimary(ctx))
     return refused("no-active-primary", `the primary '${primary}@${dataservice}' has not reported yet: try again`);
   const content = request.kind === "config" ? edited(engineOf(ctx, primary), current, request) : previous;
-  if (content === null) return refused("wrong-state", "no earlier configuration is known: `config` shows the present");
+  if (content === null)
+    return refused("wrong-state", "no earlier configuration is known: `config` shows the current one");
   if (typeof content === "string") return refused("config-refused", content);
   const old = withOldAgents(ctx);
-  if (old.length > 0)
-    return refused("agent-too-old", `the agent of ${listed(old)} is of a release that does not know \`config\``);
+  if (old.length > 0) return refused("agent-too-old", `the agent of ${listed(old)} is too old to support \`config\``);
   const replicas = inTurn(ctx, primary);
   if (replicas.length === 0) {
-    const detail = `no replica of '${dataservice}' is ONLINE and replicates, and a change is proved on one before the primary gets it`;
+    const detail = `no replica of '${dataservice}' is ONLINE and replicating: a change is tested on a replica before the primary gets it`;
     return refused("wrong-state", detail);
   }
   tell();
@@ -125,7 +125,7 @@ export function cancelConfig(ctx: StepContext, meant: number | undefined, { by, 
   const { op } = change;
   if (!canCancelConfig(ctx, change)) {
     const why = change.failure === null ? "can no longer be undone" : "is being undone already";
-    return refused("operation-under-way", `operation ${op} ${why}: wait for its end`);
+    return refused("operation-under-way", `operation ${op} ${why}: wait for it to finish`);
   }
   tell();
   note(ctx, { kind: "operation-cancelled", op, by });

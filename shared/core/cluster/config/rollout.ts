@@ -81,7 +81,8 @@ function hasPrimaryChanged(ctx: StepContext, { epoch }: ConfigChange): boolean {
 
 function whyLate(ctx: StepContext, { kind, member }: MemberStep | Restarting): string {
   const within = `within ${STEP_TIMEOUTS_MS[kind] / 1_000} s`;
-  if (kind === "restarting") return `it could not be restarted ${within}: another operation or a failover went first`;
+  if (kind === "restarting")
+    return `it could not be restarted ${within}: another operation or a failover took priority`;
   if (kind !== "streaming") return `its agent has not applied it ${within}`;
   if (member === livingPrimary(ctx)) return `no replica has replicated from it ${within}`;
   const troubles = ctx.live.hosts[member]?.poll.server?.health.troubles ?? [];

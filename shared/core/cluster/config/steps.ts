@@ -99,7 +99,11 @@ export function nextMember(ctx: StepContext, change: ConfigChange): void {
   const step = { kind: "applying", member, isRestarted: false } as const;
   if (change.failure !== null) return goTo(ctx, rest, step);
   if (member === primary && change.proved.length === 0)
-    return fail(ctx, change, { code: "config-failed", member: null, detail: "no replica is left to go first" });
+    return fail(ctx, change, {
+      code: "config-failed",
+      member: null,
+      detail: "no replica is left to test the change on",
+    });
   const isUnheardYet = member in ctx.durable.members && !ctx.live.hosts[member];
   if (member !== primary && !isUnheardYet && (primary === null || !isFit(ctx, member, primary)))
     return nextMember(ctx, rest);

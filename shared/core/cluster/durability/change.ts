@@ -95,7 +95,7 @@ function whyBroken(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): An
   const { member, detail, remedy = "" } = breach;
   return refused(
     "wrong-state",
-    `commits cannot be promised to outlive a failover: on '${member}@${dataservice}', ${detail}. ${remedy}`.trim(),
+    `commits cannot be guaranteed to survive a failover: on '${member}@${dataservice}', ${detail}. ${remedy}`.trim(),
   );
 }
 

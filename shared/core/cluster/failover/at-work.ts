@@ -2,6 +2,7 @@
  * Tells a candidate that is slow from one that is dead. `collectMs` is short, so that a dead one delays no failover. On a busy
  * host a living one needs longer for its final position, and it may have the most log.
  */
+import { hasCode } from "../../../domain/task-codes.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { isHeard, isOnline } from "../datasources.ts";
 import { counterOf } from "../identity/duplicate-agents.ts";
@@ -59,5 +60,5 @@ function pollsSinceTheEnd({ live }: ClusterState, name: MemberName): number {
 /** A freeze that has only run out of time is ordered again. */
 function hasFailedToFreeze(state: ClusterState, { op }: Electing, name: MemberName): boolean {
   const result = resultOf(state, name, { kind: "freeze", op });
-  return (result?.outcome === "failed" || result?.outcome === "refused") && result.code !== "not-in-time";
+  return (result?.outcome === "failed" || result?.outcome === "refused") && !hasCode(result, "not-in-time");
 }

@@ -192,40 +192,28 @@ function wasSeenSinceTheEnd({ live }: ClusterState, name: MemberName): boolean {
 }
 
 /**
- * The member from which a named target must first fetch log: the most advanced of the others, if it has more. Null if
- * nothing is missing, or nothing may be waited for.
- * Spec: CHOOSE-5
+ * The member from which a successor must first fetch log: the most advanced of the others, if that has more and may not
+ * win itself, because of a named target or of its site. Null if nothing is missing, or nothing may be waited for.
+ * Spec: CHOOSE-5, SITE-2
  */
-export function catchUpFrom(state: ClusterState, phase: Electing, member: MemberName): MemberName | null {
-  const { target, isForced } = phase;
-  if (target === null) return remoteSource(state, phase, member);
-  if (target !== member || isForced || ineligible(state, phase, target) !== null) return null;
-  const own = state.live.hosts[target]?.poll.server?.position;
-  const others = eligibleMembers(state, phase).filter(
-    (name) => name !== target && notFinal(state, phase, name) === null,
-  );
-  const choice = choose(candidatesOf(state, others, null));
-  if (!own || choice.kind !== "chosen") return null;
-  return comparePositions(own, choice.winner.position) === "behind" ? choice.winner.member : null;
+export function catchUpFrom(state: ClusterState, phase: Electing, name: MemberName): MemberName | null {
+  const server = state.live.hosts[name]?.poll.server;
+  if (!server?.position || !isFavoured(state, phase, name)) return null;
+  const ready = eligibleMembers(state, phase).filter((other) => notFinal(state, phase, other) === null);
+  const others = candidatesOf(state, ready, null).filter(({ member }) => member !== name);
+  const choice = choose(others);
+  if (choice.kind !== "chosen" || comparePositions(server.position, choice.winner.position) !== "behind") return null;
+  const source = choice.winner.member;
+  if (phase.target !== null) return source;
+  // One that still receives from the old primary may yet have everything.
+  const hasBegun = "upstream" in server.receiver && server.receiver.upstream === source;
+  return (hasBegun || ready.includes(name)) && !winnerInSite(state, phase, choice.winner, others) ? source : null;
 }
 
-/**
- * The same for a member that may win, while only members in other sites have the most log. One that still receives from the old
- * primary may yet have everything.
- * Spec: SITE-2
- */
-function remoteSource(state: ClusterState, phase: Electing, name: MemberName): MemberName | null {
-  if (!mayWin(state, name, phase) || state.durable.electorate.members.every((other) => mayWin(state, other, phase)))
-    return null;
-  const server = state.live.hosts[name]?.poll.server;
-  const ready = eligibleMembers(state, phase).filter((other) => notFinal(state, phase, other) === null);
-  const candidates = candidatesOf(state, ready, null);
-  const choice = choose(candidates);
-  if (!server?.position || choice.kind !== "chosen" || winnerInSite(state, phase, choice.winner, candidates))
-    return null;
-  const { member: source, position } = choice.winner;
-  const hasBegun = "upstream" in server.receiver && server.receiver.upstream === source;
-  return (hasBegun || ready.includes(name)) && comparePositions(server.position, position) === "behind" ? source : null;
+/** Whether a member may win while others may not, whatever their log. */
+function isFavoured(state: ClusterState, phase: Electing, name: MemberName): boolean {
+  if (phase.target !== null) return phase.target === name && !phase.isForced && ineligible(state, phase, name) === null;
+  return mayWin(state, name, phase) && state.durable.electorate.members.some((other) => !mayWin(state, other, phase));
 }
 
 /** `best` itself, or the candidate that has all its log and whose site lets it win; null if there is none. Spec: SITE-2 */
@@ -363,17 +351,17 @@ const TEXTS: Record<Ineligible, string> = {
   "of-another-life": "its agent has seen newer commands than this coordinator has given",
   damaged: "a rebuild of it failed",
   "no-position": "its server has not reported its position",
-  "not-on-lineage": "it has diverged from the last primary's",
+  "not-on-lineage": "it has diverged from the last primary",
   "log-lost": "its data directory is an older copy",
   "log-unread": "its server is still recovering",
   "server-writable": "its server may still accept writes",
   "sync-unsettled": "its server has not applied its sync settings yet",
-  "not-in-electorate": "it was away or excluded when the last primary reported last",
+  "not-in-electorate": "it was absent or excluded at the last primary's final report",
   "never-primary": "set never to be the primary",
   "replicator-offline": "an operator has stopped its replication",
-  "still-receiving": "its replication still receives",
+  "still-receiving": "it is still receiving changes",
   "not-frozen": "it has not stopped receiving yet",
-  "not-seen-since": "its agent has not looked at its server since the primary ended",
+  "not-seen-since": "its agent has not checked its server since the primary stopped",
 };
 
 export function ineligibleText(why: Ineligible): string {

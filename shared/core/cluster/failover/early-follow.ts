@@ -1,5 +1,5 @@
 /** A synchronous primary acknowledges nothing before a replica streams from it. So its replicas connect while it is promoted. */
-import { isStandby } from "../../../domain/messages.ts";
+import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { isPossibleSuccessor } from "../datasources.ts";
 import { isSettled } from "../durability/sync-sets.ts";
@@ -11,7 +11,7 @@ export function isFollowedEarly(state: ClusterState, name: MemberName): boolean 
   const { phase, durability, syncTold } = state.durable;
   if (durability !== "sync" || phase.kind !== "reigning" || phase.opened || phase.how !== "promote") return false;
   const [successor, own] = [phase.primary, name].map((each) => state.live.hosts[each]?.poll.server);
-  if (!successor || !isStandby(own?.report) || !isPossibleSuccessor(state, name)) return false;
+  if (!successor || !isInRecovery(own?.report) || !isPossibleSuccessor(state, name)) return false;
   // On MariaDB and MySQL the set brings the account with which a replica acknowledges.
   if (!isSettled(state, phase.primary)) return false;
   // MariaDB refuses a replica that has applied more than it has itself.

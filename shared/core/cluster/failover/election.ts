@@ -6,7 +6,6 @@ import { START_REFUSED } from "../../../domain/engines.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { amountOf, coversPosition, wentThrough } from "../../../domain/position.ts";
 import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
-import { BUSY_TIMES } from "../../../domain/timing.ts";
 import { abort } from "./abort.ts";
 import { isCandidateAtWork, startingHolder } from "./at-work.ts";
 import { CONSEQUENCES } from "./causes.ts";
@@ -29,14 +28,7 @@ import { hasReleased } from "../identity/duplicate-agents.ts";
 import { awaitMembers, isLastAwaited } from "./outage.ts";
 import { inquire } from "./inquiry.ts";
 import { whyNobodySucceeds } from "./policy.ts";
-import {
-  beginSalvage,
-  hasLostFetcher,
-  isFetcherAtWork,
-  isFetching,
-  isTailBeingRead,
-  emitTailOutcome,
-} from "./salvage.ts";
+import { awaitTail, beginSalvage, hasLostFetcher, isTailBeingRead, emitTailOutcome } from "./salvage.ts";
 import { orStandIn } from "./stand-in.ts";
 import { ownEpochOf } from "../voucher.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
@@ -81,8 +73,7 @@ export function collect(ctx: StepContext, given: PhaseOf<"collecting">): void {
   }
   // A winner that fetches the old primary's tail is waited for.
   if (hasLostFetcher(ctx, phase)) return setPhase(ctx, { ...phase, salvage: { kind: "none" } });
-  if (isFetcherAtWork(ctx, phase)) ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
-  if (isFetching(ctx, phase)) return;
+  if (awaitTail(ctx, phase)) return;
   awaitCandidates(ctx, phase);
 }
 
@@ -212,9 +203,7 @@ function handOver(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   const verdict = judgeHandover(ctx, plan);
   const isFinal = ineligible(ctx, phase, plan.target) === null && notFinal(ctx, phase, plan.target) === null;
   const waited = ctx.live.at - ctx.live.phaseAt;
-  // Clients wait, and the old primary has the tail too: so this fetch does not last while there is progress.
-  const isAtWork = isFetcherAtWork(ctx, phase) && waited < BUSY_TIMES * ctx.durable.settings.salvageMs;
-  if ((isFetching(ctx, phase) || isAtWork) && !hasLostFetcher(ctx, phase)) return;
+  if (awaitTail(ctx, phase)) return;
   if (verdict === "complete" && isFinal) {
     emitTailOutcome(ctx, phase, plan.target);
     succeed(ctx, phase, plan.target);

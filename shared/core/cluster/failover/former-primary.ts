@@ -3,7 +3,7 @@
  * recovers it. One that was stopped in good order, or only restarted, becomes a replica in AUTOMATIC, if the new
  * primary has everything that it holds.
  */
-import { isStandby } from "../../../domain/messages.ts";
+import { isInRecovery } from "../../../domain/messages.ts";
 import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions } from "../../../domain/position.ts";
@@ -40,5 +40,5 @@ function mayReturnByItself(ctx: StepContext, name: MemberName): boolean {
   // The shutdown record begins at this position: only a log that continues beyond it has that record, too.
   const fork = reigns.at(-1)?.fork ?? null;
   if (server.shutdownLsn !== null) return fork !== null && comparePositions(fork, server.position) === "covers";
-  return isStandby(server.report) && host?.poll.releaseCause === "found-in-recovery" && !hasDiverged(ctx, name);
+  return isInRecovery(server.report) && host?.poll.releaseCause === "found-in-recovery" && !hasDiverged(ctx, name);
 }

@@ -7,7 +7,7 @@
  * The start of an epoch is the point of no return of every operation. Before it, the operation can still be given up.
  * After it, the only way on is another epoch, with its own proof that this one is over.
  */
-import { isStandby } from "../../../domain/messages.ts";
+import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { hasReached, isPageBorder } from "../../../domain/position.ts";
 import { seenOpen } from "../../../domain/reign.ts";
@@ -146,7 +146,7 @@ function reign(ctx: StepContext, phase: PhaseOf<"reigning">): void {
   if (isOpen) return opened(ctx, phase);
   if (hasFallenBack(ctx, phase)) return fencePrimary(ctx, phase, "promotion-failed");
   // The server was restarted read-only before its agent could take it over: it is promoted like any other.
-  const isReadOnly = isStandby(server?.report) && server?.phase === "observing";
+  const isReadOnly = isInRecovery(server?.report) && server?.phase === "observing";
   if (phase.how === "adopt" && isReadOnly) {
     return promoteInstead(ctx, phase);
   }
@@ -199,7 +199,7 @@ function isApplying({ durable, live }: StepContext, { epoch, primary }: PhaseOf<
   if (host?.handledAt !== live.at || host.poll.attempted !== epoch || server?.phase !== "opening") return false;
   const sinceMs = live.wallMs - (durable.reigns.at(-1)?.mintedWallMs ?? 0);
   // An agent that is not let in knows no position. It watches the replay's process, and gives up if that hangs.
-  const mayHaveMore = isStandby(server.report)
+  const mayHaveMore = isInRecovery(server.report)
     ? hasToApply(server)
     : server.report.state === "unresponsive" && refusesAgent(server);
   return mayHaveMore && sinceMs < durable.settings.recoverMs;

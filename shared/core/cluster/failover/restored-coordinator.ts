@@ -99,7 +99,8 @@ export function coordinatorRestored(ctx: StepContext, { force, tell }: { force: 
   const waitMs = expiryWaitMs(ctx.lease ?? durable.settings, durable.settings) - live.at;
   const unsettled = Object.keys(durable.members).filter((name) => !silent.includes(name) && !isSettled(ctx, name));
   if (waitMs > 0 || unsettled.length > 0) {
-    const why = unsettled.length > 0 ? `${unsettled.join(", ")} is being opened or fenced` : "leases may still run";
+    const why =
+      unsettled.length > 0 ? `${unsettled.join(", ")} is being opened or fenced` : "leases may still be valid";
     return refused("coordinator-restoring", `${why}: try again in ${Math.max(1, Math.ceil(waitMs / 1_000))} s`);
   }
   tell();

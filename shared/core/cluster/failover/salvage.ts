@@ -30,8 +30,12 @@ export function beginSalvage(ctx: StepContext, phase: Electing, ready: readonly 
 }
 
 /** Whether the election waits for the tail: the member that fetches it has not answered, and has time left. */
-export function isFetching(state: ClusterState, phase: Electing): boolean {
-  return isUnanswered(state, phase) && state.live.at - state.live.phaseAt < state.durable.settings.salvageMs;
+export function awaitTail(ctx: StepContext, phase: Electing): boolean {
+  if (!isUnanswered(ctx, phase) || hasLostFetcher(ctx, phase)) return false;
+  const isAtWork = isFetcherAtWork(ctx, phase);
+  // In a switch the old primary has the tail too, and can be opened again: so progress does not renew the time.
+  if (isAtWork && phase.cause !== "switch") ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
+  return ctx.live.at - ctx.live.phaseAt < (isAtWork ? BUSY_TIMES : 1) * ctx.durable.settings.salvageMs;
 }
 
 /**
@@ -40,7 +44,7 @@ export function isFetching(state: ClusterState, phase: Electing): boolean {
  * yet, is given it again.
  * Spec: CHOOSE-10
  */
-export function isFetcherAtWork(state: ClusterState, phase: Electing): boolean {
+function isFetcherAtWork(state: ClusterState, phase: Electing): boolean {
   const { salvage, op } = phase;
   const { durable, live } = state;
   if (salvage.kind !== "fetching") return false;

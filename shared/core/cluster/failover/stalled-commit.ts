@@ -3,7 +3,7 @@
  * it to acknowledge a commit. After `stallMs` the reign is ended, provided that another member can take over and do better, or
  * that only a restart can let its replicas in.
  */
-import { isStandby } from "../../../domain/messages.ts";
+import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { eligibleMembers } from "./candidates.ts";
 import { isHeard, isPossibleSuccessor, isReplicating } from "../datasources.ts";
@@ -43,7 +43,7 @@ function mayRestartHelp(ctx: StepContext, primary: MemberName): boolean {
   const k = awaitedReplicas(ctx);
   const replicas = (ctx.durable.syncTold[primary]?.members ?? []).flatMap((name) => {
     const server = ctx.live.hosts[name]?.poll.server;
-    return server && isHeard(ctx, name) && isStandby(server.report) ? [server] : [];
+    return server && isHeard(ctx, name) && isInRecovery(server.report) ? [server] : [];
   });
   if (k === 0 || replicas.length < k || replicas.some(({ receiver }) => receiver.state === "streaming")) return false;
   return isPossibleSuccessor(ctx, primary) && mayWin(ctx, primary) && missingQuorums(ctx, [primary]).length === 0;

@@ -11,7 +11,7 @@ import { hasSeenNewerNumbers, wasAdmittedAfterBackup, voucherOf } from "../vouch
 import { isElsewhere, isSameStart } from "./duplicate-agents.ts";
 import { refuseOtherEngine } from "./other-engine.ts";
 import { heardAt } from "../silence.ts";
-import type { ClusterState, Refusal } from "../state.ts";
+import type { ClusterState, RequestRefusal } from "../state.ts";
 
 /** A name that agents of protocol version 1 refuse, with the whole reply; null if there is none. Spec: HOSTS-2 */
 function nameUnknownToFirstAgents({ dataservice, identities }: ClusterState["durable"]): string | null {
@@ -19,7 +19,7 @@ function nameUnknownToFirstAgents({ dataservice, identities }: ClusterState["dur
 }
 
 /** Why this poll is refused; null when it is admitted. Spec: ID-2, ID-3, ID-4, ID-10, POLL-2, POLL-8 */
-export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | null = null): Refusal | null {
+export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | null = null): RequestRefusal | null {
   // Only own properties count: every object has a "constructor", and a host may have that name.
   const identity = Object.hasOwn(state.durable.identities, poll.host) ? state.durable.identities[poll.host] : undefined;
   if (poll.dataservice !== state.durable.dataservice || !identity) {
@@ -45,7 +45,7 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
       if (poll.startCount <= identity.startCount) return secondAgent(poll, identity.startCount);
       return {
         code: "wrong-incarnation",
-        detail: `the agent of '${poll.host}' has lost or replaced its state directory: if that was meant, type \`datasource ${poll.host} recover --force\``,
+        detail: `the agent of '${poll.host}' has lost or replaced its state directory: if that was intended, run \`datasource ${poll.host} recover --force\``,
       };
     }
     if (
@@ -55,7 +55,7 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
     ) {
       return {
         code: "wrong-incarnation",
-        detail: `the state directory of the agent of '${poll.host}' is that of another dataservice (epoch ${poll.epochSeen}, operation ${poll.opSeen}; here they are ${state.durable.epoch} and ${state.durable.op}): start it with an empty state directory`,
+        detail: `the state directory of the agent of '${poll.host}' belongs to another dataservice (epoch ${poll.epochSeen}, operation ${poll.opSeen}; here they are ${state.durable.epoch} and ${state.durable.op}): start it with an empty state directory`,
       };
     }
     // An agent that has lost its state has lost its start count, too.
@@ -113,18 +113,18 @@ export function isReadmitted({ durable }: ClusterState, poll: Poll): boolean {
   return incarnation !== poll.incarnation && (isWelcomed || (readmitOp > 0 && (isRecovered || isReopened)));
 }
 
-export function refusalOfDuplicate(host: HostName): Refusal {
+export function refusalOfDuplicate(host: HostName): RequestRefusal {
   return {
     code: "forked-identity",
-    detail: `two agents have reported as '${host}': shut one of them down, then type \`datasource ${host} recover --force\``,
+    detail: `two agents have reported as '${host}': shut one of them down, then run \`datasource ${host} recover --force\``,
   };
 }
 
 /** Spec: ID-2 */
-function secondAgent(poll: Poll, seen: number): Refusal {
+function secondAgent(poll: Poll, seen: number): RequestRefusal {
   return {
     code: "second-agent",
-    detail: `another agent (start ${seen}) reports as '${poll.host}', so this one (start ${poll.startCount}) is refused: end one of the two, unless the host was only just restarted`,
+    detail: `another agent (start ${seen}) reports as '${poll.host}', so this one (start ${poll.startCount}) is refused: stop one of the two, unless the host was only just restarted`,
   };
 }
 

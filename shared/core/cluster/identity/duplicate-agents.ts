@@ -150,7 +150,7 @@ export function quarantine(ctx: StepContext, poll: Poll, evidence: DuplicateEvid
 export function refusedAsDuplicate({ durable: { dataservice } }: StepContext, name: MemberName): Answer {
   return refused(
     "needs-force",
-    `two agents have reported as '${name}@${dataservice}': shut one of them down, then type \`datasource ${name} recover --force\``,
+    `two agents have reported as '${name}@${dataservice}': shut one of them down, then run \`datasource ${name} recover --force\``,
   );
 }
 

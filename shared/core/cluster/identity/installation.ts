@@ -189,11 +189,11 @@ export function superseded({ durable }: Pick<ClusterState, "durable">): Answer {
   if (isStandby({ durable }))
     return refused(
       "coordinator-standby",
-      `this is the standby coordinator of '${durable.dataservice}': ${other} decides`,
+      `this is the standby coordinator of '${durable.dataservice}': the active coordinator is ${other}`,
     );
   return refused(
     "coordinator-superseded",
-    `another coordinator has taken '${durable.dataservice}' over: use ${other ?? "its address"}, or type \`takeover\` at this one`,
+    `another coordinator has taken '${durable.dataservice}' over: use ${other ?? "its address"}, or run \`takeover\` at this one`,
   );
 }
 

@@ -5,17 +5,17 @@
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { type EngineName } from "../../../domain/position.ts";
-import type { ClusterState, Refusal } from "../state.ts";
+import type { ClusterState, RequestRefusal } from "../state.ts";
 import { ENGINES } from "../../../domain/engines.ts";
 
 /** Agents of every version know this code. Spec: ID-4 */
-export function refuseOtherEngine(state: ClusterState, poll: Poll): Refusal | null {
+export function refuseOtherEngine(state: ClusterState, poll: Poll): RequestRefusal | null {
   const needed = engineNeeded(state, poll);
   if (needed === null || poll.server === null) return null;
   const [own, right] = [ENGINES[poll.server.engine].title, ENGINES[needed].title];
   return {
     code: "wrong-system",
-    detail: `the agent of '${poll.host}' is configured for ${own}, and the servers of '${poll.dataservice}' are ${right}: type \`rex agent remove --apply\` there, then ${installing(needed)}`,
+    detail: `the agent of '${poll.host}' is configured for ${own}, and the servers of '${poll.dataservice}' are ${right}: run \`rex agent remove --apply\` there, then ${installing(needed)}`,
   };
 }
 

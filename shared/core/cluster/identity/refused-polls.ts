@@ -7,13 +7,13 @@ import type { HostName } from "../../../domain/names.ts";
 import type { EngineName } from "../../../domain/position.ts";
 import { hasDuplicateAgent } from "./duplicate-agents.ts";
 import { engineNeeded } from "./other-engine.ts";
-import type { ClusterState, LiveState, Refusal, RefusedAgent } from "../state.ts";
+import type { ClusterState, LiveState, RequestRefusal, RefusedAgent } from "../state.ts";
 
 /** A refused agent polls again every second. After this many missed polls it has stopped. */
 const POLLS_MISSED = 3;
 
 /** Notes that a host's poll was refused. Unknown hosts and polls that were merely late leave no trace. */
-export function noteRefused(state: ClusterState, poll: Poll, code: Refusal["code"], at: number): ClusterState {
+export function noteRefused(state: ClusterState, poll: Poll, code: RequestRefusal["code"], at: number): ClusterState {
   const { host, startCount, server } = poll;
   if (code === "stale-poll" || !Object.hasOwn(state.durable.identities, host)) return state;
   const needed = engineNeeded(state, poll);

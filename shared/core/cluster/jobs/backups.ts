@@ -30,7 +30,7 @@ function ownObstacle(state: ClusterState, name: MemberName, primary: MemberName)
   const report = state.live.hosts[name]?.poll.backup;
   if (name === primary) return null;
   if (report?.needsPrimary)
-    return `${report.tool} backs up only the primary there: type \`datasource ${primary} backup\``;
+    return `${report.tool} backs up only the primary there: run \`datasource ${primary} backup\``;
   return streamsFrom(state, name, primary) ? null : `it does not replicate from '${primary}', so its data may be old`;
 }
 
@@ -74,6 +74,6 @@ function schedule(ctx: StepContext, primary: MemberName): void {
   store(ctx, { round: { ...round, tries: round.tries + 1 } });
   const begun = begin(ctx, "backup", name ?? primary, SCHEDULE);
   if (name !== undefined) return;
-  const detail = `no replica can make it, nor the primary: ${obstacleTo(ctx, BACKUPS, primary, primary)}`;
+  const detail = `neither a replica nor the primary can take the backup: ${obstacleTo(ctx, BACKUPS, primary, primary)}`;
   fail(ctx, "backup", { ...begun, code: "no-member", detail });
 }

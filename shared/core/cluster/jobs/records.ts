@@ -135,7 +135,7 @@ export function requestListed(ctx: StepContext, row: Listed, asked: { request: L
   if (record)
     return refused(
       "wrong-state",
-      `${noun} ${record.id} is under way on '${record.member}': wait for its end, or type \`cancel ${kind}\``,
+      `${noun} ${record.id} is under way on '${record.member}': wait for it to finish, or run \`cancel ${kind}\``,
     );
   const primary = livingPrimary(ctx);
   if (primary === null) return noPrimary(ctx);
@@ -202,7 +202,7 @@ function watch(ctx: StepContext, kind: ListedKind, record: JobRecord): void {
   const { member: name } = record;
   const host = ctx.live.hosts[name];
   const giveUp = (code: string, detail: string) => fail(ctx, kind, { ...record, code, detail });
-  if (mustGiveWay(ctx, name)) giveUp("gave-way", "a failover, a switch or work on its server went first");
+  if (mustGiveWay(ctx, name)) giveUp("gave-way", "a failover, a switch or work on its server took priority");
   else if (!Object.hasOwn(ctx.durable.members, name) || ctx.live.at - silentSince(ctx, name) >= SILENCE_TIMEOUT_MS)
     giveUp("manager-stopped", "its agent has stopped reporting");
   else if (host && !host.poll.backup) giveUp("interrupted", "its agent no longer has a backup tool");

@@ -32,7 +32,7 @@ export function unattendedCopy(state: ClusterState): MemberName | null {
   return others.find((name) => copyInto(state, name) !== null) ?? null;
 }
 
-export const AGENT_TOO_OLD = "its agent is of an earlier version, which cannot do that: upgrade it first";
+export const AGENT_TOO_OLD = "its agent is too old for this command: upgrade it first";
 
 /** The protocol version from which on agents know the commands `provision`, `restart` and `cancel`. */
 const KNOWS_NEWER_COMMANDS = 2;

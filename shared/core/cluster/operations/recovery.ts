@@ -15,7 +15,8 @@
  *
  * A member that makes progress is waited for, up to `recoverMs`. One that makes none is given up, with the reason.
  */
-import { type CommandResult, type LogPoint, type MemberServerReport, isStandby } from "../../../domain/messages.ts";
+import { hasCode } from "../../../domain/task-codes.ts";
+import { type CommandResult, type LogPoint, type MemberServerReport, isInRecovery } from "../../../domain/messages.ts";
 import { amountOf, commonPoint, logBeyond, lsnBytes, lsnOf, type Position } from "../../../domain/position.ts";
 import type { StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -197,7 +198,7 @@ function verify(
   if (endOf(ctx, primary) === null) return;
   // A damaged member is rebuilt as it is: it has no server that could report a position.
   if (server.isDamaged) return isRebuilt ? fail(ctx, plan, NOT_REBUILT) : beginRebuild(ctx, plan, primary);
-  if (!isStandby(server.report) || !server.position) return;
+  if (!isInRecovery(server.report) || !server.position) return;
   // Otherwise writes that have changed no data would be reported as lost.
   if (isAutoRebuilding(ctx) && isErrantUnread(ctx, name) && waited < READ_ERRANT_MS) return;
   emit(ctx, { kind: "recovery-verified", op, member: name }, op);
@@ -214,7 +215,7 @@ function verify(
 /** PostgreSQL's agent waits while the replay advances, so its `not-ready` says that it hangs. Older ones had a fixed time. */
 function isStartStuck({ live }: StepContext, name: MemberName, started: CommandResult | null): boolean {
   const poll = live.hosts[name]?.poll;
-  return started?.code === "not-ready" && poll?.server?.engine === "postgres" && !isOldAgent(poll);
+  return hasCode(started, "not-ready") && poll?.server?.engine === "postgres" && !isOldAgent(poll);
 }
 
 const FORKED = {
@@ -231,7 +232,7 @@ const NEEDS_OPERATOR = {
 const LOG_REMOVED = {
   code: "does-not-stream",
   detail:
-    "the primary has removed the log that it needs, again since its rebuild: keep more of it there (wal_keep_size, or binlog_expire_logs_seconds), then recover it again",
+    "the primary has again removed log that this member needs since its rebuild: keep more log on the primary (wal_keep_size, or binlog_expire_logs_seconds), then recover it again",
 } as const;
 const STOPPED_BY_HOST = { code: "server-does-not-start", detail: "its host has stopped its service" } as const;
 const SILENT = { code: "manager-stopped", detail: "its agent is silent" } as const;
@@ -256,7 +257,7 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
   if ((!fork || server.isDamaged) && copyInstead(ctx, plan)) return;
   if (!own || !fork) {
     const detail =
-      "its log has nothing in common with the primary's: replace its data directory by a copy of the primary (pg_basebackup)";
+      "its log has nothing in common with the primary's: provision it, which replaces its data directory with a clone";
     return fail(ctx, plan, { code: "rebuild-refused", detail });
   }
   // What somebody wrote on a replica is not part of its position.
@@ -393,10 +394,10 @@ function rebuild(ctx: StepContext, plan: RecoverPlan, waited: number): void {
     emit(ctx, { kind: "recovery-rebuilt", op, member: name, how: result.detail }, op);
     return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: true } });
   }
-  if (result.code === "log-not-kept" && copyInstead(ctx, plan)) return;
+  if (hasCode(result, "log-not-kept") && copyInstead(ctx, plan)) return;
   const isDamaged = ctx.live.hosts[name]?.poll.server?.isDamaged === true;
   const isTooOld = !isDamaged && !hasDiverged(ctx, name);
-  const needsClone = isTooOld && ONLY_A_CLONE.has(result.code);
+  const needsClone = isTooOld && hasCode(result, ...ONLY_A_CLONE);
   const cause = needsClone ? CLONE_IT : `${result.code} ${result.detail}`.trim();
   const detail = isTooOld ? `the primary has removed the log that it needs next: ${cause}` : cause;
   fail(ctx, plan, {
@@ -407,8 +408,8 @@ function rebuild(ctx: StepContext, plan: RecoverPlan, waited: number): void {
 }
 
 /** Refusals of an agent that may not clone. No `pg_rewind` brings back log that the primary has removed. */
-const ONLY_A_CLONE: ReadonlySet<string> = new Set(["rebuild-not-allowed", "rewind-not-possible"]);
-const CLONE_IT = `set rebuild = "clone" in /etc/interrex/agent.toml there and restart its agent, or copy the primary into its data directory; then recover it again`;
+const ONLY_A_CLONE = ["rebuild-not-allowed", "rewind-not-possible"] as const;
+const CLONE_IT = `set rebuild = "clone" in /etc/interrex/agent.toml there and restart its agent, or clone the primary into its data directory; then recover it again`;
 
 function beginFollowing(
   ctx: StepContext,

@@ -20,7 +20,7 @@ import {
   type StepContext,
 } from "../context.ts";
 import { coversPosition, isNear, lsnBytes, type Position, positionNumber } from "../../../domain/position.ts";
-import { type CommandResult, type ConnectorReport, isStandby } from "../../../domain/messages.ts";
+import { type CommandResult, type ConnectorReport, isInRecovery } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { parseBlockResult } from "../../../domain/session-block.ts";
 import { isHeard, isOnline, isPossibleSuccessor, isStoppedByHost, livingPrimary, streamsFrom } from "../datasources.ts";
@@ -190,7 +190,7 @@ function isTargetLost(ctx: StepContext, { primary, target }: SwitchPlan): boolea
   const receiver = host.poll.server?.receiver;
   // MariaDB and MySQL have no receiver while their agent gives it another account.
   const isTrying = receiver?.state === "none" || (receiver?.state === "ended" && receiver.upstream === primary);
-  const isReconnecting = isTrying && isStandby(host.poll.server?.report) && host.stalledAt !== null;
+  const isReconnecting = isTrying && isInRecovery(host.poll.server?.report) && host.stalledAt !== null;
   if (isReconnecting) return ctx.live.at - (host.stalledAt ?? 0) >= TARGET_RECONNECT_MS;
   return !streamsFrom(ctx, target, primary);
 }
@@ -352,7 +352,7 @@ function canServe(state: ClusterState, target: MemberName): boolean {
   const streaming = heard.filter((name) => streamsFrom(state, name, target));
   const isTrying = (name: MemberName): boolean => {
     const { report, receiver } = state.live.hosts[name]?.poll.server ?? {};
-    return isStandby(report) && receiver?.state === "ended" && receiver.upstream === target;
+    return isInRecovery(report) && receiver?.state === "ended" && receiver.upstream === target;
   };
   if (streaming.length === 0 && heard.some((name) => isTrying(name))) return false;
   // With `degrade` the set shrinks to those that stream.

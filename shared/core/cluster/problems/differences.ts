@@ -104,7 +104,7 @@ export function differencesView(state: ClusterState): DifferencesView {
 
 function whyUnread(state: ClusterState, name: MemberName): string {
   if (!isHeard(state, name)) return "its agent is not reporting";
-  if (state.live.hosts[name]?.poll.profile === undefined) return "its agent is of a version that does not report it";
+  if (state.live.hosts[name]?.poll.profile === undefined) return "its agent is too old to report the configuration";
   if (!isReadable(state, name)) return "its server does not answer";
   const { failure, answered, profile } = knownProfile(state, name);
   return (

@@ -4,17 +4,17 @@ import type { Ineligible } from "../events.ts";
 import { endFork } from "../../../domain/problems/members.ts";
 
 const BY_ITSELF = (): string => "";
-const recover = (member: MemberName): string => `Type \`datasource ${member} recover\`.`;
+const recover = (member: MemberName): string => `Run \`datasource ${member} recover\`.`;
 const startAgent = (member: MemberName): string => `Start the agent of ${member}, or its host.`;
 
 const REMEDIES: Record<Ineligible, (member: MemberName) => string> = {
   "not-in-electorate": BY_ITSELF,
-  "never-primary": (member) => `Type \`member set ${member} never-primary off\`.`,
+  "never-primary": (member) => `Run \`member set ${member} never-primary off\`.`,
   shunned: recover,
-  offline: (member) => `Type \`datasource ${member} online\`.`,
+  offline: (member) => `Run \`datasource ${member} online\`.`,
   "failed-by-operator": recover,
   "identity-forked": (member) => endFork(member).text,
-  "of-another-life": () => "If the coordinator's storage was put back, type `restored`.",
+  "of-another-life": () => "If the coordinator's storage was restored from a backup, run `restored`.",
   "no-report": startAgent,
   silent: startAgent,
   "server-down": recover,
@@ -24,7 +24,7 @@ const REMEDIES: Record<Ineligible, (member: MemberName) => string> = {
   "not-on-lineage": recover,
   "log-lost": recover,
   "log-unread": BY_ITSELF,
-  "replicator-offline": (member) => `Type \`replicator ${member} online\`.`,
+  "replicator-offline": (member) => `Run \`replicator ${member} online\`.`,
   "still-receiving": BY_ITSELF,
   "not-frozen": BY_ITSELF,
   "sync-unsettled": BY_ITSELF,
@@ -36,8 +36,8 @@ const REMEDIES: Record<Ineligible, (member: MemberName) => string> = {
  * that it could follow, so `online` and `recover` would be refused.
  */
 export function remedyFor(why: Ineligible, member: MemberName, lacksPrimary: boolean): string {
-  if (lacksPrimary && why === "offline") return `To make it the primary all the same, type \`failover to ${member}\`.`;
+  if (lacksPrimary && why === "offline") return `To make it the primary anyway, run \`failover to ${member}\`.`;
   if (lacksPrimary && REMEDIES[why] === recover)
-    return `Once there is a primary, type \`datasource ${member} recover\`.`;
+    return `Once there is a primary, run \`datasource ${member} recover\`.`;
   return REMEDIES[why](member);
 }

@@ -1,9 +1,9 @@
 /** Detects that there is no primary, or that it is being replaced. */
 import type { MemberName } from "../../../domain/names.ts";
-import { type Problem, problemOf, remedyOf } from "../../../domain/problems/declare.ts";
+import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import {
   type Election,
-  leaveSite,
+  type LostSite,
   OUTAGES,
   type Primary,
   PRIMARY_PROBLEMS,
@@ -32,37 +32,12 @@ import type { ClusterState, PhaseOf } from "../state.ts";
 import { isInActiveSite, lastPrimary, siteOf, sitesOf } from "../sites.ts";
 import { unloggedOf } from "../unlogged.ts";
 
-/** Their remedy is a `failover` without a target, which would stay in the active site. */
-const ENDED_BY_FAILOVER: ReadonlySet<string> = new Set([
-  "primary-silent",
-  "primary-ending",
-  "failover-under-way",
-  "members-awaited",
-  "not-automatic",
-  "operators-word",
-  "loss-exceeds-limit",
-  "read-quorum-missing",
-  "target-not-eligible",
-  "target-behind",
-]);
-
-/** The problem with the primary, or with its absence; null if one serves, or a switch is moving it. */
-export function successionProblem(state: ClusterState): Problem | null {
-  const problem = problemOfPhase(state);
-  if (problem === null || problem.remedy === "" || !ENDED_BY_FAILOVER.has(problem.code)) return problem;
+/** Nothing, unless no member of the active site reports and another site could take over. */
+function lostSiteFacts(state: ClusterState): LostSite {
+  const names = Object.keys(state.durable.members);
+  if (names.some((name) => isInActiveSite(state, name) && isHeard(state, name))) return {};
   const sites = siteFacts(state);
-  const isSiteHeard = Object.keys(state.durable.members).some(
-    (name) => isInActiveSite(state, name) && isHeard(state, name),
-  );
-  if (isSiteHeard || sites.otherSites.length === 0) return problem;
-  const { text: remedy, commands } = remedyOf(leaveSite(sites));
-  return {
-    ...problem,
-    detail: `${problem.detail} No member in site ${sites.site} is reporting.`,
-    remedy,
-    commands,
-    facts: { ...problem.facts, ...sites },
-  };
+  return sites.otherSites.length === 0 ? {} : { ...sites, isSiteSilent: true };
 }
 
 function siteFacts(state: ClusterState): { site: string | null; otherSites: string[] } {
@@ -71,7 +46,8 @@ function siteFacts(state: ClusterState): { site: string | null; otherSites: stri
   return { site, otherSites: sitesOf(state, present).filter((other) => site !== null && other !== site) };
 }
 
-function problemOfPhase(state: ClusterState): Problem | null {
+/** The problem with the primary, or with its absence; null if one serves, or a switch is moving it. */
+export function successionProblem(state: ClusterState): Problem | null {
   const { phase, plan, restoration, settings } = state.durable;
   if (restoration?.kind === "reporting" || plan?.kind === "switch") return null;
   switch (phase.kind) {
@@ -107,6 +83,7 @@ function primaryFacts(state: ClusterState, member: MemberName): Primary {
     isReporting: isHeard(state, member),
     hasTwoAgents: hasDuplicateAgent(state, member),
     leaseExpires: !hasNoExpiry(state),
+    ...lostSiteFacts(state),
   };
 }
 
@@ -119,6 +96,7 @@ function electionFacts(state: ClusterState, phase: PhaseOf<"collecting">): Elect
     uncompared,
     awaited: unreadMembers(state, phase),
     heldBackMs: heldBackMs(state, phase),
+    ...lostSiteFacts(state),
   };
   if (startingHolder(state) !== null) return { ...facts, waitsFor: "start" };
   if (uncompared.length > 0) return { ...facts, waitsFor: "domains" };
@@ -151,6 +129,7 @@ function outage(state: ClusterState, phase: PhaseOf<"vacant">): Problem {
     lacksUnlogged: best.kind === "chosen" && unloggedOf(state, best.winner.member) > 0,
     bootWaitMs: settings.bootWaitMs,
     ...siteFacts(state),
+    ...lostSiteFacts(state),
     lossLimit,
     lossUnit,
   });

@@ -12,7 +12,7 @@ import {
   type Peer,
   type Poll,
   type Upstream,
-  isStandby,
+  isInRecovery,
 } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { ProofKind } from "../../../domain/reign.ts";
@@ -106,7 +106,7 @@ export function isPromotion(command: Command): boolean {
 function goalOf(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
   const { phase } = ctx.durable;
   const planned = plannedGoal(ctx, name, server);
-  if (planned !== "none") return planned;
+  if (planned !== "defer-to-phase") return planned === "wait" ? null : planned;
   if (mustCancelCopy(ctx, name)) return fenceIfWritable(ctx, name, server) ?? { kind: "cancel" };
   switch (phase.kind) {
     case "founding":
@@ -137,14 +137,15 @@ function orderedStart(ctx: StepContext, { host, hostOrder, server }: Poll): Goal
   return isSettled && !(plan?.kind === "recover" && plan.member === host) ? restartGoal(ctx, host, true) : null;
 }
 
-/** What the plan requires of a member; "none" leaves it to the phase. */
-function plannedGoal(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null | "none" {
+/** What the plan requires of a member. */
+function plannedGoal(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | "wait" | "defer-to-phase" {
   const { plan, phase } = ctx.durable;
   // Replicas that a suspicion has frozen stay frozen until it is over.
-  if (phase.kind !== "reigning" || !phase.opened || phase.isSuspected || !plan) return "none";
-  if (plan.kind === "recover") return plan.member === name ? recoveryGoal(ctx, plan, name, server) : "none";
-  if (plan.primary !== name) return "none";
-  return switchGoal(ctx, plan) ?? "none";
+  if (phase.kind !== "reigning" || !phase.opened || phase.isSuspected || !plan) return "defer-to-phase";
+  if (plan.kind === "recover")
+    return plan.member === name ? (recoveryGoal(ctx, plan, name, server) ?? "wait") : "defer-to-phase";
+  if (plan.primary !== name) return "defer-to-phase";
+  return switchGoal(ctx, plan) ?? "defer-to-phase";
 }
 
 function switchGoal(ctx: StepContext, plan: SwitchPlan): Goal | null {
@@ -256,13 +257,13 @@ function replicaGoal(
   // While a rebuild is under way, or after a failed one, there is no server to start or to repoint.
   if (server.isDamaged) return null;
   const record = member(ctx, name);
-  if (record.replicator !== undefined && isStandby(server.report) && phase.opened && !phase.isSuspected)
+  if (record.replicator !== undefined && isInRecovery(server.report) && phase.opened && !phase.isSuspected)
     return replicatorGoal(ctx, phase, name);
   if (!phase.opened && !isFollowedEarly(ctx, name)) return null;
   // A shunned replica goes on replicating, but is not repointed to a primary that it never followed.
   if (record.role === "primary" || record.state === "shunned" || isSetByOperator(record.reason)) return null;
   if (server.report.state === "stopped") return mayRestart(ctx, name) ? restartGoal(ctx, name) : null;
-  if (!isStandby(server.report)) return null;
+  if (!isInRecovery(server.report)) return null;
   if (phase.isSuspected) {
     const { receiver } = server;
     const isFrozen = receiver.state === "frozen" && receiver.op === phase.op;
@@ -365,7 +366,7 @@ function mayKeepCopy(
   { name, server }: { name: MemberName; server: MemberServerReport },
 ): boolean {
   const isPromising = (ctx.live.hosts[name]?.poll.promises ?? []).some(({ holder }) => holder === deposed);
-  return isPromising && hasDuplicateAgent(ctx, deposed) && isStandby(server.report);
+  return isPromising && hasDuplicateAgent(ctx, deposed) && isInRecovery(server.report);
 }
 
 /** Before any replica is frozen, all ask the old primary's server whether it accepts writes. Spec: UPSTREAM-1 */

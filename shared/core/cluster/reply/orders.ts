@@ -4,7 +4,7 @@ import {
   type Poll,
   type LogNeed,
   type OwnDatasource,
-  isStandby,
+  isInRecovery,
 } from "../../../domain/messages.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
 import { isHeard, livingPrimary, isSilent } from "../datasources.ts";
@@ -76,7 +76,7 @@ export function isReadable(ctx: StepContext, { name, role, state, replicator }: 
   // Readers can hold up what it has to apply first (Spec: CHOOSE-10).
   if (phase.kind === "collecting" && phase.salvage.kind === "fetching" && phase.salvage.winner === name) return false;
   if (role !== "replica" || state !== "online" || isPromoted) return false;
-  if (!isStandby(ctx.live.hosts[name]?.poll.server?.report)) return false;
+  if (!isInRecovery(ctx.live.hosts[name]?.poll.server?.report)) return false;
   if ((dataAgeMs(ctx, name) ?? Infinity) > settings.maxLatencyMs) return false;
   // In MAINTENANCE the member's state does not show this.
   return !isSilent(ctx, name) && !standsStill(ctx, name);

@@ -1,5 +1,5 @@
 /** Operators' commands before a dataservice is bootstrapped, and what keeps it from being bootstrapped. */
-import { isStandby } from "../../../domain/messages.ts";
+import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Answer, type CommandOptions, refused, setAtOnce } from "../responses.ts";
 import { forgetReports, hasDuplicateAgent, refusedAsDuplicate, settleDuplicate } from "../identity/duplicate-agents.ts";
@@ -42,10 +42,10 @@ function nameFirst(
   { primary, how: { force, tell } }: { primary: MemberName; how: CommandOptions },
 ): Answer {
   const report = ctx.live.hosts[before]?.poll.server?.report;
-  if (primary !== before && !isStandby(report) && !force) {
+  if (primary !== before && !isInRecovery(report) && !force) {
     return refused(
       "needs-force",
-      `the server of '${before}@${ctx.durable.dataservice}' is not seen to be in recovery: started again it may accept writes. End it for good, then \`set force true\` and \`failover to ${primary}\``,
+      `the server of '${before}@${ctx.durable.dataservice}' is not seen to be in recovery: it may accept writes if restarted. Stop it permanently, then \`set force true\` and \`failover to ${primary}\``,
     );
   }
   tell();

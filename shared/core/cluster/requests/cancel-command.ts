@@ -30,7 +30,7 @@ export function cancelOperation(ctx: StepContext, meant: number | undefined, { b
   if (operation === null) return cancelCopy(ctx, { by, tell });
   const { op } = operation;
   if (!isCancellable(ctx)) {
-    return refused("operation-under-way", `operation ${op} can no longer be undone: wait for its end`);
+    return refused("operation-under-way", `operation ${op} can no longer be undone: wait for it to finish`);
   }
   tell();
   emit(ctx, { kind: "operation-cancelled", op, by }, op);
@@ -57,7 +57,7 @@ function cancelCopy(ctx: StepContext, { by, tell }: Asked): Answer {
   if (member === null) return refused("wrong-state", `no operation of '${dataservice}' is under way`);
   if (livingPrimary(ctx) === null) return noPrimary(ctx);
   if (isOldAgent(ctx.live.hosts[member]?.poll)) {
-    return refused("not-supported", `'${member}@${dataservice}' cannot end its copy: ${AGENT_TOO_OLD}`);
+    return refused("not-supported", `'${member}@${dataservice}' cannot cancel its clone: ${AGENT_TOO_OLD}`);
   }
   tell();
   const op = nextOp(ctx);

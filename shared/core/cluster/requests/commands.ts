@@ -92,7 +92,7 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
   if (named !== null && NEEDS_SERVER.has(request.kind) && isStoppedByHost(ctx, named) && isHeard(ctx, named)) {
     return refused(
       "wrong-state",
-      `the server of '${named}' was stopped on its host: type \`systemctl start\` with the name of its service there`,
+      `the server of '${named}' was stopped on its host: run \`systemctl start\` with the name of its service there`,
     );
   }
   if (!isAlways) giveWay(ctx);
@@ -176,7 +176,7 @@ function failover(ctx: StepContext, { to, site, acceptLoss }: Failover, { force,
       if (phase.code === "upstream-writable" && !force) {
         return refused(
           "needs-force",
-          `the server of '${deposed}@${dataservice}' was seen to accept writes after its lease: end it first, or \`set force true\` to assert that it is dead`,
+          `the server of '${deposed}@${dataservice}' was seen to accept writes after its lease ended: stop it first, or \`set force true\` to assert that it is dead`,
         );
       }
       const leaving = to === null && site === undefined && !force && refuseLeavingSite(ctx, phase);
@@ -201,7 +201,7 @@ function failover(ctx: StepContext, { to, site, acceptLoss }: Failover, { force,
       return aimAt(ctx, to) ?? { kind: "accepted", op: ctx.durable.operation?.op ?? phase.op };
     // `beforeBootstrap` has answered already.
     case "founding":
-      return refused("operation-under-way", "a failover is under way: wait for its end");
+      return refused("operation-under-way", "a failover is under way: wait for it to finish");
   }
 }
 
@@ -231,7 +231,7 @@ function assertDead(
   if (silentMs < ttlMs) {
     return refused(
       "primary-is-live",
-      `the agent of '${primary}@${dataservice}' was heard within the last ${ttlMs / 1_000} s, so it may be alive. To replace it all the same, type \`datasource ${primary} fail\`. If its host has just died, try again in ${ttlMs / 1_000} s`,
+      `the agent of '${primary}@${dataservice}' reported within the last ${ttlMs / 1_000} s, so it may be alive. To replace it anyway, run \`datasource ${primary} fail\`. If its host has just died, try again in ${ttlMs / 1_000} s`,
     );
   }
   tell();
@@ -269,7 +269,7 @@ function refuseTarget(
   if (obstacle === null) return null;
   return refused(
     "target-not-eligible",
-    `'${to}@${ctx.durable.dataservice}' cannot be promoted: ${ineligibleText(obstacle)}. Name another member, or type \`failover\` alone`,
+    `'${to}@${ctx.durable.dataservice}' cannot be promoted: ${ineligibleText(obstacle)}. Name another member, or run \`failover\` alone`,
   );
 }
 
@@ -324,7 +324,7 @@ function beginSwitch(
   const isNamed = to !== null || site !== undefined;
   const fit = isNamed ? able : nearestTargets(ctx, able);
   if (fit.length === 0 && able.length > 0) {
-    const detail = `no replica in site ${siteOf(ctx, primary)} can take over: to leave it, type \`switch to site ${sitesOf(ctx, able)[0]}\``;
+    const detail = `no replica in site ${siteOf(ctx, primary)} can take over: to move to another site, run \`switch to site ${sitesOf(ctx, able)[0]}\``;
     return refused("target-not-eligible", detail);
   }
   const choice = choose(candidatesOf(ctx, fit.length > 0 ? mostCaughtUp(ctx, mostAlike(ctx, fit, primary)) : [], null));

@@ -149,7 +149,7 @@ function welcome(ctx: StepContext, { name, role, state }: MemberRecord, { force,
 /** What an operator can do instead of welcoming a member that is not SHUNNED. */
 function insteadOfWelcome({ durable: { phase, members } }: StepContext, name: MemberName): string {
   if (phase.kind === "vacant" && name !== phase.deposed) {
-    return `to make it the primary all the same, type \`datasource ${name} shun\` first`;
+    return `to make it the primary anyway, run \`datasource ${name} shun\` first`;
   }
   return members[name]?.state === "failed"
     ? `\`datasource ${name} recover\` brings it back`
@@ -201,6 +201,6 @@ function bringOnline(ctx: StepContext, { name, state }: MemberRecord, { tell }: 
 function primaryIsLive({ durable: { dataservice } }: StepContext, name: MemberName, deed: string): Answer {
   return refused(
     "primary-is-live",
-    `'${name}@${dataservice}' is the living primary, and ${deed} stops all writes: use \`switch\`, or \`set force true\` if that is meant`,
+    `'${name}@${dataservice}' is the running primary, and ${deed} stops all writes: use \`switch\`, or \`set force true\` if that is intended`,
   );
 }

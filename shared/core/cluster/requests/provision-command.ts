@@ -44,14 +44,14 @@ export function provision(
     return refused("wrong-state", `'${name}@${dataservice}' cannot do it: ${CANNOT_RESTORE}`);
   const newest = recordsOf(ctx, "backup").find(({ state }) => state === "done");
   if (restoring && !force && newest?.verified === "failed") {
-    const remedy = `type \`datasource ${name} provision\`, or make a new \`backup\` first; if you have mended the cause, \`backup verify\``;
+    const remedy = `run \`datasource ${name} provision\`, or take a new \`backup\` first; if you have fixed the cause, \`backup verify\``;
     return refused("wrong-state", `the newest backup of '${dataservice}' has failed its verification: ${remedy}`);
   }
   const copy = copyInto(ctx, name);
   if (copy !== null) {
     return refused(
       "wrong-state",
-      `the data of '${name}@${dataservice}' is being copied from '${copy.source}' already: wait for the end of that, or \`cancel\` it first`,
+      `the data of '${name}@${dataservice}' is being cloned from '${copy.source}' already: wait for the clone to finish, or \`cancel\` it first`,
     );
   }
   const waiting = force || member(ctx, name).state !== "online" ? null : refuseFewer(ctx, name);
@@ -82,12 +82,12 @@ function whyNoSource(
 ): string | null {
   const { dataservice, members } = ctx.durable;
   if (!Object.hasOwn(members, from))
-    return `'${from}' is no member: its members are ${Object.keys(members).join(", ")}`;
-  if (from === name) return `'${name}@${dataservice}' cannot be copied from itself: name another member`;
+    return `'${from}' is not a member: its members are ${Object.keys(members).join(", ")}`;
+  if (from === name) return `'${name}@${dataservice}' cannot be cloned from itself: name another member`;
   if (from !== primary && !factsOfEngine(ctx, primary).canCopyReplica)
-    return `'${from}@${dataservice}' is a replica, and with this engine only a copy of the primary is whole: name no member`;
+    return `'${from}@${dataservice}' is a replica, and with this engine only a clone of the primary is complete: name no member`;
   if (from === primary || isUsableReplica(ctx, from, primary)) return null;
-  return `'${from}@${dataservice}' is no ONLINE replica of '${primary}': name another member, or none`;
+  return `'${from}@${dataservice}' is not an ONLINE replica of '${primary}': name another member, or none`;
 }
 
 /**

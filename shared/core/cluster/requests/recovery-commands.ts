@@ -69,7 +69,7 @@ export function recoverOne(ctx: StepContext, record: MemberRecord, { force, tell
   if (primary === name && force) {
     return refused(
       "primary-is-live",
-      `'${name}@${ctx.durable.dataservice}' is still the primary as far as the coordinator knows: wait until its lease has ended or, if its host is dead, type \`failover --force\``,
+      `'${name}@${ctx.durable.dataservice}' is still the primary as far as the coordinator knows: wait until its lease has ended or, if its host is dead, run \`failover --force\``,
     );
   }
   const isDivided = hasDuplicateAgent(ctx, name);

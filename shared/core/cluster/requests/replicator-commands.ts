@@ -1,5 +1,5 @@
 /** Operators' commands to stop and start the replication of one replica. The member's agent is told in its next replies. */
-import { isStandby } from "../../../domain/messages.ts";
+import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { emit, member, setMember, type StepContext } from "../context.ts";
 import { hasDiverged, isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
@@ -14,7 +14,7 @@ export function stopReplicator(ctx: StepContext, name: MemberName, { force, tell
   if (name === primary) {
     return refused(
       "primary-is-live",
-      `'${name}@${ctx.durable.dataservice}' is the primary, which receives from nobody: name a replica, or \`switch\` first`,
+      `'${name}@${ctx.durable.dataservice}' is the primary, which does not replicate: name a replica, or \`switch\` first`,
     );
   }
   const isNews = member(ctx, name).replicator !== "offline";
@@ -62,7 +62,7 @@ function refuseNoReplica(ctx: StepContext, name: MemberName): Answer | null {
   const named = `'${name}@${ctx.durable.dataservice}'`;
   if (!server || !isHeard(ctx, name))
     return refused("wrong-state", `the agent of ${named} is not reporting: start it first`);
-  if (member(ctx, name).role === "replica" && isStandby(server.report) && !server.isDamaged) return null;
+  if (member(ctx, name).role === "replica" && isInRecovery(server.report) && !server.isDamaged) return null;
   return refused("wrong-state", `the server of ${named} does not run as a replica: \`datasource ${name} recover\``);
 }
 

@@ -51,7 +51,7 @@ export function restartAll(
   if (thenSwitch && target === null) {
     return refused(
       "target-not-eligible",
-      `no replica of '${dataservice}' can take over while the server of '${primary}' is restarted: restart that in MAINTENANCE, by hand`,
+      `no replica of '${dataservice}' can take over while the server of '${primary}' is restarted: restart the primary by hand, in MAINTENANCE`,
     );
   }
   const [first, ...waiting] = online;

@@ -65,7 +65,7 @@ export function refuseLeavingSite(ctx: StepContext, phase: PhaseOf<"vacant">): A
   const commands = sitesOf(ctx, present).map((site) => `\`failover to site ${site}\``);
   return refused(
     "target-not-eligible",
-    `no member in site ${siteOf(ctx, phase.deposed)} can take over: to leave it, type ${commands.join(" or ")}`,
+    `no member in site ${siteOf(ctx, phase.deposed)} can take over: to move to another site, run ${commands.join(" or ")}`,
   );
 }
 
@@ -80,7 +80,7 @@ export function failoverToSite(
   if (mayBeOutdated(ctx) && !request.force)
     return refused(
       "needs-force",
-      `this coordinator took over by force, so it cannot prove that the primary has stopped: if its site is down for certain, type \`${command} --force\``,
+      `this coordinator took over by force, so it cannot prove that the primary has stopped: if its site is down for certain, run \`${command} --force\``,
     );
   if ("primary" in before && !request.force) return refuseUnproved(ctx, before.primary, command);
   if (before.kind === "collecting") abort(ctx, before, "no-candidate-in-site", []);
@@ -95,7 +95,7 @@ export function failoverToSite(
 
 function refuseUnproved(ctx: StepContext, primary: MemberName, command: string): Answer {
   const name = `'${primary}@${ctx.durable.dataservice}'`;
-  const forced = `if its site is down for certain, type \`${command} --force\``;
+  const forced = `if its site is down for certain, run \`${command} --force\``;
   const isAlive = isHeard(ctx, primary) || promisedUntil(ctx) !== null;
   if (isAlive && ctx.durable.phase.kind === "reigning")
     return refused(
@@ -103,7 +103,7 @@ function refuseUnproved(ctx: StepContext, primary: MemberName, command: string):
       `the primary ${name} was alive a moment ago: \`${command.replace("failover", "switch")}\` moves it and loses nothing. If it has just failed, try again`,
     );
   return hasNoExpiry(ctx)
-    ? refused("needs-force", `the lease of ${name} is that of MAINTENANCE, which does not expire: ${forced}`)
+    ? refused("needs-force", `the lease of ${name} was granted in MAINTENANCE, so it does not expire: ${forced}`)
     : refused(
         "proof-awaited",
         `it is not proved yet that ${name} has stopped writing: try again when its lease has expired, or, ${forced}`,
@@ -130,7 +130,7 @@ function confine(
   if (choice.kind !== "chosen")
     return refused(
       "target-not-eligible",
-      `${listed(present)} hold different transactions: type \`datasource MEMBER shun\` for the one whose writes you give up`,
+      `${listed(present)} hold different transactions: run \`datasource MEMBER shun\` for the one whose writes you give up`,
     );
   const acceptedLoss = possibleLoss(ctx, phase, { best: choice.winner, candidates });
   const shown = typeof acceptLoss === "object" ? acceptLoss : null;

@@ -23,7 +23,7 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: (
   if (phase.kind !== "vacant" || phase.deposed !== name || phase.proof !== "released") {
     return refused(
       "wrong-state",
-      `'${name}@${dataservice}' is not the last primary, stopped in good order: \`set policy maintenance\`, and stop its server before \`pg_upgrade\``,
+      `'${name}@${dataservice}' is not the last primary, or was not shut down cleanly: \`set policy maintenance\`, and stop its server before \`pg_upgrade\``,
     );
   }
   const found = refusedNow(ctx).find(({ host, code }) => host === name && code === "wrong-system")?.systemId ?? null;
@@ -37,7 +37,7 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: (
   if (flaw !== null) {
     return refused(
       "wrong-state",
-      `the cluster of '${name}@${dataservice}' is not the result of a successful \`pg_upgrade\`: ${flaw}. Stop its agent, make the new cluster again with \`initdb\`, and run \`pg_upgrade\` until it succeeds. Or go back: start the agent with the old agent.toml, and type \`datasource ${name} recover\``,
+      `the cluster of '${name}@${dataservice}' is not the result of a successful \`pg_upgrade\`: ${flaw}. Stop its agent, make the new cluster again with \`initdb\`, and run \`pg_upgrade\` until it succeeds. Or go back: start the agent with the old agent.toml, and run \`datasource ${name} recover\``,
     );
   }
   if (durability === "sync") {

@@ -38,7 +38,7 @@ export function adopt(ctx: StepContext, { force, tell }: CommandOptions): Answer
   if (vouched.length > 0 && !force) {
     return refused(
       "needs-force",
-      `whether another manager acts on ${vouched.join(", ")} cannot be seen: stop every other manager, wherever it runs, and vouch for that with \`adopt --force\``,
+      `Interrex cannot tell whether another manager acts on ${vouched.join(", ")}: stop every other manager, wherever it runs, and vouch for that with \`adopt --force\``,
     );
   }
   tell();
@@ -132,7 +132,7 @@ function withdrawIfOvertaken(ctx: StepContext, { primary }: PhaseOf<"reigning">)
   if (host?.handledAt !== ctx.live.at || counterOf(ctx.live, host.poll.nonce) === null || isOfferedTo(ctx, primary))
     return;
   const reasons = obstaclesNow(ctx);
-  withdraw(ctx, reasons.length > 0 ? reasons : [`${primary} is the primary no longer.`]);
+  withdraw(ctx, reasons.length > 0 ? reasons : [`${primary} is no longer the primary.`]);
   ctx.durable = { ...ctx.durable, commands: {}, syncSets: [] };
   setPhase(ctx, { kind: "founding", primary, isForced: false });
 }

@@ -2,7 +2,7 @@
 import type { HostChange } from "../../../domain/host-change.ts";
 import type { StepContext } from "../context.ts";
 import { type Answer, refused } from "../responses.ts";
-import type { ClusterEvent, ClusterState, OperatorRequest, Refusal } from "../state.ts";
+import type { ClusterEvent, ClusterState, OperatorRequest, RequestRefusal } from "../state.ts";
 import { designate, setWatch } from "./losses.ts";
 import { isWatched, writableMembers } from "./observed.ts";
 
@@ -34,10 +34,10 @@ const EVENTS: ReadonlySet<ClusterEvent["kind"]> = new Set([
   "agent-restart",
 ]);
 
-export function onlyWatched({ durable: { dataservice } }: Pick<ClusterState, "durable">): Refusal {
+export function onlyWatched({ durable: { dataservice } }: Pick<ClusterState, "durable">): RequestRefusal {
   return {
     code: "only-watched",
-    detail: `Interrex only watches '${dataservice}', and changes nothing in its servers: use your present manager, or type \`adopt\` first`,
+    detail: `Interrex only watches '${dataservice}', and changes nothing in its servers: use your present manager, or run \`adopt\` first`,
   };
 }
 
@@ -67,7 +67,7 @@ function release(ctx: StepContext, name: string): Answer | null {
   if (writableMembers(ctx).includes(name))
     return refused(
       "primary-is-live",
-      `'${name}@${dataservice}' is the primary: move that with your present manager first`,
+      `'${name}@${dataservice}' is the primary: switch to another member with your present manager first`,
     );
   setWatch(ctx, { primary: null, loss: null });
   designate(ctx, other);

@@ -4,7 +4,7 @@
  * Spec: TRIAL-2
  */
 import type { State, StateReason } from "../../../domain/datasource.ts";
-import { isStandby } from "../../../domain/messages.ts";
+import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions } from "../../../domain/position.ts";
 import { hasDiverged, hasReported, isHeard, isSilent } from "../datasources.ts";
@@ -108,7 +108,7 @@ function roleAndState(
   primary: MemberName | null,
 ): Pick<MemberRecord, "role" | "state" | "reason"> {
   const report = state.live.hosts[name]?.poll.server?.report;
-  const isLost = state.durable.watch?.primary === name && primary === null && !isStandby(report);
+  const isLost = state.durable.watch?.primary === name && primary === null && !isInRecovery(report);
   const role = name === primary || isLost || writableMembers(state).includes(name) ? "primary" : "replica";
   const is = (now: State, kind: Exclude<StateReason["kind"], "failed-over-to"> = "none") =>
     ({ role, state: now, reason: { kind } }) as const;

@@ -8,7 +8,7 @@ import {
   keepConninfo,
   primaryConninfo,
 } from "../../../../agent/engine/postgres/connection/conninfo.ts";
-import { parseWords, renderWords } from "../../../../agent/engine/postgres/connection/conninfo-words.ts";
+import { parseConninfo, renderConninfo } from "../../../../agent/engine/postgres/connection/conninfo-params.ts";
 import { tlsOf } from "../../../../agent/engine/postgres/connection/tls.ts";
 
 const NEXT = { host: "10.0.0.3", port: 5433 };
@@ -22,7 +22,7 @@ afterEach(() => rmSync(directory, { recursive: true }));
 
 function composed(configuration: { replicationUser?: string; passwordFile?: string | null } = {}): Map<string, string> {
   const identity = { dataDirectory: directory, replicationUser: "agent", passwordFile: null, ...configuration };
-  return parseWords(primaryConninfo(NEXT, { ...identity, applicationName: "db2", runAs: null }));
+  return parseConninfo(primaryConninfo(NEXT, { ...identity, applicationName: "db2", runAs: null }));
 }
 
 describe("a connection string", () => {
@@ -45,8 +45,8 @@ describe("a connection string", () => {
     ],
     ["postgres://b", { host: "b" }],
   ])("%s", (text, words) => {
-    expect(Object.fromEntries(parseWords(text))).toEqual(words);
-    expect(parseWords(renderWords(parseWords(text)))).toEqual(parseWords(text));
+    expect(Object.fromEntries(parseConninfo(text))).toEqual(words);
+    expect(parseConninfo(renderConninfo(parseConninfo(text)))).toEqual(parseConninfo(text));
   });
 
   test("leads to the first of several places", () => {
@@ -79,13 +79,13 @@ describe("the next upstream", () => {
   test("is let in by the agent's configuration where no operator has said anything, also when that changes", () => {
     const first = composed({ replicationUser: "old", passwordFile: "/old" });
     expect(first.get("user")).toBe("old");
-    keepConninfo(directory, renderWords(first));
+    keepConninfo(directory, renderConninfo(first));
     const second = composed({ replicationUser: "new", passwordFile: "/new" });
     expect([second.get("user"), second.get("passfile")]).toEqual(["new", "/new"]);
   });
 
   test("is told what an operator has added to our own words", () => {
-    keepConninfo(directory, `${renderWords(composed())} sslmode=verify-full`);
+    keepConninfo(directory, `${renderConninfo(composed())} sslmode=verify-full`);
     expect(composed().get("sslmode")).toBe("verify-full");
   });
 
@@ -114,7 +114,7 @@ test.each([
   ["sslmode=require", ["tls"], false],
   ["sslmode=verify-ca", ["tls"], true],
 ])("TLS by '%s'", (text, order, verifies) => {
-  const tls = tlsOf(parseWords(text), null);
+  const tls = tlsOf(parseConninfo(text), null);
   expect(tls.order).toEqual(order);
   expect(tls.options().rejectUnauthorized).toBe(verifies);
 });

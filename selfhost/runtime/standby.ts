@@ -5,8 +5,8 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { mirrored, type Pair } from "#shared/domain/standby.ts";
 import type { Side } from "#shared/protocol/copies.ts";
-import { accessTo, CopyClient } from "../copies/client.ts";
-import { type Both, exchange, sidesOf } from "../copies/exchange.ts";
+import { accessTo, CopyClient } from "../../cli/copies/client.ts";
+import { type Both, exchange, sidesOf } from "../../cli/copies/exchange.ts";
 import type { Log } from "./log.ts";
 
 /** A change is copied at once. Without one, the two compare their states this often. */

@@ -206,7 +206,9 @@ async function untilEnd(child: ChildProcess, folder: string, asked: Promise<void
     await stop(child);
     return 0;
   }
-  complain(`workerd ended by itself (${first}); the data in ${folder} is as it last answered: start again`);
+  complain(
+    `workerd ended unexpectedly (${first}); the data in ${folder} has every acknowledged change: start the coordinator again`,
+  );
   return 1;
 }
 

@@ -4,12 +4,12 @@ import { join } from "node:path";
 import { hostAndPort } from "#shared/domain/names.ts";
 import type { Seed } from "#shared/net/seed.ts";
 import { HTTP_CLIENTS_FILE, readIdentity, type CertificateFiles, type TlsOptions } from "#shared/net/served.ts";
-import { isInner } from "./address.ts";
-import { SetupError, textOf } from "./changes.ts";
-import { COORDINATOR_STATE, type Served } from "./coordinator-unit.ts";
-import { on, type Host } from "./host.ts";
+import { isInner } from "../../agent/setup/address.ts";
+import { SetupError, textOf } from "../../agent/setup/changes.ts";
+import { COORDINATOR_STATE, type Served } from "./unit.ts";
+import { on, type Host } from "../../agent/setup/host.ts";
 
-export interface CoordinatorWords {
+export interface CoordinatorSetup {
   typed: Partial<Omit<Served, "tls">> & { tls?: Partial<TlsOptions> };
   /** For a first setup. */
   usual: { port: number; host: string };
@@ -20,7 +20,7 @@ export interface CoordinatorWords {
 
 /** `before`: how the coordinator is run now. `own`: the addresses of this host. */
 export function chooseServed(
-  { typed, usual, isForced }: CoordinatorWords,
+  { typed, usual, isForced }: CoordinatorSetup,
   before: Served | null,
   own: string[],
 ): Served {

@@ -2,12 +2,12 @@
 import { existsSync, lstatSync, realpathSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { STANDBY_FILE } from "#shared/net/seed.ts";
-import { deleteFile, SetupError, systemctl, textOf, unitIs, type Change } from "./changes.ts";
-import { isOwnConsoleFile } from "./coordinator-console.ts";
-import { COORDINATOR_STATE, COORDINATOR_UNIT, RENEWAL_PATH, RENEWAL_UNIT } from "./coordinator-unit.ts";
-import { on, type Host } from "./host.ts";
-import { removeIfEmpty } from "./purge.ts";
-import type { Plan } from "./setup.ts";
+import { deleteFile, SetupError, systemctl, textOf, unitIs, type Change } from "../../agent/setup/changes.ts";
+import { isOwnConsoleFile } from "./console.ts";
+import { COORDINATOR_STATE, COORDINATOR_UNIT, RENEWAL_PATH, RENEWAL_UNIT } from "./unit.ts";
+import { on, type Host } from "../../agent/setup/host.ts";
+import { removeIfEmpty } from "../../agent/setup/purge.ts";
+import type { Plan } from "../../agent/setup/setup.ts";
 
 export interface CoordinatorRemoval {
   isForced: boolean;
@@ -29,12 +29,12 @@ export async function planCoordinatorRemoval(host: Host, { isForced, reporting }
     ...(isOwnConsoleFile(textOf(consoleFile) ?? "") ? deleteFile(consoleFile) : []),
     ...units.flatMap((unit) => deleteFile(join(host.units, unit))),
   ];
-  const why = "If this was a standby, tell the coordinator that decides";
+  const why = "If this was a standby, tell the active coordinator";
   const isStandby = existsSync(join(state, STANDBY_FILE));
   return {
     found: [
       `The coordinator of this host keeps its dataservices, their events and tokens, its secret and the key of its CA in ${COORDINATOR_STATE}.`,
-      "Copies that `rex coordinator backup` has made hold the same, and stay.",
+      "Files from `rex coordinator backup` hold the same data, and are not deleted.",
     ],
     changes,
     tasks: isStandby ? [{ why, lines: ["rex coordinator remove-standby"] }] : [],
@@ -55,7 +55,7 @@ async function mustBeUnused(reporting: CoordinatorRemoval["reporting"]): Promise
   if (hosts.length === 0) return;
   throw new SetupError([
     `agents still report to this coordinator: ${hosts.join(", ")}. Without it nothing fails over, and writes can stop. Nothing was changed.`,
-    "Type `rex agent remove --purge --apply` on these hosts first, or move the dataservice to another coordinator. --force removes it all the same.",
+    "Run `rex agent remove --purge --apply` on these hosts first, or move the dataservice to another coordinator. --force removes it anyway.",
   ]);
 }
 

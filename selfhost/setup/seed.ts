@@ -2,9 +2,9 @@
 import { mkdirSync, realpathSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { type Seed, seedFiles, STANDBY_FILE, type StandbyFile, whyNoPair } from "#shared/net/seed.ts";
-import { type Change, indented, putFile, SetupError, textOf } from "./changes.ts";
-import { COORDINATOR_STATE, COORDINATOR_UNIT } from "./coordinator-unit.ts";
-import { type Host, on } from "./host.ts";
+import { type Change, indented, putFile, SetupError, textOf } from "../../agent/setup/changes.ts";
+import { COORDINATOR_STATE, COORDINATOR_UNIT } from "./unit.ts";
+import { type Host, on } from "../../agent/setup/host.ts";
 
 /** `address`: this coordinator's. `other`: the address of the one whose standby it is, now or by an earlier setup. */
 export function seeding(
@@ -19,7 +19,7 @@ export function seeding(
   if (!files) {
     const real = realpathSync(folder);
     throw new SetupError([
-      `${COORDINATOR_STATE} belongs to a coordinator with another secret. If no agent uses that, put it aside first:`,
+      `${COORDINATOR_STATE} belongs to a coordinator with another secret. If no agent uses it, move the directory away first:`,
       indented(`systemctl stop ${COORDINATOR_UNIT}`),
       indented(`mv -T ${real} ${real}.old && rm -f ${COORDINATOR_STATE}`),
     ]);

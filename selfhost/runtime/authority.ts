@@ -61,7 +61,7 @@ export function replaceAuthority(folder: string, { trusted, authority }: OwnSecr
     throw new Error("authority: this is not the key and the certificate of a CA: `rex rotate ca` makes one");
   const certificates = certificatesIn(trusted ?? textOf(published));
   if (!certificates.some(({ raw }) => raw.equals(certificate.raw)))
-    throw new Error("trusted: the CA that signs is not among them: type `rex rotate ca` again");
+    throw new Error("trusted: the CA that signs is not among them: run `rex rotate ca` again");
   if (trusted !== undefined) writeWhole(published, certificates.join(""), { isNew: false });
   if (authority === undefined || authority.trim() === former) return null;
   writeWhole(secret, authority, { isNew: false });

@@ -81,7 +81,7 @@ function remedyOf(code: string): string {
     case "EEXIST":
       return "another coordinator may be starting there just now";
     default:
-      return "make its folder one that this account may write into";
+      return "make its folder writable for this account";
   }
 }
 

@@ -64,7 +64,7 @@ export function secretsOf(folder: string, given: Given): Secrets {
   const adminToken = given.REX_ADMIN_TOKEN ?? kept.adminToken;
   if (secret === undefined || secretFingerprint(secret) !== kept.secretFingerprint) {
     throw new CannotStart(
-      `REX_SECRET is ${secret === undefined ? "not set" : "another"} than at the first start on ${folder}: with another secret no agent's token is valid; give the same again`,
+      `REX_SECRET is ${secret === undefined ? "not set" : "different"}, unlike at the first start on ${folder}: with another secret no agent's token is valid; set the original value`,
     );
   }
   if (adminToken === undefined) {
@@ -113,7 +113,7 @@ function read(path: string): StoredSecrets {
     return JSON.parse(readFileSync(path, "utf8")) as StoredSecrets;
   } catch (error) {
     // The parser quotes the text that it cannot read, which may be a secret.
-    const why = error instanceof SyntaxError ? "it is no JSON" : String(error);
+    const why = error instanceof SyntaxError ? "it is not JSON" : String(error);
     throw new CannotStart(`${path} cannot be read (${why}): restore it from a copy`);
   }
 }

@@ -1,24 +1,24 @@
 /** Reads a libpq connection string, in either of its two forms, as the words that it consists of, and writes one. */
 
-export type Words = Map<string, string>;
+export type ConninfoParams = Map<string, string>;
 
-export function parseWords(conninfo: string): Words {
-  return /^postgres(?:ql)?:\/\//.test(conninfo) ? wordsOfUri(conninfo) : wordsOfPairs(conninfo);
+export function parseConninfo(conninfo: string): ConninfoParams {
+  return /^postgres(?:ql)?:\/\//.test(conninfo) ? paramsOfUri(conninfo) : paramsOfPairs(conninfo);
 }
 
-export function renderWords(words: Words): string {
+export function renderConninfo(words: ConninfoParams): string {
   return [...words].map(([key, value]) => `${key}=${quoteWord(value)}`).join(" ");
 }
 
-function wordsOfPairs(conninfo: string): Words {
-  const words: Words = new Map();
+function paramsOfPairs(conninfo: string): ConninfoParams {
+  const words: ConninfoParams = new Map();
   for (const match of conninfo.matchAll(/(\w+)\s*=\s*(?:'((?:[^'\\]|\\.)*)'|((?:[^\s\\]|\\.)*))/g)) {
     words.set(match[1] ?? "", (match[2] ?? match[3] ?? "").replaceAll(/\\(.)/g, "$1"));
   }
   return words;
 }
 
-function wordsOfUri(uri: string): Words {
+function paramsOfUri(uri: string): ConninfoParams {
   const match = /^\w+:\/\/(?:([^:@/?]*)(?::([^@/?]*))?@)?([^/?]*)(?:\/([^?]*))?(?:\?(.*))?$/.exec(uri);
   if (!match) return new Map();
   const [, user, password, places = "", database, parameters = ""] = match;

@@ -7,11 +7,20 @@ import { hostAndPort } from "#shared/domain/names.ts";
 import { handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
 import { getDirectly, wayTo } from "#shared/net/way.ts";
-import { ownAddresses } from "./address.ts";
-import { deleteFile, SetupError, systemctl, textOf, unitIs, writeFile, type Change, type Task } from "./changes.ts";
-import { chooseServed, mustNotCutOff, publicUrl, type CoordinatorWords } from "./coordinator-choice.ts";
-import { consoleFile } from "./coordinator-console.ts";
-import { seeding } from "./coordinator-seed.ts";
+import { ownAddresses } from "../../agent/setup/address.ts";
+import {
+  deleteFile,
+  SetupError,
+  systemctl,
+  textOf,
+  unitIs,
+  writeFile,
+  type Change,
+  type Task,
+} from "../../agent/setup/changes.ts";
+import { chooseServed, mustNotCutOff, publicUrl, type CoordinatorSetup } from "./choice.ts";
+import { consoleFile } from "./console.ts";
+import { seeding } from "./seed.ts";
 import {
   COORDINATOR_STATE,
   COORDINATOR_UNIT,
@@ -23,18 +32,18 @@ import {
   renewalUnit,
   servedBy,
   type Served,
-} from "./coordinator-unit.ts";
-import type { Host } from "./host.ts";
-import type { Plan } from "./setup.ts";
-import { until } from "../os/wait.ts";
-import { Deadline } from "../os/deadline.ts";
+} from "./unit.ts";
+import type { Host } from "../../agent/setup/host.ts";
+import type { Plan } from "../../agent/setup/setup.ts";
+import { until } from "../../agent/os/wait.ts";
+import { Deadline } from "../../agent/os/deadline.ts";
 
-export type { CoordinatorWords };
+export type { CoordinatorSetup };
 
 const POLL_EVERY_MS = 100;
 const ANSWER_MS = 5_000;
 
-export async function planCoordinator(host: Host, words: CoordinatorWords): Promise<Plan> {
+export async function planCoordinator(host: Host, words: CoordinatorSetup): Promise<Plan> {
   mustBeReadable([host.node, host.rex]);
   const path = join(host.units, COORDINATOR_UNIT);
   const before = servedBy(textOf(path) ?? "");
@@ -52,7 +61,7 @@ export async function planCoordinator(host: Host, words: CoordinatorWords): Prom
   ];
   const found = [
     `A coordinator on this host answers at ${url}. It keeps its state in ${COORDINATOR_STATE}.`,
-    `The administrator's token stands in ${COORDINATOR_STATE}/secrets.json as soon as it runs.`,
+    `The administrator's token is in ${COORDINATOR_STATE}/secrets.json as soon as it runs.`,
     aboutTls(served),
     ...(other === null ? [] : [`It is the standby of ${other}: either takes over when the other is lost.`]),
   ];
@@ -76,7 +85,7 @@ function aboutTls({ tls }: Served): string {
 
 function advice({ tls }: Served, url: string): Task[] {
   const ending = {
-    why: "Plain http is still served. When every host uses https, end that",
+    why: "Plain http is still served. When every host uses https, turn http off",
     lines: ["rex coordinator setup --http off --apply"],
   };
   const opening = { why: `Only this host reaches ${url}. For others, add --host ADDRESS`, lines: [] };
@@ -123,7 +132,7 @@ async function mustBeFree({ host, port }: Served, tried = { port }): Promise<voi
     await once(probe, "listening");
   } catch (error) {
     throw new SetupError([
-      `--host ${host} --port ${port}: ${(error as Error).message}: give others, or end what is there`,
+      `--host ${host} --port ${port}: ${(error as Error).message}: choose another address or port, or stop the program that uses it`,
     ]);
   } finally {
     probe.close();

@@ -1,0 +1,13 @@
+/** `rex coordinator setup` and `remove`: show what is to be done; `--apply` does it. */
+import { carryOut, type How, ownHost } from "../agent/setup/carry-out.ts";
+import type { Host } from "../agent/setup/host.ts";
+import { planCoordinator, type CoordinatorSetup } from "./setup/plan.ts";
+import { planCoordinatorRemoval, type CoordinatorRemoval } from "./setup/remove.ts";
+
+export function setupCoordinatorMain(options: CoordinatorSetup, how: How, host: Host = ownHost()): Promise<number> {
+  return carryOut(host, how, () => planCoordinator(host, options));
+}
+
+export function removeCoordinatorMain(options: CoordinatorRemoval, how: How, host: Host = ownHost()): Promise<number> {
+  return carryOut(host, how, () => planCoordinatorRemoval(host, options));
+}
