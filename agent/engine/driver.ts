@@ -6,8 +6,19 @@ import type { Endpoint, LogPoint, SyncSet } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
 import type { Transaction } from "#shared/domain/transactions.ts";
 import type { Deadline } from "../os/deadline.ts";
+import type { Conditions } from "./conditions.ts";
 import type { Configurer } from "./config/configurer.ts";
-import type { BlockTask, Copying, Engine, EngineHint, EngineOutcome, MayOpen, TailRange } from "./engine.ts";
+import type {
+  BlockTask,
+  Copying,
+  Engine,
+  EngineHint,
+  EngineOutcome,
+  MayOpen,
+  Observation,
+  Rights,
+  TailRange,
+} from "./engine.ts";
 
 export interface Task {
   deadline: Deadline;
@@ -36,6 +47,13 @@ export interface OpenTransactions {
   list: () => Promise<Transaction[]>;
   /** Terminates the session, and does not wait for its end. */
   terminate: (session: number) => Promise<void>;
+}
+
+/** Work that a probe has made due, and that no probe waits for. It joins the queue of tasks itself if it has to. */
+export interface BackgroundWork {
+  start: () => unknown;
+  /** What follows if it fails, for the log. */
+  risk: string;
 }
 
 type Direct =
@@ -73,6 +91,10 @@ export interface Driver extends Pick<Engine, Direct> {
 
   /** Beside other tasks too. */
   readonly configurer: Configurer;
+
+  /** What is due after this observation. Each is started before the next is asked for, which so sees the task that it has queued. */
+  backgroundWork(observation: Observation, rights: Rights): Iterable<BackgroundWork>;
+  readonly conditions: Pick<Conditions<unknown, unknown, unknown>, "observe">;
 
   /** Whether the probe has a connection to the server. */
   readonly isConnected: boolean;

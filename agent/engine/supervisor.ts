@@ -1,9 +1,10 @@
-/** Implements the `Engine` port for every driver: the order of tasks, their cancellation, hints, and errors as outcomes. */
+/** Implements the `Engine` port for every driver: the order of tasks, their cancellation, background work, hints, and errors as outcomes. */
 import type { Endpoint, LogNeed, LogPoint, SyncSet } from "#shared/domain/messages.ts";
 import { reportOf, type Transaction, type TransactionOrder } from "#shared/domain/transactions.ts";
+import type { Logger } from "pino";
 import { Deadline, OutOfTime } from "../os/deadline.ts";
 import { ConfigKeeper } from "./config/keeper.ts";
-import type { CopyTask, Driver, Supervision, Tail, Task } from "./driver.ts";
+import type { BackgroundWork, CopyTask, Driver, Supervision, Tail, Task } from "./driver.ts";
 import {
   always,
   UNWATCHED,
@@ -28,6 +29,9 @@ import type { Reading } from "./reading.ts";
 const EXIT_TIMEOUT_MS = 10_000;
 const EXIT_POLL_MS = 5;
 
+/** Background work that fails may do so after every probe. */
+const WARN_EVERY_MS = 60_000;
+
 /** After any other failure of a copy nothing was changed. */
 const COPY_FAILURES = new Set([
   "rebuild-not-allowed",
@@ -44,6 +48,9 @@ type Work = (task: Task) => Promise<EngineOutcome | void>;
 export class Supervisor implements Engine, Supervision {
   readonly config: ConfigKeeper;
   readonly #driver: Driver;
+  readonly #log: Logger;
+  /** Until when each risk is not logged again. */
+  readonly #quiet = new Map<string, Deadline>();
   readonly #listeners = new Set<(hint: EngineHint) => void>();
   /** The tasks that `cancelCopy` would abort. */
   readonly #copies = new Set<AbortController>();
@@ -60,7 +67,8 @@ export class Supervisor implements Engine, Supervision {
   isClosed = false;
   lastTaskEndMs = 0;
 
-  constructor(makeDriver: (supervisor: Supervision) => Driver) {
+  constructor(log: Logger, makeDriver: (supervisor: Supervision) => Driver) {
+    this.#log = log;
     this.#driver = makeDriver(this);
     this.config = new ConfigKeeper(this.#driver.configurer, this);
   }
@@ -83,7 +91,7 @@ export class Supervisor implements Engine, Supervision {
 
   observe(rights?: Rights): Promise<Observation> {
     if (this.#driver.isConnected) this.config.watch(rights?.orders);
-    return this.#driver.observe(rights);
+    return this.#driver.conditions.observe(() => this.#probe(rights), rights?.orders);
   }
 
   onHint(listener: (hint: EngineHint) => void): void {
@@ -232,6 +240,26 @@ export class Supervisor implements Engine, Supervision {
     this.#isAwaitingExit = true;
     // This only brings the next probe forward. If the processes cannot be seen, that probe reports it.
     void this.#attempt(() => this.#awaitExit()).finally(() => (this.#isAwaitingExit = false));
+  }
+
+  async #probe(rights?: Rights): Promise<Observation> {
+    const fence = this.nextFence;
+    const observation = await this.#driver.observe(rights);
+    if (this.isClosed) return observation;
+    const mayRestart = rights?.mayRestart === true && !fence.aborted;
+    for (const work of this.#driver.backgroundWork(observation, { ...rights, mayRestart }))
+      void this.#inBackground(work);
+    return observation;
+  }
+
+  async #inBackground({ start, risk }: BackgroundWork): Promise<void> {
+    try {
+      await start();
+    } catch (error) {
+      if (this.#quiet.get(risk)?.isOver === false) return;
+      this.#quiet.set(risk, new Deadline(WARN_EVERY_MS));
+      this.#log.warn({ error: String(error) }, risk);
+    }
   }
 
   #starting(kind: "start" | "restart", task: Task): Promise<void> {

@@ -15,7 +15,16 @@ import type {
   TailRange,
   Surroundings,
 } from "../engine.ts";
-import type { CopyTask, Driver, OpenTransactions, Supervision, SyncTask, Tail, Task } from "../driver.ts";
+import type {
+  BackgroundWork,
+  CopyTask,
+  Driver,
+  OpenTransactions,
+  Supervision,
+  SyncTask,
+  Tail,
+  Task,
+} from "../driver.ts";
 import { Supervisor } from "../supervisor.ts";
 import { processSeen, serverProcesses } from "../../os/processes.ts";
 import { assertOk, Refusal } from "../refusal.ts";
@@ -93,13 +102,14 @@ const STUCK_STREAMS_MS = 1_000;
 export function binlogEngine(options: BinlogOptions, dialect: Dialect): Engine {
   assertOptions(options);
   let driver: BinlogDriver;
-  const engine = new Supervisor((supervisor) => (driver = new BinlogDriver(options, dialect, supervisor)));
+  const engine = new Supervisor(options.log, (supervisor) => (driver = new BinlogDriver(options, dialect, supervisor)));
   return Object.assign(engine, { copyAccounts: () => driver.copyAccounts() });
 }
 
 class BinlogDriver implements Driver {
   readonly endpoint: Endpoint;
   readonly configurer: BinlogConfigurer;
+  readonly conditions: Conditions<Look, Survey, Means>;
   readonly #supervisor: Supervision;
   readonly #options: BinlogOptions;
   readonly #dialect: Dialect;
@@ -113,7 +123,6 @@ class BinlogDriver implements Driver {
   readonly #commitLock: CommitLock;
   readonly #space = new SpaceWatch();
   readonly #watch: UpstreamWatch;
-  readonly #conditions: Conditions<Look, Survey, Means>;
   readonly #events = new ScheduledEvents(
     (use) => this.#apart(use),
     (error) => this.#options.log.warn({ error: String(error) }, "scheduled events were not recorded or restored"),
@@ -176,7 +185,7 @@ class BinlogDriver implements Driver {
       onLost: () => supervisor.connectionLost(),
       isAtRestSince: (ms) => supervisor.isAtRest && supervisor.lastTaskEndMs <= ms,
     });
-    this.#conditions = watchConditions({
+    this.conditions = watchConditions({
       dialect,
       options,
       probe: this.#probe,
@@ -205,38 +214,53 @@ class BinlogDriver implements Driver {
   }
 
   async observe(rights?: Rights): Promise<Observation> {
-    const observation = await this.#conditions.observe(() => this.#observe(), rights?.orders);
-    const { report, health } = observation;
-    if (report.state !== "running" || !report.writable)
-      return rights ? this.#errant.after(observation, rights.divergedFrom) : observation;
-    const orders = rights?.orders?.();
-    if (this.#supervisor.isAtRest && orders !== null)
-      this.#events.watch((sql) => this.#probe.ask(sql), orders?.role === "primary");
-    const troubles = [...health.troubles, ...this.#events.troubles].slice(0, MAX_TROUBLES.count);
-    return { ...observation, health: { ...health, troubles } };
-  }
-
-  async #observe(): Promise<Observation> {
-    const observation = await this.#probeAfterNewLogin();
-    const { report, receiver } = observation;
-    const isReplica = report.state === "running" && report.inRecovery;
+    const probed = await this.#probeAfterNewLogin();
+    const { report } = probed;
     if (report.state === "stopped") this.#blockedFollow.expect(null);
     if (!this.#probe.acknowledgesAlone) this.#commitLock.release();
-    if (!this.#supervisor.isClosed) {
-      const { awaited } = readMetadata(this.#options.dataDirectory);
-      if (isReplica || report.state !== "unresponsive") this.#watch.watch(isReplica ? receiver.configured : null);
-      if (isReplica && receiver.configured) void this.#reviewAccount(receiver.configured, observation, awaited);
-      if (!isReplica) void this.#helpWaiting();
-      if (this.#supervisor.isAtRest && report.state === "running") void this.#unblockCopy();
-      // Beside the tasks, because these may be waiting for the same locks.
-      void this.#warnOf("commits that wait for a replica may block its login", this.#unblockLogins(report, awaited));
-      if (report.state === "running" && report.writable)
-        void this.#warnOf("a dump thread that hangs may keep its replica out", this.#unblockStreams());
-      void this.#warnOf("a lock may keep this replica from its primary", this.#unblockFollow(awaited));
-      if (this.#probe.acknowledgesAlone && report.state === "running")
-        void this.#warnOf("the binary log has stopped, and commits may not be held back", this.#commitLock.hold());
-    }
-    return this.#space.after(this.#watch.after(observation), this.#options.dataDirectory);
+    if (!this.#supervisor.isClosed && report.state !== "unresponsive")
+      this.#watch.watch(report.state === "running" && report.inRecovery ? probed.receiver.configured : null);
+    const observation = this.#space.after(this.#watch.after(probed), this.#options.dataDirectory);
+    if (report.state !== "running" || !report.writable)
+      return rights ? this.#errant.after(observation, rights.divergedFrom) : observation;
+    const troubles = [...observation.health.troubles, ...this.#events.troubles].slice(0, MAX_TROUBLES.count);
+    return { ...observation, health: { ...observation.health, troubles } };
+  }
+
+  *backgroundWork(observation: Observation, rights: Rights): Iterable<BackgroundWork> {
+    const { report } = observation;
+    const upstream = observation.receiver.configured;
+    const { awaited } = readMetadata(this.#options.dataDirectory);
+    const isRunning = report.state === "running";
+    const isWritable = isRunning && report.writable;
+    if (!isRunning || !report.inRecovery)
+      yield { start: () => this.#helpWaiting(), risk: "commits may wait although a replica has them" };
+    else if (upstream)
+      yield {
+        start: () => this.#reviewAccount(upstream, observation, awaited),
+        risk: "this replica may not acknowledge commits",
+      };
+    if (isRunning && this.#supervisor.isAtRest)
+      yield { start: () => this.#unblockCopy(), risk: "commits that wait for a replica may block a copy" };
+    // Beside the tasks, because these may be waiting for the same locks.
+    yield {
+      start: () => this.#unblockLogins(report, awaited),
+      risk: "commits that wait for a replica may block its login",
+    };
+    if (isWritable)
+      yield { start: () => this.#unblockStreams(), risk: "a dump thread that hangs may keep its replica out" };
+    yield { start: () => this.#unblockFollow(awaited), risk: "a lock may keep this replica from its primary" };
+    if (isRunning && this.#probe.acknowledgesAlone)
+      yield {
+        start: () => this.#commitLock.hold(),
+        risk: "the binary log has stopped, and commits may not be held back",
+      };
+    const orders = rights.orders?.();
+    if (isWritable && this.#supervisor.isAtRest && orders !== null)
+      yield {
+        start: () => this.#events.watch((sql) => this.#probe.ask(sql), orders?.role === "primary"),
+        risk: "scheduled events were not recorded",
+      };
   }
 
   /** The coordinator would take the gap between two logins for a lost replica, and roll back a switch to it. */
@@ -267,7 +291,7 @@ class BinlogDriver implements Driver {
   async start(task: Task): Promise<void> {
     const control = this.#controlOf(task);
     await this.#start(control);
-    await this.observe();
+    await this.#supervisor.observe();
   }
 
   async adopt(task: Task): Promise<void> {
@@ -412,7 +436,7 @@ class BinlogDriver implements Driver {
       throw new Refusal("writable", "the server accepts writes: it is not restarted in place");
     await assertOk(this.#stop({ ...STOP_FOR_RESTART, onProgress: () => control.deadline.beginAgain() }));
     await this.#start(control);
-    await this.observe();
+    await this.#supervisor.observe();
   }
 
   /** Queued like other tasks, because a promotion under way would miss the set. */
@@ -455,8 +479,7 @@ class BinlogDriver implements Driver {
   async #unblockCopy(): Promise<void> {
     if (!this.#blockedCopy.isCheckDue(this.#probe.waiting?.areTooFew === true)) return;
     const check = (control: Control) => this.#blockedCopy.check(control, () => this.#probe.unacknowledged.excuse());
-    const outcome = await this.#exclusively(REVIEW_MS.change, check);
-    if (!outcome.ok) this.#options.log.warn(outcome, "commits that wait for a replica may block a copy");
+    await assertOk(this.#exclusively(REVIEW_MS.change, check));
   }
 
   async #unblockLogins(report: Observation["report"], awaited: number): Promise<void> {

@@ -12,7 +12,16 @@ import type {
   TailRange,
   Surroundings,
 } from "../engine.ts";
-import type { CopyTask, Driver, OpenTransactions, Supervision, SyncTask, Tail, Task } from "../driver.ts";
+import type {
+  BackgroundWork,
+  CopyTask,
+  Driver,
+  OpenTransactions,
+  Supervision,
+  SyncTask,
+  Tail,
+  Task,
+} from "../driver.ts";
 import { StartProgress } from "../start-progress.ts";
 import { recoveryBytes } from "./host/recovery-progress.ts";
 import { Supervisor } from "../supervisor.ts";
@@ -100,12 +109,17 @@ const RESTORE_MS = { sync: 120_000, other: 2_000 };
 export function postgresEngine(options: PostgresOptions): Engine {
   assertOptions(options);
   useControldataOf(options);
-  return new Supervisor((supervisor) => new PostgresDriver(options, supervisor));
+  return new Supervisor(options.log, (supervisor) => new PostgresDriver(options, supervisor));
+}
+
+function isMember(orders: Rights["orders"]): boolean {
+  return (orders?.()?.role ?? "unfounded") !== "unfounded";
 }
 
 class PostgresDriver implements Driver {
   readonly endpoint: Endpoint;
   readonly configurer: PostgresConfigurer;
+  readonly conditions = this.#watchConditions();
   readonly #supervisor: Supervision;
   readonly #options: PostgresOptions;
   readonly #probe: Probe;
@@ -122,7 +136,6 @@ class PostgresDriver implements Driver {
   readonly #archive: ArchiveKeeper;
   readonly #formerSlots: FormerSlots;
   readonly #sessionBlock: SessionBlock;
-  readonly #conditions = this.#watchConditions();
   readonly #account: ServerAccount | null;
   readonly #onExit = () => this.#supervisor.hint("server-lost");
   /** Connections to this server that were opened for one task. */
@@ -184,19 +197,17 @@ class PostgresDriver implements Driver {
     });
   }
 
-  observe({ mayRestart, orders }: Rights = { mayRestart: false }): Promise<Observation> {
-    this.#probe.strangers.know(orders?.()?.sync?.members ?? []);
-    const isMember = (orders?.()?.role ?? "unfounded") !== "unfounded";
-    if (this.#isAtRest && isMember) this.#separateSettings();
-    return this.#conditions.observe(() => this.#observe(mayRestart, isMember), orders);
+  *backgroundWork({ health }: Observation, { mayRestart, orders }: Rights): Iterable<BackgroundWork> {
+    if (this.#isAtRest && isMember(orders))
+      yield { start: () => this.#separateSettings(), risk: "base backups still hold the member's settings" };
+    if (mayRestart && health.troubles.some(({ code }) => code === "replay-paused"))
+      yield { start: () => this.#raiseLimitsOnce(), risk: "the standby with too low settings was not restarted" };
+    if (this.#isAtRest && this.#options.memberSlots === true)
+      yield { start: () => this.#slots.watch(), risk: "replication slots may fill the disk" };
   }
 
   #separateSettings(): void {
-    try {
-      this.#settingsStamp = separateSettings(this.#options.dataDirectory, SEPARATE_AFTER_MS, this.#settingsStamp);
-    } catch (error) {
-      this.#options.log.debug({ error: String(error) }, "base backups still hold the member's settings");
-    }
+    this.#settingsStamp = separateSettings(this.#options.dataDirectory, SEPARATE_AFTER_MS, this.#settingsStamp);
   }
 
   #watchConditions(): Conditions<Facts, Facts, Means> {
@@ -216,21 +227,18 @@ class PostgresDriver implements Driver {
     return new Conditions({ table: POSTGRES_CONDITIONS, means, look, survey, isAtRest });
   }
 
-  async #observe(mayRestart: boolean, isMember: boolean): Promise<Observation> {
-    const { nextFence, isFencing } = this.#supervisor;
-    const probed = isFencing ? this.#probe.glance() : await this.#probe.observe();
+  async observe(rights?: Rights): Promise<Observation> {
+    this.#probe.strangers.know(rights?.orders?.()?.sync?.members ?? []);
+    const probed = this.#supervisor.isFencing ? this.#probe.glance() : await this.#probe.observe();
     const observation = this.#space.after(
       this.#watch.after(this.#startProgress.after(probed)),
       this.#options.dataDirectory,
     );
     const { report, receiver, health } = observation;
-    const isPaused = health.troubles.some(({ code }) => code === "replay-paused");
-    if (isPaused && mayRestart && !nextFence.aborted) void this.#raiseLimitsOnce();
     if (report.state === "running") this.#watchUpstream(report.inRecovery ? receiver.configured : null);
     else if (report.state === "stopped") this.#watchUpstream(null);
-    if (this.#options.memberSlots === true && this.#isAtRest) this.#slots.watch();
     const trouble = this.#streamCheck.after(observation, this.#probe.slot) ?? this.#startWatch.after(report);
-    const archive = this.#archive.after(observation, isMember && this.#supervisor.isAtRest);
+    const archive = this.#archive.after(observation, isMember(rights?.orders) && this.#supervisor.isAtRest);
     const troubles = [...health.troubles, ...(trouble ? [trouble] : []), ...this.#slots.troubles, ...archive.troubles];
     const archived = archive.archivedTimeline > 0 && { archivedTimeline: archive.archivedTimeline };
     return { ...observation, health: { ...health, ...archived, troubles: troubles.slice(0, MAX_TROUBLES.count) } };
@@ -532,8 +540,7 @@ class PostgresDriver implements Driver {
     if (!this.#supervisor.isAtRest || !this.#roomPause.isOver) return;
     this.#roomPause = new Deadline(ROOM_EVERY_MS);
     const work = (control: Control) => raiseStandbyLimits({ ...control, onExit: this.#onExit });
-    const outcome = await this.#exclusively(ROOM_DEADLINE_MS, work);
-    if (!outcome.ok) this.#options.log.warn(outcome, "the standby with too low settings was not restarted");
+    await assertOk(this.#exclusively(ROOM_DEADLINE_MS, work));
   }
 
   /** Saves the words of `primary_conninfo`. They are needed again, and each step writes another one or none. */
