@@ -7,12 +7,12 @@ import { fetchOnce, runShown } from "../fetch/cache.mjs";
 const INSTALLED = "systemd systemd-sysv dbus ifupdown iproute2 procps logrotate locales ca-certificates nftables";
 /** These lie in apt's cache, so that hosts without a way out can install them. */
 const CACHED =
-  "postgresql postgresql-client mariadb-server mariadb-backup nodejs ansible-core openssh-server keepalived pgbackrest zstd";
+  "postgresql postgresql-client mariadb-server mariadb-backup nodejs ansible-core openssh-server keepalived pgbackrest zstd curl haproxy prometheus";
 
 const LISTS = "var/lib/apt/lists";
 
 /** Its name in the cache. */
-export const IMAGE = "hosts-trixie-3";
+export const IMAGE = "hosts-trixie-4";
 
 export const ENVIRONMENT = {
   PATH: "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin",

@@ -8,11 +8,16 @@ import { MYSQL_VARIABLE, mysqlDirectory } from "../binaries.ts";
 import type { Hosts } from "./hosts.ts";
 import type { Machine } from "./machine.ts";
 
+/** `.ci/install` puts Oracle's client programs there. */
+const CLIENTS = "/opt/interrex-mysql-client";
+const LINK_CLIENTS = "ln -s /share/mysql-client/bin/mysql* /usr/local/bin/";
+
 const INSTALL = `useradd --system mysql
 install -d -o mysql -g mysql -m 750 /var/lib/mysql /var/lib/mysql-keyring /var/log/mysql
 install -o mysql -g mysql -m 600 /dev/null /var/lib/mysql-keyring/keys
 mkdir -p /etc/mysql/mysql.conf.d
 echo '!includedir /etc/mysql/mysql.conf.d/' > /etc/mysql/my.cnf
+printf '[client]\\nsocket = /run/mysqld/mysqld.sock\\n' > /etc/mysql/mysql.conf.d/client.cnf
 cat > /etc/mysql/mysql.conf.d/mysqld.cnf <<END
 [mysqld]
 user = mysql
@@ -56,12 +61,18 @@ export async function installMysql({ share, all }: Hosts): Promise<void> {
   await Promise.all(all.filter(({ name }) => name.startsWith("db")).map(startMysql));
 }
 
+/** Gives every host `mysql` and `mysqldump`. */
+export async function installMysqlClients({ share, all }: Hosts): Promise<void> {
+  await promisify(execFile)("cp", ["-a", CLIENTS, join(share, "mysql-client")], { timeout: 300_000 });
+  await Promise.all(all.map((host) => host.type(LINK_CLIENTS)));
+}
+
 /** On a host that came after `installMysql`. */
 export async function startMysql(host: Machine): Promise<void> {
   await host.type(INSTALL);
 }
 
-/** Runs statements as root. That build has no client. */
+/** Runs statements as root. The host needs no client. */
 export async function administer(host: Machine, sql: string): Promise<void> {
   const socketPath = host.pathOf("/run/mysqld/mysqld.sock");
   const connection = await createConnection({ socketPath, user: "root", multipleStatements: true });

@@ -2,6 +2,7 @@ import { cpSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { ROOT } from "../../harness/hosts/page.ts";
+import { allowSsh } from "../../harness/hosts/ssh.ts";
 import { onHosts } from "./story.ts";
 
 onHosts("the example for Ansible", "postgres", (get) => {
@@ -9,14 +10,9 @@ onHosts("the example for Ansible", "postgres", (get) => {
     const company = get();
     const { mon1 } = company.at;
     cpSync(join(ROOT, "ansible"), join(company.hosts.share, "ansible"), { recursive: true });
-    await mon1.type(
-      "apt-get install ansible-core; cp -r /share/ansible .; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519",
-    );
-    await mon1.type("echo StrictHostKeyChecking accept-new > .ssh/config");
-    const key = await mon1.type("cat .ssh/id_ed25519.pub");
-    const admit =
-      "cat > /tmp/key; apt-get install openssh-server python3; install -D -m 600 /tmp/key .ssh/authorized_keys";
-    await Promise.all(company.hosts.all.map((host) => host.type(admit, key)));
+    await mon1.type("apt-get install ansible-core; cp -r /share/ansible .");
+    await allowSsh(mon1, company.hosts.all);
+    await Promise.all(company.hosts.all.map((host) => host.type("apt-get install python3")));
     expect(await company.follow("install/ansible.md", "")).not.toMatch(/rex_(join|agent)_|failed=[1-9]/);
     await company.settled();
     for (const host of [company.at.db1, company.at.db2, company.at.db3])
