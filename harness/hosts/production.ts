@@ -1,4 +1,5 @@
 /** Types what `rex validate --production` prints, until it is content. */
+import { spawn } from "node:child_process";
 import { until } from "../until.ts";
 import type { HostName } from "./hosts.ts";
 import type { Installation } from "./installation.ts";
@@ -7,6 +8,17 @@ import { STORAGE } from "./storage.ts";
 /** For a coordinator's host, before its setup: the receivers of tests have private addresses. */
 export const ALLOW_RECEIVER = `mkdir -p /etc/systemd/system/interrex-coordinator.service.d; cd "$_"
 printf '[Service]\\nEnvironment=REX_ALLOW_INSECURE_WEBHOOKS=true\\n' > webhooks.conf`;
+
+export const RECEIVER_URL = "http://10.77.0.1:8080/";
+const RECEIVER =
+  "require('node:http').createServer((request, response) => request.resume().on('end', () => response.end())).listen(8080)";
+
+/** Accepts every webhook. Returns the function that stops it. */
+export function startReceiver({ hosts }: Installation): () => void {
+  const namespace = hosts.network.addAddress(new URL(RECEIVER_URL).hostname);
+  const receiver = spawn("nsenter", [`--net=/run/netns/${namespace}`, process.execPath, "-e", RECEIVER]);
+  return () => void receiver.kill();
+}
 
 interface Choices {
   standby: HostName;

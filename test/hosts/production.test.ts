@@ -1,14 +1,11 @@
 /** From the installation to a dataservice that lacks nothing, by the commands that `validate --production` prints. Spec: VALIDATE-3 */
-import { spawn } from "node:child_process";
 import { expect, onTestFinished, test } from "vitest";
-import { ALLOW_RECEIVER, makeFit } from "../../harness/hosts/production.ts";
+import { ALLOW_RECEIVER, makeFit, RECEIVER_URL, startReceiver } from "../../harness/hosts/production.ts";
 import type { Engine } from "./company.ts";
 import { installOnly } from "./life/install.ts";
 import { onHosts } from "./story.ts";
 
 const { LIFE_ENGINE: engine = "postgres" } = process.env;
-const RECEIVER =
-  "require('node:http').createServer((request, response) => request.resume().on('end', () => response.end())).listen(8080)";
 
 onHosts(
   `${engine} in production`,
@@ -20,9 +17,7 @@ onHosts(
       for (const host of [mon1, app1]) await host.type(ALLOW_RECEIVER);
       await app1.type("ln -sf /share/interrex*.deb .");
       await installOnly(company);
-      const namespace = company.hosts.network.addAddress("10.77.0.1");
-      const receiver = spawn("nsenter", [`--net=/run/netns/${namespace}`, process.execPath, "-e", RECEIVER]);
-      onTestFinished(() => void receiver.kill());
+      onTestFinished(startReceiver(company));
 
       await company.shows(mon1, "rex validate", /is ready for a failover/);
       const before = await mon1.run("rex validate --production");
@@ -33,7 +28,7 @@ onHosts(
       expect((await db1.run("rex agent setup --backups /mnt/none --apply")).output).toContain("no such directory");
       process.stdout.write(before.output);
 
-      expect(await makeFit(company, { standby: "app1", url: "http://10.77.0.1:8080/" })).toHaveLength(8);
+      expect(await makeFit(company, { standby: "app1", url: RECEIVER_URL })).toHaveLength(8);
       process.stdout.write(await mon1.type("rex validate --production"));
       expect(await db1.type("rex agent setup --backups /mnt/backups --apply")).toMatch(/[Nn]othing was changed/);
     }, 1_200_000);

@@ -92,7 +92,9 @@ const COMPUTING_JOBS = 8;
 /** What `npm run test:all` leaves to other commands. */
 const BY_COMMAND = {
   /** Each installs five hosts. */
-  "test:hosts": ["test/hosts/{mariadb,serving,upgrade,ansible,socket,keepalived,sites,life,production}.test.ts"],
+  "test:hosts": [
+    "test/hosts/{mariadb,serving,upgrade,ansible,socket,keepalived,sites,life,production,manual-*}.test.ts",
+  ],
   /** They need other versions of the servers. */
   "test:versions": ["test/live/versions/*.test.ts"],
 };

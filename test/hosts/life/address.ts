@@ -2,6 +2,7 @@
 import { expect } from "vitest";
 import type { Machine } from "../../../harness/hosts/machine.ts";
 import type { Company } from "../company.ts";
+import { run, textOf } from "../examples.ts";
 
 /** Without the help of a program that the hosts lack. */
 const isOpen = (address: string, port: number): string => `timeout 5 bash -c 'exec 3<> /dev/tcp/${address}/${port}'`;
@@ -22,10 +23,10 @@ export async function changeAddresses(company: Company): Promise<void> {
   expect(refused).toMatchObject({ status: 1, output: expect.stringContaining("does not have that address") });
 
   await company.losesNothing("a replica's address has changed", async () => {
-    await replica.moveTo("10.77.0.32");
+    await replica.moveTo("10.77.0.22");
     expect(await replica.type("rex agent setup")).toContain("no longer has the address");
-    await replica.type("rex agent setup --address 10.77.0.32 --apply");
-    await expectAt(company, replica, "10.77.0.32");
+    await replica.type(textOf("host-address"));
+    await expectAt(company, replica, "10.77.0.22");
   });
 
   await company.losesNothing("the primary gets another address", async () => {
@@ -55,12 +56,10 @@ export async function changeAddresses(company: Company): Promise<void> {
 
 export async function moveCoordinator(company: Company): Promise<void> {
   const { mon1 } = company.at;
-  const [before, moves] = [mon1.address, await company.moves()];
+  const moves = await company.moves();
   await company.losesNothing("the coordinator's address changes", async () => {
-    await mon1.type(`ip address add 10.77.0.20/24 dev eth0
-      rex coordinator setup --host 0.0.0.0 --tls-name 10.77.0.20,${before} --apply`);
-    for (const host of company.hosts.all.filter((each) => each !== mon1))
-      await host.type("rex agent setup --coordinator https://10.77.0.20:8787 --apply");
+    await mon1.type("ip address add 10.77.0.20/24 dev eth0");
+    for (const name of ["coordinator-address", "follow-coordinator"]) await run(company, name);
     await mon1.moveTo("10.77.0.20");
     await company.rex("switch");
   });

@@ -2,6 +2,7 @@
 import { expect } from "vitest";
 import type { Machine } from "../../../harness/hosts/machine.ts";
 import type { Company } from "../company.ts";
+import { run } from "../examples.ts";
 
 const TOKEN = "cat /etc/interrex/token";
 const SECRETS = "/var/lib/interrex-coordinator/secrets.json";
@@ -37,7 +38,9 @@ export async function rotateSecrets(company: Company): Promise<void> {
   await stolen.type(logIn);
 
   await company.losesNothing("rotation after a theft", async () => {
-    expect(await mon1.type(`rex rotate --without ${stolen.name} --yes`)).toContain("The old secrets are refused.");
+    expect(await run(company, "rotate-without", { fill: { app1: stolen.name } })).toContain(
+      "The old secrets are refused.",
+    );
   });
   expect(await stolen.type(held)).toBe(before);
   expect((await stolen.run(logIn)).output).toMatch(/password/);
@@ -54,7 +57,7 @@ export async function rotateSecrets(company: Company): Promise<void> {
     expect((await stolen.run(JOIN, line)).output).not.toContain("cannot join");
   });
   await app1.type("systemctl restart interrex-agent");
-  await company.losesNothing("a second rotation", () => mon1.type("rex rotate --yes"));
+  await company.losesNothing("a second rotation", () => run(company, "rotate"));
   await company.settled();
   expect(await company.moves()).toEqual(moves);
 }

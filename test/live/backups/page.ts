@@ -1,23 +1,12 @@
 /** Types the commands of the manual's page on point-in-time recovery. */
-import { readFileSync } from "node:fs";
-import { join } from "node:path";
 import type { Restored } from "#shared/domain/recovery.ts";
 import { jobOf } from "../../../agent/backup/job.ts";
 import { shellWord } from "../../../agent/os/shell-words.ts";
+import { example } from "../../../harness/hosts/page.ts";
 import { demoAccount } from "../../../harness/postgres.ts";
 import { QUICK_REX, runToEnd } from "../../../harness/rex.ts";
-import { ROOT } from "../../runner/suites.ts";
 
 const TIMEOUT_MS = 180_000;
-
-/** The shell commands under a heading, block by block, without the blocks that only give example values. */
-export function blocksOf(heading: string): string[] {
-  const page = readFileSync(join(ROOT, "docs/operate/point-in-time.md"), "utf8");
-  const section = page.split(/^## /m).find((text) => text.startsWith(`${heading}\n`)) ?? "";
-  const blocks = section.match(/(?<=```sh\n)[^]*?(?=```)/g);
-  if (!blocks) throw new Error(`the page has no commands under "${heading}"`);
-  return blocks.filter((block) => !/^(?:[A-Z]+=.*\n)+$/.test(block));
-}
 
 /** In one shell of the server's account. Rejects at the first that fails. */
 export async function type(blocks: string[], variables: Record<string, string> = {}): Promise<string> {
@@ -37,7 +26,5 @@ export async function typeAsOperator(lines: string[], environment: Record<string
 export async function restoreByThePage(time: string, directory: string, flags: string[]): Promise<Restored> {
   const words = ["--json", "--agent-config", "/dev/null", "--run-as", "nobody", ...flags].map(shellWord).join(" ");
   const rex = `rex() { ${shellWord(process.execPath)} ${shellWord(QUICK_REX)} "$@" ${words}; }`;
-  return JSON.parse(
-    await typeAsOperator([rex, ...blocksOf("On a member's host")], { TIME: time, DIR: directory }),
-  ) as Restored;
+  return JSON.parse(await typeAsOperator([rex, example("recovery").text], { TIME: time, DIR: directory })) as Restored;
 }

@@ -6,7 +6,8 @@ import { POSTGRES, withClient } from "../../../harness/database.ts";
 import type { RealMember } from "../../../harness/postgres.ts";
 import { startReadOnly } from "../../../harness/server.ts";
 import { oldest } from "../support/servers.ts";
-import { blocksOf, restoreByThePage, type, typeAsOperator } from "./page.ts";
+import { example } from "../../../harness/hosts/page.ts";
+import { restoreByThePage, type, typeAsOperator } from "./page.ts";
 import { tellStory, untilSo } from "./story.ts";
 
 if (!isOnPath("pgbackrest")) throw new NotInstalled("pgbackrest is not installed: `sudo apt-get install pgbackrest`");
@@ -91,7 +92,7 @@ tellStory({
       return !readdirSync(join(primary.dataDirectory, "pg_wal")).includes(String(row?.["name"]));
     });
   },
-  archive: (primary) => type([...blocksOf("PostgreSQL"), "pgbackrest --stanza=alpha check"], variablesOf(primary)),
+  archive: (primary) => type([example("switch-wal").text, "pgbackrest --stanza=alpha check"], variablesOf(primary)),
   recover: async (spare, { time, storage, pristine }) => {
     configureTool(spare, storage);
     const flags = ["--stanza", "alpha", "--pgbackrest-config", fileOf(spare, "pgbackrest.conf")];

@@ -33,7 +33,7 @@ const read = (path: string): string => readFileSync(new URL(path, ROOT), "utf8")
 
 /** The example of the manual, with this cluster's addresses. */
 function configFor(cluster: RealCluster, tokenFile: string): string {
-  const [, example = ""] = /```yaml\n(scrape_configs:[^]*?)```/.exec(read("docs/operate/monitoring.md")) ?? [];
+  const [, example = ""] = /```yaml.*\n(scrape_configs:[^]*?)```/.exec(read("docs/operate/monitoring.md")) ?? [];
   const agents = [...cluster.hosts.values()].map(({ plan }) => `"127.0.0.1:${plan.monitoringPort}"`);
   const config = example
     // As the page says for a coordinator without TLS.

@@ -1,0 +1,50 @@
+/** Every block of the operators' pages is run by a test, or says why it is not. */
+import { globSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { type Block, operatorsBlocks, ROOT } from "../../harness/hosts/page.ts";
+
+/** The tests that follow a page section by section. */
+const FOLLOWED: Record<string, string> = {
+  "install/ansible.md": "hosts/ansible.test.ts",
+  "install/cloudflare.md": "hosts/cloudflare.test.ts",
+  "install/containers.md": "live/containers/compose.test.ts",
+  "install/mariadb.md": "hosts/story.ts",
+  "install/postgresql.md": "hosts/story.ts",
+  "install/watching.md": "hosts/patroni.test.ts",
+  "operate/disaster-recovery.md": "hosts/sites.test.ts",
+  "operate/hooks.md": "hosts/keepalived.test.ts",
+  "operate/removing.md": "hosts/life/remove.ts",
+  "operate/replacing-a-host.md": "hosts/life/replace.ts",
+  "operate/sites.md": "hosts/sites.test.ts",
+  "operate/upgrades.md": "hosts/upgrade.test.ts",
+  "operate/virtual-ip.md": "hosts/keepalived.test.ts",
+};
+
+const BLOCKS = operatorsBlocks();
+
+function sourceOf(pattern: string): string {
+  return globSync(join(ROOT, "test", pattern))
+    .map((path) => readFileSync(path, "utf8"))
+    .join("\n");
+}
+
+function isAccountedFor({ page, heading, marks }: Block): boolean {
+  if (marks.test) return sourceOf("hosts/**/*.ts").includes(`"${marks.test}"`);
+  if (marks.file) return sourceOf("live/applications/drivers.test.ts").includes(marks.file);
+  if (!marks.on) return marks.output !== undefined || marks["not-run"]?.includes(" ") === true;
+  const source = sourceOf(FOLLOWED[page] ?? "none");
+  if (heading.startsWith("# ")) return source.includes(page);
+  return heading.split(" ").some((_, last, words) => source.includes(`"${words.slice(0, last + 1).join(" ")}"`));
+}
+
+test("a test names each block or its section, unless it is sample output or has a reason", () => {
+  expect(BLOCKS.length).toBeGreaterThan(100);
+  const others = BLOCKS.filter((block) => !isAccountedFor(block));
+  expect(others.map(({ page, commands }) => `${page}: ${commands[0]}`)).toEqual([]);
+});
+
+test("no two blocks have the same name", () => {
+  const names = BLOCKS.flatMap(({ marks }) => marks.test ?? []);
+  expect(names).toEqual([...new Set(names)]);
+});
