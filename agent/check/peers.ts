@@ -60,7 +60,7 @@ async function ask(member: string, { host, port }: Endpoint): Promise<Peer> {
     const { means } = UNREACHABLE[causeOf(inner)];
     const what = causeOf(inner) === "timeout" ? `no answer within ${TIMEOUT_MS / 1_000} s` : means;
     const found = `${address}: ${what} (${detailOf(inner)}): while the coordinator is away, a primary needs the others' promises`;
-    const remedy = `let this host through to port ${port} of ${member}; a fixed one is set by [peer] port`;
+    const remedy = `if that agent runs, let this host through to port ${port} of ${member}; a fixed one is set by [peer] port`;
     return { member, answer: warning(found, remedy) };
   }
 }

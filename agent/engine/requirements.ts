@@ -69,7 +69,7 @@ export async function judge<Facts>(
     try {
       return [await row.judge(facts)].flat().map((verdict) => lineOf(row, verdict));
     } catch (error) {
-      return [lineOf(row, unknown(`not known: ${messageOf(error)}`))];
+      return [lineOf(row, unknown(`could not be checked: ${messageOf(error)}`))];
     }
   });
   return (await Promise.all(judged)).flat();

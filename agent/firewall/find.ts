@@ -151,7 +151,9 @@ function whyOtherSocket(server: ServerConfig): Fault | null {
   if (open === undefined) return null;
   return {
     found: `the server also listens on ${open}, where others would bypass it`,
-    remedy: `move that socket to ${server.socket_directory}, or switch it off`,
+    remedy: open.endsWith("/mysqlx.sock")
+      ? "restart the server with `rex restart --rolling`: the agent starts it without the X protocol"
+      : `move that socket to ${server.socket_directory}, or switch it off`,
   };
 }
 

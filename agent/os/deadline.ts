@@ -28,7 +28,7 @@ export class Deadline {
 /** The wait for something ran out of time. */
 export class OutOfTime extends Error {
   constructor(awaited: string) {
-    super(`no answer in time: ${awaited}`);
+    super(`no answer in time (waiting for ${awaited})`);
   }
 }
 

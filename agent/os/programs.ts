@@ -45,7 +45,7 @@ export interface ProgramEnd {
   ok: boolean;
   /** Null if it could not be started, or a signal ended it. */
   status: number | null;
-  /** How it ended: `exit status 1`, `SIGKILL`, `not ended in time`, `could not be started (ENOENT)`. */
+  /** How it ended: `exit status 1`, `SIGKILL`, `timed out`, `could not be started (ENOENT)`. */
   how: string;
   /** The end of its output on stdout and stderr. */
   output: string;
@@ -54,7 +54,7 @@ export interface ProgramEnd {
   stderr: string;
 }
 
-export const NOT_IN_TIME = "not ended in time";
+export const NOT_IN_TIME = "timed out";
 const KEPT_OUTPUT_CHARS = 65_536;
 const KEPT_ANSWER_CHARS = 1_048_576;
 const TOLD_LINES = 5;

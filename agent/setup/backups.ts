@@ -37,11 +37,16 @@ export async function planBackups(host: Host, words: SetupOptions, storage: stri
   const dueFile = join(String(configured.top["state_directory"] ?? host.state), DUE_FILE);
   const schedule = async (tasks: Task[]): Promise<Plan> => {
     const restart = isPostgres ? await archiveRestart(host, found) : { changes: [], tasks: [] };
+    // The check has found that `archive_mode` waits for this restart.
+    const isRestarted = restart.changes.length + restart.tasks.length > 0;
+    const left = tasks.filter(
+      ({ requirement, isAdvice }) => !(isRestarted && isAdvice && requirement === "server-configuration"),
+    );
     const isFirst = found.facts.role === "primary" && restart.tasks.length === 0 && !existsSync(dueFile);
     return {
       found: [],
       changes: [...restart.changes, ...(isFirst ? [firstBackup(dueFile)] : [])],
-      tasks: [...restart.tasks, ...tasks, ...sameDisk(host, found, storage), ...withoutTimer(host, dueFile)],
+      tasks: [...restart.tasks, ...left, ...sameDisk(host, found, storage), ...withoutTimer(host, dueFile)],
     };
   };
   const agent = async (): Promise<Plan> => {

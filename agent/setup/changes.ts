@@ -21,6 +21,8 @@ export interface Task {
   lines: string[];
   /** Everything works without it, but better with it. */
   isAdvice?: boolean;
+  /** The requirement that it is about, so that a later step which meets it can drop the task. */
+  requirement?: string;
 }
 
 /** The tasks as people read them: each reason, and under it what to write or to type. */

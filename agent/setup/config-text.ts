@@ -106,7 +106,7 @@ export function differences(before: ConfigValues, after: ConfigValues): string[]
   return [...new Set([...Object.keys(old), ...Object.keys(now)])].flatMap((key) => {
     if (old[key] === now[key]) return [];
     const shown = (value: Value | undefined): string =>
-      value === undefined ? "not there" : rendered(value).replace(/\/\/[^/]*@/, "//***@");
+      value === undefined ? "(unset)" : rendered(value).replace(/\/\/[^/]*@/, "//***@");
     return [`${key}: ${shown(old[key])} becomes ${shown(now[key])}`];
   });
 }

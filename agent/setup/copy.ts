@@ -78,7 +78,7 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
   };
   const details = isEmptyDirectory(host, dataDirectory)
     ? []
-    : [`the unused data directory is saved as ${dataDirectory}.unused-TIME: delete that when you like`];
+    : [`the unused data directory is saved as ${dataDirectory}.unused-*, which you can delete`];
   return {
     what: `copy the primary into ${dataDirectory}, and start it as a replica`,
     details: [...details, ...adopted.details],

@@ -181,14 +181,17 @@ async function planMember(host: Host, joining: Joining, view: HostView): Promise
   const adopted = isCopied ? await planAdoption(host, { found, view, words, login: arrangement.login }) : null;
   // A host that gets the primary's rules lets in whom the primary does.
   const closes = words.hasFirewall === true || (isCopied && !adopted?.hasRules);
+  const stanza = inheritStanza(host, found, words.legacy);
   const changes = [
     ...files(),
     ...(adopted?.hasRules ? [] : await software.closeSocket(host, found, closes)),
     ...arranged.changes,
-    ...inheritStanza(host, found, words.legacy),
+    ...stanza,
     ...(adopted ? [copyPrimary(host, { found, values, token, view, adopted })] : []),
   ];
-  const tasks = [...arranged.tasks, ...(adopted?.tasks ?? [])];
+  const tasks = [...arranged.tasks, ...(adopted?.tasks ?? [])].filter(
+    ({ requirement }) => requirement !== "stanza" || stanza.length === 0,
+  );
   return beforeSetup(host, { found: seen, changes, tasks, mayBegin }, async () => {
     const isCloned = words.rebuild === undefined && (await fitsTwice(on(host, found.server.dataDirectory)));
     return isCloned ? { ...more, rebuild: "clone" } : more;

@@ -74,8 +74,9 @@ export function tasksOf(checks: readonly EngineCheck[]): Task[] {
 }
 
 function taskOf(check: EngineCheck): Task {
-  const { name, remedy } = check;
+  const { code, name, remedy } = check;
   return {
+    requirement: code,
     why: `${name}: ${foundBy(check)}`,
     lines: remedy === undefined ? [] : [remedy],
     isAdvice: check.level === "warning",

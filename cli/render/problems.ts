@@ -137,6 +137,6 @@ function promiseOf({ mode, goal, k, members, settled, doubt }: Status["durabilit
 
 function syncOf(k: number, members: readonly string[], isSettled: boolean): string {
   if (k === 0) return "sync, but no replica acknowledges: a failover may lose commits";
-  const who = `sync, ${k} of ${members.join(", ")} acknowledge every commit`;
+  const who = `sync, ${k === members.length ? "" : `${k} of `}${members.join(", ")} must acknowledge every commit`;
   return isSettled ? who : `${who}; a failover may still need other members for earlier commits`;
 }

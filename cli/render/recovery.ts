@@ -26,7 +26,11 @@ export function renderRestored(restored: Restored, to: RecoveryTarget): string {
     ...outcomeOf(restored),
     `A server runs in ${dataDirectory}. It listens only on ${socket}, and logs to ${logFile}.`,
     ...block("To connect:", advice.connect),
-    ...block("To copy a table back, with your names in the first line:", advice.copyTable),
+    ...block("To copy a table back, with your names in the first line:", [
+      ...advice.copyTable,
+      `# The last line logs in to this host's live server. If that is not the primary, set ${engine === "postgres" ? "LIVE" : "INTO"} to a superuser's login there,`,
+      "# or copy the dump to the primary's host and run the first and last lines there.",
+    ]),
     ...block("To stop it, before you delete the directory:", advice.stop),
     ...block("To start it again:", advice.start),
     ...block("To make it an ordinary server:", advice.newDataservice),

@@ -27,6 +27,7 @@ socket = /run/mysqld/mysqld.sock
 pid-file = /run/mysqld/mysqld.pid
 log-error = /var/log/mysql/error.log
 bind-address = 127.0.0.1
+mysqlx-socket = /run/mysqld/mysqlx.sock
 mysqlx-bind-address = 127.0.0.1
 innodb-redo-log-capacity = 16M
 END

@@ -80,7 +80,7 @@ function aboutTls({ tls }: Served): string {
   if (!tls) return "Put TLS in front of it for every other host: tokens travel in headers.";
   return tls.files
     ? `Its certificate is ${tls.files.cert}, which it loads again when the file changes.`
-    : "Its certificate is signed by a CA of its own, and renews itself. Join lines carry the CA's fingerprint.";
+    : "Its certificate is signed by Interrex's private CA, and renews itself. Join lines carry the CA's fingerprint.";
 }
 
 function advice({ tls }: Served, url: string): Task[] {

@@ -60,7 +60,7 @@ test("of the changes during a run only the newest follows it", async () => {
 test("the deadline kills the process group", async () => {
   const { hook, failure, directory } = hookOf("trap '' TERM; sleep 600 & sleep 600", 500);
   hook.announce("primary", 1);
-  await expect.poll(failure, WAIT).toBe("role primary: not ended in time");
+  await expect.poll(failure, WAIT).toBe("role primary: timed out");
   await expect.poll(() => processesIn(directory), WAIT).toEqual([]);
 });
 

@@ -22,7 +22,7 @@ it("is what the bootstrap waits for", () => {
 });
 
 it("is who acknowledges, and whether anybody does", () => {
-  expect(durable({})).toBe("Durability: sync, 1 of db2, db3 acknowledge every commit.\n");
+  expect(durable({})).toBe("Durability: sync, 1 of db2, db3 must acknowledge every commit.\n");
   expect(durable({ settled: false })).toContain("may still need other members");
   expect(durable({ k: 0, members: [] })).toContain("no replica acknowledges: a failover may lose commits");
 });
@@ -79,7 +79,7 @@ describe("what is wrong", () => {
   it("comes before what is promised of commits, and lets no foreign text move the cursor", () => {
     const problems = [{ ...wrong, detail: "db1: \u001b[2J\nFATAL", remedy: "" }];
     expect(renderBeside({ ...RECOVERED, problems, durability: SYNC }, WIDTH)).toBe(
-      "\nPROBLEMS:\n* db1: \\u001b[2J\\u000aFATAL\n\nDurability: sync, 1 of db2, db3 acknowledge every commit.\n",
+      "\nPROBLEMS:\n* db1: \\u001b[2J\\u000aFATAL\n\nDurability: sync, 1 of db2, db3 must acknowledge every commit.\n",
     );
   });
 });

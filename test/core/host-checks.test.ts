@@ -172,9 +172,9 @@ describe("readiness", () => {
     expect(it.validate({ db1: [UNLOGGED], db2: [FSYNC, UNLOGGED] })).toMatchObject({
       ready: false,
       findings: [
-        { member: "db2", code: "host-check", check: "fsync", detail: "db2: fsync: off", remedy: "turn it on" },
+        { member: "db2", code: "host-check", check: "fsync", detail: "db2: check 'fsync': off", remedy: "turn it on" },
       ],
-      warnings: [{ member: null, detail: "db1 and db2: unlogged tables: 2" }],
+      warnings: [{ member: null, detail: "db1 and db2: check 'unlogged tables': 2" }],
     });
     expect(it.validate({ db1: [UNLOGGED] })).toMatchObject({ ready: true, warnings: [{ member: "db1" }] });
   });

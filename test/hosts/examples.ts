@@ -36,7 +36,7 @@ export async function run(company: Company, name: string, { fill, input, user }:
       const said = await (user
         ? company.at[host].type(`runuser -l ${user} -c 'bash -e'`, part)
         : company.at[host].type(`set -o pipefail\n${part}`, input ?? company.joinLineOf(host)));
-      if (part.startsWith("rex create")) company.lines = said;
+      if (part.includes("rex create")) company.lines = said;
       output += said;
     }
   }

@@ -35,7 +35,7 @@ onHosts("the examples for clients", "postgres", (get) => {
       await host.type(`cd /etc/ssl; cat db/fullchain.pem > certs/ssl-cert-snakeoil.pem
         cat db/key.pem > private/ssl-cert-snakeoil.key; systemctl reload postgresql@17-main`);
     await app1.type("cp /etc/ssl/db/ca.pem servers-ca.pem; cp servers-ca.pem /etc/interrex/");
-    await feed(company, "password-file", "install -m 600 /dev/stdin .pgpass");
+    await feed(company, "password-file", "cat | install -m 600 /dev/stdin .pgpass");
     expect(await run(company, "verify-server", WHERE)).toContain(db1.address);
   }, 900_000);
 
@@ -43,10 +43,10 @@ onHosts("the examples for clients", "postgres", (get) => {
     const company = get();
     const { app1, db2 } = company.at;
     for (const name of ["keep-sessions", "keep-settings", "connector-tls"]) await configure(company, name);
-    await feed(company, "password-file", "install -m 600 -o interrex /dev/stdin /etc/interrex/pgpass");
+    await feed(company, "password-file", "cat | install -m 600 -o interrex /dev/stdin /etc/interrex/pgpass");
     await editAgentToml(app1, '[connector]\npassword_file = "/etc/interrex/pgpass"');
     await company.settled();
-    await app1.type("install -m 600 /dev/stdin token", await company.rex("token create operator 2>/dev/null"));
+    await app1.type("cat | install -m 600 /dev/stdin token", await company.rex("token create operator 2>/dev/null"));
     const session = `SELECT set_config('app.' || 'tenant', 'seven', false);
       \\! rex --url https://10.77.0.10:8787 --ca-file /etc/interrex/ca.pem --token-file token switch to db2 < /dev/null
       SELECT current_setting('app.' || 'tenant'), inet_server_addr();`;
@@ -90,17 +90,17 @@ onHosts("the examples for clients", "postgres", (get) => {
 
   test("Prometheus scrapes the coordinator and the agents, and has the alerts", async () => {
     const company = get();
-    const { mon1, app1 } = company.at;
+    const { mon1, db1 } = company.at;
     await mon1.type("apt-get install prometheus curl");
     await run(company, "prometheus-files");
     await mon1.type(
       "cat > /etc/prometheus/prometheus.yml; systemctl restart prometheus",
       `global: { scrape_interval: 2s }\n${textOf("prometheus")}`,
     );
-    await app1.type(`systemd-run sh -c '(echo "LISTEN news;"; sleep 300) | psql postgres://app:secret@127.0.0.1:6432'`);
+    await db1.type("systemd-run sh -c 'sleep 300 | psql postgres://app:secret@127.0.0.1:5002'");
     const query = (text: string) => `promtool query instant http://127.0.0.1:9090 '${text}'`;
     await company.shows(mon1, query("sum(up)"), /=> 4 /);
-    await company.shows(mon1, query(textOf("would-cut")), /reason="listen"\} => 1 /);
+    await company.shows(mon1, query(textOf("would-cut")), /reason="not-kept"\} => 1 /);
     expect(await mon1.type("curl -s http://127.0.0.1:9090/api/v1/rules")).toContain("InterrexNoPrimary");
   });
 

@@ -40,7 +40,7 @@ onHosts(
         const host = await company.hosts.replace("mon1");
         await company.prepare(host);
         await host.type(
-          "install -m 600 /dev/stdin interrex.json; apt-get install interrex interrex-coordinator",
+          "cat | install -m 600 /dev/stdin interrex.json; apt-get install interrex interrex-coordinator",
           backup,
         );
         await run(company, "coordinator-restore");
@@ -83,7 +83,7 @@ onHosts(
       await company.shows(company.at.mon1, "rex ls", /db4\(slave:ONLINE/);
       await company.rex("member remove db4 --yes");
       await db4.type("cp /etc/interrex/ca.pem .; rex agent remove --purge --apply");
-      await db4.type("install -m 600 /dev/stdin token", await company.rex("member add db4 2>/dev/null"));
+      await db4.type("cat | install -m 600 /dev/stdin token", await company.rex("member add db4 2>/dev/null"));
       await run(company, "setup-with-token");
       await company.shows(company.at.mon1, "rex members", /db4\(ONLINE/);
       await company.rex("member remove db4 --yes");

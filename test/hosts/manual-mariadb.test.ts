@@ -55,7 +55,7 @@ onHosts(
 
     test("a compressed backup is taken once the tables allow it, and recovered without one table's changes", async () => {
       const company = get();
-      const { db1, db2 } = company.at;
+      const { db1 } = company.at;
       await db1.type("install -d -o mysql /mnt/backups/alpha; mariadb", "DROP USER mysql@localhost");
       await feed(company, "backup-account", "mariadb");
       for (const name of ["mariadb-backup", "compression"]) await configure(company, name);
@@ -68,17 +68,19 @@ onHosts(
         "mariadb -N shop",
         "INSERT INTO sessions VALUES (1); INSERT INTO orders VALUES (2); SELECT NOW() + INTERVAL 1 SECOND",
       );
-      await db2.type("cat > /etc/mysql/mariadb.conf.d/80-recovery.cnf", textOf("recovery-options", { "16G": "256M" }));
+      await db1.type("cat > /etc/mysql/mariadb.conf.d/80-recovery.cnf", textOf("recovery-options", { "16G": "256M" }));
       // The time must have passed, and be in the archive.
       await company.shows(
-        db2,
+        db1,
         `rex backup restore --to '${time.trim()}' --into /var/tmp/recovered --json > restored`,
         /^/,
       );
-      const { advice } = JSON.parse(await db2.type("cat restored")) as Restored;
+      const { advice } = JSON.parse(await db1.type("cat restored")) as Restored;
       const counts =
         "SELECT (SELECT count(*) FROM shop.orders), count(*), @@innodb_buffer_pool_size >> 20 FROM shop.sessions";
-      expect(await db2.type(advice.connect.join("\n"), counts)).toContain("2\t0\t256");
+      expect(await db1.type(advice.connect.join("\n"), counts)).toContain("2\t0\t256");
+      await db1.type(["mariadb -e 'DROP TABLE shop.orders'", ...advice.copyTable].join("\n"));
+      expect(await db1.type("mariadb -Ne 'SELECT id FROM shop.orders'")).toBe("1\n2\n");
     });
   },
   { hasDisks: true },

@@ -11,7 +11,7 @@ onHosts("the examples for MySQL", "mysql", (get) => {
     const company = get();
     const { mon1, app1, db1, db2, db3 } = company.at;
     await Promise.all([
-      company.follow("install/postgresql.md", "1."),
+      run(company, "mysql-coordinator"),
       installMysql(company.hosts),
       installMysqlClients(company.hosts),
     ]);

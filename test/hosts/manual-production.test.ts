@@ -1,7 +1,7 @@
 /** The manual's examples for the daily work with a dataservice of PostgreSQL that is fit for production. */
 import { expect, test } from "vitest";
 import type { Restored } from "#shared/domain/recovery.ts";
-import { ALLOW_RECEIVER, RECEIVER_URL, startReceiver } from "../../harness/hosts/production.ts";
+import { RECEIVER_URL, startReceiver } from "../../harness/hosts/production.ts";
 import { allowSsh } from "../../harness/hosts/ssh.ts";
 import { configure, expectSample, feed, psql, returnToDb1, run, textOf } from "./examples.ts";
 import { installOnly } from "./life/install.ts";
@@ -16,11 +16,13 @@ onHosts(
     test("the checklist leaves nothing missing", async ({ onTestFinished }) => {
       const company = get();
       const { mon1, app1, db2 } = company.at;
-      for (const host of [mon1, app1]) await host.type(ALLOW_RECEIVER);
+
       await installOnly(company);
+      await run(company, "private-receivers");
       await allowSsh(app1, [mon1]);
+      await company.shows(mon1, "rex ls", /AUTOMATIC:ONLINE/);
       onTestFinished(startReceiver(company));
-      await run(company, "production", { fill: { [SLACK]: RECEIVER_URL } });
+      expect(await run(company, "production", { fill: { [SLACK]: RECEIVER_URL } })).not.toContain("not in force");
       await company.shows(mon1, "rex validate --production", /./);
       await run(company, "validate-except");
       for (const name of ["backups", "backup-timer", "auto-rebuild", "standby"]) await run(company, name);
@@ -32,13 +34,16 @@ onHosts(
 
     test("a dropped table is recovered", async () => {
       const company = get();
-      const { db2 } = company.at;
+      const { db1 } = company.at;
       const time = await psql(company, "CREATE TABLE orders AS SELECT 42 AS id; SELECT now(); DROP TABLE orders");
       await run(company, "switch-wal", { user: "postgres" });
-      await company.shows(company.at.db1, "! ls ~postgres/17/main/pg_wal/archive_status | grep ready", /^$/);
+
       const variables = textOf("recovery-variables", { "2026-03-14 09:26:53 CET": time });
-      expectSample(await db2.type(variables + textOf("recovery")), "recovered");
-      expect(await db2.type("psql -h /var/tmp/recovered -U postgres app -Atc 'TABLE orders'")).toBe("42\n");
+      const output = await db1.type(variables + textOf("recovery"));
+      expectSample(output, "recovered");
+      const [, copyBack = ""] = /To copy a table back.*\n([^]*?)\n\n/.exec(output) ?? [];
+      await db1.type(copyBack.replace("DATABASE=postgres", "DATABASE=app"));
+      expect(await psql(company, "TABLE orders")).toBe("42");
       expect(await run(company, "verify-here")).toContain("SUCCESSFUL");
     });
 
@@ -58,7 +63,7 @@ onHosts(
     test("an operator has a console of her own, and her commands are listed", async () => {
       const company = get();
       const { mon1, app1 } = company.at;
-      const save = (file: string) => `install -D -m 600 -o anna /dev/stdin /home/anna/.config/${file}`;
+      const save = (file: string) => `cat | install -D -m 600 -o anna /dev/stdin /home/anna/.config/${file}`;
       await app1.type("useradd -m anna");
       await app1.type(save("rex.token"), await company.rex("token create operator --label anna 2>/dev/null"));
       await app1.type(save("rex-ca.pem"), await mon1.type("cat /var/lib/interrex-coordinator/ca.pem"));
@@ -87,7 +92,7 @@ onHosts(
       const company = get();
       const { mon1, db1, db4 } = company.at;
       await db4.type("apt-get install interrex postgresql pgbackrest nftables; systemctl stop postgresql@17-main");
-      await db4.type("cat > /etc/pgbackrest.conf", await db1.type("cat /etc/pgbackrest/conf.d/*"));
+      await db4.type("cat > /etc/pgbackrest.conf", await db1.type("cat /etc/pgbackrest.conf"));
       const restore = "rex backup restore --stanza alpha --to latest --into /srv/beta --json 2>/dev/null";
       const { advice } = JSON.parse(await db4.type(restore)) as Restored;
       await db4.type([...advice.newDataservice, ...advice.start].join("\n"));

@@ -27,7 +27,7 @@ export function refuseUrl(text: string, allowInsecure: boolean): string | null {
   return `'${url.hostname}' is not a public address${ALLOW}`;
 }
 
-const ALLOW = ". To allow it, set ALLOW_INSECURE_WEBHOOKS (for `rex coordinator`: REX_ALLOW_INSECURE_WEBHOOKS) to true";
+const ALLOW = ". To allow it, set REX_ALLOW_INSECURE_WEBHOOKS for the coordinator, as docs/operate/webhooks.md shows";
 
 /** Whether a host, as the URL parser normalised it, is this machine or a private address. */
 function isPrivate(hostname: string): boolean {

@@ -305,7 +305,7 @@ export const RISKS = {
     found: "it is off",
     advice: "turn it on",
   })({
-    detail: ({ check, found }) => `${check}: ${found}`,
+    detail: ({ check, found }) => `check '${check}': ${found}`,
     remedy: ({ advice }) => advice,
     severity: "warning",
     note: "A line of `rex agent --check`, after the names of the hosts; the fact `requirement` is its stable code. A FAIL makes `validate` exit with 1. A WARN is listed under `WARNINGS`, and does not.",

@@ -219,7 +219,7 @@ describe("once the dataservice is bootstrapped", () => {
     );
     const text = said();
     expect(text).toContain('server.host: "10.0.0.11" becomes "db1.example.com"');
-    expect(text).toContain("connector.port: not there becomes 6432");
+    expect(text).toContain("connector.port: (unset) becomes 6432");
   });
 
   test("an address that the host does not have changes nothing", async () => {
@@ -243,8 +243,8 @@ describe("once the dataservice is bootstrapped", () => {
     expect(said()).toContain("--keep-sessions is for a connector: give --connector-port, too");
     expect(await setupMain({ keepSessions, connectorPort: 6432 }, shown, host)).toBe(0);
     const text = said();
-    expect(text).toContain("connector.keep_sessions: not there becomes true");
-    expect(text).toContain(`connector.password_file: not there becomes "${keepSessions}"`);
+    expect(text).toContain("connector.keep_sessions: (unset) becomes true");
+    expect(text).toContain(`connector.password_file: (unset) becomes "${keepSessions}"`);
     expect(text).not.toContain("connector.client_tls");
     expect(text).toContain("rex agent setup --client-tls terminate");
   });
@@ -252,8 +252,8 @@ describe("once the dataservice is bootstrapped", () => {
   test("without a file TLS ends in the connector, and the plan says what that means for clients", async () => {
     expect(await setupMain({ keepSessions: true, connectorPort: 6432 }, { ...APPLY, apply: false }, host)).toBe(0);
     const text = said();
-    expect(text).toContain("connector.keep_sessions: not there becomes true");
-    expect(text).toContain('connector.client_tls: not there becomes "terminate"');
+    expect(text).toContain("connector.keep_sessions: (unset) becomes true");
+    expect(text).toContain('connector.client_tls: (unset) becomes "terminate"');
     expect(text).not.toContain("connector.password_file");
     expect(text).toContain("fail until they trust the dataservice's CA: `rex router ca` prints it");
   });
@@ -261,8 +261,8 @@ describe("once the dataservice is bootstrapped", () => {
   test("load balancers reach this host where its clients do", async () => {
     expect(await setupMain({ monitoringPort: 8008 }, { ...APPLY, apply: false }, host)).toBe(0);
     const text = said();
-    expect(text).toContain('monitoring.host: not there becomes "10.0.0.11"');
-    expect(text).toContain("monitoring.port: not there becomes 8008");
+    expect(text).toContain('monitoring.host: (unset) becomes "10.0.0.11"');
+    expect(text).toContain("monitoring.port: (unset) becomes 8008");
   });
 
   test("another server of the host is not taken in its place", async () => {

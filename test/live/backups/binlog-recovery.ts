@@ -146,8 +146,10 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
     const applied = await ask(restored, `SELECT @@global.${isMariadb ? "gtid_slave_pos" : position}`);
     expect(applied.replaceAll(String.raw`\n`, "\n")).toBe(before?.["gtids"]);
 
-    const into = `--no-defaults --host=127.0.0.1 --port=${story.cluster.connectorPort} --user=${CLIENT} --database=${CLIENT}`;
+    const into = `--no-defaults --host=127.0.0.1 --port=${story.cluster.connectorPort} --user=${CLIENT}`;
     const copy = [`DATABASE=${CLIENT} TABLE=orders INTO='${into}'`, ...restored.advice.copyTable.slice(1)];
+    const intoReplica = copy.map((line) => line.replace(/--port=\d+/, `--port=${story.member("db2").port}`));
+    await expect(type(intoReplica)).rejects.toThrow("this server is not the primary");
     await type(copy);
     const onReplica = () => story.rows(story.member("db2").port).catch(() => []);
     await untilSo("the copy on the replica", async () => (await onReplica()).length === 30);

@@ -41,7 +41,7 @@ test("a warning of a host is shown once, and leaves the exit status alone", asyn
     return status === 0 && stdout.includes("db3: unlogged") ? { found: stdout } : { missing: stdout };
   });
   expect(screen).toMatch(/^alpha is ready for a failover\..*\n\nWARNINGS:\n/);
-  expect(screen).toContain("* db1, db2 and db3: unlogged tables: 1 in this database");
+  expect(screen).toContain("* db1, db2 and db3: check 'unlogged tables': 1 in this database");
   await query(memberOf("db1"), "DROP TABLE scratch");
 });
 

@@ -527,7 +527,7 @@ describe("with pg_rewind and pg_basebackup", () => {
     expect(await rebuild(hanging, 10_000)).toMatchObject({
       ok: false,
       code: "clone-failed",
-      detail: expect.stringContaining("not ended in time") as string,
+      detail: expect.stringContaining("timed out") as string,
     });
     expect(existsSync(`/proc/${readFileSync(sleeper, "utf8").trim()}/exe`)).toBe(false);
     const empty = engineOfOld(cloning("true"));

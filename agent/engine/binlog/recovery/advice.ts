@@ -5,6 +5,10 @@ import type { RunAs } from "../../../os/account.ts";
 import { shellWord } from "../../../os/shell-words.ts";
 import { ACCOUNT, type RecoveryServer } from "./server.ts";
 
+/** Fails on a replica, where MariaDB would let root write. */
+const ONLY_ON_PRIMARY =
+  "SET sql_mode = IF(CONCAT(@@read_only) IN ('0', 'OFF'), @@sql_mode, 'this server is not the primary')";
+
 export function adviceOf({ dialect, files, command, work }: RecoveryServer, runAs: RunAs | null): Advice {
   const { client, dump } = dialect.programs;
   const login = shellWord(`--defaults-file=${files.client}`);
@@ -16,10 +20,10 @@ export function adviceOf({ dialect, files, command, work }: RecoveryServer, runA
   return {
     connect: [`${client} ${login}`],
     copyTable: [
-      "DATABASE=shop TABLE=orders INTO='--host=127.0.0.1 --port=3306 --user=admin --password --database=shop'",
+      "DATABASE=shop TABLE=orders INTO='--host=localhost --user=root'",
       // Without DROP TABLE the copy replaces no table that exists.
       `${dump} ${login} ${dialect.dumpOptions} --skip-add-drop-table --result-file=${copy} -- "$DATABASE" "$TABLE"`,
-      `${client} $INTO --binary-mode --max-allowed-packet=1G <${copy}`,
+      `${client} $INTO --database="$DATABASE" --binary-mode --max-allowed-packet=1G --init-command="${ONLY_ON_PRIMARY}" <${copy}`,
     ],
     stop: [stop],
     start: [`${start} >>${shellWord(work.place.logFile)} 2>&1`],

@@ -4,7 +4,7 @@ import { failing, type Requirement, type Verdict, warning, well } from "../../re
 import { unitOf } from "../../../os/processes.ts";
 import { packagedCluster } from "../files/packaging.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
-import { askProgram } from "../../../os/programs.ts";
+import { askProgram, NOT_IN_TIME } from "../../../os/programs.ts";
 
 const COMMAND_TIMEOUT_MS = 2_000;
 
@@ -64,9 +64,10 @@ function startMode(path: string): string {
   }
 }
 
-/** Empty where there is no systemd. */
+/** Empty where there is no systemd. Throws if it does not answer in time, which says nothing about the unit. */
 async function propertiesOf(unit: string): Promise<Record<string, string>> {
   const words = ["show", "--property=Restart,KillMode,MainPID,LoadState,DropInPaths", unit];
-  const { ok, stdout } = await askProgram({ file: "systemctl", args: words }, { timeoutMs: COMMAND_TIMEOUT_MS });
+  const { ok, how, stdout } = await askProgram({ file: "systemctl", args: words }, { timeoutMs: COMMAND_TIMEOUT_MS });
+  if (how === NOT_IN_TIME) throw new Error(`systemctl ${how}`);
   return ok ? Object.fromEntries(stdout.split("\n").map((line) => line.split("=", 2) as [string, string])) : {};
 }

@@ -84,9 +84,9 @@ function adviceFor(server: PrivateServer, { user, database }: Login, { runAs }: 
   return {
     connect: [`${client("psql")} -d ${shellWord(database)}`],
     copyTable: [
-      `DATABASE=${shellWord(database)} TABLE=public.orders LIVE=${shellWord(`host=localhost port=6432 user=${user}`)}`,
+      `DATABASE=${shellWord(database)} TABLE=public.orders LIVE=${shellWord(`port=5432 user=${user}`)}`,
       `${client("pg_dump")} -d "$DATABASE" -t "$TABLE" -Fc -f ${dump} &&`,
-      `  PGDATABASE="$DATABASE" ${line(server.program("pg_restore"))} --single-transaction -d "$LIVE" ${dump}`,
+      `  PGDATABASE="$DATABASE" ${line(...account, server.program("pg_restore"))} --single-transaction -d "$LIVE" <${dump}`,
     ],
     stop: [control("stop")],
     start: [control("-l", logFile, "start")],

@@ -171,7 +171,7 @@ function stanzaTasks(stanza: string): Task[] {
   const files = ["/etc/pgbackrest.conf", "/etc/pgbackrest/pgbackrest.conf"];
   if (files.some((path) => textOf(path)?.includes(`[${stanza}]`))) return [];
   const why = `The primary archives with pgBackRest, and this host lacks its stanza ${stanza}. Set it up as there, or run`;
-  return [{ why, lines: ["rex agent setup --backups DIRECTORY --apply"] }];
+  return [{ why, lines: ["rex agent setup --backups DIRECTORY --apply"], requirement: "stanza" }];
 }
 
 function commandTasks(withheld: string[], file: string): Task[] {

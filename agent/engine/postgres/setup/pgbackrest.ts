@@ -104,7 +104,8 @@ export async function archiveRestart(host: Host, found: FoundServer): Promise<{ 
   const [row] = await connectionTo(found.facts).askOnce(STATE_SQL, QUESTION_MS);
   if (row?.["is_on"] === true) return { changes: [], tasks: [] };
   const { changes } = restartOrAsk(host, found.server, row?.["is_idle"] === true);
-  const details = found.facts.role === "primary" ? ["A switch comes first."] : [];
+  const details =
+    found.facts.role === "primary" ? ["Another member becomes the primary first: `rex ls` shows which."] : [];
   const why =
     "archive_mode needs a restart, which moves the primary. When all members are set up, and it suits their clients, run";
   return {
