@@ -16,7 +16,14 @@ export type ServiceVerb = HostOrder | "reload";
 
 const LOOK_EVERY_MS = 20;
 const TELL_EVERY_MS = 10_000;
-const PATIENCE_MS = { switch: 90_000, process: 30_000, recovery: 900_000, stop: 3_600_000, report: 1_000 };
+const PATIENCE_MS = {
+  switch: 90_000,
+  process: 30_000,
+  launch: 10_000,
+  recovery: 900_000,
+  stop: 3_600_000,
+  report: 1_000,
+};
 
 interface Service {
   host: Host;
@@ -81,13 +88,15 @@ async function start({ host, member, files, software, dataDirectory, hasProcess 
   if (isBoot && !files.wasStopped) return files.withdraw();
   files.give("start");
   try {
-    await awaitAloud(
+    const hasBegun = await awaitAloud(
       host,
       `the agent to start ${software.title}`,
       PATIENCE_MS.process,
       () => isStarted() || hasProcess(),
     );
-    const isOver = () => isStarted() || !hasProcess();
+    // The first process may be `postgres -C`, with which the agent reads a setting before it starts the server.
+    const launch = new Deadline(hasBegun ? PATIENCE_MS.launch : 0);
+    const isOver = () => isStarted() || (launch.isOver && !hasProcess());
     const recovery = new DiskProgress(() => serverProcesses(dataDirectory));
     const patience = new Deadline(isBoot ? PATIENCE_MS.process : PATIENCE_MS.recovery);
     await awaitAloud(host, `${software.title} to answer`, Infinity, () => {
