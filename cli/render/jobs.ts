@@ -16,7 +16,7 @@ export function renderVerifications(verifications: readonly Backup[]): string {
   if (verifications.length === 0) return "";
   const proved = verifications.find(({ state }) => state === "done");
   const verdict = proved
-    ? `A restore was last proved at ${logTime(proved.endedWallMs ?? 0)}, of ${plain(proved.label)}. It took ${tookOf(proved)}.`
+    ? `The last verification passed at ${logTime(proved.endedWallMs ?? 0)}, for backup ${plain(proved.label)}. It took ${tookOf(proved)}.`
     : "No restore has been proved yet.";
   const lines = verifications.slice(0, SHOWN_VERIFICATIONS).map((each) => `verification ${lineOf(each, [])}`);
   return `\n${verdict}\n${lines.join("")}`;

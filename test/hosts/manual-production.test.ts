@@ -4,7 +4,7 @@ import type { Restored } from "#shared/domain/recovery.ts";
 import { RECEIVER_URL, startReceiver } from "../../harness/hosts/production.ts";
 import { allowSsh } from "../../harness/hosts/ssh.ts";
 import { configure, expectSample, feed, psql, returnToDb1, run, textOf } from "./examples.ts";
-import { installOnly } from "./life/install.ts";
+import { installOnly, installPackages } from "./life/install.ts";
 import { onHosts } from "./story.ts";
 
 const SLACK = "https://hooks.slack.com/services/...";
@@ -79,6 +79,16 @@ onHosts(
       await run(company, "diag");
       for (const file of ["interrex-diag-mon1-*.json", "db2.json"])
         expect(Object.keys(JSON.parse(await mon1.type(`cat ${file}`))).length).toBeGreaterThan(3);
+    });
+
+    test("a host that replaces another has its stanza, and is not asked for it", async () => {
+      const company = get();
+      await company.at.db3.powerOff();
+      const host = await company.hosts.replace("db3");
+      await installPackages(company, host);
+      const line = await company.rex("member replace db3 --force 2>/dev/null");
+      expect(await host.type("rex agent setup --join --apply", line)).not.toContain("lacks its stanza");
+      expect(await host.type("runuser -u postgres -- pgbackrest info --stanza=alpha")).toContain("status: ok");
     });
 
     test("webhooks are created", async () => {

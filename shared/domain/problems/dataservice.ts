@@ -1,4 +1,5 @@
 /** Problems of the bootstrap and of the coordinator, and what would stop or hurt a failover. */
+import { typedName } from "../settings.ts";
 import { listed, rex, rowsWith, say, type Severity } from "./declare.ts";
 
 const BOOTSTRAP = { dataservice: "alpha", primary: "db1", members: ["db2"] as readonly string[] };
@@ -286,8 +287,8 @@ export const RISKS = {
     note: "It accepts writes only when all of that is applied.",
   }),
   "settings-conflict": rowsWith({ key: "suspicionMs", value: 500, advice: "use at least 2000" })({
-    detail: ({ key, value }) => `The setting ${key} is ${value}, and contradicts others.`,
-    remedy: ({ advice }) => `Run \`set\`, and ${advice}.`,
+    detail: ({ key, value }) => `The setting ${typedName(key)} is ${value}, and contradicts others.`,
+    remedy: ({ key, advice }) => `Run \`set ${typedName(key)} VALUE\`, and ${advice}.`,
     severity: "warning",
     note: "A healthy member would be marked FAILED between two polls (SETTING-1).",
   }),

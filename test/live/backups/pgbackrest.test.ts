@@ -144,7 +144,7 @@ test("the backups of the cluster before an upgrade do not count, and the check's
   expect(await findings()).toMatchObject([{ remedy: expect.stringMatching(/--stanza=alpha stanza-upgrade$/) }]);
   await expect(backUp()).rejects.toThrow("stanza-upgrade");
   await stanza.pgbackrest("stanza-upgrade");
-  expect(await findings()).toMatchObject([{ remedy: "make a backup" }]);
+  expect(await findings()).toMatchObject([{ remedy: "take a backup" }]);
   const backups = await stanza.backupsOf(primary, stanza.keys);
   await expect(stanza.provision({ restore: (place, task) => backups.restore(place, task) })).resolves.toMatchObject({
     detail: expect.stringMatching(/no backup.*from before a major upgrade/),

@@ -82,7 +82,7 @@ async function endedBy(command: string): Promise<string | undefined> {
 test("a replica's host proves a restore, and leaves nothing", async () => {
   expect(await story.rex("backup verify")).toContain(`VERIFICATION OF BACKUP ${backup.label} WAS SUCCESSFUL`);
   expect(await newest()).toMatchObject({ member: expect.stringMatching(/db[23]/), state: "done" });
-  expect(await story.rex("backups")).toMatch(/ verified .*-db1\n[^]*A restore was last proved at .*-db1\. It took /);
+  expect(await story.rex("backups")).toMatch(/ verified .*-db1\n[^]*The last verification passed at .*-db1\. It took /);
   expect(readdirSync(at("scratch"))).toEqual([]);
 });
 

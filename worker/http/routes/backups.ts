@@ -20,7 +20,7 @@ const DESCRIBED = {
     name: "Backup",
     zList: zBackups,
     list: "`backups` is what was made, not what the tool's repository still holds. `archive` is what can be recovered.",
-    deed: "make a backup",
+    deed: "take a backup",
     begin: "By the tool that its own configuration names. A backup is no operation, and holds none up.",
   },
   verify: {

@@ -130,9 +130,9 @@ function judgeRepo(state: RepoState, info: Info, repository: Repository, cluster
   const newest = info.backups.findLast(({ repo }) => repo === state.repo);
   if (!newest) return well(`stanza ${repository.stanza} holds no backup yet`);
   if (usableBackups(info, cluster).includes(newest)) return well(newest.label);
-  if (!newest.isDamaged) return warning("all backups are of the cluster before stanza-upgrade", "make a backup");
+  if (!newest.isDamaged) return warning("all backups are of the cluster before stanza-upgrade", "take a backup");
   return warning(
     `${newest.label} has damaged pages`,
-    "make a backup, which names the tables if they are still damaged",
+    "take a backup, which names the tables if they are still damaged",
   );
 }

@@ -20,7 +20,7 @@ const MEMBER_TIMEOUT_MS = 60_000;
 
 export const BACKUPS: Listed = {
   kind: "backup",
-  deed: "make a backup",
+  deed: "take a backup",
   obstacle: ownObstacle,
   take: noteTimer,
   schedule,
