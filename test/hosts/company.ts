@@ -1,5 +1,6 @@
 /** Five hosts on which Interrex is installed by its manual, with an application that counts its acknowledged rows. */
 import { spawn, type ChildProcess } from "node:child_process";
+import { once } from "node:events";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { Hosts, type HostName, type HostOptions } from "../../harness/hosts/hosts.ts";
@@ -102,6 +103,12 @@ export class Company extends Installation {
     process.stdout.write(
       `${this.engine}, ${what}: longest pause ${Math.max(...pauses)} ms, 0 of ${rows.length} rows lost\n`,
     );
+  }
+
+  async stopWriting(): Promise<void> {
+    const ended = this.#writer && once(this.#writer, "exit", { signal: AbortSignal.timeout(LOOK.deadlineMs) });
+    this.#writer?.stdin?.end();
+    await ended;
   }
 
   /** After a loss that was accepted. */

@@ -38,7 +38,7 @@ onHosts("the examples for MySQL", "mysql", (get) => {
     await run(company, "connector-ca");
     await app1.type("cat > alpha-ca.pem", await mon1.type("cat alpha-ca.pem"));
     await feed(company, "grant-variables", "mysql");
-    const input = `${PASSWORD}\nSET @tenant = 7; TABLE performance_schema.user_variables_by_thread;`;
-    expect(await run(company, "verify-mysql", { input })).toContain("tenant\t7");
+    const fill = { " -p ": " -p -e 'SET @tenant = 7; TABLE performance_schema.user_variables_by_thread' " };
+    expect(await run(company, "verify-mysql", { fill, input: PASSWORD })).toContain("tenant\t7");
   });
 });
