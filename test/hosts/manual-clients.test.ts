@@ -63,7 +63,7 @@ onHosts("the examples for clients", "postgres", (get) => {
     };
     await run(company, "connector-ca");
     await expectLogin(await mon1.type("cat alpha-ca.pem"));
-    await run(company, "rotate-connector-ca");
+    await run(company, "rotate-connector-ca", { fill: { "rex rotate": "rex --yes rotate" } });
     await expect(run(company, "verify-psql")).rejects.toThrow("certificate verify failed");
     await expectLogin(await mon1.type("cat ca.pem"));
     await run(company, "connector-certificate");
