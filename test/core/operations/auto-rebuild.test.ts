@@ -64,6 +64,19 @@ const ENDLESS: Fault = {
 const isOnline = (cluster: Cluster, name: string) => () => cluster.state.durable.members[name]?.state === "online";
 const problemOf = (cluster: Cluster, name: string) => problemsOf(cluster.state).find(({ member }) => member === name);
 
+// Spec: STATE-4
+test("a primary that was replaced for its silence is not recovered until its agent reports", () => {
+  const cluster = allow(synchronous());
+  round(cluster);
+  const told = listen(cluster);
+  live(cluster, 5_000, { silent: ["db1"] });
+  expect(reasonsOf(told, "failover-completed")).toHaveLength(1);
+  expect(reasonsOf(told, "recovery-started")).toEqual([]);
+  expect(problemOf(cluster, "db1")?.remedy).toContain("member replace db1");
+  live(cluster, 2_000);
+  expect(reasonsOf(told, "recovery-started")).toHaveLength(1);
+});
+
 // Spec: REBUILD-1
 describe("a member", () => {
   test.each<[string, PollPatch]>([

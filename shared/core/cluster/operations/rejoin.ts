@@ -13,6 +13,7 @@ import { isCancelPending, rebuildNeeded, rebuildObstacle } from "./auto-rebuild.
 import { copyInto } from "./copies.ts";
 import { reviewLosses } from "./lost-writes.ts";
 import { beginMember } from "./recovery.ts";
+import { heardAt } from "../silence.ts";
 import type { ClusterState, MemberRecord, RecoverPlan } from "../state.ts";
 import { type StepContext, beginOperation, endPlan, isRecoveringAutomatically, nextOp, setPlan } from "../context.ts";
 
@@ -152,6 +153,8 @@ function mayRejoin(ctx: StepContext, record: MemberRecord): boolean {
   if (state === "online" || isKeptOut(record) || pauseLeftMs(ctx, name) > 0) return false;
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server || !isHeard(ctx, name) || hasDuplicateAgent(ctx, name) || isStoppedByHost(ctx, name)) return false;
+  // A synchronous failover can end while a lost host still counts as heard.
+  if (ctx.live.at - heardAt(ctx, name) >= ctx.durable.settings.suspicionMs) return false;
   if (state === "offline" && !server.isDamaged) return false;
   if (ctx.durable.settings.autoRebuild)
     return copyInto(ctx, name) === null && !isCancelPending(ctx, name) && knownObstacle(ctx, name) === null;
