@@ -95,7 +95,7 @@ async function timerChanges(host: Host): Promise<Change[]> {
 
 function firstBackup(dueFile: string): Change {
   const apply = (): void => putFile({ path: dueFile, content: "", mode: 0o644 });
-  return { what: "ask for the first backup: `rex backups` shows it", details: [], apply };
+  return { what: "ask for the first backup: `rex backups` on the coordinator's host shows it", details: [], apply };
 }
 
 function withoutTimer(host: Host, dueFile: string): Task[] {

@@ -56,7 +56,7 @@ export async function startOf(
   ];
   const isActive = (await unitIs(host, "is-active", path)) === "active";
   const wait: Change = {
-    what: `enable ${path}: when ${dataservice} is bootstrapped it leaves the server's start to the agent`,
+    what: `enable ${path}: once ${dataservice} controls this server, only the agent starts it`,
     details: [],
     apply: async () => {
       await systemctl(host, "daemon-reload");

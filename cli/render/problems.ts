@@ -138,5 +138,7 @@ function promiseOf({ mode, goal, k, members, settled, doubt }: Status["durabilit
 function syncOf(k: number, members: readonly string[], isSettled: boolean): string {
   if (k === 0) return "sync, but no replica acknowledges: a failover may lose commits";
   const who = `sync, ${k === members.length ? "" : `${k} of `}${members.join(", ")} must acknowledge every commit`;
-  return isSettled ? who : `${who}; a failover may still need other members for earlier commits`;
+  return isSettled
+    ? who
+    : `${who}; until the replicas have all earlier commits, a failover may still need other members`;
 }

@@ -122,7 +122,7 @@ onHosts(
       await company.rex("set policy maintenance");
 
       await db1.type(`runuser -l postgres -c '/usr/lib/postgresql/17/bin/pg_ctl -D ${OLD} stop -m fast'`);
-      await company.shows(mon1, "rex ls", /^(?![^]*master:ONLINE)/);
+      await company.shows(mon1, "rex ls", /Nobody can write/);
       await db1.type(`systemctl stop interrex-agent; rm ${OLD}/standby.signal`);
       const onDebian = `${OLD} -o "-c config_file=/etc/postgresql/17/main/postgresql.conf"`;
       await run(company, "pg-upgrade", { user: "postgres", fill: { OLD: onDebian, NEW } });

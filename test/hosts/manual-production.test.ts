@@ -17,10 +17,11 @@ onHosts(
       const company = get();
       const { mon1, app1, db2 } = company.at;
 
+      await run(company, "checksums");
       await installOnly(company);
-      await run(company, "private-receivers");
+      expect(await psql(company, "SHOW data_checksums")).toBe("on");
       await allowSsh(app1, [mon1]);
-      await company.shows(mon1, "rex ls", /AUTOMATIC:ONLINE/);
+      await run(company, "private-receivers");
       onTestFinished(startReceiver(company));
       expect(await run(company, "production", { fill: { [SLACK]: RECEIVER_URL } })).not.toContain("not in force");
       await company.shows(mon1, "rex validate --production", /./);

@@ -34,6 +34,12 @@ it("a webhook counts while it gets problems, and its receiver accepts them", asy
   expect(await lacks("alerts")).toBe("undelivered");
 });
 
+it("a receiver that was sent nothing is not blamed", async () => {
+  await foundedService();
+  await subscribe({ events: ["problem-raised"] });
+  expect(await lacks("alerts")).toBe("untested");
+});
+
 it("a backup of the coordinator counts until a token is made, and not if a standby was made of it", async () => {
   await foundedService();
   const backUp = () => ask("/v1/copies/alpha/backups", { body: {} });

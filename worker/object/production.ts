@@ -28,7 +28,8 @@ export function surroundingsOf(store: Store, isSelfHosted: boolean): Surrounding
     .filter(({ events, disabledWallMs }) => disabledWallMs === null && events?.includes("problem-raised") !== false)
     .map(({ id }) => {
       const { pending, delivered, dead } = store.outbox.deliveries(id, { limit: 1 });
-      return { id, isAccepted: !pending[0]?.tries && (delivered[0]?.n ?? 0) > (dead[0]?.n ?? 0) };
+      const hasMessages = pending.length + delivered.length + dead.length > 0;
+      return { id, hasMessages, isAccepted: !pending[0]?.tries && (delivered[0]?.n ?? 0) > (dead[0]?.n ?? 0) };
     });
   const last = store.newestEvent(["coordinator-backed-up"]);
   if (last?.event.kind !== "coordinator-backed-up") return { isSelfHosted, webhooks, backup: null };

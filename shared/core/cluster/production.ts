@@ -16,7 +16,7 @@ import type { ClusterState } from "./state.ts";
 export interface Surroundings {
   isSelfHosted: boolean;
   /** The enabled webhooks that get problems. `isAccepted`: the receiver has taken the last message that was sent. */
-  webhooks: { id: string; isAccepted: boolean }[];
+  webhooks: { id: string; hasMessages: boolean; isAccepted: boolean }[];
   /** The last `coordinator backup`. `standby`: the address of the standby at that time. */
   backup: { wallMs: number; standby: string | null; isOutdated: boolean } | null;
 }
@@ -115,6 +115,8 @@ function backups(state: ClusterState): Verdict {
     : met(`${detail}.`);
 }
 
+const ALERT_EVENTS = "webhook-created,failover-completed,problem-raised,problem-resolved";
+
 function alerts(_: ClusterState, { webhooks }: Surroundings): Verdict {
   const [first] = webhooks;
   if (!first) {
@@ -123,6 +125,15 @@ function alerts(_: ClusterState, { webhooks }: Surroundings): Verdict {
   }
   const working = webhooks.find(({ isAccepted }) => isAccepted);
   if (working) return met(`Webhook ${working.id} reports problems, and its receiver has accepted the last message.`);
+  if (!first.hasMessages) {
+    const detail = `Webhook ${first.id} has had no message yet. To get a test message, create it again with webhook-created among its events.`;
+    return lacking(
+      "untested",
+      detail,
+      rex(`webhook create URL --events ${ALERT_EVENTS}`),
+      rex(`webhook delete ${first.id}`),
+    );
+  }
   const detail = `The receiver of webhook ${first.id} has not accepted the last message.`;
   return lacking("undelivered", detail, rex(`webhook deliveries ${first.id}`));
 }
