@@ -92,7 +92,7 @@ export interface Driver extends Pick<Engine, Direct> {
   /** Beside other tasks too. */
   readonly configurer: Configurer;
 
-  /** What is due after this observation. Each is started before the next is asked for, which so sees the task that it has queued. */
+  /** What is due after this observation. Each item is started before the next is computed, so `isAtRest` is current. */
   backgroundWork(observation: Observation, rights: Rights): Iterable<BackgroundWork>;
   readonly conditions: Pick<Conditions<unknown, unknown, unknown>, "observe">;
 

@@ -126,13 +126,8 @@ function alerts(_: ClusterState, { webhooks }: Surroundings): Verdict {
   const working = webhooks.find(({ isAccepted }) => isAccepted);
   if (working) return met(`Webhook ${working.id} reports problems, and its receiver has accepted the last message.`);
   if (!first.hasMessages) {
-    const detail = `Webhook ${first.id} has had no message yet. To get a test message, create it again with webhook-created among its events.`;
-    return lacking(
-      "untested",
-      detail,
-      rex(`webhook create URL --events ${ALERT_EVENTS}`),
-      rex(`webhook delete ${first.id}`),
-    );
+    const detail = `Webhook ${first.id} has had no message yet. To get a test message, replace it with one that has webhook-created among its events.`;
+    return lacking("untested", detail, rex(`webhook create URL --events ${ALERT_EVENTS}`));
   }
   const detail = `The receiver of webhook ${first.id} has not accepted the last message.`;
   return lacking("undelivered", detail, rex(`webhook deliveries ${first.id}`));

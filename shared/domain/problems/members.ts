@@ -55,15 +55,15 @@ const ON_RETURN = {
     "Start its agent. The member is then recovered automatically, with a rebuild if it needs one and its host allows that.",
 };
 
-/** It is not among the remedy's commands: only a person knows whether a host will return. */
-function ifGone({ member }: { member: string }): string {
-  return `If the host is lost for good, run \`member replace ${member}\`.`;
+/** It is not among the remedy's commands: only a person knows whether a host will return. Without a primary it is refused. */
+function ifGone({ member, primary }: MemberFacts): string {
+  return primary === null ? "" : ` If the host is lost for good, run \`member replace ${member}\`.`;
 }
 
 /** What `auto_rebuild` does about a member, and else what to type. */
 function unlessAutomatic(facts: MemberFacts, command: Remedy, manual: Remedy): Remedy {
   const { autoRebuild, onReturn } = facts;
-  if (onReturn === "auto_rebuild") return say`${ON_RETURN[onReturn]} ${ifGone(facts)}`;
+  if (onReturn === "auto_rebuild") return say`${ON_RETURN[onReturn]}${ifGone(facts)}`;
   if (autoRebuild === undefined) return manual;
   if (autoRebuild === "primary-unwell" || autoRebuild === "another-copy")
     return say`It is rebuilt automatically, but not while ${OBSTACLES[autoRebuild]}.`;
@@ -74,12 +74,12 @@ function unlessAutomatic(facts: MemberFacts, command: Remedy, manual: Remedy): R
 /** How a member that needs no new data comes back. */
 function recovery(facts: MemberFacts) {
   const { member, recovery: how, autoRebuild = "due", onReturn } = facts;
-  if (onReturn) return `${ON_RETURN[onReturn]} ${ifGone(facts)}`;
+  if (onReturn) return `${ON_RETURN[onReturn]}${ifGone(facts)}`;
   if (how === "automatic" && autoRebuild !== "due") return rebuild(facts);
   const command = recover(member);
   return {
     impossible: "",
-    "needs-agent": say`Start its agent, then run ${command}. ${ifGone(facts)}`,
+    "needs-agent": say`Start its agent, then run ${command}.${ifGone(facts)}`,
     automatic: say`It is recovered automatically${nextAttempt(facts)}; ${command} does it at once.`,
     manual: say`Run ${command} to bring it back.`,
   }[how];
@@ -139,7 +139,7 @@ export const STATES = {
       agent === "reporting"
         ? `The agent of ${member} was silent for a while. It reports again, but ${member} is still out of service.`
         : `The agent of ${member} is not reporting.`,
-    remedy: (facts) => (facts.agent === "reporting" ? recovery(facts) : `${START_AGENT} ${ifGone(facts)}`),
+    remedy: (facts) => (facts.agent === "reporting" ? recovery(facts) : `${START_AGENT}${ifGone(facts)}`),
     severity: "warning",
     note: "The agent has been silent for `silent_ms`: the host is down or cut off, or only the agent is. Its server may be running. See `journalctl -u interrex-agent`.",
   }),
