@@ -51,6 +51,11 @@ export function failing(found: string, remedy?: string): Verdict {
   return { level: "fail", found, remedy };
 }
 
+/** For a program that has not answered in time. On a busy host that says nothing about the requirement. */
+export function timedOut(command: string): Verdict {
+  return warning(`could not be checked: ${command} timed out`);
+}
+
 export function about(subject: string, verdict: Verdict): Verdict {
   return { ...verdict, subject };
 }

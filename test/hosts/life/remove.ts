@@ -42,9 +42,12 @@ export async function removeInterrex(company: Company): Promise<void> {
 
   for (const host of company.hosts.all) {
     const left =
-      await host.type(`find /etc /var/lib /usr/lib/systemd -iname '*interrex*' -not -path '/var/lib/dpkg/*' -not -path '/etc/apt/*'
+      await host.type(`find /etc /var/lib /usr/lib/systemd -ipath '*interrex*' -not -path '/var/lib/dpkg/*' -not -path '/etc/apt/*'
       nft list tables; pgrep -af 'rex[.]mjs|worker[d]|guardia[n]' || true`);
-    expect(left.split("\n").filter((line) => !/^$|-interrex-replication\.cnf$/.test(line))).toEqual([]);
+    expect(
+      left.split("\n").filter((line) => !/^$|-interrex-replication\.cnf$/.test(line)),
+      `on ${host.name}`,
+    ).toEqual([]);
   }
   const members = [primary, ...replicas];
   if (engine === "postgres")

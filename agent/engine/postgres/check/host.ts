@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { NO_DATA } from "#shared/domain/host-check.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { askProgram, lastOutput, NOT_IN_TIME } from "../../../os/programs.ts";
-import { failing, type Requirement, warning, well } from "../../requirements.ts";
+import { failing, type Requirement, timedOut, warning, well } from "../../requirements.ts";
 import { isTried, unusable } from "../../versions.ts";
 import { codeOf } from "../connection/connection.ts";
 import { operatorArguments } from "../files/operator-arguments.ts";
@@ -29,7 +29,7 @@ export const HOST: Requirement<PostgresOptions>[] = [
       const { binDirectory, dataDirectory } = options;
       const file = join(binDirectory, "postgres");
       const { ok, how, stdout } = await askProgram({ file, args: ["--version"] }, { timeoutMs: VERSION_MS });
-      if (how === NOT_IN_TIME) throw new Error(`${file} --version ${how}`);
+      if (how === NOT_IN_TIME) return timedOut(`${file} --version`);
       if (!ok) return failing(`${file} does not run: ${how}`, "set bin_directory to the server's own bin directory");
       const version = /\) (\d\S*)/.exec(stdout)?.[1] ?? stdout.trim();
       const [found, major] = [`${file} is version ${version}`, Number.parseInt(version, 10)];

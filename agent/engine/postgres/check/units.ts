@@ -1,6 +1,6 @@
 /** Whether anything else may start the server, or end it: only the agent may. */
 import { readFileSync } from "node:fs";
-import { failing, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
+import { failing, type Requirement, timedOut, type Verdict, warning, well } from "../../requirements.ts";
 import { unitOf } from "../../../os/processes.ts";
 import { packagedCluster } from "../files/packaging.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
@@ -17,7 +17,8 @@ export const UNITS: Requirement<{ dataDirectory: string }>[] = [
       const pid = postmasterSeen(dataDirectory)?.pid;
       const unit = pid && unitOf(pid);
       if (!unit) return well("the server is not run by a service unit, or is down");
-      return judgeUnit(unit, pid, await propertiesOf(unit));
+      const properties = await propertiesOf(unit);
+      return properties ? judgeUnit(unit, pid, properties) : timedOut("systemctl");
     },
   },
   {
@@ -31,7 +32,9 @@ export const UNITS: Requirement<{ dataDirectory: string }>[] = [
       const unit = `postgresql@${cluster.version}-${cluster.name}.service`;
       const mode = startMode(cluster.configFile.replace(/postgresql\.conf$/, "start.conf"));
       if (mode !== "auto") return well(`start.conf of ${cluster.version} ${cluster.name} says ${mode}`);
-      const { LoadState: state, DropInPaths: dropIns = "" } = await propertiesOf(unit);
+      const properties = await propertiesOf(unit);
+      if (!properties) return timedOut("systemctl");
+      const { LoadState: state, DropInPaths: dropIns = "" } = properties;
       if (state === "masked") return well(`${unit} is masked`);
       if (dropIns.includes("interrex")) return well(`${unit} asks the agent`);
       const found = `${unit} still starts PostgreSQL at boot and in package upgrades. After the bootstrap only the agent may`;
@@ -64,10 +67,10 @@ function startMode(path: string): string {
   }
 }
 
-/** Empty where there is no systemd. Throws if it does not answer in time, which says nothing about the unit. */
-async function propertiesOf(unit: string): Promise<Record<string, string>> {
+/** Empty where there is no systemd. Null if it does not answer in time. */
+async function propertiesOf(unit: string): Promise<Record<string, string> | null> {
   const words = ["show", "--property=Restart,KillMode,MainPID,LoadState,DropInPaths", unit];
   const { ok, how, stdout } = await askProgram({ file: "systemctl", args: words }, { timeoutMs: COMMAND_TIMEOUT_MS });
-  if (how === NOT_IN_TIME) throw new Error(`systemctl ${how}`);
+  if (how === NOT_IN_TIME) return null;
   return ok ? Object.fromEntries(stdout.split("\n").map((line) => line.split("=", 2) as [string, string])) : {};
 }
