@@ -21,6 +21,8 @@ const AGENTS_OWN = new Set([
   "service",
   "backup-due",
   "backup-label",
+  "compile-cache",
+  "inherited-slots",
 ]);
 
 /** Also what a crash has left of a write. */

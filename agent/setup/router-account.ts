@@ -52,7 +52,7 @@ export async function routerAccount(host: Host, values: ConfigValues): Promise<R
     `ExecStartPre=-+/bin/chown --no-dereference ${ACCOUNT} ${own.map(quoted).join(" ")}`,
     `StateDirectory=${quoted(state.slice(on(host, STATES).length))}`,
     "StateDirectoryMode=0700",
-    `Environment=${quoted(`XDG_CACHE_HOME=${state}`)}`,
+    `Environment=${quoted(`XDG_CACHE_HOME=${state}/compile-cache`)}`,
     "LimitNICE=-10",
     "NoNewPrivileges=yes",
     "ProtectSystem=strict",
