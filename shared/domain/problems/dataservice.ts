@@ -145,7 +145,7 @@ export const COORDINATOR_PROBLEMS = {
     detail: ({ awaited }) =>
       `No member (${listed(awaited)}) reports to the coordinator, so this status is outdated. The coordinator may itself be cut off, while the primary still serves.`,
     remedy: () =>
-      "Check the network of the coordinator's host first, then whether the members' hosts and agents run. Do not use --force until you know.",
+      "Check the network of the coordinator's host first, then whether the members' hosts and agents run. Do not force a failover until you know.",
     severity: "critical",
     note: "Members that reach each other keep their primary. If it fails, there is no failover. Other problems are shown again when a member reports.",
   }),

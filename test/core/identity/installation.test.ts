@@ -88,7 +88,7 @@ describe("a coordinator that was moved", () => {
     expect(shown(moved)).toMatchObject({ state: "restoring", standing: "taking-over" });
     expect(readinessOf(moved.state).findings[0]).toMatchObject({
       code: "coordinator-taking-over",
-      detail: expect.stringContaining("heard db4."),
+      detail: expect.stringContaining("a report from db4."),
     });
     expect(ask(moved, { kind: "switch", to: null }).answer).toMatchObject({
       refusal: { code: "coordinator-taking-over" },
@@ -126,7 +126,7 @@ describe("a coordinator that was moved", () => {
     const other = startedIn("there", { ...first, polls });
     poll(other, "db1", releasedPatch(1));
     confirm(other, ["db1", "db2", "db3"]);
-    expect(problemsOf(other.state)).toMatchObject([{ detail: expect.stringContaining("heard db4.") }]);
+    expect(problemsOf(other.state)).toMatchObject([{ detail: expect.stringContaining("a report from db4.") }]);
   });
 
   test("waits for an elector that was added after the copy", () => {
@@ -138,7 +138,7 @@ describe("a coordinator that was moved", () => {
     const { number } = moved.state.durable.installation;
     poll(moved, "db1", { electorateVersion: 9, installation: { number, mac: "", electorate: [...MEMBERS, "db5"] } });
     confirm(moved, REPLICAS);
-    expect(problemsOf(moved.state)).toMatchObject([{ detail: expect.stringContaining("heard db5.") }]);
+    expect(problemsOf(moved.state)).toMatchObject([{ detail: expect.stringContaining("a report from db5.") }]);
   });
 
   test("refuses agents of an earlier version, so that they ask for promises, until all have been heard", () => {
