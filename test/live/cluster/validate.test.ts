@@ -38,7 +38,7 @@ test("a warning of a host is shown once, and leaves the exit status alone", asyn
   // On a busy machine a late poll is a finding for a moment.
   const screen = await until("no finding", LOOK, async () => {
     const { status, stdout } = await cluster.rex(["validate"]);
-    return status === 0 && stdout.includes("db3: unlogged") ? { found: stdout } : { missing: stdout };
+    return status === 0 && stdout.includes("db3: check 'unlogged") ? { found: stdout } : { missing: stdout };
   });
   expect(screen).toMatch(/^alpha is ready for a failover\..*\n\nWARNINGS:\n/);
   expect(screen).toContain("* db1, db2 and db3: check 'unlogged tables': 1 in this database");
@@ -54,7 +54,7 @@ test("a replica that cannot log in at its next primary", async () => {
   expect(status).toBe(1);
   expect(failures).toMatchObject([
     {
-      detail: expect.stringMatching(/^db1 and db2: streaming from db3: .*no pg_hba.conf entry/),
+      detail: expect.stringMatching(/^db1 and db2: check 'streaming from db3': .*no pg_hba.conf entry/),
       remedy: expect.stringContaining("add to pg_hba.conf on db3: host replication postgres 127.0.0.1/32"),
     },
   ]);
