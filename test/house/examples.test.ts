@@ -22,6 +22,7 @@ const FOLLOWED: Record<string, string> = {
 };
 
 const BLOCKS = operatorsBlocks();
+const HOST_TESTS = sourceOf("hosts/**/*.ts");
 
 function sourceOf(pattern: string): string {
   return globSync(join(ROOT, "test", pattern))
@@ -30,7 +31,7 @@ function sourceOf(pattern: string): string {
 }
 
 function isAccountedFor({ page, heading, marks }: Block): boolean {
-  if (marks.test) return sourceOf("hosts/**/*.ts").includes(`"${marks.test}"`);
+  if (marks.test) return HOST_TESTS.includes(`"${marks.test}"`);
   if (marks.file) return sourceOf("live/applications/drivers.test.ts").includes(marks.file);
   if (!marks.on) return marks.output !== undefined || marks["not-run"]?.includes(" ") === true;
   const source = sourceOf(FOLLOWED[page] ?? "none");

@@ -6,6 +6,7 @@ import { spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
+import { example } from "../../../harness/hosts/page.ts";
 import { OwnedChild } from "../../../harness/child.ts";
 import type { RealCluster } from "../../../harness/cluster.ts";
 import { POSTGRES } from "../../../harness/database.ts";
@@ -33,9 +34,9 @@ const read = (path: string): string => readFileSync(new URL(path, ROOT), "utf8")
 
 /** The example of the manual, with this cluster's addresses. */
 function configFor(cluster: RealCluster, tokenFile: string): string {
-  const [, example = ""] = /```yaml.*\n(scrape_configs:[^]*?)```/.exec(read("docs/operate/monitoring.md")) ?? [];
   const agents = [...cluster.hosts.values()].map(({ plan }) => `"127.0.0.1:${plan.monitoringPort}"`);
-  const config = example
+  const { text } = example("prometheus");
+  const config = text
     // As the page says for a coordinator without TLS.
     .replaceAll(/^ +(?:scheme|tls_config):.*\n/gm, "")
     .replace("/etc/prometheus/interrex.token", tokenFile)
