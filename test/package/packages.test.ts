@@ -328,7 +328,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     fs.symlinkSync(`../${coordinator}`, join(wanted, coordinator));
     const { stdout } = await dpkg("--install", ...filesOf("deb"));
     expect(stdout).toContain("/usr/bin/rex agent setup --apply");
-    expect(stdout).toContain("systemctl restart interrex-coordinator");
+    expect(stdout).toContain("To run this version: rex coordinator setup --apply");
 
     await expect(dpkg("--remove", "interrex-coordinator")).rejects.toThrow(
       "systemctl disable --now interrex-coordinator",
