@@ -21,7 +21,7 @@ import { BackupDirectory } from "../../../agent/backup/directory.ts";
 import { jobOf } from "../../../agent/backup/job.ts";
 import { discardVerification, scratchOf, verifyBackup } from "../../../agent/backup/verify.ts";
 import { readServerConfig } from "../../../agent/config.ts";
-import { serverProcesses } from "../../../agent/os/processes.ts";
+import { serverProcesses, titleOf } from "../../../agent/os/processes.ts";
 import { isOnPath } from "../../../harness/binaries.ts";
 import { POSTGRES, withClient } from "../../../harness/database.ts";
 import { fixedPorts } from "../../../harness/ports.ts";
@@ -284,11 +284,14 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
       await expect(
         verifyBackup(config(), { signal: AbortSignal.timeout(STEP_MS), onProgress: () => {} }),
       ).rejects.toThrow("is in use by process");
+      // The scan also counts any program that is just exiting there, as those of `hanging` do. These have no title.
+      const titles = () => serverProcesses(join(scratch, "data")).map(titleOf).filter(Boolean);
+      expect(titles()).toContainEqual(expect.stringContaining("startup"));
       child.kill(signal);
       expect(await ended).toEqual(signal === "SIGINT" ? [1, null] : [null, signal]);
       expect(existsSync(join(scratch, "UNFINISHED"))).toBe(signal === "SIGKILL");
       await discardVerification(config());
-      expect([existsSync(scratch), serverProcesses(join(scratch, "data"))]).toEqual([false, []]);
+      expect([existsSync(scratch), titles()]).toEqual([false, []]);
       expect(await sql("SELECT max(n) FROM orders")).toBe("6");
     },
   );
