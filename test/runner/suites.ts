@@ -53,7 +53,7 @@ const WAITING = [
   "test/live/cluster/{alone,failed-operations,guardian,hooks,moved-coordinator,older-data,operations-end,ordinary-faults}.test.ts",
   "test/live/cluster/{problems,replicating,standby-coordinator,upgrade,validate}.test.ts",
   "test/live/guarantees/{postgres,mariadb}.test.ts",
-  "test/hosts/{chaos,patroni,cloudflare}.test.ts",
+  "test/hosts/{chaos,cloudflare}.test.ts",
   "test/live/cluster/{bad-input,cut-from-site,hanging-disk,observed-durability,sites}.test.ts",
   "test/live/{connector/frozen,connector/read-only-fallback,firewall/failover,stories/states}.test.ts",
   "test/worker/selfhost.test.ts",
@@ -65,7 +65,7 @@ const WAITING = [
 const ALONE = [
   "test/live/cluster/{harmless-disks,restarted-alone,restarted-under-load}.test.ts",
   "test/live/{applications/drivers,firewall/rules}.test.ts",
-  "test/hosts/postgres.test.ts",
+  "test/hosts/{postgres,patroni}.test.ts",
 ];
 
 /** Files with the same lock never run at the same time. */
