@@ -34,12 +34,13 @@
  *   A poll names the address at which a replica's upstream does not answer (`unreached`).
  *   A reply gives a host new secrets (`SecretsOrder`), and a poll confirms them (`SecretsReport`).
  *   A reply says that the dataservice is only watched (`watched`), and a poll who manages its host (`WatchReport`).
+ * - 5: since release 0.5.0.
  */
-export const PROTOCOL_VERSION = 4;
+export const PROTOCOL_VERSION = 5;
 export const OLDEST_PROTOCOL_VERSION = 1;
 
 /** The version of the package: a test compares them. */
-export const RELEASE = "0.4.0";
+export const RELEASE = "0.5.0";
 
 /** What `User-Agent` says of the programs that send requests. */
 export const USER_AGENT = {
