@@ -3,7 +3,7 @@ import type { DurableState } from "#shared/core/cluster/state.ts";
 import type { ConfigChange } from "#shared/domain/config-change.ts";
 import type { ConfigEdit } from "#shared/domain/config-rules.ts";
 import { isSameVersion, NO_CONFIG } from "#shared/domain/server-config.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 import type { Random } from "./random.ts";
@@ -16,7 +16,7 @@ export const CHANGING_CONFIG: Partial<Scenario> = {
   chaosUntilMs: 90_000,
   autoRejoin: true,
   isUntimely: false,
-  settings: { ...DEFAULT_SETTINGS, budget: 1_000, pollInOperationMs: 50 },
+  settings: { ...MEDIUM_SETTINGS, budget: 1_000, pollInOperationMs: 50 },
   faults: ["operator-config", "operator-config", "operator-config", "operator-recover"],
   faultEveryMs: 2_500,
 };

@@ -2,13 +2,13 @@
  * Worlds in which an operator changes the durability, in both directions and at any moment. Meanwhile primaries die,
  * hosts are cut off, primaries are switched, and old storage is restored.
  */
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { FAIR_WEATHER } from "./network.ts";
 import type { Scenario } from "./scenario.ts";
 
 const CHANGING: Partial<Scenario> = {
   weather: FAIR_WEATHER,
-  settings: { ...DEFAULT_SETTINGS, pollInOperationMs: 50, budget: 1_000 },
+  settings: { ...MEDIUM_SETTINGS, pollInOperationMs: 50, budget: 1_000 },
   syncPolicy: { k: 1, onLoss: "block" },
   members: [1, 2, 3, 4].map((number) => ({ name: `db${number}`, priority: 0 })),
   chaosFromMs: 3_000,

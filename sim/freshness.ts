@@ -3,7 +3,7 @@
  * ago, and its data is no older than reported.
  */
 import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { dataAgeMs } from "#shared/core/cluster/replication.ts";
 import { isHeard, livingPrimary } from "#shared/core/cluster/datasources.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
@@ -101,5 +101,5 @@ export class Freshness {
 function slowestPollMs({ durable }: ClusterState): number {
   const pollMs = Object.values(durable.identities).map(({ slowPollMs }) => slowPollMs);
   const slowest = Math.max(durable.settings.pollMs, ...pollMs);
-  return 3 * Math.max(0, slowest - DEFAULT_SETTINGS.pollMs);
+  return 3 * Math.max(0, slowest - MEDIUM_SETTINGS.pollMs);
 }

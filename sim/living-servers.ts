@@ -2,13 +2,13 @@
  * Worlds in which servers have problems but stay alive. These problems do not end a reign, or only if another member
  * can take over. Problems that need a rebuild, and promotions by hand, are included.
  */
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { FAIR_WEATHER } from "./network.ts";
 import type { Scenario } from "./scenario.ts";
 
 const CALM: Partial<Scenario> = {
   weather: FAIR_WEATHER,
-  settings: { ...DEFAULT_SETTINGS, pollInOperationMs: 50, budget: 1_000 },
+  settings: { ...MEDIUM_SETTINGS, pollInOperationMs: 50, budget: 1_000 },
   members: [1, 2, 3].map((number) => ({ name: `db${number}`, priority: 0 })),
   chaosFromMs: 8_000,
   chaosUntilMs: 50_000,
@@ -32,27 +32,27 @@ export const LIVING_SERVERS = {
   // The log that a replica needs next is removed while the replica is away.
   "removed-logs": {
     ...CALM,
-    settings: { ...DEFAULT_SETTINGS, pollInOperationMs: 50, budget: 1_000, silentMs: 4_000 },
+    settings: { ...MEDIUM_SETTINGS, pollInOperationMs: 50, budget: 1_000, silentMs: 4_000 },
     faults: ["log-removed", "log-removed", "server-crash", "server-partition", "machine-reboot", "operator-recover"],
   },
   // Disks hang, for a moment or for longer than `stallMs`.
   "standing-disks": {
     ...CALM,
-    settings: { ...DEFAULT_SETTINGS, pollInOperationMs: 50, budget: 1_000, stallMs: 3_000 },
+    settings: { ...MEDIUM_SETTINGS, pollInOperationMs: 50, budget: 1_000, stallMs: 3_000 },
     faultEveryMs: 4_000,
     faults: ["disk-stuck", "disk-stuck", "disk-stuck", "agent-partition", "operator-recover"],
   },
   // Sessions and streams continue, and no new connection is answered.
   "stopped-postmasters": {
     ...CALM,
-    settings: { ...DEFAULT_SETTINGS, pollInOperationMs: 50, budget: 1_000, stallMs: 3_000 },
+    settings: { ...MEDIUM_SETTINGS, pollInOperationMs: 50, budget: 1_000, stallMs: 3_000 },
     faultEveryMs: 3_000,
     faults: ["postmaster-stopped", "postmaster-stopped", "agent-partition", "operator-switch", "operator-recover"],
   },
   // The primary is heard, and its commits fail or wait: its disk is full, or no replica reaches it.
   "blocked-commits": {
     ...CALM,
-    settings: { ...DEFAULT_SETTINGS, pollInOperationMs: 50, budget: 1_000, stallMs: 3_000, autoRebuild: true },
+    settings: { ...MEDIUM_SETTINGS, pollInOperationMs: 50, budget: 1_000, stallMs: 3_000, autoRebuild: true },
     faultEveryMs: 4_000,
     faults: ["disk-full", "cut-from-members", "cut-from-members", "coordinator-crash", "operator-recover"],
   },
@@ -86,7 +86,7 @@ export const LIVING_SERVERS = {
   // All hosts lose their power at once, and boot one after another.
   "power-losses": {
     ...CALM,
-    settings: { ...DEFAULT_SETTINGS, pollInOperationMs: 50, budget: 1_000, bootWaitMs: 30_000 },
+    settings: { ...MEDIUM_SETTINGS, pollInOperationMs: 50, budget: 1_000, bootWaitMs: 30_000 },
     faultEveryMs: 8_000,
     streamsTakeMs: 300,
     faults: ["power-loss", "coordinator-crash", "coordinator-eviction", "log-file-ended"],

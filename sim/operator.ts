@@ -1,5 +1,5 @@
 /** An operator who types every command of the table, with every argument, at any moment, and is slow to answer questions. */
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { type CommandName, type CommandRow, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 import type { DatasourceRequest, OperatorRequest } from "#shared/core/cluster/state.ts";
 import { typeAnyChange } from "./changes.ts";
@@ -17,7 +17,7 @@ export const COMMANDS: Partial<Scenario> = {
   chaosUntilMs: 60_000,
   hasLongTransactions: true,
   isUntimely: false,
-  settings: { ...DEFAULT_SETTINGS, budget: 1_000, transactionWaitMs: 2_000, pollInOperationMs: 50 },
+  settings: { ...MEDIUM_SETTINGS, budget: 1_000, transactionWaitMs: 2_000, pollInOperationMs: 50 },
   faults: [
     ...TYPING,
     "operator-switch",

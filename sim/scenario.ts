@@ -5,7 +5,8 @@
 import type { SyncPolicy } from "#shared/core/cluster/state.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { Durability } from "#shared/domain/datasource.ts";
-import { DEFAULT_SETTINGS, type Settings } from "#shared/domain/settings.ts";
+import { type Settings } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { FAIR_WEATHER, type Weather } from "./network.ts";
 import { seededRandom, type Random } from "./random.ts";
 
@@ -369,7 +370,7 @@ function coordinatorAway(random: Random, { durability }: Scenario): Partial<Scen
   // With synchronous durability a primary is suspected after two lost polls, by design, and may be succeeded.
   const isLossless = durability === "sync";
   return {
-    settings: { ...DEFAULT_SETTINGS, pollInOperationMs: 50 },
+    settings: { ...MEDIUM_SETTINGS, pollInOperationMs: 50 },
     weather: { ...FAIR_WEATHER, lossP: isLossless ? 0 : lossP, maxMs: random.pick([5, 20, 50]) },
     chaosFromMs,
     chaosUntilMs: chaosFromMs + random.between(30_000, 90_000),
@@ -422,9 +423,9 @@ function anyScenario(seed: number, random: Random): Omit<Scenario, "durability" 
     })),
     primaryServes: random.chance(0.5),
     settings: {
-      ...DEFAULT_SETTINGS,
+      ...MEDIUM_SETTINGS,
       pollInOperationMs: random.pick([20, 50, 100]),
-      budget: random.chance(0.15) ? DEFAULT_SETTINGS.budget : 1_000,
+      budget: random.chance(0.15) ? MEDIUM_SETTINGS.budget : 1_000,
     },
     weather: weatherOf(random),
     chaosFromMs,

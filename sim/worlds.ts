@@ -1,5 +1,5 @@
 /** The worlds that can be chosen by name: the seed's own, and some in which one kind of fault is frequent. */
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { CHANGING_CONFIG, CHANGING_CONFIG_AMONG_FAULTS } from "./changing-config.ts";
 import { CHANGING_DURABILITY } from "./changing-durability.ts";
 import { CHANGING_SETTINGS } from "./changing-settings.ts";
@@ -207,7 +207,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
   },
   "long-transactions": {
     ...QUIET,
-    settings: { ...DEFAULT_SETTINGS, transactionWaitMs: 2_000 },
+    settings: { ...MEDIUM_SETTINGS, transactionWaitMs: 2_000 },
     faults: [
       "operator-switch",
       "operator-switch",

@@ -32,7 +32,7 @@ const ROWS = {
   },
   ttlMs: {
     type: "duration",
-    default: 5_000,
+    default: 12_000,
     min: 1_000,
     meaning: "how long a lease runs: the right of a primary to write",
   },
@@ -59,14 +59,14 @@ const ROWS = {
   },
   silentMs: {
     type: "duration",
-    default: 10_000,
+    default: 15_000,
     min: 1_000,
     anyTime: true,
     meaning: "how long an agent may be silent before its member is FAILED",
   },
   takeoverMs: {
     type: "duration",
-    default: 10_000,
+    default: 15_000,
     min: 3_000,
     anyTime: true,
     meaning: "how long the coordinator may leave the members unanswered before its standby takes over",
@@ -86,7 +86,7 @@ const ROWS = {
   },
   suspicionMs: {
     type: "duration",
-    default: 2_000,
+    default: 12_000,
     min: 500,
     meaning:
       "with synchronous durability: replicas stop acknowledging to a primary whose agent is silent for this long",
@@ -111,7 +111,7 @@ const ROWS = {
   failoverMs: { type: "duration", default: 30_000, min: 1_000, meaning: "the timeout of a whole failover" },
   promoteMs: {
     type: "duration",
-    default: 10_000,
+    default: 20_000,
     min: 1_000,
     meaning: "the timeout of a promotion, once what was received is applied",
   },

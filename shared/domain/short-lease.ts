@@ -17,8 +17,24 @@ export function isShortLease(ttlMs: number): boolean {
   return ttlMs >= MIN_LEASE_MS && ttlMs < MIN_LONG_LEASE_MS;
 }
 
+/** A lease of this length or more is meant to outlast disturbances, and is extended every `RENEWAL_MS`. */
+const MIN_TOLERANT_LEASE_MS = 12_000;
+export const RENEWAL_MS = 1_000;
+/** A poll may arrive this much before its time. */
+const EARLY_MS = 100;
+
+export function isTolerantLease(ttlMs: number): boolean {
+  return ttlMs >= MIN_TOLERANT_LEASE_MS;
+}
+
+/** How much of a lease is left at least while nothing is disturbed. */
+export function leastLeftMs({ ttlMs, pollMs }: { ttlMs: number; pollMs: number }): number {
+  return isTolerantLease(ttlMs) ? ttlMs - Math.max(pollMs, RENEWAL_MS) : leftWhenDueMs(ttlMs) - pollMs;
+}
+
 /** How much of a lease is left when it is due to be extended, by the coordinator or by promises. */
 export function leftWhenDueMs(ttlMs: number): number {
+  if (isTolerantLease(ttlMs)) return ttlMs - RENEWAL_MS + EARLY_MS;
   return Math.max((ttlMs * 2) / 3, isShortLease(ttlMs) ? MIN_LEFT_MS : 0);
 }
 

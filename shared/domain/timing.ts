@@ -1,29 +1,47 @@
 /** The tested sets of the settings that decide how soon a silent primary is replaced. Spec: SETTING-5 */
+import type { Durability } from "./datasource.ts";
 import { DEFAULT_SETTINGS, type Settings } from "./settings.ts";
+import { leastLeftMs } from "./short-lease.ts";
 
 const KEYS = ["ttlMs", "marginMs", "pollMs", "pollTimeoutMs", "silentMs", "suspicionMs", "collectMs"] as const;
 
 export type Timing = Pick<Settings, (typeof KEYS)[number]>;
 
-export const TIMING_NAMES = ["fast", "default", "distant"] as const;
+export const TIMING_NAMES = ["fast", "medium", "default", "distant"] as const;
 export type TimingName = (typeof TIMING_NAMES)[number];
 
 const DEFAULT = Object.fromEntries(KEYS.map((key) => [key, DEFAULT_SETTINGS[key]])) as Timing;
 
+const MEDIUM: Timing = { ...DEFAULT, ttlMs: 5_000, silentMs: 10_000, suspicionMs: 2_000 };
+
 /** Each has all the keys, so that none leaves a value of another behind. */
 export const TIMINGS: Readonly<Record<TimingName, Timing>> = {
-  fast: { ...DEFAULT, ttlMs: 1_800, marginMs: 250, pollMs: 200, pollTimeoutMs: 400, suspicionMs: 1_200 },
+  fast: { ...MEDIUM, ttlMs: 1_800, marginMs: 250, pollMs: 200, pollTimeoutMs: 400, suspicionMs: 1_200 },
+  medium: MEDIUM,
   default: DEFAULT,
   distant: {
     ...DEFAULT,
-    ttlMs: 10_000,
+    ttlMs: 18_000,
     marginMs: 1_000,
     pollTimeoutMs: 1_000,
-    silentMs: 20_000,
-    suspicionMs: 4_000,
+    silentMs: 25_000,
+    suspicionMs: 18_000,
     collectMs: 1_000,
   },
 };
+
+/** The defaults up to version 0.4.0, which dataservices of those versions keep. */
+export const MEDIUM_SETTINGS: Settings = { ...DEFAULT_SETTINGS, ...MEDIUM, takeoverMs: 10_000, promoteMs: 10_000 };
+
+/**
+ * The longest disturbance that is harmless whenever it begins. After it there is time for one poll on a new connection.
+ * Spec: CALM-1
+ */
+export function toleranceMs(timing: Timing, durability: Durability): number {
+  const { silentMs, suspicionMs, pollMs, pollTimeoutMs } = timing;
+  const silenceMs = durability === "sync" ? Math.min(silentMs, suspicionMs) : silentMs;
+  return Math.max(0, Math.floor(Math.min(leastLeftMs(timing), silenceMs - pollMs)) - 2 * pollTimeoutMs);
+}
 
 /** Null if the settings are none of the sets. */
 export function timingOf(settings: Timing): TimingName | null {

@@ -11,7 +11,8 @@ import {
   type ServerReport,
 } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
-import { DEFAULT_SETTINGS, expiryWaitMs } from "#shared/domain/settings.ts";
+import { expiryWaitMs } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { voucherOfText, voucherText, type Voucher } from "#shared/domain/voucher.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import {
@@ -33,7 +34,7 @@ export const MEMBERS = ["db1", "db2", "db3", "db4"] as const;
 /** Everybody but the first primary. */
 export const REPLICAS: readonly string[] = ["db2", "db3", "db4"];
 export const ROUTER = "app1";
-export const WAIT_MS = expiryWaitMs(DEFAULT_SETTINGS, DEFAULT_SETTINGS);
+export const WAIT_MS = expiryWaitMs(MEDIUM_SETTINGS, MEDIUM_SETTINGS);
 
 /** Any moment of a host whose three clocks agree. */
 export function clocksAt(ms: number): Clocks {
@@ -135,7 +136,7 @@ export function createdCluster({ isRestored = false, isWatched = false } = {}): 
     members: MEMBERS.map((name) => ({ name, priority: 100 })),
     primary: "db1",
     routers: [ROUTER],
-    settings: DEFAULT_SETTINGS,
+    settings: MEDIUM_SETTINGS,
     durability: "async",
     syncPolicy: DEFAULT_SYNC_POLICY,
     wallMs: 0,

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { statusOf } from "#shared/core/cluster/status.ts";
 import { type CutForecast, forecastSamples, forecastSentences, type WouldCut } from "#shared/domain/cut-forecast.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { type Cluster, passWithout, poll, ROUTER, runningCluster } from "./builders.ts";
 
 const keeping = (...wouldCut: WouldCut[]): CutForecast => ({ keepsSessions: true, wouldCut });
@@ -30,7 +30,7 @@ test("nothing is claimed for an agent that does not say, or for a silent host", 
   const cluster = runningCluster();
   expect(routerIn(cluster)).not.toHaveProperty("wouldCut");
   report(cluster, ROUTER, keeping({ reason: "client-tls", count: 3 }));
-  passWithout(cluster, DEFAULT_SETTINGS.silentMs + 1_000, [ROUTER]);
+  passWithout(cluster, MEDIUM_SETTINGS.silentMs + 1_000, [ROUTER]);
   expect(routerIn(cluster)).not.toHaveProperty("wouldCut");
 });
 

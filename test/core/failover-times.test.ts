@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { livingPrimary } from "#shared/core/cluster/datasources.ts";
 import type { StepTimes } from "#shared/domain/failover-times.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { ask, type Cluster, epochOf, runningCluster } from "./builders.ts";
 import { failing, killServer, live, liveUntil, type Fault, restartCoordinator } from "./living.ts";
 
@@ -42,7 +42,7 @@ test("of a silent host, the wait for the end of its lease counts from its last p
   live(cluster, 2_000);
   const { atMs } = cluster;
   const steps = untilReign(cluster, 2, ["db1"]);
-  expect(steps.ending).toBeGreaterThan(DEFAULT_SETTINGS.ttlMs);
+  expect(steps.ending).toBeGreaterThan(MEDIUM_SETTINGS.ttlMs);
   expect(sumOf(steps)).toBeLessThanOrEqual(cluster.atMs - atMs + 1_000);
 });
 

@@ -4,7 +4,7 @@ import { problemsOf } from "#shared/core/cluster/problems.ts";
 import { reachOrdersFor } from "#shared/core/cluster/reach.ts";
 import { readinessOf } from "#shared/core/cluster/readiness.ts";
 import { NOTHING_SAID } from "#shared/domain/messages.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,
   type Cluster,
@@ -23,7 +23,7 @@ import { further, live, liveUntil, say, serverOf } from "./living.ts";
 import { nameSites, setSite, WEST } from "./placed.ts";
 import { round, synchronous } from "./synchronous.ts";
 
-const { stallMs, maxLossBytes } = DEFAULT_SETTINGS;
+const { stallMs, maxLossBytes } = MEDIUM_SETTINGS;
 const AHEAD = position("0/3000700");
 
 type Reaches = (from: string, to: string) => boolean;

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { dataAgeMs } from "#shared/core/cluster/replication.ts";
 import { NOTHING_SAID } from "#shared/domain/messages.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,
   endedPatch,
@@ -22,7 +22,7 @@ import { listen, reasonsOf } from "./listening.ts";
 import { restartCoordinator } from "./living.ts";
 import { at, begins, stuckAt, Writing } from "./writing.ts";
 
-const { silentMs, pollMs } = DEFAULT_SETTINGS;
+const { silentMs, pollMs } = MEDIUM_SETTINGS;
 const SECONDS_SILENT = silentMs / 1_000;
 
 /** What an agent says whose server lets others in, and not it. */
@@ -253,7 +253,7 @@ describe("the age of a replica's data", () => {
 
   test("grows while its replay is paused, until nobody reads there", () => {
     const writing = new Writing();
-    setDurable(writing.cluster, { settings: { ...DEFAULT_SETTINGS, maxLatencyMs: 60_000 } });
+    setDurable(writing.cluster, { settings: { ...MEDIUM_SETTINGS, maxLatencyMs: 60_000 } });
     writing.seconds(5);
     const paused = writing.ago(0);
     writing.seconds(60, () => ({ db3: at(writing.ago(-1), paused) }));

@@ -3,8 +3,8 @@ import { describe, expect, test } from "vitest";
 import { step } from "#shared/core/cluster/step.ts";
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import type { ClusterStep } from "#shared/core/cluster/state.ts";
-import { checkSettings, DEFAULT_SETTINGS, expiryWaitMs, findConflicts } from "#shared/domain/settings.ts";
-import { TIMING_NAMES, timingOf, TIMINGS } from "#shared/domain/timing.ts";
+import { checkSettings, expiryWaitMs, findConflicts } from "#shared/domain/settings.ts";
+import { TIMING_NAMES, timingOf, TIMINGS, MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { ask, nextPoll, pass, poll, runningCluster, type Cluster } from "./builders.ts";
 import { live, liveUntil, restartCoordinator, say } from "./living.ts";
 
@@ -81,7 +81,7 @@ describe("the poll interval", () => {
   test("grows only when the primary has the lease that it needs", () => {
     const cluster = healthy();
     set(cluster, SLOW);
-    expect(replyTo(cluster, "app1").nextPollMs).toBeLessThan((DEFAULT_SETTINGS.ttlMs * 2) / 3);
+    expect(replyTo(cluster, "app1").nextPollMs).toBeLessThan((MEDIUM_SETTINGS.ttlMs * 2) / 3);
     expect(replyTo(cluster, "db1").lease?.ttlMs).toBe(20_000);
     pass(cluster, 100);
     expect(replyTo(cluster, "db1").nextPollMs).toBe(6_000);
@@ -107,7 +107,7 @@ test("while an operation is under way only what does not time it can be changed"
   const cluster = healthy();
   ask(cluster, { kind: "switch", to: "db2" });
   expect(set(cluster, { drainMs: 1_000 })).toMatchObject({ refusal: { code: "operation-under-way" } });
-  expect(set(cluster, { budget: 5, drainMs: DEFAULT_SETTINGS.drainMs })).toEqual({ kind: "none" });
+  expect(set(cluster, { budget: 5, drainMs: MEDIUM_SETTINGS.drainMs })).toEqual({ kind: "none" });
   expect(cluster.state.durable.settings).toMatchObject({ budget: 5, drainMs: 5_000 });
 });
 
@@ -122,7 +122,7 @@ function fast(protocol: number): Cluster {
 // Spec: SETTING-5
 describe("timings", () => {
   test.each(TIMING_NAMES)("%s contradicts no setting, and is recognised", (name) => {
-    const settings = { ...DEFAULT_SETTINGS, ...TIMINGS[name] };
+    const settings = { ...MEDIUM_SETTINGS, ...TIMINGS[name] };
     expect([...checkSettings(settings), ...findConflicts(settings)]).toEqual([]);
     expect([timingOf(settings), timingOf({ ...settings, marginMs: 777 })]).toEqual([name, null]);
   });

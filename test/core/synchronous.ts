@@ -1,6 +1,6 @@
 /** A dataservice in synchronous mode, whose members' servers use the sets that they are told. */
 import type { SyncPolicy } from "#shared/core/cluster/state.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   createdCluster,
   openPatch,
@@ -30,7 +30,7 @@ export function talk(cluster: Cluster, host: string, patch: PollPatch = {}): voi
 export function synchronous(syncPolicy: Partial<SyncPolicy> = {}): Cluster {
   const cluster = createdCluster();
   // Its coordinator has been there for a lease: a younger one suspects nobody.
-  pass(cluster, DEFAULT_SETTINGS.ttlMs);
+  pass(cluster, MEDIUM_SETTINGS.ttlMs);
   const { members } = cluster.state.durable;
   const created = Object.entries(members).map(([name, record]) => [name, { ...record, sinceWallMs: cluster.atMs }]);
   setDurable(cluster, { members: Object.fromEntries(created) as typeof members });

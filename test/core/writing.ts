@@ -1,6 +1,6 @@
 /** A primary that writes, and replicas that have come as far as a test says. */
 import { lsnOf } from "#shared/domain/position.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { pass, poll, position, REPLICAS, runningCluster, type PollPatch } from "./builders.ts";
 import { routeOf } from "./listening.ts";
 
@@ -27,7 +27,7 @@ export class Writing {
 
   /** Lets a second go by. Who is not named has everything; who is named null says nothing. */
   second(says: Record<string, PollPatch | null> = {}, writes = 0x1000): void {
-    pass(this.cluster, DEFAULT_SETTINGS.pollMs);
+    pass(this.cluster, MEDIUM_SETTINGS.pollMs);
     this.#end += writes;
     if (says["db1"] !== null) poll(this.cluster, "db1", at(this.#end, this.#end, says["db1"]));
     for (const name of REPLICAS) {

@@ -15,7 +15,7 @@ import {
 } from "#shared/core/cluster/state.ts";
 import { NO_FAILOVERS } from "#shared/domain/failover-times.ts";
 import type { Command } from "#shared/domain/messages.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { settingsAfter } from "#shared/core/cluster/settings.ts";
 
 /** The state as it is stored: reigns have rows of their own. */
@@ -25,7 +25,7 @@ export type StoredState = Omit<DurableState, "reigns">;
 export function upgraded({ autoRejoin = false, ...stored }: StoredState & { autoRejoin?: boolean }): StoredState {
   return {
     ...stored,
-    settings: settingsAfter({ ...DEFAULT_SETTINGS, autoRejoin }, stored.settings),
+    settings: settingsAfter({ ...MEDIUM_SETTINGS, autoRejoin }, stored.settings),
     members: mapped(stored.members, (member) => ({ ...NEW_IN_MEMBER, ...member })),
     identities: mapped(stored.identities, (identity): Identity => ({ ...NEW_IDENTITY, ...identity })),
     phase: upgradedPhase(stored.phase),

@@ -32,7 +32,7 @@ import { restartCoordinator, live } from "../living.ts";
 import { endStreams, round, setsOf, synchronous, talk } from "../synchronous.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import { freshLive, type ClusterState } from "#shared/core/cluster/state.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { refusalOf, routeOf } from "../listening.ts";
 
 const ALL = { k: 1, members: REPLICAS, isTaken: true };
@@ -394,7 +394,7 @@ describe("who acknowledges can be read", () => {
     round(cluster);
     poll(cluster, "db2", { electorateVersion: 7 });
     expect(cluster.state.durable.electorate.unconfirmed).toEqual([...MEMBERS]);
-    pass(cluster, DEFAULT_SETTINGS.suspicionMs);
+    pass(cluster, MEDIUM_SETTINGS.suspicionMs);
     talk(cluster, "db3");
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1, isSuspected: false });
   });
@@ -404,12 +404,12 @@ describe("who acknowledges can be read", () => {
 function electedAndLost(): Cluster {
   const cluster = synchronous();
   round(cluster);
-  pass(cluster, DEFAULT_SETTINGS.suspicionMs);
+  pass(cluster, MEDIUM_SETTINGS.suspicionMs);
   talk(cluster, "db2");
   for (const host of ["db3", "db4", "db2"]) talk(cluster, host, frozenPatch(cluster));
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db2", proof: "revoked" });
   expect(cluster.state.lease).toMatchObject({ epoch: 2, member: "db2" });
-  live(cluster, DEFAULT_SETTINGS.promoteMs + WAIT_MS, { silent: ["db1", "db2"] });
+  live(cluster, MEDIUM_SETTINGS.promoteMs + WAIT_MS, { silent: ["db1", "db2"] });
   expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", epoch: 2, deposed: "db2", proof: "expired" });
   return cluster;
 }
@@ -473,7 +473,7 @@ describe("what a restored coordinator assumes of a set", () => {
   test("says whom to read, and not what its primary waits for: nobody is suspected by it, nothing is safe by it", () => {
     const cluster = assumed();
     expect(isProtected(cluster.state)).toBe(false);
-    pass(cluster, DEFAULT_SETTINGS.suspicionMs);
+    pass(cluster, MEDIUM_SETTINGS.suspicionMs);
     for (const host of REPLICAS) poll(cluster, host);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1, isSuspected: false });
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toContainEqual({ version: 0, missing: ["db4"] });
@@ -485,7 +485,7 @@ describe("what a restored coordinator assumes of a set", () => {
     round(cluster);
     expect(setsOf(cluster)).toEqual([{ k: 1, members: REPLICAS, isTaken: true }]);
     expect(isProtected(cluster.state)).toBe(true);
-    for (let waited = 0; waited < DEFAULT_SETTINGS.suspicionMs; waited += 1_000) {
+    for (let waited = 0; waited < MEDIUM_SETTINGS.suspicionMs; waited += 1_000) {
       pass(cluster, 1_000);
       talk(cluster, "db2");
     }

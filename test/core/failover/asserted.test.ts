@@ -6,7 +6,7 @@
  */
 import { describe, expect, test } from "vitest";
 import type { AbortCode } from "#shared/core/cluster/events.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   answerInquiry,
   ask,
@@ -28,7 +28,7 @@ import { listen, reasonsOf, refusalOf, type Told } from "../listening.ts";
 import { live, say } from "../living.ts";
 import { round, synchronous, talk } from "../synchronous.ts";
 
-const { failoverMs, suspicionMs, ttlMs } = DEFAULT_SETTINGS;
+const { failoverMs, suspicionMs, ttlMs } = MEDIUM_SETTINGS;
 
 /**
  * db1 was suspected, db2, db3 and db4 were frozen; but db4's server has died right after it had said so, and may hold what

@@ -1,7 +1,7 @@
 /** On a busy host everything takes longer than the default times. What is known to be at work is waited for, and nothing else. */
 import { describe, expect, test } from "vitest";
 import { recentMs } from "#shared/core/cluster/replication.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,
   type Cluster,
@@ -18,7 +18,7 @@ import {
 import { endOf, listen, reasonsOf } from "../listening.ts";
 import { failing, killServer, live, liveUntil, say, serverOf } from "../living.ts";
 
-const { collectMs, salvageMs } = DEFAULT_SETTINGS;
+const { collectMs, salvageMs } = MEDIUM_SETTINGS;
 const AHEAD = position("0/3000700");
 const SLOW = { report: { state: "unresponsive" }, receiver: { state: "ended", upstream: "db1" } } as const;
 const STILL_RECEIVING = { receiver: { state: "streaming", upstream: "db1" }, position: AHEAD } as const;

@@ -1,7 +1,7 @@
 /** What stands against a bootstrap: each is told once, and nothing is minted while it stands. Spec: FOUND-2 */
 import { describe, expect, test } from "vitest";
 import { NOTHING_SAID, type ServerHealth } from "#shared/domain/messages.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   createdCluster,
   epochOf,
@@ -136,7 +136,7 @@ describe("a dataservice is not bootstrapped", () => {
   test("by what was reported long ago: who is writable now may be another", () => {
     const cluster = createdCluster();
     for (const host of REPLICAS) poll(cluster, host);
-    pass(cluster, 3 * DEFAULT_SETTINGS.pollMs + 1);
+    pass(cluster, 3 * MEDIUM_SETTINGS.pollMs + 1);
     for (const host of ["db2", "db3"]) poll(cluster, host);
     poll(cluster, "db1", SERVING);
     expect(phaseOf(cluster).kind).toBe("founding");

@@ -18,7 +18,7 @@ import {
 } from "../builders.ts";
 import { listen, reasonsOf, endOf, givenTo, refusalOf } from "../listening.ts";
 import { live, say, failing, killServer, type Fault, liveUntil } from "../living.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { at, stuckAt, Writing } from "../writing.ts";
 
 /**
@@ -84,7 +84,7 @@ test("are none where the log of one is all in that of the other", () => {
   expect(openPatch(3).attempted).toBe(cluster.state.durable.epoch);
 });
 
-const { failoverMs } = DEFAULT_SETTINGS;
+const { failoverMs } = MEDIUM_SETTINGS;
 
 /** In MANUAL db1's server has died; db3 has received more than the others. */
 function withOneAhead(): Cluster {

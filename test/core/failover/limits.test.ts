@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { livingPrimary } from "#shared/core/cluster/datasources.ts";
 import { type Padding, NOTHING_SAID, type Command } from "#shared/domain/messages.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,
   IN_RECOVERY,
@@ -20,7 +20,7 @@ import { listen, reasonsOf, refusalOf, type Told } from "../listening.ts";
 import { failing, further, killServer, live, liveUntil, restartCoordinator } from "../living.ts";
 import { endStreams, round, synchronous } from "../synchronous.ts";
 
-const { maxLossBytes, budgetWindowMs } = DEFAULT_SETTINGS;
+const { maxLossBytes, budgetWindowMs } = MEDIUM_SETTINGS;
 const AT = "0/3000000";
 
 /** db1 had written so many bytes more than anybody received when it died. */

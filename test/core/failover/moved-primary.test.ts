@@ -4,7 +4,7 @@
  */
 import { expect, test } from "vitest";
 import type { Command } from "#shared/domain/messages.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   answeredPatch,
   IN_RECOVERY,
@@ -66,7 +66,7 @@ test.each([
     if (told.commands.length === 0) quietMs += 1_000;
   }
   expect(told.commands.length).toBeGreaterThan(0);
-  expect(quietMs).toBeGreaterThan(DEFAULT_SETTINGS.silentMs / 2);
+  expect(quietMs).toBeGreaterThan(MEDIUM_SETTINGS.silentMs / 2);
   const { commands } = told;
   expect(new Set(followedTo(commands.map(({ command }) => command)))).toEqual(new Set(["db1.new.example:6000"]));
   expect(new Set(commands.map(({ host }) => host))).toEqual(new Set(["db2"]));

@@ -1,11 +1,11 @@
 /** After all members were away at once: whoever is back first does not succeed while others may hold more. */
 import { describe, expect, test } from "vitest";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { ask, begunPatch, pass, phaseOf, poll, runningCluster, send, STOPPED, type Cluster } from "../builders.ts";
 import { listen, reasonsOf } from "../listening.ts";
 import { live, liveUntil, restartCoordinator, say } from "../living.ts";
 
-const { bootWaitMs } = DEFAULT_SETTINGS;
+const { bootWaitMs } = MEDIUM_SETTINGS;
 const OTHERS = ["db1", "db3", "db4"];
 
 /** Its primary's lease has been extended. */
@@ -84,7 +84,7 @@ describe("after all members were away at once", () => {
   test("it is given the time that it needs to say what it holds", () => {
     const cluster = firstIsBack();
     bootPrimary(cluster);
-    const isReadyMs = cluster.atMs + DEFAULT_SETTINGS.failsafeReturnMs + 3_000;
+    const isReadyMs = cluster.atMs + MEDIUM_SETTINGS.failsafeReturnMs + 3_000;
     live(cluster, 10_000, {
       silent: ["db3", "db4"],
       obey: (host, { kind }) => (host === "db1" && kind === "freeze" && cluster.atMs < isReadyMs ? {} : undefined),
@@ -116,7 +116,7 @@ describe("after all members were away at once", () => {
 
   test("a pause of the network does not end the waiting", () => {
     const cluster = firstIsBack();
-    pass(cluster, DEFAULT_SETTINGS.silentMs - 2_000);
+    pass(cluster, MEDIUM_SETTINGS.silentMs - 2_000);
     send(cluster, { kind: "tick" });
     live(cluster, 5_000, { silent: OTHERS });
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", epoch: 1, code: "members-awaited" });

@@ -4,7 +4,7 @@ import type { ClusterState, DurableState } from "#shared/core/cluster/state.ts";
 import { bootstrapState, freshLive } from "#shared/core/cluster/state.ts";
 import { voucherOf } from "#shared/core/cluster/voucher.ts";
 import { DEFAULT_SYNC_POLICY } from "#shared/core/cluster/state.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { voucherText } from "#shared/domain/voucher.ts";
 import {
   ask,
@@ -272,7 +272,7 @@ describe("a coordinator that lost its storage", () => {
       members: MEMBERS.map((name) => ({ name, priority: 100 })),
       primary: "db1",
       routers: [],
-      settings: DEFAULT_SETTINGS,
+      settings: MEDIUM_SETTINGS,
       durability: "async",
       syncPolicy: DEFAULT_SYNC_POLICY,
       wallMs: 0,
@@ -319,7 +319,7 @@ describe("a coordinator that lost its storage", () => {
       members: [{ name: "db1", priority: 100 }],
       primary: "db1",
       routers: [],
-      settings: DEFAULT_SETTINGS,
+      settings: MEDIUM_SETTINGS,
       durability: "async",
       syncPolicy: DEFAULT_SYNC_POLICY,
       wallMs: 0,

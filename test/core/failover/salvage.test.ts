@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import type { ClusterStep } from "#shared/core/cluster/state.ts";
 import type { Command, LogPoint } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   answerInquiry,
   frozenPatch,
@@ -23,7 +23,7 @@ import {
 } from "../builders.ts";
 import { phases } from "../tables/cluster-events.ts";
 
-const { salvageMs } = DEFAULT_SETTINGS;
+const { salvageMs } = MEDIUM_SETTINGS;
 const PEER = { host: "db2.example", port: 7_432 };
 const ENDED = { receiver: { state: "ended", upstream: "db2" } } as const;
 const TAIL_BYTES = 0x700;
@@ -163,7 +163,7 @@ describe("the tail of a dead primary's log", () => {
   test("is waited for as long as its fetcher is at work, also if one of its polls is lost", () => {
     const cluster = dead();
     poll(cluster, "db3", { server: ENDED });
-    workFor(cluster, 2 * DEFAULT_SETTINGS.failoverMs);
+    workFor(cluster, 2 * MEDIUM_SETTINGS.failoverMs);
     pass(cluster, salvageMs);
     send(cluster, { kind: "tick" });
     const { events } = poll(cluster, "db3", answered(cluster, "done", tailOf(cluster).until.lsn));
@@ -184,7 +184,7 @@ describe("the tail of a dead primary's log", () => {
     const cluster = dead();
     poll(cluster, "db3", { server: ENDED });
     workFor(cluster, salvageMs);
-    passWithout(cluster, DEFAULT_SETTINGS.silentMs + 1_000, ["db1", "db3"]);
+    passWithout(cluster, MEDIUM_SETTINGS.silentMs + 1_000, ["db1", "db3"]);
     expect(cluster.state.durable.commands["db4"]).toMatchObject({ kind: "fetch-tail" });
   });
 

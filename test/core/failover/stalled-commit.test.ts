@@ -2,13 +2,13 @@
 import { expect, test } from "vitest";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import { NOTHING_SAID, type ServerHealth } from "#shared/domain/messages.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { ask, phaseOf, runningCluster, type Cluster } from "../builders.ts";
 import { listen, reasonsOf } from "../listening.ts";
 import { further, killServer, live, liveUntil, say, serverOf } from "../living.ts";
 import { round, synchronous } from "../synchronous.ts";
 
-const { stallMs } = DEFAULT_SETTINGS;
+const { stallMs } = MEDIUM_SETTINGS;
 
 function waiting(cluster: Cluster, commitWaitMs: number): void {
   say(cluster, "db1", { server: { health: { ...NOTHING_SAID, commitWaitMs } } });
@@ -39,7 +39,7 @@ test("continues where whoever could take over lacks more than the limit allows",
   const cluster = runningCluster();
   const { position } = serverOf(cluster, "db1");
   for (const host of ["db2", "db3", "db4"]) say(cluster, host, { server: { receiver: { state: "none" } } });
-  const ahead = position && { ...position, lsn: further(position.lsn, 2 * DEFAULT_SETTINGS.maxLossBytes) };
+  const ahead = position && { ...position, lsn: further(position.lsn, 2 * MEDIUM_SETTINGS.maxLossBytes) };
   say(cluster, "db1", { server: { position: ahead } });
   waiting(cluster, stallMs);
   live(cluster, 500, { obey: () => ({}) });

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { type MemberServerReport, NOTHING_SAID } from "#shared/domain/messages.ts";
 import { freshLive } from "#shared/core/cluster/state.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   answerInquiry,
   ask,
@@ -95,7 +95,7 @@ describe("a fresh incarnation that inherits a search", () => {
 
   test("does not wait for a member that is FAILED", () => {
     const cluster = phases["reigning-opened"]();
-    passWithout(cluster, DEFAULT_SETTINGS.silentMs + 1_000, ["db1", "db3"]);
+    passWithout(cluster, MEDIUM_SETTINGS.silentMs + 1_000, ["db1", "db3"]);
     expect(cluster.state.durable.members["db3"]?.state).toBe("failed");
     poll(cluster, "db2", releasedPatch(2));
     cluster.state = { ...cluster.state, live: freshLive(2, 0) };
@@ -154,7 +154,7 @@ describe("a member that was elected and has not opened", () => {
       ...opening,
       server: { phase: "opening", ...seen },
     } as const;
-    const { promoteMs } = DEFAULT_SETTINGS;
+    const { promoteMs } = MEDIUM_SETTINGS;
     for (let second = 0; second < 60; second += 1) {
       pass(cluster, 1_000);
       poll(cluster, "db3", applying);
@@ -176,7 +176,7 @@ describe("a shunned replica", () => {
     const cluster = phases["reigning-opening"]();
     poll(cluster, "db4", { server: { report: STOPPED } });
     poll(cluster, "db3", { released: 3, releaseCause: "promotion-failed", server: { report: STOPPED } });
-    pass(cluster, DEFAULT_SETTINGS.failoverMs);
+    pass(cluster, MEDIUM_SETTINGS.failoverMs);
     send(cluster, { kind: "tick" });
     return cluster;
   }
@@ -190,7 +190,7 @@ describe("a shunned replica", () => {
     pass(cluster, 50);
     poll(cluster, "db4", openPatch(4));
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 4, primary: "db4", opened: true });
-    pass(cluster, DEFAULT_SETTINGS.silentMs + 1);
+    pass(cluster, MEDIUM_SETTINGS.silentMs + 1);
     poll(cluster, "db4", openPatch(4));
     expect(cluster.state.durable.members["db3"]).toMatchObject(shunned);
   });
@@ -278,7 +278,7 @@ describe("where time has ended a reign", () => {
     for (const host of REPLICAS) poll(cluster, host, endedPatch("db1"));
     const told = REPLICAS.map((host) => cluster.state.durable.commands[host]?.kind);
     expect(told).toEqual(["freeze", "freeze", "freeze"]);
-    pass(cluster, DEFAULT_SETTINGS.collectMs);
+    pass(cluster, MEDIUM_SETTINGS.collectMs);
     for (const host of REPLICAS) poll(cluster, host, endedPatch("db1"));
     expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", epoch: 1 });
     for (const host of REPLICAS) poll(cluster, host, frozenPatch(cluster));
@@ -359,7 +359,7 @@ describe("a holder that gave up its lease in good order", () => {
 
   test("is waited for, and reigns again", () => {
     const cluster = givenUp();
-    pass(cluster, DEFAULT_SETTINGS.failsafeReturnMs - 1);
+    pass(cluster, MEDIUM_SETTINGS.failsafeReturnMs - 1);
     for (const host of REPLICAS) poll(cluster, host);
     expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", cause: "lease-lost" });
     poll(cluster, "db1", { server: { phase: "closed", report: IN_RECOVERY, receiver: { state: "none" } } });
@@ -368,7 +368,7 @@ describe("a holder that gave up its lease in good order", () => {
 
   test("is not waited for beyond its time", () => {
     const cluster = givenUp();
-    pass(cluster, DEFAULT_SETTINGS.failsafeReturnMs);
+    pass(cluster, MEDIUM_SETTINGS.failsafeReturnMs);
     send(cluster, { kind: "tick" });
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
     expect(phaseOf(cluster)).not.toMatchObject({ primary: "db1" });
@@ -453,11 +453,11 @@ test.each(["while it is waited for", "when it was given up"])(
     poll(cluster, "db1", { ...releasedPatch(1), releaseCause: "lease-lost" });
     expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", target: "db1", byOperator: false });
     const heard = { silent: ["db1"] };
-    live(cluster, when === "when it was given up" ? DEFAULT_SETTINGS.failoverMs + 1_000 : 1_000, heard);
+    live(cluster, when === "when it was given up" ? MEDIUM_SETTINGS.failoverMs + 1_000 : 1_000, heard);
     expect(phaseOf(cluster).kind).toBe(when === "when it was given up" ? "vacant" : "collecting");
     ask(cluster, { kind: "set-policy", policy: "automatic" });
     // Whoever is waited for no more is not waited for until the search is given up.
-    live(cluster, DEFAULT_SETTINGS.failoverMs - 5_000, heard);
+    live(cluster, MEDIUM_SETTINGS.failoverMs - 5_000, heard);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", opened: true });
   },
 );

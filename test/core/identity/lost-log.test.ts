@@ -5,7 +5,7 @@ import { missingQuorums } from "#shared/core/cluster/durability/sync-sets.ts";
 import { begin, step } from "#shared/core/member/step.ts";
 import { pollOf } from "#shared/core/member/poll.ts";
 import { positionNumber, type Position } from "#shared/domain/position.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   begunPatch,
   ask,
@@ -115,7 +115,7 @@ describe("a replica whose data directory was put back to an older copy", () => {
     for (const host of ["db2", "db4"]) poll(cluster, host, { server: { report: STOPPED, isWhole: false } });
     poll(cluster, "db1", releasedPatch(1));
     poll(cluster, "db3", endedPatch("db1"));
-    passWithout(cluster, 2 * DEFAULT_SETTINGS.failoverMs, []);
+    passWithout(cluster, 2 * MEDIUM_SETTINGS.failoverMs, []);
     const told = listen(cluster);
     ask(cluster, { kind: "datasource-shun", member: "db3" });
     ask(cluster, { kind: "datasource-welcome", member: "db3" }, { force: true });
@@ -235,7 +235,7 @@ describe("a last primary whose data directory was put back", () => {
 
   test.each(["automatic", "manual", "maintenance"] as const)("is not opened in %s, and it is said why", (policy) => {
     const cluster = comesBack(policy);
-    passWithout(cluster, 2 * DEFAULT_SETTINGS.failoverMs, []);
+    passWithout(cluster, 2 * MEDIUM_SETTINGS.failoverMs, []);
     expect(epochOf(cluster)).toBe(1);
     expect(cluster.state.durable.phase.kind).toBe("vacant");
     expect(ineligible(cluster.state, REIGN_1, "db1")).toBe("log-lost");
@@ -250,13 +250,13 @@ describe("a last primary whose data directory was put back", () => {
     poll(cluster, "db3", {
       server: { report: IN_RECOVERY, isWhole: true, receiver: { state: "ended", upstream: "db1" } },
     });
-    passWithout(cluster, 2 * DEFAULT_SETTINGS.failoverMs, []);
+    passWithout(cluster, 2 * MEDIUM_SETTINGS.failoverMs, []);
     expect(cluster.state.durable.reigns.at(-1)).toMatchObject({ epoch: 2, member: "db3" });
   });
 
   test("is opened when an operator welcomes it by force, and what it lacks is told", () => {
     const cluster = comesBack();
-    passWithout(cluster, 2 * DEFAULT_SETTINGS.failoverMs, []);
+    passWithout(cluster, 2 * MEDIUM_SETTINGS.failoverMs, []);
     const told = listen(cluster);
     ask(cluster, { kind: "datasource-welcome", member: "db1" }, { force: true });
     passWithout(cluster, 2_000, []);

@@ -5,7 +5,7 @@ import { problemsOf } from "#shared/core/cluster/problems.ts";
 import { risksOf } from "#shared/core/cluster/problems/risks.ts";
 import { freshLive } from "#shared/core/cluster/state.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { mirrored, type Pair } from "#shared/domain/standby.ts";
 import {
   ask,
@@ -20,7 +20,7 @@ import {
   send,
 } from "../builders.ts";
 
-const { takeoverMs, silentMs } = DEFAULT_SETTINGS;
+const { takeoverMs, silentMs } = MEDIUM_SETTINGS;
 const PAIR: Pair = {
   id: 7,
   own: { url: "https://mon1", ca: null },
@@ -192,7 +192,7 @@ describe("the first coordinator", () => {
     const first = paired();
     const second = standbyOf(first);
     expect(poll(first, ROUTER, { startCount: 2 }).answer.kind).toBe("reply");
-    pass(first, DEFAULT_SETTINGS.ttlMs);
+    pass(first, MEDIUM_SETTINGS.ttlMs);
     expect(poll(first, ROUTER).answer.kind).toBe("refused");
     turnTo(second, [ROUTER, ...MEMBERS]);
     expect(shown(second)).toBe("automatic:online");

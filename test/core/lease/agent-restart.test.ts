@@ -1,7 +1,7 @@
 /** Spec: LEASE-11 */
 import { expect, test } from "vitest";
 import { step } from "#shared/core/cluster/step.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { RESTART_LEASE_MS } from "#shared/domain/short-lease.ts";
 import { type Cluster, passWithout, phaseOf, poll, type PollPatch, runningCluster } from "../builders.ts";
 import { round, synchronous } from "../synchronous.ts";
@@ -41,12 +41,12 @@ test("the next agent gets an ordinary lease, and the coordinator still waits for
   const cluster = runningCluster();
   announce(cluster, "db1");
   leaseMs(cluster);
-  expect(leaseMs(cluster, { startCount: 2, seq: 1, nonce: null, nonceClocks: null })).toBe(DEFAULT_SETTINGS.ttlMs);
+  expect(leaseMs(cluster, { startCount: 2, seq: 1, nonce: null, nonceClocks: null })).toBe(MEDIUM_SETTINGS.ttlMs);
   expect(cluster.state.lease?.ttlMs).toBe(RESTART_LEASE_MS);
 });
 
 test("a replica's restart does not lengthen the primary's lease", () => {
   const cluster = runningCluster();
   announce(cluster, "db2");
-  expect(leaseMs(cluster)).toBe(DEFAULT_SETTINGS.ttlMs);
+  expect(leaseMs(cluster)).toBe(MEDIUM_SETTINGS.ttlMs);
 });

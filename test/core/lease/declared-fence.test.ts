@@ -4,11 +4,12 @@
  */
 import { expect, test } from "vitest";
 import { begin } from "#shared/core/member/step.ts";
-import { DEFAULT_SETTINGS, expiryWaitMs } from "#shared/domain/settings.ts";
+import { expiryWaitMs } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { clocksAt, IN_RECOVERY, openPatch, passWithout, poll, runningCluster, WRITABLE } from "../builders.ts";
 import { closedDurable, give, liveOf, observed, type Member } from "../member-events.ts";
 
-const { fenceMs: settingMs, ttlMs } = DEFAULT_SETTINGS;
+const { fenceMs: settingMs, ttlMs } = MEDIUM_SETTINGS;
 /** What nobody polls for is noticed with the next poll. */
 const SLACK_MS = 1_000;
 
@@ -19,7 +20,7 @@ test.each([
   const cluster = runningCluster();
   poll(cluster, "db1", { ...openPatch(1), fenceMs });
   expect(cluster.state.lease).toMatchObject({ member: "db1", fenceMs: waitedForMs });
-  const waitMs = expiryWaitMs({ ttlMs, fenceMs: waitedForMs, hasLeaseDoor: false }, DEFAULT_SETTINGS);
+  const waitMs = expiryWaitMs({ ttlMs, fenceMs: waitedForMs, hasLeaseDoor: false }, MEDIUM_SETTINGS);
   passWithout(cluster, waitMs - SLACK_MS, ["db1"]);
   expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 1 });
   passWithout(cluster, 3 * SLACK_MS, ["db1"]);

@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from "vitest";
 import { ineligible } from "#shared/core/cluster/failover/candidates.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,
   openPatch,
@@ -19,7 +19,7 @@ import {
   type Cluster,
 } from "../builders.ts";
 
-const SILENT_MS = DEFAULT_SETTINGS.silentMs;
+const SILENT_MS = MEDIUM_SETTINGS.silentMs;
 
 /** db1 reigns; everybody but these has been silent for long enough. */
 function withoutAgents(silent: string[]): Cluster {

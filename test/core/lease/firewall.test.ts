@@ -2,7 +2,7 @@
 import type { TaskCode } from "#shared/domain/task-codes.ts";
 import { describe, expect, test } from "vitest";
 import { nextDeadline } from "#shared/core/cluster/step.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { begin } from "#shared/core/member/step.ts";
 import { pollOf } from "#shared/core/member/poll.ts";
 import { freshDurable, type FirewallRule, type FirewallState, type MemberStep } from "#shared/core/member/state.ts";
@@ -414,13 +414,13 @@ describe("a lease that was granted to a holder with a lease firewall", () => {
       const cluster = clusterWithFirewall();
       const told = listen(cluster);
       for (const host of REPLICAS) poll(cluster, host);
-      passWithout(cluster, DEFAULT_SETTINGS.ttlMs - 1, ["db1"]);
+      passWithout(cluster, MEDIUM_SETTINGS.ttlMs - 1, ["db1"]);
       expect(told.commands).toEqual([]);
       expect(nextDeadline(cluster.state)).toBe(cluster.atMs + 1);
       pass(cluster, 1);
       answerInquiry(cluster, REPLICAS, value);
       expect(givenTo(told, "db2")).toEqual(["ask-upstream"]);
-      passWithout(cluster, DEFAULT_SETTINGS.marginMs - 50, ["db1"]);
+      passWithout(cluster, MEDIUM_SETTINGS.marginMs - 50, ["db1"]);
       expect(cluster.state.durable.phase).toMatchObject({ kind: "collecting", inquiry: { kind: inquiry } });
     },
   );

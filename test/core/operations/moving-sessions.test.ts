@@ -3,13 +3,13 @@ import { expect, test } from "vitest";
 import { paceOf } from "#shared/core/cluster/reply/poll-interval.ts";
 import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
 import type { Command } from "#shared/domain/messages.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { type Cluster, epochOf, poll, ROUTER } from "../builders.ts";
 import { endOf, listen, reasonsOf, routeOf } from "../listening.ts";
 import { killServer, live, liveUntil, restartCoordinator, say } from "../living.ts";
 import { switchRows } from "../tables/plan-events.ts";
 
-const { drainMs } = DEFAULT_SETTINGS;
+const { drainMs } = MEDIUM_SETTINGS;
 const stepOf = (cluster: Cluster) => cluster.state.durable.plan?.step.kind;
 
 function writersRoute(cluster: Cluster) {

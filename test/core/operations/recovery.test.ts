@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import type { RecoverFailure } from "#shared/core/cluster/events.ts";
 import type { OperationRecord } from "#shared/core/cluster/state.ts";
 import type { Command } from "#shared/domain/messages.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,
   IN_RECOVERY,
@@ -254,7 +254,7 @@ describe("a recovery that fails", () => {
     const { durable } = cluster.state;
     cluster.state = {
       ...cluster.state,
-      durable: { ...durable, settings: { ...DEFAULT_SETTINGS, recoverMs } },
+      durable: { ...durable, settings: { ...MEDIUM_SETTINGS, recoverMs } },
     };
     const { ended } = recover(
       cluster,

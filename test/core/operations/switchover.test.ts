@@ -7,7 +7,7 @@ import type { SwitchFailure } from "#shared/core/cluster/events.ts";
 import type { DurableState } from "#shared/core/cluster/state.ts";
 import { type Command, NOTHING_SAID } from "#shared/domain/messages.ts";
 import { lsnBytes, type Position } from "#shared/domain/position.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   answeredPatch,
   ask,
@@ -38,7 +38,7 @@ import {
 } from "../living.ts";
 import { switchRows, type SwitchRow } from "../tables/plan-events.ts";
 
-const { catchUpMs, drainMs, flushMs } = DEFAULT_SETTINGS;
+const { catchUpMs, drainMs, flushMs } = MEDIUM_SETTINGS;
 
 /** The steps before the old primary is stopped: all of them are undone by lifting the session block. */
 const BEFORE_THE_STOP = [

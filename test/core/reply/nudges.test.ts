@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { livingPrimary } from "#shared/core/cluster/datasources.ts";
 import type { Command } from "#shared/domain/messages.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   answeredPatch,
   endedPatch,
@@ -53,7 +53,7 @@ test("nobody calls himself", () => {
 
 test("whoever has not been heard for long is not called: nobody is there to come", () => {
   const cluster = runningCluster();
-  passWithout(cluster, DEFAULT_SETTINGS.silentMs + 1_000, [ROUTER]);
+  passWithout(cluster, MEDIUM_SETTINGS.silentMs + 1_000, [ROUTER]);
   for (const name of REPLICAS) poll(cluster, name, endedPatch("db1"));
   poll(cluster, "db1", releasedPatch(1));
   poll(cluster, "db2");
@@ -103,7 +103,7 @@ test("a switch calls the connectors when they are to hold, and when they are to 
     return result;
   };
   liveUntil(cluster, () => cluster.state.durable.plan === null);
-  live(cluster, DEFAULT_SETTINGS.pollMs);
+  live(cluster, MEDIUM_SETTINGS.pollMs);
   // Whom the switch has stopped is waited for by no client.
   expect([...called]).toEqual(["holding", "returning"]);
   expect(cluster.polls["db2"]?.server?.report).toEqual(IN_RECOVERY);
@@ -113,7 +113,7 @@ test("a switch calls the connectors when they are to hold, and when they are to 
 test("a switch that is undone calls the connectors that hold: their clients are let in where they were before", () => {
   const cluster = switchRows["switch-flushing"]();
   poll(cluster, ROUTER);
-  pass(cluster, DEFAULT_SETTINGS.flushMs);
+  pass(cluster, MEDIUM_SETTINGS.flushMs);
   const calls = callsIn(cluster, "db2");
   const opened = callsIn(cluster, "db2", { ...answeredPatch(cluster, "db2"), server: { door: "open" } });
   expect(cluster.state.durable.plan).toBeNull();

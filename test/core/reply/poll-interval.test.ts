@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { paceOf as nextPollMs } from "#shared/core/cluster/reply/poll-interval.ts";
 import type { Poll } from "#shared/domain/messages.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   answeredPatch,
   begunPatch,
@@ -19,7 +19,7 @@ import {
 } from "../builders.ts";
 import { switchRows } from "../tables/plan-events.ts";
 
-const { pollMs, pollInOperationMs, silentMs } = DEFAULT_SETTINGS;
+const { pollMs, pollInOperationMs, silentMs } = MEDIUM_SETTINGS;
 
 function paceOf(cluster: Cluster, host: string, patch: PollPatch = {}): number {
   const { answer } = poll(cluster, host, patch);

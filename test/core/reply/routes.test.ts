@@ -1,6 +1,6 @@
 /** Where connectors may send readers and writers, and for how long that is proved. */
 import { describe, expect, test } from "vitest";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,
   endedPatch,
@@ -17,7 +17,7 @@ import { routeOf } from "../listening.ts";
 import { killServer, live, restartCoordinator } from "../living.ts";
 import { switchRows } from "../tables/plan-events.ts";
 
-const { silentMs, ttlMs, maxLatencyMs } = DEFAULT_SETTINGS;
+const { silentMs, ttlMs, maxLatencyMs } = MEDIUM_SETTINGS;
 
 function settled(): Cluster {
   const cluster = runningCluster();

@@ -1,7 +1,8 @@
 /** What carries authority, and who may be given it. */
 import { expect, test } from "vitest";
 import { ineligible } from "#shared/core/cluster/failover/candidates.ts";
-import { DEFAULT_SETTINGS, MAX_FENCE_MS } from "#shared/domain/settings.ts";
+import { MAX_FENCE_MS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   answerInquiry,
   frozenPatch,
@@ -63,7 +64,7 @@ test("a promise without an end holds up succession no longer than any promise co
   const liedAtMs = cluster.atMs;
   passWithout(cluster, 30_000, ["db1", "db2"]);
   expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 1 });
-  const { ttlMs, marginMs } = DEFAULT_SETTINGS;
+  const { ttlMs, marginMs } = MEDIUM_SETTINGS;
   passWithout(cluster, liedAtMs + ttlMs + MAX_FENCE_MS + marginMs + 3_000 - cluster.atMs, ["db1", "db2"]);
   expect(cluster.state.durable.phase.kind).not.toBe("reigning");
 });

@@ -2,7 +2,7 @@
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { freshLive, type ClusterStep, type RequestRefusal } from "#shared/core/cluster/state.ts";
 import { voucherOf } from "#shared/core/cluster/voucher.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { voucherText } from "#shared/domain/voucher.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import {
@@ -35,7 +35,7 @@ import {
   type Stand,
 } from "../builders.ts";
 
-const { silentMs, failoverMs, promoteMs, ttlMs } = DEFAULT_SETTINGS;
+const { silentMs, failoverMs, promoteMs, ttlMs } = MEDIUM_SETTINGS;
 
 /** How a dataservice comes into each phase. In all but founding and collecting-explicit db2 reigned second. */
 export const phases: Record<PhaseKind, () => Cluster> = {

@@ -6,7 +6,7 @@ import {
   type RecoverStep,
   type SwitchStep,
 } from "#shared/core/cluster/state.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import {
   answeredPatch,
@@ -29,7 +29,7 @@ import {
 } from "../builders.ts";
 import { phases } from "./cluster-events.ts";
 
-const { flushMs, silentMs, switchMs, ttlMs } = DEFAULT_SETTINGS;
+const { flushMs, silentMs, switchMs, ttlMs } = MEDIUM_SETTINGS;
 /** Longer than any single step waits. */
 const LONG_STEP_MS = 31_000;
 

@@ -10,8 +10,9 @@
 import { smallestElapsedMs } from "../../../domain/clocks.ts";
 import type { Poll } from "../../../domain/messages.ts";
 import type { Epoch } from "../../../domain/reign.ts";
-import { DEFAULT_SETTINGS, expiryWaitMs } from "../../../domain/settings.ts";
+import { expiryWaitMs } from "../../../domain/settings.ts";
 import { isShortLease, leftWhenDueMs, MIN_LONG_LEASE_MS, RESTART_LEASE_MS } from "../../../domain/short-lease.ts";
+import { TIMINGS } from "../../../domain/timing.ts";
 import { isSameStart } from "../identity/duplicate-agents.ts";
 import type { LeaseRecord, LiveHost, LiveState, Witness } from "../state.ts";
 import type { StepContext } from "../context.ts";
@@ -33,7 +34,7 @@ export function grantedMs(ctx: StepContext, poll: Poll): number {
   if (isAboutToRestart(ctx, poll)) return Math.max(settings.ttlMs, RESTART_LEASE_MS);
   if (!isShortLease(settings.ttlMs)) return settings.ttlMs;
   const isStopNear = plan?.kind === "switch" && plan.primary === poll.host && plan.step.kind !== "preparing";
-  if (isStopNear) return DEFAULT_SETTINGS.ttlMs;
+  if (isStopNear) return TIMINGS.medium.ttlMs;
   return poll.hasLeaseDoor && poll.protocol < KNOWS_SHORT_LEASES ? MIN_LONG_LEASE_MS : settings.ttlMs;
 }
 

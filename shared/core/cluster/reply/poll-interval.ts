@@ -7,7 +7,7 @@
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
-import { isShortLease, SHORT_LEASE_POLL_MS } from "../../../domain/short-lease.ts";
+import { isShortLease, isTolerantLease, RENEWAL_MS, SHORT_LEASE_POLL_MS } from "../../../domain/short-lease.ts";
 import { nextDeadlineAt } from "./deadlines.ts";
 import { isDeciding } from "../identity/installation.ts";
 import { expiryAt } from "../lease/lease.ts";
@@ -19,6 +19,8 @@ import { awaitsProfile } from "../operations/alike-target.ts";
 
 /** A command that no poll has listed for this long is not under way: it was lost, or its agent has restarted. */
 const ANSWER_MS = 1_000;
+/** How long after the primary the other members poll. */
+const WITNESS_LAG_MS = 150;
 /** Hosts that an operation does not wait for poll at this multiple of its interval. */
 const ALERT_PACES = 5;
 /** After its stream broke, a replica polls faster for this long: a failover may be near. */
@@ -48,7 +50,19 @@ export function paceOf(state: ClusterState, poll: Poll): number {
     movingLeftMs(state),
   );
   const pace = isOnTheAlert(state, poll) ? Math.min(pollMs, alertPace) : pollMs;
-  return Math.max(pollInOperationMs, Math.min(pace, Math.ceil(untilThen)));
+  return Math.max(pollInOperationMs, Math.min(pace, Math.ceil(untilThen), untilRenewalMs(state, poll)));
+}
+
+/**
+ * The primary polls when its lease is due, also after a poll out of turn. The other members poll just after it: as witnesses
+ * they count from their first reply after a grant, and every delay of that reply would delay a failover.
+ * Spec: LEASE-7
+ */
+function untilRenewalMs({ durable: { settings }, lease, live }: ClusterState, { host, server }: Poll): number {
+  if (!lease || !server || !isTolerantLease(settings.ttlMs)) return Infinity;
+  const dueAt = live.leaseAt + Math.max(settings.pollMs, RENEWAL_MS);
+  if (host === lease.member) return dueAt > live.at ? Math.ceil(dueAt - live.at) : Infinity;
+  return live.at < dueAt + 2 * WITNESS_LAG_MS ? Math.ceil(Math.max(0, dueAt - live.at)) + WITNESS_LAG_MS : Infinity;
 }
 
 /** The pause between two polls of each of these hosts that makes `mostPolls` a second of all of them. */
