@@ -183,6 +183,8 @@ export interface ServerHealth {
   upstreamWaitMs?: number | undefined;
   /** The address that it has tried meanwhile. Protocol version 4. */
   unreached?: Endpoint | undefined;
+  /** Its latest attempt there was refused: the host lives, and nothing listens. Protocol version 5. */
+  isUpstreamRefused?: boolean | undefined;
   /** How long the disk of the data directory has had no space at all. Protocol version 3. */
   noSpaceMs?: number | undefined;
   /** Where the log on this disk begins. A replica that needs an earlier part cannot stream from here. */

@@ -182,6 +182,7 @@ export const zHealth = z.strictObject({
   acceptWaitMs: zCount.optional(),
   upstreamWaitMs: zCount.optional(),
   unreached: zEndpoint.optional(),
+  isUpstreamRefused: z.boolean().optional(),
   noSpaceMs: zCount.optional(),
   logStart: zLsn.nullable(),
   paddingBytes: zCount,
