@@ -19,7 +19,7 @@ import { ordersOf } from "./engine/conditions.ts";
 import type { RoleHook } from "./hooks.ts";
 import type { JobRunner } from "./jobs/runner.ts";
 import type { PeerPort } from "./peer/port.ts";
-import { Routes } from "./coordinator/routes.ts";
+import { routesOf } from "./coordinator/routes.ts";
 import type { ServiceLink } from "./service/link.ts";
 import { StateFileError } from "./state/state-file.ts";
 import { ProfileWatch } from "./profile.ts";
@@ -139,14 +139,14 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     },
     first,
   );
-  const routes = new Routes(ports, shell);
+  const routes = routesOf(ports, shell);
   const sendPoll = async (poll: Poll, isAlone: boolean, then: (reply: Reply | null) => void): Promise<void> => {
     const outcome = await ports.poll(poll, isAlone);
     if (shell.isStopped) return;
     ports.onPollOutcome(outcome);
     service?.hear(poll, outcome, starts > 0);
     if (outcome.kind !== "reply") {
-      void routes.askPeers();
+      routes.askPeers();
       return then(null);
     }
     const reply = ports.watchesOnly === true ? withoutOrders(outcome.reply) : outcome.reply;
@@ -156,7 +156,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     routes.hear(reply.routes, poll.clocks);
     ports.peers?.learn(reply);
     // A coordinator that takes over, or that the primary has left, knows of no lease. Spec: DOOR-6
-    if (!reply.routes.some((route) => route.service === "read-write")) void routes.askPeers();
+    if (!reply.routes.some((route) => route.service === "read-write")) routes.askPeers();
     then(reply);
     if (reply.installation?.decides !== false) ports.jobs?.obey(reply.jobs);
     profile?.hear(reply);

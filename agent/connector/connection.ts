@@ -31,7 +31,7 @@ import { LastWords } from "./last-words.ts";
 import { proxyHeader } from "./proxy-protocol.ts";
 import type { ReadOnlyFilter, SessionEnds, WireProtocol } from "./protocol/wire-protocol.ts";
 import { closeWith, partWith, type ClientError } from "./refusal.ts";
-import type { Destination, RouteChange } from "./route-rules.ts";
+import type { Destination, RouteChange } from "#shared/core/connector/route-rules.ts";
 import { resetLink, Session } from "./session.ts";
 
 /** Whether servers are told the client's address by the PROXY protocol. A number: on this port of their hosts. */

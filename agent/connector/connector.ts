@@ -15,11 +15,11 @@ import { type Fate, Forecast } from "./forecast.ts";
 import { type Keeping, type MoveCounts, Moves } from "./keep/moves.ts";
 import { Listener, type Served } from "./listener.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
-import { type FallbackState, READ_ONLY_OR_PRIMARY } from "./read-only.ts";
+import { type FallbackState, READ_ONLY_OR_PRIMARY } from "#shared/core/connector/read-only.ts";
 import { POSTGRES_PROTOCOL } from "./protocol/postgres.ts";
 import type { ClientError } from "./refusal.ts";
-import { READ_WRITE, type RouteState } from "./route-proof.ts";
-import type { ReadWriteRoute } from "./route-rules.ts";
+import { READ_WRITE, type RouteState } from "#shared/core/connector/route-proof.ts";
+import type { ReadWriteRoute } from "#shared/core/connector/route-rules.ts";
 import { SpacedSignal } from "./spaced-signal.ts";
 
 export interface ConnectorOptions {

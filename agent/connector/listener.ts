@@ -16,7 +16,12 @@ import { LetInPace, Spread } from "./spread.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
 import { clientIn, receiveProxyHeader } from "./proxy-protocol.ts";
 import type { ClientError } from "./refusal.ts";
-import { type Destination, coveredForMs, type RouteChange, type RouteRules } from "./route-rules.ts";
+import {
+  type Destination,
+  coveredForMs,
+  type RouteChange,
+  type RouteRules,
+} from "#shared/core/connector/route-rules.ts";
 import { SpacedSignal } from "./spaced-signal.ts";
 import { type Choose, Sticky } from "./sticky.ts";
 

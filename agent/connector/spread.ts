@@ -4,7 +4,7 @@
  * connections and would attract every new client. The primary comes after every replica.
  */
 import type { MemberName } from "#shared/domain/names.ts";
-import type { Destination } from "./route-rules.ts";
+import type { Destination } from "#shared/core/connector/route-rules.ts";
 
 interface Load {
   /** Connections that are being opened or are open. */

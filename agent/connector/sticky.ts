@@ -1,7 +1,7 @@
 /** Keeps the connections of one client address on one replica, for as long as any of them is open. Spec: READ-1 */
 import { randomInt } from "node:crypto";
 import type { MemberName } from "#shared/domain/names.ts";
-import type { Destination } from "./route-rules.ts";
+import type { Destination } from "#shared/core/connector/route-rules.ts";
 
 export type Choose = (destinations: Destination[]) => Destination | null;
 

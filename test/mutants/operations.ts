@@ -42,7 +42,7 @@ export const OPERATION_FAULTS: readonly Fault[] = [
     id: "restarted-server-dialled",
     rule: "DOOR-7",
     what: "writers are led to a server that was found down after its agent's last poll",
-    file: "agent/connector/route-proof.ts",
+    file: "shared/core/connector/route-proof.ts",
     search: "return heardMs <= downMs;",
     replace: "return false;",
     tests: ["test/agent/connector/route-proof.test.ts"],

@@ -1,7 +1,7 @@
 /** What one client of a connector with `keep_sessions` has beyond others: its keeper, and how far its move has come. */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { SessionEnds } from "../protocol/wire-protocol.ts";
-import type { Destination } from "../route-rules.ts";
+import type { Destination } from "#shared/core/connector/route-rules.ts";
 import { Channel, type Link } from "./channel.ts";
 import type { Keeper } from "./keeper.ts";
 import type { Moves } from "./moves.ts";

@@ -11,7 +11,7 @@ import {
   mentionsIn,
 } from "../../../agent/connector/keep/postgres/texts.ts";
 import { MAX_NAMES } from "../../../agent/connector/keep/postgres/traces.ts";
-import { READ_WRITE } from "../../../agent/connector/route-proof.ts";
+import { READ_WRITE } from "#shared/core/connector/route-proof.ts";
 import { fc } from "../../fuzz/property.ts";
 import { damage, damaged, feed, RUNS, sizes, WHOLE } from "./streams.ts";
 

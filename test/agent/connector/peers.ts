@@ -2,7 +2,7 @@
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
 import type { Upstream } from "#shared/domain/messages.ts";
 import { Connector, type ConnectorOptions } from "../../../agent/connector/connector.ts";
-import type { ReadOnlyRoute, ReadWriteRoute } from "../../../agent/connector/route-rules.ts";
+import type { ReadOnlyRoute, ReadWriteRoute } from "#shared/core/connector/route-rules.ts";
 
 const DEADLINE_MS = 3_000;
 

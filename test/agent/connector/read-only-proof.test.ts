@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { READ_ONLY, type ReadOnlyState } from "../../../agent/connector/read-only.ts";
-import type { ReadOnlyRoute } from "../../../agent/connector/route-rules.ts";
+import { READ_ONLY, type ReadOnlyState } from "#shared/core/connector/read-only.ts";
+import type { ReadOnlyRoute } from "#shared/core/connector/route-rules.ts";
 import { readers, upstream } from "./peers.ts";
 import { fc } from "../../fuzz/property.ts";
 

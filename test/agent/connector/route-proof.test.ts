@@ -7,8 +7,8 @@ import {
   NO_ROUTE,
   READ_WRITE,
   type RouteState,
-} from "../../../agent/connector/route-proof.ts";
-import type { ReadWriteRoute } from "../../../agent/connector/route-rules.ts";
+} from "#shared/core/connector/route-proof.ts";
+import type { ReadWriteRoute } from "#shared/core/connector/route-rules.ts";
 import { holding, route } from "./peers.ts";
 import { fc } from "../../fuzz/property.ts";
 

@@ -1,6 +1,6 @@
 /** How a service of the connector interprets its routes: functions over a state of its own. */
-import type { Route, Upstream } from "#shared/domain/messages.ts";
-import type { Epoch } from "#shared/domain/reign.ts";
+import type { Route, Upstream } from "../../domain/messages.ts";
+import type { Epoch } from "../../domain/reign.ts";
 
 export type ReadWriteRoute = Extract<Route, { service: "read-write" }>;
 export type ReadOnlyRoute = Extract<Route, { service: "read-only" }>;

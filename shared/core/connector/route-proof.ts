@@ -5,7 +5,7 @@
  * and by different ways. Each of them is true by itself, so the one that runs longest counts. For the question where
  * new connections may go, the newest route counts.
  */
-import type { Epoch } from "#shared/domain/reign.ts";
+import type { Epoch } from "../../domain/reign.ts";
 import { type Destination, type ReadWriteRoute, type RouteChange, type RouteRules, sameTarget } from "./route-rules.ts";
 
 export interface RouteProof extends Destination {

@@ -5,8 +5,8 @@
  * may have been promoted since, or may lag too far behind. So only the newest list counts, for the time that came with
  * it, and sessions on a member that it does not name are cut at once.
  */
-import type { Route, Upstream } from "#shared/domain/messages.ts";
-import type { Epoch } from "#shared/domain/reign.ts";
+import type { Route, Upstream } from "../../domain/messages.ts";
+import type { Epoch } from "../../domain/reign.ts";
 import { READ_WRITE, type RouteState } from "./route-proof.ts";
 import { type Destination, type RouteRules, type ReadOnlyRoute, type RouteChange, sameTarget } from "./route-rules.ts";
 

@@ -1,0 +1,119 @@
+/**
+ * Where this host's connector leads: the coordinator's replies say so, and while it does not answer, the other agents
+ * prove it for themselves.
+ */
+import type { Clocks } from "../../domain/clocks.ts";
+import type { ReaderQuestion, Route, Upstream } from "../../domain/messages.ts";
+import type { ReadOnlyRoute, ReadWriteRoute } from "../connector/route-rules.ts";
+import type { AgentShell } from "./shell.ts";
+
+export interface RoutePorts {
+  clocks: () => Clocks;
+  hasConnector: () => boolean;
+  /** The member that the newest route for writers named before this process began. */
+  storedWriters: () => string | null;
+  /** Asks another member's agent. `then` gets null if that proves nothing in time. */
+  askRoute: (member: string, then: (route: Route | null) => void) => void;
+  askReader: (member: string, question: ReaderQuestion, then: (server: Upstream | null) => void) => void;
+  /** `sentBootMs` is when the poll or question was sent, by the clock that includes sleep. */
+  onRoutes: (routes: Route[], sentBootMs: number) => void;
+}
+
+export class Routes {
+  readonly #ports: RoutePorts;
+  readonly #shell: AgentShell;
+  /** Until when clients may be let through, by the clock that includes sleep. */
+  #provedUntilBootMs = Number.NEGATIVE_INFINITY;
+  /** The member that the newest route for writers names, and whether its agent is being asked. */
+  #writersTarget: string | null = null;
+  #isAskingRoute = false;
+  /** The coordinator's newest list for readers, and until when it holds. After half of that its members are asked. */
+  #readers: { route: ReadOnlyRoute; untilBootMs: number } | null = null;
+  #isAskingReaders = false;
+
+  constructor(ports: RoutePorts, shell: AgentShell) {
+    this.#ports = ports;
+    this.#shell = shell;
+  }
+
+  get letsClientsThrough(): boolean {
+    return this.#ports.hasConnector() && this.#ports.clocks().bootMs < this.#provedUntilBootMs;
+  }
+
+  /** Takes the routes of a reply to a poll that was sent at `sent`. */
+  hear(routes: readonly Route[], sent: Clocks): void {
+    this.#take(routes, sent);
+    for (const route of routes) {
+      if (route.service === "read-only") this.#readers = { route, untilBootMs: sent.bootMs + route.validMs };
+    }
+  }
+
+  #take(routes: readonly Route[], sent: Clocks): void {
+    this.#ports.onRoutes([...routes], sent.bootMs);
+    this.#provedUntilBootMs = Math.max(this.#provedUntilBootMs, ...routes.map(({ validMs }) => sent.bootMs + validMs));
+    for (const route of routes) {
+      if (route.service === "read-write" && route.target) this.#writersTarget = route.target.member;
+    }
+  }
+
+  /** Without the coordinator, the primary's own agent gives the proof for writers. Spec: NET-2, NET-3 */
+  askPeers(): void {
+    const { storedWriters, hasConnector, clocks, askRoute } = this.#ports;
+    const member = this.#writersTarget ?? storedWriters();
+    if (member === null || this.#isAskingRoute || !hasConnector()) return;
+    // Spec: TOKEN-5
+    if (this.#shell.state.live.barred.includes(member)) return;
+    this.#isAskingRoute = true;
+    const sent = clocks();
+    const hear = (route: Route | null): void => {
+      this.#isAskingRoute = false;
+      // A member speaks only for itself.
+      if (this.#shell.isStopped || route?.service !== "read-write" || route.target?.member !== member) return;
+      this.#take([{ ...route, heardMsAgo: 0 }], sent);
+      this.#askReaders(route, sent);
+    };
+    if (this.#isSelf(member)) hear(this.#shell.route());
+    else askRoute(member, hear);
+  }
+
+  /**
+   * Without the coordinator the readers' listener relies on what the replicas of its last list say of themselves. That
+   * counts only under the proof of the primary's agent, and no longer than that.
+   * Spec: READ-2
+   */
+  #askReaders({ epoch, target, validMs }: ReadWriteRoute, sent: Clocks): void {
+    const known = this.#readers;
+    if (!known || !target || this.#isAskingReaders || known.route.epoch > epoch) return;
+    // A young list needs no confirmation, so one lost poll cuts no session.
+    if (sent.bootMs < known.untilBootMs - known.route.validMs / 2) return;
+    this.#isAskingReaders = true;
+    const question = { primary: target.member, epoch, maxLatencyMs: known.route.maxLatencyMs };
+    this.#askEach(known.route.targets, question, (targets) => {
+      this.#isAskingReaders = false;
+      // If the coordinator has answered meanwhile, its list is newer.
+      if (this.#shell.isStopped || this.#readers !== known) return;
+      const route = { ...known.route, epoch, targets, validMs: Math.min(validMs, known.route.validMs) };
+      this.#readers = { route: known.route, untilBootMs: sent.bootMs + route.validMs };
+      this.#ports.onRoutes([route], sent.bootMs);
+    });
+  }
+
+  /** `then` gets the replicas that may be read from, by their own word. */
+  #askEach(replicas: readonly Upstream[], question: ReaderQuestion, then: (targets: Upstream[]) => void): void {
+    const words = new Map<string, Upstream | null>();
+    if (replicas.length === 0) return then([]);
+    for (const { member } of replicas) {
+      const hear = (word: Upstream | null): void => {
+        // A member speaks only for itself.
+        words.set(member, word?.member === member ? word : null);
+        if (words.size === replicas.length) then(replicas.flatMap((each) => words.get(each.member) ?? []));
+      };
+      if (this.#isSelf(member)) hear(this.#shell.readable(question));
+      else this.#ports.askReader(member, question, hear);
+    }
+  }
+
+  #isSelf(member: string): boolean {
+    return member === this.#shell.state.durable.host;
+  }
+}
