@@ -22,6 +22,7 @@ import {
   type FirewallTarget,
   type Passage,
 } from "./ruleset.ts";
+import { Deadline } from "../os/deadline.ts";
 import { pause, until } from "../os/wait.ts";
 
 const DEADLINE_MS = 1_000;
@@ -29,6 +30,8 @@ const DEADLINE_MS = 1_000;
 const RETRY_MS = 100;
 /** How long the port stays closed for a dead server's unsent bytes: by then the kernel has given up sending them. */
 const ORPHANS_MS = 180_000;
+/** By then the kernel has tried again to send what the port held back as it closed, which ends the socket. */
+const RETRANSMISSION_MS = 2_000;
 const ORPHANS_POLL_MS = 20;
 /** The removal is not urgent, and the successor that is promoted just then needs the processor. */
 const REMOVE_AFTER_MS = 300;
@@ -73,10 +76,19 @@ export class LeaseFirewall implements FirewallPort {
     this.#spare ??= new SpareNft();
   }
 
-  /** Whether the kernel would take such a table; changes nothing. */
-  probe(): Promise<EngineOutcome> {
+  /** Whether the kernel would take such a table; changes nothing there. Rules that rewrite packets are left out if it refuses only those. */
+  async probe(): Promise<EngineOutcome> {
+    const whole = await this.#trial(this.#target);
+    if (whole.ok || whole.code !== "nft-refused") return whole;
+    const target = { ...this.#target, canRewrite: false };
+    const plain = await this.#trial(target);
+    if (plain.ok) this.#target = target;
+    return plain;
+  }
+
+  #trial(target: FirewallTarget): Promise<EngineOutcome> {
     const passage = { kind: "timed", forMs: 1_000, untilWallMs: this.#now().wallMs } as const;
-    const script = claimScript(this.#target, this.#agent) + makeScript(this.#target, this.#agent, passage);
+    const script = claimScript(target, this.#agent) + makeScript(target, this.#agent, passage);
     return nft(script, { deadlineMs: 2 * DEADLINE_MS, isTrial: true });
   }
 
@@ -121,7 +133,9 @@ export class LeaseFirewall implements FirewallPort {
     return outcome;
   }
 
-  #work(rule: FirewallRule, isOvertaken: () => boolean): Promise<EngineOutcome> {
+  async #work(rule: FirewallRule, isOvertaken: () => boolean): Promise<EngineOutcome> {
+    if (this.#reopens(rule))
+      await until({ everyMs: ORPHANS_POLL_MS, deadline: new Deadline(RETRANSMISSION_MS) }, () => !this.#hasOrphans());
     switch (rule.kind) {
       case "none":
         return this.#remove(isOvertaken);
@@ -130,6 +144,17 @@ export class LeaseFirewall implements FirewallPort {
       case "lease":
         return this.#openFor(rule);
     }
+  }
+
+  /** Whether `rule` opens a closed port for another reign, to which the last one's unsent bytes do not belong. Spec: KERNEL-2 */
+  #reopens(rule: FirewallRule): boolean {
+    const stands = this.#stands;
+    if (stands?.kind !== "lease" || this.#passageOf(stands) !== null) return false;
+    return rule.kind === "endless" || (rule.kind === "lease" && rule.lease.epoch !== stands.lease.epoch);
+  }
+
+  #hasOrphans(): boolean {
+    return [this.#target.port, ...(this.#target.otherPorts ?? [])].some((port) => orphansOf(port) > 0);
   }
 
   /** Extends the firewall, or makes it again if it has run out, was removed, or lacks a port. */
@@ -189,10 +214,8 @@ export class LeaseFirewall implements FirewallPort {
    */
   async #remove(isOvertaken: () => boolean): Promise<EngineOutcome> {
     const endMs = performance.now() + ORPHANS_MS;
-    const ports = [this.#target.port, ...(this.#target.otherPorts ?? [])];
     await pause(REMOVE_AFTER_MS);
-    const areOrphansLeft = () =>
-      !this.#isOpen() && ports.some((port) => orphansOf(port) > 0) && performance.now() < endMs;
+    const areOrphansLeft = () => !this.#isOpen() && this.#hasOrphans() && performance.now() < endMs;
     await until({ everyMs: ORPHANS_POLL_MS }, () => isOvertaken() || !areOrphansLeft());
     if (isOvertaken()) return OVERTAKEN;
     this.#extensions.end();

@@ -5,6 +5,7 @@
 import type { EngineOutcome } from "../engine/engine.ts";
 import { complaintOf, ENVIRONMENT, late, nft, unref } from "./nft.ts";
 import { startProcess, type ChildProcess } from "../os/programs.ts";
+import { afterAwake } from "../os/standstill.ts";
 
 /** `nft` keeps each line in its history, so it is replaced after so many. One that has failed is not replaced sooner. */
 const MAX_SCRIPTS = 150;
@@ -78,7 +79,7 @@ function answerOf(child: ChildProcess, line: string, deadlineMs: number): Promis
   return new Promise((resolve) => {
     let said = "";
     const settle = (outcome: EngineOutcome): void => {
-      clearTimeout(timer);
+      cancel();
       child.stdout?.off("data", hear);
       child.off("exit", ended);
       resolve(outcome);
@@ -91,7 +92,7 @@ function answerOf(child: ChildProcess, line: string, deadlineMs: number): Promis
     };
     // It may have carried the line out before.
     const ended = (): void => settle({ ok: false, code: "nft-late", detail: "nft has ended without an answer" });
-    const timer = setTimeout(() => settle(late(deadlineMs)), deadlineMs);
+    const cancel = afterAwake(deadlineMs, () => settle(late(deadlineMs)));
     child.stdout?.on("data", hear);
     child.once("exit", ended);
     // One write, so that a killed agent leaves no part of a line.

@@ -2,6 +2,7 @@
 import type { Socket } from "node:net";
 import type { EngineOutcome } from "../engine/engine.ts";
 import { startProcess, type ChildProcess } from "../os/programs.ts";
+import { afterAwake } from "../os/standstill.ts";
 
 /** `nft` is in a directory that an unprivileged account's path usually lacks. */
 export const ENVIRONMENT = { PATH: `${process.env["PATH"] ?? ""}:/usr/sbin:/sbin`, LC_ALL: "C" };
@@ -25,16 +26,16 @@ export function nft(
       return resolve(notStarted(error));
     }
     let [answer, complaint] = ["", ""];
-    const timer = setTimeout(() => {
+    const cancel = afterAwake(how.deadlineMs, () => {
       child.kill("SIGKILL");
       resolve(late(how.deadlineMs));
-    }, how.deadlineMs);
+    });
     child.once("error", (error) => {
-      clearTimeout(timer);
+      cancel();
       resolve(notStarted(error));
     });
     child.once("close", (status) => {
-      clearTimeout(timer);
+      cancel();
       resolve(status === 0 ? { ok: true, value: answer } : complaintOf(complaint));
     });
     // If the process could not start for want of open files, it has no streams, and its `error` event follows.

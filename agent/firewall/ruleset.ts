@@ -7,13 +7,13 @@
  *   exact to a hundredth of a second, whatever happens to agent, guardian and wall clock.
  * - A rule names the lease's end as an instant of the wall clock. So a transaction that was prepared under a lease, by
  *   a process that then hung past its end, opens nothing. The rule also closes the port of a machine that slept,
- *   whose monotonic clock did not advance. nftables takes whole seconds here, and the instant is rounded down: the port may
- *   close up to a second early, never late.
+ *   whose monotonic clock did not advance. nftables takes whole seconds here, and the instant is rounded down. Within that last
+ *   second the lease may still run and be extended, so packets are only dropped, and TCP sends them again.
  *
  * The rules cover both directions, and loopback. A stopped server that continues carries out a COMMIT that is in its
- * socket, and only rules for outgoing packets hold back the acknowledgement. What the server sends through a closed
- * port is answered with a reset to the server itself. If the packet were only dropped, the kernel would send it again
- * after the server is dead and the rules are gone. A reset from outside may pass, because it can only end a session.
+ * socket, and only rules for outgoing packets hold back the acknowledgement. A closed port resets both ends of a session:
+ * the client's, which would wait for ever, and the server's, whose kernel would send the acknowledgement again after the
+ * rules are gone. Resets always pass, because they can only end a session.
  */
 
 /** The firewall of one server. */
@@ -23,6 +23,8 @@ export interface FirewallTarget {
   port: number;
   /** Further TCP ports on which the server listens. */
   otherPorts?: readonly number[];
+  /** False where the kernel refuses rules that change a packet. */
+  canRewrite?: boolean;
 }
 
 /** How long the firewall lets traffic pass. */
@@ -62,7 +64,7 @@ export function claimScript({ table }: FirewallTarget, agent: string): string {
  * Spec: KERNEL-1, KERNEL-2
  */
 export function makeScript(
-  { table, port, otherPorts = [] }: FirewallTarget,
+  { table, port, otherPorts = [], canRewrite = true }: FirewallTarget,
   agent: string,
   passage: Passage,
   { isNew } = { isNew: false },
@@ -70,12 +72,13 @@ export function makeScript(
   const ports = [port, ...otherPorts];
   const element = passage.kind === "timed" ? `elements = { ${elementsOf(ports, passage.forMs)} };` : "";
   const inward = ports.map((each) => `tcp dport ${each} tcp flags & rst != rst jump lease_in;`).join(" ");
-  const outward = ports.map((each) => `tcp sport ${each} jump lease_out;`).join(" ");
+  const outward = ports.map((each) => `tcp sport ${each} tcp flags & rst != rst jump lease_out;`).join(" ");
   return [
     `flush chain inet ${claimTable(table)} ${agent}`,
     ...(isNew ? [`create table inet ${table}`] : [`add table inet ${table}`, `delete table inet ${table}`]),
     `table inet ${table} {`,
     `  set lease { type inet_service; flags timeout; ${element} }`,
+    ...closedChains(canRewrite),
     `  chain lease_in { }`,
     `  chain lease_out { }`,
     `  chain input { type filter hook input priority raw; policy accept; ${inward} }`,
@@ -123,13 +126,34 @@ function elementsOf(ports: readonly number[], forMs: number): string {
 function rules(table: string, passage: Passage): string[] {
   if (passage.kind === "endless") return [];
   const until = Math.floor(passage.untilWallMs / 1_000);
-  const [dropped, reset] = ["drop", "reject with tcp reset"];
+  const chain = (way: string, port: string) => [
+    `add rule inet ${table} lease_${way} tcp ${port} @lease meta time < ${until} return`,
+    `add rule inet ${table} lease_${way} tcp ${port} @lease meta time < ${until + 1} drop`,
+    `add rule inet ${table} lease_${way} goto closed_${way}`,
+  ];
+  return [...chain("in", "dport"), ...chain("out", "sport")];
+}
+
+/**
+ * Sets TCP's flags to RST and ACK; the checksum is computed afterwards. `tcp flags set` also writes the byte with the header's length,
+ * and Linux 7.3 skips such a rule.
+ */
+const MAKE_RESET = "@th,104,8 set 0x14";
+
+/**
+ * `reject` resets only a packet's sender, and a client that awaits an answer sends nothing. So the server's first packet to each
+ * client is turned into a reset, whose data TCP discards. Its retransmission is rejected. New connections wait: the port may open again.
+ * Spec: KERNEL-2
+ */
+function closedChains(canRewrite: boolean): string[] {
+  const families = canRewrite ? Object.entries({ ip: "ipv4_addr", ip6: "ipv6_addr" }) : [];
+  const resets = families.map(([ip]) => {
+    const client = `${ip} daddr . tcp dport`;
+    return `${client} != @reset_${ip} add @reset_${ip} { ${client} } ${MAKE_RESET} accept;`;
+  });
   return [
-    `add rule inet ${table} lease_in meta time >= ${until} ${dropped}`,
-    `add rule inet ${table} lease_in tcp dport @lease return`,
-    `add rule inet ${table} lease_in ${dropped}`,
-    `add rule inet ${table} lease_out meta time >= ${until} ${reset}`,
-    `add rule inet ${table} lease_out tcp sport @lease return`,
-    `add rule inet ${table} lease_out ${reset}`,
+    ...families.map(([ip, type]) => `  set reset_${ip} { type ${type} . inet_service; flags dynamic; size 65535; }`),
+    `  chain closed_in { tcp flags & syn == syn drop; reject with tcp reset; }`,
+    `  chain closed_out { ${resets.join(" ")} reject with tcp reset; }`,
   ];
 }

@@ -3,7 +3,8 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { readdirSync } from "node:fs";
 import { connect, createServer, type Server, type Socket } from "node:net";
-import { setImmediate as turn } from "node:timers/promises";
+import { networkInterfaces } from "node:os";
+import { setTimeout as pause, setImmediate as turn } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { HeldLease } from "#shared/core/member/state.ts";
 import { readBootId, readClocks } from "../../../agent/os/clocks.ts";
@@ -30,6 +31,8 @@ const TALKATIVE = `
   server.listen(0, "127.0.0.1", () => console.log(server.address().port));
 `;
 
+const HAS_IPV6 = networkInterfaces()["lo"]?.some(({ address }) => address === "::1");
+
 const trial = await new LeaseFirewall({ table: "interrex_trial", port: 1 }, readClocks).probe();
 const whyNot = trial.ok ? "" : ` (not here: ${trial.detail})`;
 
@@ -41,6 +44,12 @@ function childrenCalled(title: string): number[] {
 
 function untilGone(pid: number): Promise<boolean> {
   return until("its end", LOOK, () => (parentOf(pid) === null ? { found: true } : { missing: "it is there" }));
+}
+
+/** The client gets an error, and no byte before it. */
+async function isReset(client: Socket): Promise<void> {
+  const heard = once(client, "data", { signal: AbortSignal.timeout(DEADLINE_MS) });
+  await expect(heard).rejects.toMatchObject({ code: "ECONNRESET" });
 }
 
 // Spec: KERNEL-1
@@ -72,9 +81,9 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
   });
 
   /** Both ends of a new connection to the server. */
-  async function converse(): Promise<{ client: Socket; host: Socket }> {
+  async function converse(address = "127.0.0.1"): Promise<{ client: Socket; host: Socket }> {
     const accepted = once(server, "connection") as Promise<[Socket]>;
-    const client = connect(port, "127.0.0.1");
+    const client = connect(port, address);
     const [host] = await accepted;
     for (const socket of [client, host]) socket.on("error", () => {});
     sockets.push(client, host);
@@ -120,7 +129,66 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     await isPassing(line);
     await isPassing(await converse());
     await untilOver(lease);
+    await Promise.all([isKeptIn(line), isReset(line.client)]);
+  });
+
+  /** Rules as a machine finds them that has slept until its lease's last second, or `pastMs` longer. */
+  async function wake(pastMs: number, canRewrite = true): Promise<void> {
+    await pause(SECOND_MS + 5 - (Date.now() % SECOND_MS));
+    const passage = { kind: "timed", forMs: 60_000, untilWallMs: Date.now() - pastMs } as const;
+    const script =
+      claimScript({ table, port }, "agent_1") + makeScript({ table, port, canRewrite }, "agent_1", passage);
+    expect(await nft(script, { deadlineMs: DEADLINE_MS })).toMatchObject({ ok: true });
+  }
+
+  test("holds packets back in the lease's last second, and an extension resumes the session", async () => {
+    const { client, host } = await converse();
+    await wake(0);
+    const heard = Promise.all([once(host, "data"), once(client, "data")]);
+    client.write("question");
+    host.write("answer");
+    expect(await Promise.race([heard, pause(20)])).toBeUndefined();
+    const passage = { kind: "timed", forMs: 60_000, untilWallMs: Date.now() + 60_000 } as const;
+    await nft(refreshScript({ table, port }, passage), { deadlineMs: DEADLINE_MS });
+    expect((await heard).map(String)).toEqual(["question", "answer"]);
+  });
+
+  // Spec: KERNEL-2
+  test.each([
+    ["answers", "127.0.0.1", (host: Socket) => host.write("acknowledged")],
+    ["answers at length", "127.0.0.1", (host: Socket) => host.write(Buffer.alloc(1 << 20))],
+    ["ends", "127.0.0.1", (host: Socket) => host.destroy()],
+    ...(HAS_IPV6 ? [["answers", "::1", (host: Socket) => host.write("acknowledged")] as const] : []),
+  ])("that is closed resets a waiting client whose server %s, at %s", async (_, address, act) => {
+    await once(server.close().listen(port, address), "listening");
+    const { client, host } = await converse(address);
+    await isPassing({ client, host });
+    await wake(SECOND_MS);
+    act(host);
+    await isReset(client);
+  });
+
+  // Spec: KERNEL-2
+  test("that may rewrite no packet resets a client when that sends", async () => {
+    const line = await converse();
+    await wake(SECOND_MS, false);
     await isKeptIn(line);
+    line.client.write("anybody there?");
+    await isReset(line.client);
+  });
+
+  // Spec: KERNEL-2
+  test("does not let out in the next reign what it has held back after a sleep", async () => {
+    let sleptMs = 0;
+    firewall = new LeaseFirewall({ table, port }, () => ({ ...readClocks(), bootMs: readClocks().bootMs + sleptMs }));
+    const { client, host } = await converse();
+    await firewall.set({ kind: "lease", lease: leaseOf(60_000) });
+    await wake(0);
+    sleptMs = 60_000;
+    host.write("acknowledged");
+    host.destroy();
+    await Promise.all([isReset(client), firewall.set({ kind: "lease", lease: { ...leaseOf(120_000), epoch: 2 } })]);
+    await isPassing(await converse());
   });
 
   test("is asked by an nft that has waited, or by a new one if that was killed", async () => {
@@ -174,7 +242,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
       expect(await extend(30_000)).toEqual({ ok: true });
       const rules = await listed();
       expect(rules).toContain("timeout 30s");
-      expect(rules.match(/meta time/g)).toHaveLength(2);
+      expect(rules.match(/meta time/g)).toHaveLength(4);
       expect(childrenCalled("nft -i")).toEqual([pid]);
     });
 

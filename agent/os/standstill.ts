@@ -1,0 +1,60 @@
+/**
+ * Time without that in which this process stood still. After a pause of its host every timeout is due at once, although the server
+ * has had no time to answer either. No lease, promise or proof is counted by this clock.
+ * Spec: FENCE-11
+ */
+
+const TICK_MS = 250;
+/** A longer time without a tick counts as one tick. */
+const MAX_GAP_MS = 1_000;
+
+/** Null unless standstills are watched. */
+let seenMs: number | null = null;
+let stoodMs = 0;
+let fences = 0;
+
+/** Without this call all time counts, as it should in the guardian and the console. Returns what ends the watch. */
+export function watchStandstills(): () => void {
+  seenMs = performance.now();
+  const ticks = setInterval(awakeMs, TICK_MS).unref();
+  return () => {
+    clearInterval(ticks);
+    seenMs = null;
+  };
+}
+
+export function awakeMs(): number {
+  const nowMs = performance.now();
+  if (seenMs !== null) {
+    if (nowMs - seenMs > MAX_GAP_MS && fences === 0) stoodMs += nowMs - seenMs - TICK_MS;
+    seenMs = nowMs;
+  }
+  return nowMs - stoodMs;
+}
+
+/** All time counts until `fence` has ended, because the coordinator relies on its bound. */
+export async function countingAllTime<T>(fence: () => Promise<T>): Promise<T> {
+  awakeMs();
+  fences += 1;
+  try {
+    return await fence();
+  } finally {
+    fences -= 1;
+  }
+}
+
+/** `setTimeout` by this clock. Returns what cancels it. */
+export function afterAwake(ms: number, then: () => void): () => void {
+  const endMs = awakeMs() + ms;
+  let timer: NodeJS.Timeout;
+  const wait = (forMs: number): void => {
+    const stoodBeforeMs = stoodMs;
+    timer = setTimeout(() => {
+      const leftMs = endMs - awakeMs();
+      if (stoodMs === stoodBeforeMs) then();
+      else wait(Math.max(leftMs, TICK_MS));
+    }, forMs);
+  };
+  wait(ms);
+  return () => clearTimeout(timer);
+}
