@@ -1,6 +1,7 @@
 /** The listening side of the peer channel. A request that is not authentic learns nothing and changes nothing. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo, Socket } from "node:net";
+import { TLSSocket } from "node:tls";
 import type { ConfigurationSource } from "../engine/configuration.ts";
 import { TUNNEL } from "./asking.ts";
 import { CONFIGURATION, giveConfiguration } from "./configuration.ts";
@@ -72,10 +73,15 @@ function close(server: Server, sockets: ReadonlySet<Socket>): Promise<void> {
   });
 }
 
+/** Nobody without the key can repeat a request inside TLS, so there the hosts' clocks need not agree. Spec: PEER-1 */
+function isCurrent(claim: Claim, { socket }: IncomingMessage, { self, nowWallMs }: PeerServerOptions): boolean {
+  return socket instanceof TLSSocket ? claim.to === self : isTimely(claim, self, nowWallMs());
+}
+
 /** Spec: PEER-1 */
 function receive(request: IncomingMessage, response: ServerResponse, options: PeerServerOptions): void {
   const claim = readClaim(request.headers[SIGNATURE_HEADER]);
-  if (!claim || !isTimely(claim, options.self, options.nowWallMs())) return refuse(request, response, 401);
+  if (!claim || !isCurrent(claim, request, options)) return refuse(request, response, 401);
   const chunks: Buffer[] = [];
   let size = 0;
   request.on("error", () => request.destroy());
@@ -92,13 +98,14 @@ function receive(request: IncomingMessage, response: ServerResponse, options: Pe
 
 function tunnel(
   { request, socket, head }: { request: IncomingMessage; socket: Socket; head: Buffer },
-  { self, keys, nowWallMs, carry }: PeerServerOptions,
+  options: PeerServerOptions,
 ): void {
+  const { keys, carry } = options;
   socket.on("error", () => socket.destroy());
   const claim = readClaim(request.headers[SIGNATURE_HEADER]);
   const isAuthentic =
     claim !== null &&
-    isTimely(claim, self, nowWallMs()) &&
+    isCurrent(claim, request, options) &&
     keys().some((key) => isSigned(key, claim, { method: request.method ?? "", path: request.url ?? "", body: "" }));
   if (!isAuthentic || request.url !== TUNNEL.path) return refuseTunnel(socket, "401 refused");
   carry(socket, head);

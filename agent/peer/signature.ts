@@ -1,6 +1,6 @@
 /**
  * Authenticates the peer channel: a MAC over everything that counts, with the key that all agents of a dataservice
- * share. It proves that an agent of this dataservice wrote the request for this receiver within the last minute. It
+ * share. It proves that an agent of this dataservice wrote the request for this receiver, and when by its own clock. It
  * does not prove that the request is new. So a request must do no harm when repeated, or carry a number of its own.
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
@@ -8,7 +8,7 @@ import { createHmac, timingSafeEqual } from "node:crypto";
 export const SIGNATURE_HEADER = "interrex-peer";
 /** On an answer: the MAC of the agent that gave it. */
 export const ANSWER_HEADER = "interrex-peer-answer";
-/** How far the clocks of two hosts may be apart. */
+/** How far the clocks of two hosts may be apart on a connection without TLS. */
 export const TOLERANCE_MS = 60_000;
 
 /** What is signed. `atWallMs` is the sender's wall clock at that moment. */

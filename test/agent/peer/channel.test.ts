@@ -1,8 +1,11 @@
 /** The peer channel over real sockets. Spec: PEER-1 */
+import { once } from "node:events";
 import { connect } from "node:net";
 import { request } from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, describe, expect, test } from "vitest";
+import { TUNNEL } from "../../../agent/peer/asking.ts";
+import { secure } from "../../../agent/peer/tls.ts";
 import { PeerChannel } from "../../../agent/peer/channel.ts";
 import { isSigned, isTimely, readClaim, sign, SIGNATURE_HEADER, TOLERANCE_MS } from "../../../agent/peer/signature.ts";
 
@@ -82,6 +85,29 @@ function post(port: number, headers: Record<string, string>, options: { path?: s
 }
 
 const signedNudge = { method: "POST", path: "/nudge", from: "db2", to: "db1", body: "" };
+
+test.each([90_000, -86_400_000])(
+  "a peer whose clock is %i ms off is heard inside TLS, and only there",
+  async (offMs) => {
+    const { channel } = await open("db1");
+    channel.learn({ peers: [], peerKey: KEY });
+    const statusOf = async (isEncrypted: boolean, change = {}) => {
+      const signed = { ...signedNudge, atWallMs: Date.now() + offMs, ...change };
+      const plain = connect(channel.endpoint);
+      const socket = isEncrypted ? await secure(plain, { to: "db1", key: KEY }) : plain;
+      socket.write(
+        `${signed.method} ${signed.path} HTTP/1.1\r\nhost: db1\r\n${SIGNATURE_HEADER}: ${sign(KEY, signed)}\r\n\r\n`,
+      );
+      const answer = String(await Promise.race([once(socket, "data"), once(socket, "close")]));
+      socket.destroy();
+      return Number(answer.split(" ")[1]);
+    };
+    expect([await statusOf(true), await statusOf(false), await statusOf(true, { to: "db3" })]).toEqual([204, 401, 401]);
+    // This channel knows no coordinator, and closes a tunnel that it accepts.
+    expect(await statusOf(true, TUNNEL)).not.toBe(401);
+    expect(await statusOf(false, TUNNEL)).toBe(401);
+  },
+);
 
 describe("a nudge", () => {
   test("makes those peers poll that it is for, and no others", async () => {
