@@ -218,7 +218,7 @@ export const zConnector = z
       .default(false)
       .describe("whether the readers of one client address stay on one replica, as `pg_dump -j` needs"),
     hold_timeout_ms: duration(0, 600_000)
-      .default(15_000)
+      .default(30_000)
       .describe("how long a client waits for a server before it is refused"),
     socket_activation: zBoolean
       .default(false)

@@ -71,6 +71,7 @@ import { makeDirectory } from "./os/files.ts";
 import { undoExchange } from "./engine/exchange.ts";
 import { ManagerWatch } from "./watch/other-manager.ts";
 import { Secrets } from "./secrets/secrets.ts";
+import { watchStandstills } from "./os/standstill.ts";
 
 const ENDING = ["SIGTERM", "SIGINT"] as const;
 const DIAL_TIMEOUT_MS = 1_000;
@@ -101,6 +102,7 @@ export async function agentMain(argv: { config: string; check: boolean; json: bo
 async function runAgent(config: AgentConfig, configPath: string): Promise<number> {
   const stream = new LogStream(stderrOut(), (lines) => log.warn({ lines }, "nobody read the log: lines were dropped"));
   const log: Logger = pino({ level: config.log_level, ...formatOptions(config.log_format, config.host) }, stream);
+  watchStandstills();
   const status = await runLogged(config, configPath, log);
   await stream.flush(FLUSH_TIMEOUT_MS);
   return status;

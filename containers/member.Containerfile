@@ -18,6 +18,6 @@ ENV REX_VOLUME=/var/lib/interrex
 VOLUME /var/lib/interrex
 EXPOSE 7432 8008
 STOPSIGNAL SIGTERM
-HEALTHCHECK --interval=5s --timeout=5s --start-period=10m CMD ["interrex-health"]
+HEALTHCHECK --interval=5s --timeout=5s --retries=5 --start-period=10m CMD ["interrex-health"]
 ENTRYPOINT ["/opt/interrex/container/entrypoint"]
 CMD []

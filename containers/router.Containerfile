@@ -14,6 +14,6 @@ ENV REX_VOLUME=/var/lib/interrex
 VOLUME /var/lib/interrex
 EXPOSE 6432 6433 8008
 STOPSIGNAL SIGTERM
-HEALTHCHECK --interval=5s --timeout=5s --start-period=10m CMD ["interrex-health"]
+HEALTHCHECK --interval=5s --timeout=5s --retries=5 --start-period=10m CMD ["interrex-health"]
 ENTRYPOINT ["/opt/interrex/container/entrypoint"]
 CMD []

@@ -20,7 +20,7 @@ import { clearDirectory, joinSharedMemory } from "./tempdir.ts";
 export const DATASERVICE = "alpha";
 export const FIRST_PRIMARY = MEMBERS[0];
 export const ROUTER = "app1";
-export const HOLD_TIMEOUT_MS = 15_000;
+export const HOLD_TIMEOUT_MS = 30_000;
 /** For a dataservice that fails over more often than the shipped budget allows, and must not be slowed down for that. */
 export const MANY_FAILOVERS = { budget: 1_000 };
 

@@ -3,14 +3,7 @@ import type { LookupFunction, Socket } from "node:net";
 import type { Upstream } from "#shared/domain/messages.ts";
 import { KeptBufferSocket } from "./socket-io.ts";
 import type { WireProtocol } from "./protocol/wire-protocol.ts";
-
-/** TCP keepalive: detects a peer that vanished from an idle connection. */
-export const KEEP_ALIVE_MS = 30_000;
-/**
- * The same where a living server answers at once: before its first answer, and when the client has ended the session. If its
- * lease firewall was closed in that moment, the server's end of the connection is gone without a word.
- */
-export const KEEP_ALIVE_SOON_MS = 1_000;
+import { KEEP_ALIVE_SOON_MS, keepAlive } from "./keepalive.ts";
 
 export interface AttemptOptions {
   target: Upstream;
@@ -76,7 +69,7 @@ export class Attempt {
     this.#end();
     this.#socket.pause();
     this.#socket.off("error", this.#onError);
-    this.#socket.setKeepAlive(true, KEEP_ALIVE_MS);
+    keepAlive(this.#socket);
     return { server: this.#socket, answer: this.#answer };
   }
 

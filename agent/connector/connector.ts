@@ -61,7 +61,7 @@ export interface ConnectorOptions {
   log: ConnectorLog;
 }
 
-const DEFAULT_HOLD_TIMEOUT_MS = 15_000;
+const DEFAULT_HOLD_TIMEOUT_MS = 30_000;
 const TROUBLE_SPACING_MS = 50;
 
 export class Connector {

@@ -7,7 +7,7 @@ import { once } from "node:events";
 import { createServer, type AddressInfo, type LookupFunction, type Server, type Socket } from "node:net";
 import type { Route } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
-import { KEEP_ALIVE_MS } from "./attempt.ts";
+import { keepAlive } from "./keepalive.ts";
 import { Connection, type ConnectionContext, type SendProxy } from "./connection.ts";
 import type { Fate } from "./forecast.ts";
 import { lacksPasswordIn } from "./keep/filed-passwords.ts";
@@ -123,8 +123,7 @@ export class Listener<State, AnyRoute extends Route> {
     const { first, longest } = EARLY_ENDS_SPACING_MS;
     this.#earlyEnds = new SpacedSignal(first, options.onTrouble, longest);
     this.#context = this.#makeContext();
-    const keepAlive = { keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
-    const listening = { allowHalfOpen: true, noDelay: true, pauseOnConnect: true, ...keepAlive };
+    const listening = { allowHalfOpen: true, noDelay: true, pauseOnConnect: true };
     this.#server = createServer(listening, (client) => this.#accept(withKeptBuffer(client)));
     this.#server.on("error", (error) => {
       if (this.#isListening) this.#warn({ error: error.message }, "the connector could not accept");
@@ -294,6 +293,7 @@ export class Listener<State, AnyRoute extends Route> {
 
   #accept(client: Socket): void {
     this.#created += 1;
+    keepAlive(client);
     if (this.#options.acceptProxy) this.#receiveHeader(client);
     else this.#serve(client, null);
   }

@@ -1,6 +1,7 @@
 /** A client's connection to one server, while bytes pass between them. */
 import type { Socket } from "node:net";
-import { KEEP_ALIVE_SOON_MS, resetServer } from "./attempt.ts";
+import { resetServer } from "./attempt.ts";
+import { keepAliveSoon } from "./keepalive.ts";
 import { Flow, type FlowOptions } from "./flow.ts";
 import type { Link } from "./keep/channel.ts";
 import { partWith } from "./refusal.ts";
@@ -112,7 +113,7 @@ export class Session {
     this.server.stream.off("end", this.#serverEnded).off("close", this.#serverClosed);
   }
 
-  readonly #clientEnded = (): void => void this.server.raw.setKeepAlive(true, KEEP_ALIVE_SOON_MS);
+  readonly #clientEnded = (): void => keepAliveSoon(this.server.raw);
 
   readonly #serverEnded = (): void => {
     const last = this.#parting(SERVER_LEFT);

@@ -1,5 +1,6 @@
 /** The progress of a server that starts. How long a crash recovery takes depends on the data and the disk, so no fixed time fits. */
 import type { Observation } from "./engine.ts";
+import { awakeMs } from "../os/standstill.ts";
 
 /** A start counts as making progress while it moves so much in this time. Less can be the messages of a server that only waits. */
 const PROGRESS = { bytes: 262_144, withinMs: 30_000 };
@@ -21,7 +22,7 @@ export class StartProgress {
       this.#start = null;
       return observation;
     }
-    const nowMs = performance.now();
+    const nowMs = awakeMs();
     const start = (this.#start ??= { beganMs: nowMs, bytes, movedMs: -Infinity });
     // The sum falls when a process ends.
     start.bytes = Math.min(start.bytes, bytes);

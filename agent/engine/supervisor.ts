@@ -24,6 +24,7 @@ import { prepareSwitch } from "./prepare-switch.ts";
 import { assertNotCancelled, Refusal } from "./refusal.ts";
 import { until } from "../os/wait.ts";
 import type { Reading } from "./reading.ts";
+import { countingAllTime } from "../os/standstill.ts";
 
 /** How long, and how often, the agent checks for the exit of a server whose connection was lost. */
 const EXIT_TIMEOUT_MS = 10_000;
@@ -126,7 +127,7 @@ export class Supervisor implements Engine, Supervision {
 
   fence(limits: Parameters<Engine["fence"]>[0]): Promise<EngineOutcome> {
     this.#fences += 1;
-    return this.#overtake(() => this.#driver.fence(limits).finally(() => (this.#fences -= 1)));
+    return this.#overtake(() => countingAllTime(() => this.#driver.fence(limits)).finally(() => (this.#fences -= 1)));
   }
 
   awaitOldProcesses(deadlineMs: number): Promise<EngineOutcome> {

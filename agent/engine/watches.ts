@@ -3,6 +3,7 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Observation } from "./engine.ts";
 import { Deadline, OutOfTime, within } from "../os/deadline.ts";
 import { until } from "../os/wait.ts";
+import { awakeMs } from "../os/standstill.ts";
 
 // Whether a primary still answers new connections. The agent's own session is old, and works without the process or
 // thread that accepts new ones. So the agent connects now and then, and waits for the server's first byte. Any byte will
@@ -42,7 +43,7 @@ export class AcceptWatch {
       this.close();
       return observation;
     }
-    const nowMs = performance.now();
+    const nowMs = awakeMs();
     const isWaiting = this.#attempt?.isPending === true || this.#options.isStopped?.() === true;
     this.#sinceMs = isWaiting ? (this.#sinceMs ?? nowMs) : null;
     this.#dueMs ??= nowMs + this.#options.everyMs;
@@ -53,7 +54,7 @@ export class AcceptWatch {
 
   /** Brings the next connection forward, where something else suggests that it would hang. */
   checkWithin(ms: number): void {
-    if (this.#dueMs !== null) this.#dueMs = Math.min(this.#dueMs, performance.now() + ms);
+    if (this.#dueMs !== null) this.#dueMs = Math.min(this.#dueMs, awakeMs() + ms);
   }
 
   close(): void {
@@ -103,6 +104,7 @@ export class UpstreamWatch {
   #connection: IdleConnection | null = null;
   #timer: NodeJS.Timeout | null = null;
   #wasReached = false;
+  #isRefused = false;
   /** The beginning of the first of the attempts in a row that got no answer. */
   #unreachedSinceMs: number | null = null;
 
@@ -110,12 +112,13 @@ export class UpstreamWatch {
     this.#options = options;
   }
 
-  /** Adds to an observation for how long the upstream has not answered, and at which address. */
+  /** Adds to an observation for how long the upstream has not answered, at which address, and whether it refuses. */
   after(observation: Observation): Observation {
     if (!this.#upstream || !this.#wasReached || this.#unreachedSinceMs === null) return observation;
     const { host, port } = this.#upstream;
-    const upstreamWaitMs = Math.round(performance.now() - this.#unreachedSinceMs);
-    return { ...observation, health: { ...observation.health, upstreamWaitMs, unreached: { host, port } } };
+    const upstreamWaitMs = Math.round(awakeMs() - this.#unreachedSinceMs);
+    const refusal = this.#isRefused && { isUpstreamRefused: true };
+    return { ...observation, health: { ...observation.health, upstreamWaitMs, unreached: { host, port }, ...refusal } };
   }
 
   /** Watches `upstream` from now on; null ends the watch. */
@@ -138,14 +141,16 @@ export class UpstreamWatch {
   async #connect(upstream: Endpoint, backoffMs: number): Promise<void> {
     const connection = this.#options.connectionTo(upstream, () => void this.#ended(connection, upstream));
     this.#connection = connection;
-    const beganMs = performance.now();
+    const beganMs = awakeMs();
     try {
       await within(connection.connect(), CONNECT_TIMEOUT_MS, "the upstream");
       if (this.#connection === connection) [this.#wasReached, this.#unreachedSinceMs] = [true, null];
     } catch (error) {
       connection.discard();
       if (this.#connection !== connection) return;
-      const isUnanswered = error instanceof OutOfTime || (error as NodeJS.ErrnoException).syscall === "connect";
+      const { code, syscall } = error as NodeJS.ErrnoException;
+      this.#isRefused = code === "ECONNREFUSED";
+      const isUnanswered = error instanceof OutOfTime || syscall === "connect" || this.#isRefused;
       this.#unreachedSinceMs = isUnanswered ? (this.#unreachedSinceMs ?? beganMs) : null;
       // The server may still stream from an upstream that cannot be watched. The polls notice the stream's end, only
       // later.

@@ -1,5 +1,5 @@
-/** Deadlines that no step of the wall clock can move. */
-import { performance } from "node:perf_hooks";
+/** Deadlines that no step of the wall clock can move, and no standstill of the agent uses up. */
+import { afterAwake, awakeMs } from "./standstill.ts";
 
 /** How long something may still take. */
 export class Deadline {
@@ -8,16 +8,16 @@ export class Deadline {
 
   constructor(fromNowMs: number) {
     this.#wholeMs = fromNowMs;
-    this.#endMs = performance.now() + fromNowMs;
+    this.#endMs = awakeMs() + fromNowMs;
   }
 
   /** Starts the whole time again, for a wait that may last as long as there is progress. */
   beginAgain(): void {
-    this.#endMs = performance.now() + this.#wholeMs;
+    this.#endMs = awakeMs() + this.#wholeMs;
   }
 
   get remainingMs(): number {
-    return Math.max(0, this.#endMs - performance.now());
+    return Math.max(0, this.#endMs - awakeMs());
   }
 
   get isOver(): boolean {
@@ -34,13 +34,13 @@ export class OutOfTime extends Error {
 
 /** Settles as `promise` does, or rejects with OutOfTime after `ms`. */
 export async function within<T>(promise: Promise<T>, ms: number, awaited: string): Promise<T> {
-  let timer: NodeJS.Timeout | undefined;
+  let cancel!: () => void;
   const late = new Promise<never>((_, reject) => {
-    timer = setTimeout(() => reject(new OutOfTime(awaited)), ms);
+    cancel = afterAwake(ms, () => reject(new OutOfTime(awaited)));
   });
   try {
     return await Promise.race([promise, late]);
   } finally {
-    clearTimeout(timer);
+    cancel();
   }
 }

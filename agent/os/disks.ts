@@ -2,6 +2,7 @@
 import { realpathSync, statfsSync, statSync, readFileSync } from "node:fs";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { problemReport, type Observation } from "../engine/engine.ts";
+import { awakeMs } from "./standstill.ts";
 
 /** With less free space, a disk counts as full. A server that dies of a full disk frees what it was about to use. */
 const FULL_BYTES = 32 * 1_024 * 1_024;
@@ -50,9 +51,9 @@ export class SpaceWatch {
   after(observation: Observation, dataDirectory: string): Observation {
     const { health } = observation;
     const isFull = health.troubles.some(({ code }) => code === "disk-full") && hasNoSpace(dataDirectory);
-    this.#sinceMs = isFull ? (this.#sinceMs ?? performance.now()) : null;
+    this.#sinceMs = isFull ? (this.#sinceMs ?? awakeMs()) : null;
     if (this.#sinceMs === null) return observation;
-    return { ...observation, health: { ...health, noSpaceMs: Math.round(performance.now() - this.#sinceMs) } };
+    return { ...observation, health: { ...health, noSpaceMs: Math.round(awakeMs() - this.#sinceMs) } };
   }
 }
 
@@ -85,8 +86,8 @@ export class DiskProgress {
 
   /** Whether the processes have moved data since this last said so. */
   hasAdvanced(): boolean {
-    if (performance.now() - this.#lookedMs < POLL_EVERY_MS) return false;
-    this.#lookedMs = performance.now();
+    if (awakeMs() - this.#lookedMs < POLL_EVERY_MS) return false;
+    this.#lookedMs = awakeMs();
     const bytes = this.#pids().reduce((sum, pid) => sum + bytesMovedBy(pid), 0);
     // The sum falls when a process ends.
     this.#countedBytes = Math.min(this.#countedBytes ?? bytes, bytes);

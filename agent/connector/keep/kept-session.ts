@@ -6,6 +6,7 @@ import { Channel, type Link } from "./channel.ts";
 import type { Keeper } from "./keeper.ts";
 import type { Moves } from "./moves.ts";
 import { beginLogin } from "./strangers.ts";
+import { afterAwake } from "../../os/standstill.ts";
 
 /** For the connector's own questions to a server. A client's login has the server's own timeout. */
 const TALK_TIMEOUT_MS = 10_000;
@@ -98,7 +99,7 @@ export class Talk {
   readonly purpose: Purpose;
   readonly server: Channel;
   readonly client: Channel | null;
-  readonly #timer: NodeJS.Timeout | undefined;
+  readonly #cancelTimeout: (() => void) | undefined;
   readonly #endLogin: (() => void) | undefined;
 
   constructor({ purpose, destination, server, client, wasEncrypted, moves, mayPass, onAnswer }: TalkOptions) {
@@ -122,7 +123,8 @@ export class Talk {
         onEnd: () => this.client?.link.stream.destroy(),
       });
     if (this.client?.endsTls) this.#endLogin = beginLogin(() => this.client?.link.stream.destroy());
-    if (!client) this.#timer = setTimeout(() => this.interrupt(`no answer in ${TALK_TIMEOUT_MS} ms`), TALK_TIMEOUT_MS);
+    if (!client)
+      this.#cancelTimeout = afterAwake(TALK_TIMEOUT_MS, () => this.interrupt(`no answer in ${TALK_TIMEOUT_MS} ms`));
   }
 
   wake(): void {
@@ -137,7 +139,7 @@ export class Talk {
 
   /** Gives the sockets back, with the bytes that were not read; of the client's only if it took part. */
   end(): { fromServer: Buffer; fromClient: Buffer | null } {
-    clearTimeout(this.#timer);
+    this.#cancelTimeout?.();
     this.#endLogin?.();
     return { fromServer: this.server.release(), fromClient: this.client?.release() ?? null };
   }

@@ -37,6 +37,7 @@ test("and if the server refuses the question, or never answers it", async () => 
 const accepts = async () => {};
 const hangs = () => new Promise<void>(() => {});
 const rejects = (facts: object) => () => Promise.reject(Object.assign(new Error("no"), facts));
+const refuses = rejects({ syscall: "connect", code: "ECONNREFUSED" });
 
 // Spec: FENCE-9
 test.each([
@@ -44,6 +45,9 @@ test.each([
   ["is behind a filter that rejects", [accepts, rejects({ syscall: "connect" })], true],
   ["refuses the login", [accepts, hangs, rejects({ code: "28P01" })], false],
   ["answers again", [accepts, hangs, accepts], false],
+  ["is dead", [accepts, refuses], true],
+  ["refuses, and then falls silent", [accepts, refuses, hangs], true],
+  ["has always refused", [refuses], false],
   ["was never reached", [hangs], false],
 ])("whether an upstream that %s is reported as unreachable", async (_, attempts, isReported) => {
   vi.useFakeTimers();
@@ -61,6 +65,8 @@ test.each([
   await vi.advanceTimersByTimeAsync(3_000);
   ends[0]!();
   await vi.advanceTimersByTimeAsync(10_250);
-  expect(watch.after({ health: {} } as Observation).health.upstreamWaitMs).toBe(isReported ? 10_000 : undefined);
+  const { health } = watch.after({ health: {} } as Observation);
+  expect(health.isUpstreamRefused ?? false).toBe(isReported && attempts.at(-1) === refuses);
+  expect(health.upstreamWaitMs).toBe(isReported ? 10_000 : undefined);
   watch.close();
 });

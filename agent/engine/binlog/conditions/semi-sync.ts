@@ -5,6 +5,7 @@ import { isAcknowledgerSql } from "../replication/acknowledgers.ts";
 import { readStatus, readVariables, type SemiSync } from "../replication/semi-sync.ts";
 import type { Ask, Look } from "./table.ts";
 import { until } from "../../../os/wait.ts";
+import { awakeMs } from "../../../os/standstill.ts";
 
 /** The stream of a member that connects again is counted twice for a moment. */
 const CONFIRM = { times: 3, everyMs: 700 };
@@ -25,8 +26,8 @@ export class TooFew {
 
   after({ syncVariables, semiSync }: Pick<Look, "syncVariables" | "semiSync">): number {
     const k = Number(syncVariables.wait_for_slave_count?.value ?? 1);
-    this.#sinceMs = Number(semiSync?.["clients"]) < k ? (this.#sinceMs ?? performance.now()) : null;
-    return this.#sinceMs === null ? 0 : performance.now() - this.#sinceMs;
+    this.#sinceMs = Number(semiSync?.["clients"]) < k ? (this.#sinceMs ?? awakeMs()) : null;
+    return this.#sinceMs === null ? 0 : awakeMs() - this.#sinceMs;
   }
 }
 

@@ -5,6 +5,7 @@ import type { ProblemReport } from "#shared/domain/messages.ts";
 import { AcceptWatch } from "../../watches.ts";
 import type { ConnectionTarget, Row } from "../connection/connection.ts";
 import { problemReport } from "../../engine.ts";
+import { awakeMs } from "../../../os/standstill.ts";
 
 /**
  * The end of the login is the answer, also if that is a refusal: a lock on the accounts can stop it after the greeting.
@@ -55,7 +56,7 @@ export class CommitWatch {
   committing(statements: readonly string[], log: string): number | null {
     this.#isPrimary = true;
     this.#silentSince = null;
-    const nowMs = performance.now();
+    const nowMs = awakeMs();
     const before = this.#log === log ? this.#since : new Map<string, number>();
     this.#log = log;
     this.#since = new Map(statements.map((statement) => [statement, before.get(statement) ?? nowMs]));
@@ -66,8 +67,8 @@ export class CommitWatch {
   /** The server says nothing. While a primary does, no client of it gets on either. */
   silent(): number | null {
     if (!this.#isPrimary) return null;
-    this.#silentSince ??= performance.now();
-    return Math.round(performance.now() - this.#silentSince);
+    this.#silentSince ??= awakeMs();
+    return Math.round(awakeMs() - this.#silentSince);
   }
 
   /** No primary runs, or it lives and refuses the agent. */

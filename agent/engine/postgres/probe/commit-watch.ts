@@ -12,6 +12,7 @@ import { isServerRefusal, ServerConnection, type ConnectionTarget } from "../con
 import { AcceptWatch } from "../../watches.ts";
 import { processState } from "../../../os/processes.ts";
 import { readLockFile } from "../host/postmaster.ts";
+import { awakeMs } from "../../../os/standstill.ts";
 
 const COMMIT_SQL = "SELECT pg_logical_emit_message(false, 'interrex', ''), pg_current_xact_id()";
 /** How long log may wait for the disk before that is suspicious. */
@@ -61,7 +62,7 @@ export class CommitWatch {
       if (this.#mayCommit && this.#isStuck(sign)) this.#want();
       else this.#wantedMs = null;
     }
-    return this.#wantedMs === null ? null : Math.round(performance.now() - this.#wantedMs);
+    return this.#wantedMs === null ? null : Math.round(awakeMs() - this.#wantedMs);
   }
 
   close(): void {
@@ -70,7 +71,7 @@ export class CommitWatch {
 
   #isStuck({ inserted, flushed }: { inserted: Lsn; flushed: Lsn }): boolean {
     const isWaiting = lsnBytes(inserted) - lsnBytes(flushed) > LONGEST_HEADER_BYTES;
-    const nowMs = performance.now();
+    const nowMs = awakeMs();
     if (!isWaiting) this.#stuck = null;
     else if (this.#stuck?.flushed !== flushed) this.#stuck = { flushed, sinceMs: nowMs };
     return this.#stuck !== null && nowMs - this.#stuck.sinceMs >= SUSPICIOUS_MS;
@@ -84,7 +85,7 @@ export class CommitWatch {
   }
 
   #want(): void {
-    this.#wantedMs ??= performance.now();
+    this.#wantedMs ??= awakeMs();
     if (this.#mayCommit && !this.#isTrying) void this.#try();
   }
 
