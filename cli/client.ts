@@ -57,6 +57,7 @@ import type { ConnectorOrder } from "#shared/domain/messages.ts";
 import type { ProductionItem } from "#shared/domain/production.ts";
 import { zProduction } from "#shared/protocol/production.ts";
 import { zReadiness, type Readiness } from "#shared/protocol/readiness.ts";
+import { type ToleranceView, zTolerance } from "#shared/protocol/tolerance.ts";
 import { ERRORS, type ErrorCode } from "#shared/protocol/errors.ts";
 import { isUnknownIssuer } from "#shared/net/certificates.ts";
 import { ProxyError } from "#shared/net/dial.ts";
@@ -104,6 +105,7 @@ export interface Client {
   command(service: string, command: CommandRequest): Promise<OperationStatus>;
   create(dataservice: CreateRequest): Promise<Created>;
   settings(service: string): Promise<SettingsInForce>;
+  tolerance(service: string): Promise<ToleranceView>;
   /** Returns all settings that are then in force. */
   changeSettings(service: string, change: SettingsChange): Promise<SettingsInForce>;
   /** Newest first. */
@@ -172,6 +174,7 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
       checked(zOperation, await get(`${service(name)}/operations/${op}${waitMs ? `?waitMs=${waitMs}` : ""}`)),
     command: async (name, command) => checked(zAccepted, await post(`${service(name)}/commands`, command)).operation,
     config: async (name) => checked(zConfig, await get(`${service(name)}/config`)),
+    tolerance: async (name) => checked(zTolerance, await get(`${service(name)}/tolerance`)),
     settings: async (name) => checked(zSettingsInForce, await get(`${service(name)}/settings`)),
     changeSettings: async (name, body) =>
       checked(zSettingsInForce, await ask({ method: "PATCH", path: `${service(name)}/settings`, body })),

@@ -39,7 +39,7 @@ export async function freshReadiness(session: Session): Promise<Readiness> {
   }
 }
 
-function unlessOlderCoordinator(error: unknown): void {
+export function unlessOlderCoordinator(error: unknown): undefined {
   if (!(error instanceof Failure) || error.parts.code !== "not-found") throw error;
 }
 

@@ -11,7 +11,7 @@ import { failing, judge, judgeExpiry, type Requirement, type Verdict, warning, w
 import type { AgentConfig } from "../config.ts";
 import { Addresses, configuredFor } from "../coordinator/addresses.ts";
 import { causeOf, detailOf, UNREACHABLE } from "../coordinator/failures.ts";
-import { judgeClock } from "./clock.ts";
+import { type ClockReadings, judgeClock } from "./clock.ts";
 
 const TLS_TIMEOUT_MS = 2_000;
 const TIMEOUT_MS = 3_000;
@@ -25,8 +25,7 @@ export interface CoordinatorAnswer {
 interface Answer {
   status: number;
   body: unknown;
-  /** The answering host's clock, and this host's at the middle of the request. */
-  clocks: { theirsMs: number; oursMs: number };
+  clocks: ClockReadings;
 }
 
 /** What a coordinator has answered. */
@@ -146,10 +145,10 @@ async function ask(way: Way, path: string, headers: Record<string, string> = {})
     redirect: "manual",
     signal: AbortSignal.timeout(TIMEOUT_MS),
   });
-  const oursMs = (sentMs + Date.now()) / 2;
+  const receivedMs = Date.now();
   const theirsMs = Date.parse(response.headers.get("date") ?? "");
   const body: unknown = await response.json().catch(() => null);
-  return { status: response.status, body, clocks: { theirsMs, oursMs } };
+  return { status: response.status, body, clocks: { sentMs, theirsMs, receivedMs } };
 }
 
 function reasonOf(error: unknown): { found: string; remedy: string } {

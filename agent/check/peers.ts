@@ -11,14 +11,14 @@ import type { HostView } from "#shared/protocol/hosts.ts";
 import { causeOf, detailOf, UNREACHABLE } from "../coordinator/failures.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { about, judge, type Requirement, type Verdict, warning, well } from "../engine/requirements.ts";
-import { judgeClock } from "./clock.ts";
+import { type ClockReadings, judgeClock } from "./clock.ts";
 
 const TIMEOUT_MS = 2_000;
 
 interface Peer {
   member: string;
   answer: Verdict;
-  clocks?: { theirsMs: number; oursMs: number };
+  clocks?: ClockReadings;
 }
 
 export const PEERS: Requirement<Peer[]>[] = [
@@ -53,7 +53,7 @@ async function ask(member: string, { host, port }: Endpoint): Promise<Peer> {
       headers: { "user-agent": USER_AGENT.agent },
       signal: AbortSignal.timeout(TIMEOUT_MS),
     });
-    const clocks = { theirsMs: Date.parse(response.headers.get("date") ?? ""), oursMs: (sentMs + Date.now()) / 2 };
+    const clocks = { theirsMs: Date.parse(response.headers.get("date") ?? ""), sentMs, receivedMs: Date.now() };
     return { member, answer: well(`answers at ${address}`), clocks };
   } catch (error) {
     const inner = (error as Error | null)?.cause ?? error;

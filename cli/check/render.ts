@@ -1,10 +1,12 @@
 /** The report of `rex coordinator check`, for people. */
+import { secondsText } from "#shared/domain/timing.ts";
 import { plain } from "../render/text.ts";
 import type { Line, Verdict } from "./verdict.ts";
 
 export interface CheckReport {
   url: string;
   timing: string | null;
+  toleranceMs: { async: number; sync: number };
   like: string | null;
   verdict: Verdict;
   lines: Line[];
@@ -14,7 +16,7 @@ export interface CheckReport {
 const HEAD = ["", "milliseconds", "count", "median", "longest", "limit", "margin", "the limit is"];
 const NUMBERS = { from: 2, to: 6 };
 
-export function renderCheck({ url, timing, like, verdict, lines, leftovers }: CheckReport): string {
+export function renderCheck({ url, timing, toleranceMs, like, verdict, lines, leftovers }: CheckReport): string {
   const settings = like === null ? `timing '${timing}'` : `the settings of '${like}'`;
   const rows = lines.flatMap(({ latency: l, ...line }) =>
     l
@@ -43,6 +45,7 @@ export function renderCheck({ url, timing, like, verdict, lines, leftovers }: Ch
         ? `Deleted ${name}, which an earlier check had left.`
         : `${name} belongs to another check. If that was killed, a check deletes it after an hour.`,
     ),
+    `With ${settings} a host may be silent for ${secondsText(toleranceMs.async)}, and under sync for ${secondsText(toleranceMs.sync)}.`,
     conclusion[verdict],
     "",
   ].join("\n");

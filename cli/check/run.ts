@@ -4,7 +4,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import * as z from "zod";
 import { checkBeganWallMs, checkName, isOfCheck, type StartAgents } from "#shared/domain/coordinator-check.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs, type Settings } from "#shared/domain/settings.ts";
-import { type TimingName, timingOf, TIMINGS } from "#shared/domain/timing.ts";
+import { type TimingName, timingOf, TIMINGS, toleranceMs } from "#shared/domain/timing.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { addressOf } from "#shared/net/way.ts";
 import { zDataservices } from "#shared/protocol/api.ts";
@@ -73,6 +73,7 @@ export async function checkCoordinator(plain: Session, wanted: Wanted, startAgen
       url: addressOf(wayFor(session).url),
       dataservice: name,
       timing: timingOf(settings),
+      toleranceMs: { async: toleranceMs(settings, "async"), sync: toleranceMs(settings, "sync") },
       like: wanted.like,
       location: wanted.location ?? null,
       verdict: verdictOf(lines),

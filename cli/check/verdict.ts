@@ -170,8 +170,9 @@ function slowerTiming(settings: Settings, pollMs: number): string {
     (each) => TIMINGS[each].pollTimeoutMs >= neededMs && TIMINGS[each].ttlMs >= settings.ttlMs,
   );
   const timeoutMs = name ? TIMINGS[name].pollTimeoutMs : Math.ceil(neededMs / 500) * 500;
+  // The tolerance stays, and a lease must outlast two timeouts by half.
   const scaled = (key: "ttlMs" | "silentMs" | "suspicionMs") =>
-    Math.max(settings[key], (TIMINGS.distant[key] * timeoutMs) / TIMINGS.distant.pollTimeoutMs);
+    Math.max(settings[key], TIMINGS.distant[key] + 3 * (timeoutMs - TIMINGS.distant.pollTimeoutMs));
   const words = name
     ? `timing ${name}`
     : `poll_timeout_ms ${timeoutMs} ttl_ms ${scaled("ttlMs")} silent_ms ${scaled("silentMs")} suspicion_ms ${scaled("suspicionMs")}`;

@@ -25,7 +25,7 @@ export const WHY: CommandSpec = {
     const name = typed === undefined ? null : parseName(typed, "the member");
     const asked = clientOf(session).readiness(serviceOf(session));
     const told = await withProgress(session, "asking the coordinator", asked);
-    const { findings: _, ready: __, warnings: _warnings, checks: _checks, ...outlook } = told;
+    const { findings: _, ready: __, warnings: _warnings, checks: _checks, tolerance: _tolerance, ...outlook } = told;
     const members = outlook.members.filter(({ member }) => name === null || member === name);
     if (name !== null && members.length === 0 && outlook.members.length > 0) {
       const known = outlook.members.map(({ member }) => member).join(", ");
@@ -53,6 +53,7 @@ export const VALIDATE: CommandSpec = {
   details: [
     "The exit status is 0 if nothing would, otherwise 1. A script stops there.",
     "Every agent first runs `rex agent --check` on its host. Its warnings are shown, and do not change the exit status.",
+    "Nor does what it says of the timing: its tolerance, the members' longest silence, and which timing they can afford.",
     "With --production it is 0 only if the dataservice also has all of these. Each missing one is shown with its command:",
     `${PRODUCTION_TOPICS.join(", ")}.`,
   ],

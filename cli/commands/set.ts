@@ -1,6 +1,14 @@
 import type { SettingsChange } from "#shared/protocol/api.ts";
 import { SETTING_KEYS, SETTINGS, type Settings, typedName } from "#shared/domain/settings.ts";
-import { TIMING_NAMES, TIMINGS } from "#shared/domain/timing.ts";
+import {
+  changeToTiming,
+  lostHostMs,
+  secondsText,
+  TIMING_NAMES,
+  type TimingName,
+  TIMINGS,
+  toleranceMs,
+} from "#shared/domain/timing.ts";
 import { parseBoolean, type Value } from "#shared/domain/values.ts";
 import { Failure, failure, usageFailure } from "../failure.ts";
 import type { CommandRequest } from "../client.ts";
@@ -44,7 +52,8 @@ const PARTS = {
     operands: `timing {${TIMING_NAMES.join("|")}}`,
     summary: "choose a tested set of timeouts",
     details: [
-      "timing       how soon a lost host is replaced: fast (a lease of 1.8 s, for a near coordinator), default (5 s), distant (10 s)",
+      "timing       how long a host may be silent without harm, and how long a lost one is waited for; `settings` advises",
+      ...TIMING_NAMES.map(timingHelp),
     ],
     example: "set timing fast",
   },
@@ -90,6 +99,7 @@ export const SET: CommandSpec = {
   run: async (call, session) => {
     const setting = parseSetting(call);
     if (setting.what === "force") return setForce(session, setting.value);
+    if (setting.what === "timing") return setTiming(session, setting.value);
     if (setting.what === "settings") return changeSettings(session, setting.value);
     if (setting.what === "durability") {
       // First, so that a wrong value changes nothing.
@@ -108,6 +118,7 @@ type Setting =
   | { what: "policy"; value: (typeof POLICIES)[number] }
   | { what: "durability"; value: DurabilityRequest; settings: SettingsChange | null }
   | { what: "settings"; value: SettingsChange }
+  | { what: "timing"; value: TimingName }
   | { what: "force"; value: boolean };
 
 function parseSetting({ operands }: Call): Setting {
@@ -115,7 +126,7 @@ function parseSetting({ operands }: Call): Setting {
   const word = words.length === 1 ? words[0] : undefined;
   const policy = POLICIES.find((each) => each === word);
   if (what === "policy" && policy) return { what, value: policy };
-  if (what === "timing" && isOneOf(TIMING_NAMES, word)) return { what: "settings", value: TIMINGS[word] };
+  if (what === "timing" && isOneOf(TIMING_NAMES, word)) return { what, value: word };
   const isForced = what === "force" ? parseBoolean(word ?? "") : null;
   if (isForced !== null) return { what: "force", value: isForced };
   const settingsIn = (given: readonly string[]): SettingsChange => {
@@ -127,6 +138,19 @@ function parseSetting({ operands }: Call): Setting {
   const durability = what === "durability" ? parseDurability(words.slice(0, end)) : null;
   if (durability === null) return { what: "settings", value: settingsIn(OTHERS.has(what) ? [] : operands) };
   return { what: "durability", value: durability, settings: end < words.length ? settingsIn(words.slice(end)) : null };
+}
+
+function timingHelp(name: TimingName): string {
+  const [tolerated, waited] = [toleranceMs, lostHostMs].map((msOf) => {
+    const [async, sync] = DURABILITIES.map((durability) => secondsText(msOf(TIMINGS[name], durability)));
+    return async === sync ? async : `${async} (sync: ${sync})`;
+  });
+  return `  ${name.padEnd(11)}tolerates ${tolerated}, waits up to ${waited}`;
+}
+
+async function setTiming(session: Session, name: TimingName): Promise<void> {
+  const asked = clientOf(session).settings(serviceOf(session));
+  return changeSettings(session, changeToTiming(name, await withProgress(session, "asking the coordinator", asked)));
 }
 
 function settingHelp(name: string): typeof PARTS.policy | null {

@@ -1,4 +1,5 @@
 import { withProgress } from "../progress.ts";
+import { unlessOlderCoordinator } from "../readiness.ts";
 import { renderConflicts, renderSettings } from "../render/settings.ts";
 import { clientOf, serviceOf, writeJson } from "../session.ts";
 import { ORDINARY, type CommandSpec } from "./command.ts";
@@ -11,16 +12,18 @@ export const SETTINGS: CommandSpec = {
   summary: "show the dataservice's settings; `set NAME VALUE` changes one",
   details: [
     "Times are shown in milliseconds, and sizes in bytes. `set` also takes units: 5s, 2min, 10MB.",
+    "Below them: what the timing tolerates, the members' longest silence in 30 days, and which timing they can afford.",
     "Policy and durability are not settings: `ls` shows them, `set policy` and `set durability` change them.",
   ],
   example: "settings",
   run: async (call, session) => {
     expectNoOperands(call, SETTINGS);
-    const asked = clientOf(session).settings(serviceOf(session));
-    const settings = await withProgress(session, "asking the coordinator", asked);
-    if (session.json) writeJson(session, settings);
+    const [client, service] = [clientOf(session), serviceOf(session)];
+    const asked = Promise.all([client.settings(service), client.tolerance(service).catch(unlessOlderCoordinator)]);
+    const [settings, tolerance] = await withProgress(session, "asking the coordinator", asked);
+    if (session.json) writeJson(session, { ...settings, tolerance });
     else {
-      session.screen.write(renderSettings(settings));
+      session.screen.write(renderSettings(settings, tolerance, session.screen.width()));
       session.screen.note(renderConflicts(settings));
     }
   },

@@ -56,7 +56,7 @@ export function renderOutlook({ detail, remedy, members }: Outlook, width: numbe
 
 /** The findings, or that there are none, and then the warnings. */
 export function renderReadiness(
-  { dataservice, detail, findings, standby, backups, warnings = [], isWatched }: Readiness,
+  { dataservice, detail, findings, standby, backups, tolerance, warnings = [], isWatched }: Readiness,
   width: number,
 ): string {
   const ready = `${plain(dataservice)} is ready for ${isWatched ? "`adopt`" : "a failover"}. ${plain(detail)}`;
@@ -71,6 +71,7 @@ export function renderReadiness(
   if (isWatched && findings.length > 0)
     verdict.unshift(`Interrex only watches ${plain(dataservice)}. Before \`adopt\`:`);
   if (typeof backups?.ageMs === "number") verdict.push(`The last good backup is ${timeText(backups.ageMs)} old.`);
+  if (tolerance) verdict.push(...bulleted([tolerance], width, ""));
   return [...verdict, ...(warnings.length === 0 ? [] : ["", "WARNINGS:", ...linesOf(warnings, width)]), ""].join("\n");
 }
 

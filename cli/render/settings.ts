@@ -2,9 +2,16 @@
 import { findConflicts, SETTINGS, type Settings, typedName } from "#shared/domain/settings.ts";
 import { timingOf } from "#shared/domain/timing.ts";
 import type { SettingsInForce } from "#shared/protocol/api.ts";
+import type { ToleranceView } from "#shared/protocol/tolerance.ts";
+import { bulleted } from "./problems.ts";
 import { plain } from "./text.ts";
 
-export function renderSettings(settings: SettingsInForce): string {
+/** A coordinator before version 0.5 states no tolerance. */
+export function renderSettings(
+  settings: SettingsInForce,
+  tolerance: ToleranceView | undefined,
+  lineWidth: number,
+): string {
   const rows = Object.entries(settings).map(([key, value]) => ({
     name: plain(typedName(key)),
     value: String(value),
@@ -16,8 +23,10 @@ export function renderSettings(settings: SettingsInForce): string {
   const lines = rows.map(({ name, value, meaning }) =>
     `  ${name.padEnd(names)}  ${value.padStart(values)}  ${meaning}`.trimEnd(),
   );
-  const timing = `The timing is ${timingOf(settings) ?? "your own"}: \`set timing\` chooses a tested one.`;
-  return ["`set NAME VALUE` changes these:", ...lines, timing, ""].join("\n");
+  const timing = tolerance
+    ? bulleted([tolerance], lineWidth, "")
+    : [`The timing is ${timingOf(settings) ?? "your own"}: \`set timing\` chooses a tested one.`];
+  return ["`set NAME VALUE` changes these:", ...lines, ...timing, ""].join("\n");
 }
 
 /** The settings that contradict others, each with its remedy: a dataservice can be created with them. */

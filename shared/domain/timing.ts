@@ -1,7 +1,7 @@
 /** The tested sets of the settings that decide how soon a silent primary is replaced. Spec: SETTING-5 */
 import type { Durability } from "./datasource.ts";
-import { DEFAULT_SETTINGS, type Settings } from "./settings.ts";
-import { leastLeftMs } from "./short-lease.ts";
+import { DEFAULT_SETTINGS, expiryWaitMs, type Settings } from "./settings.ts";
+import { isTolerantLease, leastLeftMs } from "./short-lease.ts";
 
 const KEYS = ["ttlMs", "marginMs", "pollMs", "pollTimeoutMs", "silentMs", "suspicionMs", "collectMs"] as const;
 
@@ -41,6 +41,31 @@ export function toleranceMs(timing: Timing, durability: Durability): number {
   const { silentMs, suspicionMs, pollMs, pollTimeoutMs } = timing;
   const silenceMs = durability === "sync" ? Math.min(silentMs, suspicionMs) : silentMs;
   return Math.max(0, Math.floor(Math.min(leastLeftMs(timing), silenceMs - pollMs)) - 2 * pollTimeoutMs);
+}
+
+/** How long after its last poll a silent primary without a lease firewall is waited for. The election follows. */
+export function lostHostMs(timing: Timing, durability: Durability): number {
+  const settings = { ...DEFAULT_SETTINGS, ...timing };
+  return Math.min(expiryWaitMs(settings, settings), durability === "sync" ? timing.suspicionMs : Infinity);
+}
+
+/** `10 s`, `1.3 s`, `0.65 s`. */
+export function secondsText(ms: number): string {
+  return `${Number((ms / 1_000).toFixed(ms % 50 === 0 ? 2 : 1))} s`;
+}
+
+/** By how much these timeouts must exceed the tolerance, or a disturbance would end a promotion or start a takeover. */
+const BEYOND_TOLERANCE_MS = [
+  ["promoteMs", 10_000],
+  ["takeoverMs", 5_000],
+] as const;
+
+/** What `set timing` changes. Timeouts outside the set are only ever raised. */
+export function changeToTiming(name: TimingName, settings: Settings): Partial<Settings> {
+  const timing = TIMINGS[name];
+  if (!isTolerantLease(timing.ttlMs)) return timing;
+  const least = BEYOND_TOLERANCE_MS.map(([key, ms]) => [key, toleranceMs(timing, "async") + ms] as const);
+  return { ...timing, ...Object.fromEntries(least.filter(([key, ms]) => settings[key] < ms)) };
 }
 
 /** Null if the settings are none of the sets. */

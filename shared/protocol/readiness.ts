@@ -4,6 +4,7 @@ import { MAX_CHECK } from "../domain/host-check.ts";
 import { zCheckResult, zName } from "./wire.ts";
 import { zProblemLine } from "./api.ts";
 import { zBackupSummary } from "./backups.ts";
+import { zTolerance } from "./tolerance.ts";
 
 const zFinding = zProblemLine.extend({
   /** With the code `host-check`: the name of that line in `rex agent --check`. */
@@ -20,6 +21,8 @@ export const zReadiness = z.strictObject({
   standby: z.string().optional(),
   /** Only once a host names a backup tool. */
   backups: zBackupSummary.optional(),
+  /** Absent before version 0.5. It is never a finding. */
+  tolerance: zTolerance.optional(),
   /** Who would take over by itself if the primary failed now; null if nobody would. `code` then says why. */
   successor: zName.nullable(),
   code: z.string(),

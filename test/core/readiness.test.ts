@@ -27,7 +27,10 @@ function healthy(): Cluster {
 
 /** The coordinator's wall clock shows what the agents' show. */
 function readiness({ state, atMs }: Cluster, aheadMs = 0): ReadinessView {
-  return readinessOf({ ...state, live: { ...state.live, wallMs: clocksAt(atMs).wallMs + aheadMs } });
+  const seen = structuredClone(state.live);
+  const shiftMs = clocksAt(atMs).wallMs + aheadMs - seen.wallMs;
+  for (const dated of [seen, ...Object.values(seen.hosts).flatMap(({ issued }) => issued)]) dated.wallMs += shiftMs;
+  return readinessOf({ ...state, live: seen });
 }
 
 function configure(cluster: Cluster, name: string, to: { priority?: number; neverPrimary?: boolean }): void {
@@ -150,6 +153,15 @@ describe("a risk", () => {
     const [finding] = readiness(cluster, 63_000).findings;
     expect(finding).toMatchObject({ member: "db1", code: "clock-differs" });
     expect(finding?.detail).toBe("The clock of db1 is 63 s behind the coordinator's.");
+  });
+
+  test("is not a poll or a reply that was under way for long", () => {
+    const cluster = healthy();
+    const late = nextPoll(cluster, "db2");
+    live(cluster, 6_000, { silent: ["db2", "db3"] });
+    send(cluster, { kind: "poll", poll: late });
+    send(cluster, { kind: "poll", poll: nextPoll(cluster, "db3", { nonceClocks: clocksAt(cluster.atMs) }) });
+    expect(readiness(cluster).findings).toEqual([]);
   });
 
   test("is a promise that the primary needed, because it did not reach the coordinator", () => {

@@ -1,7 +1,7 @@
 import { abortAllDurableObjects, evictDurableObject, runDurableObjectAlarm, runInDurableObject } from "cloudflare:test";
 import { env } from "cloudflare:workers";
 import { describe, expect } from "vitest";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { zReply } from "#shared/protocol/wire.ts";
 import { isSetUp, migrate, MIGRATIONS, type Migration } from "../../worker/object/migrations.ts";
 import { EVENTS_KEPT, OPERATIONS_KEPT, Store } from "../../worker/object/store.ts";
@@ -36,14 +36,20 @@ async function lease(): Promise<{ serial: number; confirmations: number }> {
 describe("rows written", () => {
   // Spec: LEASE-7
   it("are at rest one per lease extension and nothing else", async ({ service }) => {
-    await round(service, { apartMs: 333 });
+    // The replicas poll just after the primary, as they are told: a late poll would be stored as a silence.
+    const rest = async (seconds: number): Promise<void> => {
+      for (let second = 0; second < seconds; second += 1) {
+        pass(940);
+        await round(service);
+      }
+    };
+    await rest(2);
     const before = { rows: await rowsChanged(), ...(await lease()) };
-    for (let second = 0; second < 40; second += 1) await round(service, { apartMs: 333 });
+    await rest(40);
     const after = { rows: await rowsChanged(), ...(await lease()) };
     const extensions = after.serial - before.serial;
-    // A third of 5 s is used at the second poll after each grant: every 2 s.
-    expect(extensions).toBeGreaterThanOrEqual(18);
-    expect(extensions).toBeLessThanOrEqual(22);
+    expect(extensions).toBeGreaterThanOrEqual(38);
+    expect(extensions).toBeLessThanOrEqual(40);
     expect(after.rows - before.rows).toBe(extensions);
   });
 
@@ -282,7 +288,7 @@ describe("a state that an earlier version stored", () => {
     expect(upgraded(old(vacant))).toMatchObject({
       phase: { ...vacant, cause: "retry", welcomed: null },
       commands: { db1: { ...fence, patienceMs: 0 } },
-      settings: DEFAULT_SETTINGS,
+      settings: MEDIUM_SETTINGS,
     });
     const whole = upgraded(old(collecting));
     expect(whole.phase).toEqual({

@@ -99,3 +99,12 @@ it("a loss is a message that pages nobody", () => {
   const [news] = newsOf({ id: 1, event: { kind: "watched-loss", ...loss }, dataservice: "alpha" }, null);
   expect(news).toEqual({ text: expect.stringContaining("Interrex would have chosen db2"), incident: null });
 });
+
+// Spec: SETTING-6
+it("the silences of its hosts are measured", async () => {
+  const service = await watchedService();
+  for (let count = 0; count < 12; count += 1) await round(service, { silent: ["db1"], apartMs: 200 });
+  await round(service);
+  const { tolerance } = zReadiness.parse(await (await ask(`${ALPHA}/readiness`)).json());
+  expect(tolerance?.longest?.host).toBe("db1");
+});

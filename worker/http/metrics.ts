@@ -6,13 +6,14 @@ import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { type Metric, oneOf, type Sample } from "#shared/protocol/prometheus.ts";
 import { agentVersions } from "#shared/protocol/versions.ts";
+import type { Tolerance } from "#shared/domain/tolerance.ts";
 import type { Backlog } from "../webhooks/outbox.ts";
 import type { BackupSummary } from "#shared/domain/backup.ts";
 
 /** What is known of a dataservice; `measured` is null when its object did not answer. */
 export interface MeasuredDataservice {
   dataservice: string;
-  measured: { status: Status; measures: Measures; webhooks: Backlog } | null;
+  measured: { status: Status; measures: Measures; tolerance: Tolerance; webhooks: Backlog } | null;
 }
 
 type Measured = NonNullable<MeasuredDataservice["measured"]>;
@@ -135,6 +136,15 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   ),
   gauge("member_sessions", "Sessions that connectors have open to the member.", ({ status }) =>
     ofMembers(status, ({ connections }) => connections.active),
+  ),
+  gauge("tolerance_seconds", "The longest disturbance that the timing tolerates.", ({ tolerance }) =>
+    one(tolerance.toleranceMs / 1_000),
+  ),
+  gauge(
+    "agent_longest_silence_seconds",
+    "The host's longest silence in 30 days, restarts and outages aside.",
+    ({ tolerance }) =>
+      tolerance.hosts.map(({ host, silences }) => ({ labels: { host }, value: (silences[0]?.ms ?? 0) / 1_000 })),
   ),
   gauge("agent_last_poll_timestamp_seconds", "When the host's agent last reported.", ({ measures }) =>
     Object.entries(measures.heardWallMs).map(([host, wallMs]) => ({ labels: { host }, value: wallMs / 1_000 })),

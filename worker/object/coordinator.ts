@@ -41,6 +41,7 @@ import type { AuthorityCertificate, CertificateRequest } from "#shared/protocol/
 import type { Pairing, Side } from "#shared/protocol/copies.ts";
 import type { HostView, Hosts } from "#shared/protocol/hosts.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
+import type { Tolerance } from "#shared/domain/tolerance.ts";
 import { Clock } from "#shared/core/cluster/shell.ts";
 import { pageOf, refuse, type Answer, type PageRequest, type Change } from "../answer.ts";
 import { authorityCertificate, connectorCertificate } from "../auth/authority.ts";
@@ -64,7 +65,7 @@ import { allowsInsecureWebhooks } from "../webhooks/url.ts";
 import { AnsweredRequests, type KeyedRequest } from "./answered-requests.ts";
 import { Copies, type CopyPurpose } from "./copies.ts";
 import { copyIn, streamOf } from "./copy-text.ts";
-import { firstState, warningsOf, refuseSettingsChange } from "./creation.ts";
+import { firstState, warningsOf, refuseSettingsChange, withRoomForMargin } from "./creation.ts";
 import { type Confirmed, Dataservice, type Made } from "./dataservice.ts";
 import { EventPrinter } from "./event-printer.ts";
 import { EventStreams } from "./event-stream.ts";
@@ -353,13 +354,14 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   /** What monitoring wants to know. */
-  measure(caller: Caller): Answer<{ status: Status; measures: Measures; webhooks: Backlog }> {
+  measure(caller: Caller): Answer<{ status: Status; measures: Measures; tolerance: Tolerance; webhooks: Backlog }> {
     const found = this.#find(caller, "read");
     if (!found.ok) return found;
     const status = found.value.referral ?? this.status(caller);
     if (!status.ok) return status;
     const measures = measuresOf(found.value.state);
-    return { ok: true, value: { status: status.value, measures, webhooks: this.#store.outbox.backlog() } };
+    const { tolerance } = found.value;
+    return { ok: true, value: { status: status.value, measures, tolerance, webhooks: this.#store.outbox.backlog() } };
   }
 
   /** Whether a failover would succeed now. */
@@ -370,7 +372,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (!done.ok) return done;
     const { state } = done.value;
     const { coordinatorSite } = found.value.problems;
-    return { ok: true, value: readinessOf(state, failedRecoveries(this.#store, state), coordinatorSite) };
+    const readiness = readinessOf(state, failedRecoveries(this.#store, state), coordinatorSite);
+    return { ok: true, value: { ...readiness, tolerance: found.value.tolerance } };
   }
 
   production(caller: Caller): Answer<ProductionItem[]> {
@@ -412,10 +415,16 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return found.ok ? { ok: true, value: found.value.state.durable.settings } : found;
   }
 
+  tolerance(caller: Caller): Answer<Tolerance> {
+    const found = this.#find(caller, "read");
+    return found.ok ? { ok: true, value: found.value.tolerance } : found;
+  }
+
   /** Changes some settings, and returns all of them. */
-  changeSettings(caller: Caller, change: SettingsChange): Answer<SettingsInForce> {
+  changeSettings(caller: Caller, asked: SettingsChange): Answer<SettingsInForce> {
     const found = this.#find(caller, "command");
     if (!found.ok) return found;
+    const change = withRoomForMargin(found.value.state.durable.settings, asked);
     const refused = refuseSettingsChange(found.value.state.durable, change);
     if (refused) return refused;
     const by = this.#rights.nameOf(caller);

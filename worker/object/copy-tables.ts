@@ -21,6 +21,7 @@ const TABLES: Record<string, { key: string; changed: string; by: (keyof Marks)[]
   keyring: null,
   webhooks: null,
   problems: null,
+  silences: null,
   events: { key: "id", changed: "id > ?", by: ["event"] },
   operations: { key: "op", changed: "op >= ?", by: ["op"] },
   transcript: { key: "op", changed: "op >= ?", by: ["op"] },

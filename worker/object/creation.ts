@@ -7,6 +7,7 @@ import {
   type Settings,
   type SettingProblem,
 } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
 import type { Create, Created, SettingsChange } from "#shared/protocol/api.ts";
 import { settingsAfter } from "#shared/core/cluster/settings.ts";
 import { refuse, type Refused } from "../answer.ts";
@@ -62,7 +63,29 @@ function syncOf({ sync }: Create): typeof DEFAULT_SYNC_POLICY {
 }
 
 export function settingsOf(create: Create): Settings {
-  return settingsAfter({ ...DEFAULT_SETTINGS, autoRejoin: create.autoRejoin }, create.settings);
+  const defaults = { ...DEFAULT_SETTINGS, autoRejoin: create.autoRejoin };
+  return settingsAfter(defaults, withRoomForMargin(defaults, create.settings));
+}
+
+/** The leases of `default` and `distant`, and what they were in version 0.4.0. */
+const EARLIER_TTL_MS = new Map([
+  [TIMINGS.default.ttlMs, 5_000],
+  [TIMINGS.distant.ttlMs, 10_000],
+]);
+
+/** A margin of nearly an hour fits only beside the earlier lease, and then gets that. Spec: SETTING-1 */
+export function withRoomForMargin(settings: Settings, change: SettingsChange): SettingsChange {
+  const ttlMs = EARLIER_TTL_MS.get(settings.ttlMs);
+  if (change.ttlMs !== undefined || ttlMs === undefined) return change;
+  const isValid = (tried: SettingsChange): boolean => checkSettings(settingsAfter(settings, tried)).length === 0;
+  const shorter = { ...change, ttlMs };
+  return !isValid(change) && isValid(shorter) ? shorter : change;
+}
+
+/** What would contradict others if it had the default of version 0.4.0. That version refuses no later change because of it. */
+function earlierConflicts(settings: Settings): SettingProblem[] {
+  const keys = (["silentMs", "suspicionMs"] as const).filter((key) => settings[key] === DEFAULT_SETTINGS[key]);
+  return findConflicts({ ...settings, ...Object.fromEntries(keys.map((key) => [key, MEDIUM_SETTINGS[key]])) });
 }
 
 /** Spec: ID-12 */
@@ -82,8 +105,10 @@ export function firstState(create: Create, wallMs: number): DurableState {
 }
 
 /** Why the settings would contradict each other after this change; null if they would not. Spec: SETTING-1 */
-export function refuseSettingsChange(durable: DurableState, change: SettingsChange): Refused | null {
-  const before = new Set(problemsOf(durable.settings).map(({ key }) => key));
+export function refuseSettingsChange(durable: Pick<DurableState, "settings">, change: SettingsChange): Refused | null {
+  const before = new Set(
+    [...problemsOf(durable.settings), ...earlierConflicts(durable.settings)].map(({ key }) => key),
+  );
   const isNew = ({ key }: SettingProblem): boolean => Object.hasOwn(change, key) || !before.has(key);
   const problem = problemsOf(settingsAfter(durable.settings, change)).find(isNew);
   if (!problem) return null;

@@ -16,12 +16,14 @@ import type { CoordinatorSite } from "#shared/core/cluster/problems/sites.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { type Clock, type ClusterRequest, CoordinatorShell } from "#shared/core/cluster/shell.ts";
+import type { Tolerance } from "#shared/domain/tolerance.ts";
 import { refuse, type Answer, type Refused } from "../answer.ts";
 import { Deliverer } from "../webhooks/deliverer.ts";
 import { disableWebhook } from "../webhooks/manage-webhooks.ts";
 import { Alarm, dueAt, isAtRest } from "./alarm.ts";
 import { refusedEvent } from "./events.ts";
 import { ProblemWatch } from "./problem-watch.ts";
+import { Silences } from "./silences.ts";
 import { StaleInstance, type Instance, type Store } from "./store.ts";
 
 export interface DataserviceOptions {
@@ -46,6 +48,7 @@ export interface Confirmed<T> {
 
 export class Dataservice {
   readonly problems: ProblemWatch;
+  readonly #silences: Silences;
   readonly #storage: DurableObjectStorage;
   readonly #store: Store;
   readonly #clock: Clock;
@@ -79,6 +82,7 @@ export class Dataservice {
     });
     this.#instance = store.nextInstance();
     this.problems = new ProblemWatch(store, (change) => this.#transaction(change), site);
+    this.#silences = new Silences(store, (change) => this.#transaction(change));
     this.#shell = new CoordinatorShell(
       { clock, step, store: (before, next, { wallMs }) => store.save(before, next, wallMs) },
       { ...store.load(), generation: this.#instance.generation, place, random: Math.random() },
@@ -91,6 +95,10 @@ export class Dataservice {
 
   get name(): string {
     return this.#shell.state.durable.dataservice;
+  }
+
+  get tolerance(): Tolerance {
+    return this.#silences.view(this.state, this.#clock.read().wallMs);
   }
 
   get creation(): string {
@@ -109,6 +117,7 @@ export class Dataservice {
     this.#transaction(write);
     this.#shell.continueOn(this.#store.load());
     this.problems.reload();
+    this.#silences.reload();
     this.#deliverer.reset();
   }
 
@@ -131,6 +140,7 @@ export class Dataservice {
    * what else belongs to the change, in the same transaction, unless the machine refuses.
    */
   step(request: ClusterRequest, also?: () => void): Answer<ClusterStep> {
+    const before = this.state;
     const done = attempt(request.kind, () =>
       this.#shell.handle(request, (work) =>
         this.#transaction(() => {
@@ -146,6 +156,7 @@ export class Dataservice {
     const { answer, hasAdvanced, state } = done.value;
     const awaited = answer.kind === "none" && awaitedBy(state, request);
     if (awaited) this.#wait = { awaited, version: state.durable.version };
+    this.#review(() => this.#silences.afterStep(before, request, done.value));
     this.#review(() => this.problems.afterStep(done.value, this.#clock.last));
     this.#waits.check();
     if (hasAdvanced) this.startDue();

@@ -14,7 +14,7 @@ import type { EventLine } from "#shared/protocol/api.ts";
 import { personOf, type Topic } from "#shared/protocol/event-filter.ts";
 import type { TokenEvent } from "../auth/token.ts";
 import { HIDDEN } from "../webhooks/url.ts";
-import { SEVERITY_WORDS, type WebhookEvent, WHY } from "../webhooks/news.ts";
+import { SEVERITY_WORDS, type WebhookEvent, whyChanged } from "../webhooks/news.ts";
 import { siteFieldsOf } from "#shared/core/cluster/requests/site-failover.ts";
 import { differenceText } from "#shared/domain/differences.ts";
 import { lossText } from "#shared/domain/watch.ts";
@@ -209,7 +209,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
 
   "datasource-changed": [
     "members",
-    (e) => `${e.member} is ${e.to.toUpperCase()}${e.reason.kind === "none" ? "" : `: ${WHY[e.reason.kind]}`}.`,
+    (e) => `${e.member} is ${e.to.toUpperCase()}${e.reason.kind === "none" ? "" : `: ${whyChanged(e)}`}.`,
   ],
   "datasource-set": ["members", (e) => `${e.member} was set ${e.to.toUpperCase()}.`, INTERNAL],
   "member-strayed": ["members", (e) => `${e.member} has data of an epoch that the restored coordinator does not know.`],

@@ -87,6 +87,12 @@ export const MIGRATIONS: readonly Migration[] = [
       "ALTER TABLE tokens ADD COLUMN seed TEXT",
     ],
   },
+  // Version 0.4.0 would ignore what later versions add to the state, so it must refuse this storage.
+  {
+    id: 9,
+    name: "the state of version 0.5.0, and the hosts' silences",
+    statements: ["CREATE TABLE silences (host TEXT PRIMARY KEY, body TEXT NOT NULL) WITHOUT ROWID"],
+  },
 ];
 
 /** Whether this object has tables. Only reads, because a write would make the platform store the object. */

@@ -6,6 +6,7 @@ import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { NONE_RAISED, type Raised } from "#shared/core/cluster/problems/raised.ts";
 import type { ClusterStep, DurableState, LeaseRecord, OperationRecord } from "#shared/core/cluster/state.ts";
 import type { Reign } from "#shared/domain/reign.ts";
+import type { Silence } from "#shared/domain/tolerance.ts";
 import { TokenTable } from "../auth/token-table.ts";
 import { Outbox } from "../webhooks/outbox.ts";
 import { WebhookTable } from "../webhooks/webhook-table.ts";
@@ -30,6 +31,12 @@ export interface Instance {
 
 /** `by`: who has asked for it, as the event log names them. Missing where nobody has, and before version 0.3. */
 export type StoredOperation = OperationRecord & { by?: string };
+
+export interface StoredSilences {
+  /** When the host was first heard. */
+  sinceWallMs: number;
+  silences: Silence[];
+}
 
 /** Another instance of the object has started since this one, which may no longer write. */
 export class StaleInstance extends Error {
@@ -175,6 +182,19 @@ export class Store {
 
   saveRaised(raised: Raised): void {
     this.#write("INSERT OR REPLACE INTO problems (id, body) VALUES (1, ?)", JSON.stringify(raised));
+  }
+
+  silences(): Map<string, StoredSilences> {
+    const rows = this.#sql.exec<{ host: string; body: string }>("SELECT host, body FROM silences").toArray();
+    return new Map(rows.map(({ host, body }) => [host, JSON.parse(body) as StoredSilences]));
+  }
+
+  saveSilences(host: string, silences: StoredSilences): void {
+    this.#write("INSERT OR REPLACE INTO silences (host, body) VALUES (?, ?)", host, JSON.stringify(silences));
+  }
+
+  deleteSilences(host: string): void {
+    this.#write("DELETE FROM silences WHERE host = ?", host);
   }
 
   /** When the named timer is due, wall time; null when it is not set. */

@@ -75,7 +75,7 @@ function outageHarm(event: KnownEvent, dataservice: string): Omit<Outage, "since
   const hasFailed = event.to === "failed" || event.to === "shunned";
   // It is no outage if an operator excluded the primary, or if another one has replaced it already.
   if (!hasFailed || isSetByOperator(event.reason) || event.reason.kind === "failed-over-to") return null;
-  const lastText = `${event.member}, the primary of ${dataservice}, has failed: ${WHY[event.reason.kind]}.`;
+  const lastText = `${event.member}, the primary of ${dataservice}, has failed: ${whyChanged(event)}.`;
   return { lastText, covers: OF_FAILOVER };
 }
 
@@ -131,7 +131,11 @@ function noteText(event: KnownEvent, dataservice: string): string | null {
   return note?.(event, dataservice) ?? null;
 }
 
-export const WHY: Record<StateReason["kind"], string> = {
+export function whyChanged({ reason, isLeaseLost }: Extract<KnownEvent, { kind: "datasource-changed" }>): string {
+  return isLeaseLost ? "its lease ran out, so its agent fenced the server" : WHY[reason.kind];
+}
+
+const WHY: Record<StateReason["kind"], string> = {
   none: "no reason is known",
   "dataserver-stopped": "its server has stopped",
   "manager-stopped": "its agent is silent",

@@ -90,12 +90,26 @@ export function setHost(ctx: StepContext, host: HostName, patch: Partial<LiveHos
 }
 
 /** Sets a member's state, and reports that if anything has changed. */
-export function setState(ctx: StepContext, name: MemberName, state: State, reason: StateReason): void {
+export function setState(
+  ctx: StepContext,
+  name: MemberName,
+  state: State,
+  reason: StateReason,
+  more: { isLeaseLost?: true } = {},
+): void {
   const { isKeptOut: _, ...before } = member(ctx, name);
   if (before.state === state && stateReasonsEqual(before.reason, reason)) return;
   const record = { ...before, state, reason, sinceWallMs: ctx.live.wallMs };
   ctx.durable = { ...ctx.durable, members: { ...ctx.durable.members, [name]: record } };
-  emit(ctx, { kind: "datasource-changed", member: name, role: before.role, from: before.state, to: state, reason });
+  emit(ctx, {
+    kind: "datasource-changed",
+    member: name,
+    role: before.role,
+    from: before.state,
+    to: state,
+    reason,
+    ...more,
+  });
 }
 
 export function nextOp(ctx: StepContext): number {

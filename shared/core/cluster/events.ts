@@ -174,7 +174,16 @@ export type LogEvent =
   | { kind: "promise-missing"; epoch: Epoch; member: MemberName; detail: string }
   /** A server has begun to refuse its agent's login. */
   | { kind: "login-refused"; member: MemberName; detail: string; remedy: string }
-  | { kind: "datasource-changed"; member: MemberName; role: Role; from: State; to: State; reason: StateReason }
+  | {
+      kind: "datasource-changed";
+      member: MemberName;
+      role: Role;
+      from: State;
+      to: State;
+      reason: StateReason;
+      /** The server has not stopped by itself: its agent has fenced it. */
+      isLeaseLost?: true;
+    }
   | { kind: "failover-started"; op: number; epoch: Epoch; deposed: MemberName; cause: FailoverCause }
   /** An operator's failover to `site`. With `mayLose` the operator has accepted that acknowledged commits may be lost. */
   | {

@@ -296,9 +296,9 @@ export const RISKS = {
     detail: ({ member, aheadMs }) =>
       `The clock of ${member} is ${Math.round(Math.abs(aheadMs) / 1_000)} s ${aheadMs > 0 ? "ahead of" : "behind"} the coordinator's.`,
     remedy: () =>
-      "Synchronize it with chronyd or systemd-timesyncd. A clock that jumps during a lease can stop a primary, or delay a failover.",
+      "Synchronize it with chronyd or systemd-timesyncd. The age of replicas' data is measured wrongly meanwhile, and a step forward by more than the timing tolerates stops a primary.",
     severity: "warning",
-    note: "A constant offset does no harm (LEASE-2, LEASE-4).",
+    note: "No lease depends on a constant offset (LEASE-2, LEASE-4). But agents before 0.5.0 refuse a peer whose clock is a minute off: with one of them, the primary stops when the coordinator is away.",
   }),
   "host-check": rowsWith({
     requirement: "hot-standby",

@@ -40,7 +40,7 @@ test("a warning of a host is shown once, and leaves the exit status alone", asyn
     const { status, stdout } = await cluster.rex(["validate"]);
     return status === 0 && stdout.includes("db3: check 'unlogged") ? { found: stdout } : { missing: stdout };
   });
-  expect(screen).toMatch(/^alpha is ready for a failover\..*\n\nWARNINGS:\n/);
+  expect(screen).toMatch(/^alpha is ready for a failover\..*\nThe timing is (?:.+\n)+\nWARNINGS:\n/);
   expect(screen).toContain("* db1, db2 and db3: check 'unlogged tables': 1 in this database");
   await query(memberOf("db1"), "DROP TABLE scratch");
 });

@@ -84,6 +84,13 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
     },
   );
 
+  // Spec: SETTING-5
+  test("keeps its timing, and is told of the new one", async () => {
+    const kept = { ttlMs: 5_000, silentMs: 10_000, suspicionMs: 2_000, promoteMs: 10_000, takeoverMs: 10_000 };
+    expect(await client.settings("steady")).toMatchObject(kept);
+    expect(await client.tolerance("steady")).toMatchObject({ timing: "medium", commands: ["set timing default"] });
+  });
+
   test("still has the event that a webhook was not told of", async () => {
     const webhook = dataservices.flatMap(({ webhooks }) => webhooks).find(({ events }) => events !== null);
     const path = `steady/webhooks/${webhook?.id}/deliveries`;
@@ -120,6 +127,7 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
       }
     }
     expect(leases).toContain("steady/db1");
+    expect((await client.tolerance("steady")).observedMs).toBeGreaterThan(0);
   });
 
   test("knows the tokens of people, and which one was revoked", async () => {

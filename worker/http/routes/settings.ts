@@ -1,6 +1,7 @@
 /** `/v1/dataservices/{s}/settings`: those in force, and changing them. */
 import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
 import { zSettingsChange, zSettingsInForce } from "#shared/protocol/api.ts";
+import { zTolerance } from "#shared/protocol/tolerance.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { valueOf } from "../problems.ts";
@@ -29,7 +30,23 @@ const changeSettings = createRoute({
   responses: { 200: json(zSettingsInForce, "All that is in force now"), ...refused },
 });
 
+const showTolerance = createRoute({
+  operationId: "showTolerance",
+  method: "get",
+  path: "/v1/dataservices/{s}/tolerance",
+  summary: "What the timing tolerates, and each host's longest silences",
+  description: "Of the last 30 days. Restarts of an agent, reboots and outages of more than 30 s are left out.",
+  security: SECURITY,
+  request: { params: zPath },
+  responses: { 200: json(zTolerance, "What `settings` and `validate` say of the timing"), ...refused },
+});
+
 export function serveSettings(app: OpenAPIHono<App>): void {
+  app.openapi(showTolerance, async (c) => {
+    const { s } = c.req.valid("param");
+    return c.json(valueOf(await coordinator(c, s).tolerance(c.var.caller)), 200);
+  });
+
   app.openapi(showSettings, async (c) => {
     const { s } = c.req.valid("param");
     const settings = valueOf(await coordinator(c, s).settings(c.var.caller));

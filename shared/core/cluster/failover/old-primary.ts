@@ -34,5 +34,9 @@ export function markFailed(ctx: StepContext, primary: MemberName, by: { cause: F
   const { failsAs } = CONSEQUENCES[by.cause];
   // Its server reported nothing: it is the agent that is gone.
   const { state, reason } = by.proof === "expired" && failsAs.state === "failed" ? AGENT_GONE : failsAs;
-  setState(ctx, primary, state, reason);
+  const isLeaseLost =
+    reason.kind === "dataserver-stopped" &&
+    by.proof === "released" &&
+    ctx.live.hosts[primary]?.poll.releaseCause === "lease-lost";
+  setState(ctx, primary, state, reason, isLeaseLost ? { isLeaseLost } : {});
 }

@@ -9,7 +9,6 @@ import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { factsOfEngine } from "../engines.ts";
 import { RISKS } from "../../../domain/problems/dataservice.ts";
 
-/** A poll is under way for less than this. So two clocks that are further apart do differ. */
 const CLOCKS_APART_MS = 2_000;
 
 /** The present risks. Spec: STATE-7 */
@@ -56,10 +55,18 @@ function isPaused({ live }: ClusterState, name: MemberName): boolean {
   return troubles.some(({ code }) => code === "replay-paused");
 }
 
+/**
+ * A message can be late, and never early. So a clock is ahead if its poll seems to arrive before it was sent, and behind if the
+ * reply does.
+ */
 function clockRisk(state: ClusterState, member: MemberName): Problem | null {
   const host = state.live.hosts[member];
   if (!host || !isHeard(state, member)) return null;
   const { at, wallMs } = state.live;
-  const apartMs = host.poll.clocks.wallMs - (wallMs - (at - host.handledAt));
+  const { clocks, nonce, nonceClocks } = host.poll;
+  const replied = host.issued.find((issued) => issued.nonce === nonce);
+  const leastMs = clocks.wallMs - (wallMs - (at - host.handledAt));
+  const mostMs = replied && nonceClocks ? nonceClocks.wallMs - replied.wallMs : Infinity;
+  const apartMs = Math.max(leastMs, Math.min(0, mostMs));
   return Math.abs(apartMs) < CLOCKS_APART_MS ? null : problemOf(RISKS, "clock-differs", { member, aheadMs: apartMs });
 }

@@ -1,0 +1,118 @@
+/** What a timing tolerates, beside the silences that its hosts have had. For people: no decision rests on it. Spec: SETTING-6 */
+import { timeText } from "./copy-progress.ts";
+import type { Durability } from "./datasource.ts";
+import type { HostName } from "./names.ts";
+import {
+  lostHostMs,
+  secondsText,
+  type Timing,
+  TIMING_NAMES,
+  type TimingName,
+  timingOf,
+  TIMINGS,
+  toleranceMs,
+} from "./timing.ts";
+import { utcDateAndTime } from "./utc.ts";
+
+export const DAY_MS = 86_400_000;
+export const SILENCES_KEPT_MS = 30 * DAY_MS;
+/** A longer silence is an outage, which a failover is meant to end. */
+export const MAX_SILENCE_MS = 30_000;
+/** Backups and snapshots are often weekly. */
+const MIN_OBSERVED_MS = 7 * DAY_MS;
+
+export interface Silence {
+  /** How much later than it was due the host's poll came. */
+  ms: number;
+  endedWallMs: number;
+}
+
+export interface HostSilences {
+  host: HostName;
+  /** A router's silence causes no failover. */
+  isMember: boolean;
+  observedMs: number;
+  /** The longest of each day, the longest first. */
+  silences: Silence[];
+}
+
+export interface Tolerance {
+  timing: TimingName | null;
+  toleranceMs: number;
+  observedMs: number;
+  longest: (Silence & { host: HostName }) | null;
+  affordable: TimingName | null;
+  hosts: HostSilences[];
+  detail: string;
+  remedy: string;
+  commands: string[];
+}
+
+export function toleranceOf(settings: Timing, durability: Durability, hosts: HostSilences[]): Tolerance {
+  const members = hosts.filter(({ isMember }) => isMember);
+  const [longest = null] = members
+    .flatMap(({ host, silences: [first] }) => (first ? [{ host, ...first }] : []))
+    .toSorted((a, b) => b.ms - a.ms);
+  const ownMs = toleranceMs(settings, durability);
+  const isKnown = members.every(({ observedMs }) => observedMs >= MIN_OBSERVED_MS);
+  // A disturbance may have begun just after a poll, and is seen only when the next one is due.
+  const neededMs = (longest?.ms ?? 0) + Math.min(settings.pollMs, TIMINGS.default.pollMs);
+  const leastMs = isKnown ? neededMs : Math.max(neededMs, toleranceMs(TIMINGS.default, durability));
+  const found = {
+    timing: timingOf(settings),
+    toleranceMs: ownMs,
+    observedMs: Math.max(0, ...members.map(({ observedMs }) => observedMs)),
+    longest,
+    affordable: TIMING_NAMES.find((name) => toleranceMs(TIMINGS[name], durability) >= leastMs) ?? null,
+  };
+  const advice = adviceOf(found, { settings, durability, isKnown, isEnough: ownMs >= neededMs || !longest });
+  return { ...found, hosts, detail: `${timingText(found, durability)} ${silenceText(found)}`, ...advice };
+}
+
+type Found = Omit<Tolerance, "hosts" | "detail" | "remedy" | "commands">;
+
+function timingText({ timing, toleranceMs: ms }: Found, durability: Durability): string {
+  const what = ms > 0 ? `a silence of ${secondsText(ms)}` : "no silence for certain";
+  return `The timing is ${timing ?? "your own"}: ${durability === "sync" ? "under sync " : ""}it tolerates ${what}.`;
+}
+
+function silenceText({ observedMs, longest, toleranceMs: ms }: Found): string {
+  if (observedMs === 0 && !longest) return "No member has been observed yet.";
+  const period = observedMs < 2 * DAY_MS ? timeText(observedMs) : `${Math.floor(observedMs / DAY_MS)} days`;
+  const head = `In the last ${period}, restarts and outages aside,`;
+  if (!longest) return `${head} no member was seen to be silent.`;
+  const margin =
+    longest.ms > ms ? `${secondsText(longest.ms - ms)} too long` : `${secondsText(ms - longest.ms)} to spare`;
+  return `${head} the longest was ${secondsText(longest.ms)}, of ${longest.host} at ${utcDateAndTime(longest.endedWallMs)} UTC: ${margin}.`;
+}
+
+function adviceOf(
+  { timing, affordable, longest, toleranceMs: ownMs }: Found,
+  {
+    settings,
+    durability,
+    isKnown,
+    isEnough,
+  }: { settings: Timing; durability: Durability; isKnown: boolean; isEnough: boolean },
+): Pick<Tolerance, "remedy" | "commands"> {
+  const offer = (verdict: string, ...names: TimingName[]) => ({
+    remedy: [verdict, ...names.map((name) => offerText(name, settings, durability))].join(" "),
+    commands: names.map((name) => `set timing ${name}`),
+  });
+  if (affordable === null)
+    return offer(`No tested timing is sure to outlast that: find out what held up ${longest?.host}.`);
+  if (!isEnough && affordable !== timing) return offer("These hosts need a more tolerant timing.", affordable);
+  // A dataservice of an earlier version hears of the default here.
+  const usual: TimingName[] = ownMs < toleranceMs(TIMINGS.default, durability) ? ["default"] : [];
+  if (!isKnown) return offer("How short a timing these hosts can afford is known after 7 days.", ...usual);
+  const others = new Set([affordable, ...usual].filter((name) => name !== timing));
+  return offer(`The shortest timing that these hosts can afford is ${affordable}.`, ...others);
+}
+
+function offerText(name: TimingName, settings: Timing, durability: Durability): string {
+  const timing = TIMINGS[name];
+  const [tolerated, lost] = [toleranceMs(timing, durability), lostHostMs(timing, durability)].map(secondsText);
+  const check =
+    timing.pollTimeoutMs < settings.pollTimeoutMs ? `; run \`rex coordinator check --timing ${name}\` first` : "";
+  return `\`set timing ${name}\` tolerates ${tolerated}, and waits up to ${lost} for a lost host${check}.`;
+}

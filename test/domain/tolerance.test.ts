@@ -1,0 +1,40 @@
+/** Which timing is advised, and what `set timing` changes. Spec: SETTING-5, SETTING-6 */
+import { expect, test } from "vitest";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { changeToTiming, MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
+import { DAY_MS, type HostSilences, toleranceOf } from "#shared/domain/tolerance.ts";
+
+function member(days: number, ms: number): HostSilences {
+  return { host: "db2", isMember: true, observedMs: days * DAY_MS, silences: ms > 0 ? [{ ms, endedWallMs: 0 }] : [] };
+}
+
+test.each([
+  ["default", "async", 1, 0, "default", []],
+  ["default", "async", 8, 0, "medium", ["medium"]],
+  ["default", "sync", 8, 0, "default", []],
+  ["default", "async", 8, 4_000, "default", []],
+  ["default", "async", 1, 9_500, "distant", ["distant"]],
+  ["default", "async", 8, 20_000, null, []],
+  ["medium", "async", 0, 0, "default", ["default"]],
+  ["medium", "async", 8, 0, "medium", ["default"]],
+  ["fast", "sync", 1, 3_000, "default", ["default"]],
+] as const)("%s, %s, after %i days with %i ms: %s", (timing, durability, days, ms, affordable, offered) => {
+  const router = { ...member(0, 25_000), host: "app1", isMember: false };
+  const commands = offered.map((name) => `set timing ${name}`);
+  expect(toleranceOf(TIMINGS[timing], durability, [member(days, ms), router])).toMatchObject({ affordable, commands });
+});
+
+test("the sentences name the host, the time, the period and the price", () => {
+  expect(toleranceOf(TIMINGS.medium, "async", [member(12, 4_200)])).toMatchObject({
+    detail:
+      "The timing is medium: it tolerates a silence of 1.3 s. In the last 12 days, restarts and outages aside, the longest was 4.2 s, of db2 at 1970-01-01 00:00:00 UTC: 2.9 s too long.",
+    remedy:
+      "These hosts need a more tolerant timing. `set timing default` tolerates 10 s, and waits up to 14 s for a lost host.",
+  });
+});
+
+test("`set timing default` makes an old dataservice like a new one, and lowers no other timeout", () => {
+  expect({ ...MEDIUM_SETTINGS, ...changeToTiming("default", MEDIUM_SETTINGS) }).toEqual(DEFAULT_SETTINGS);
+  expect(changeToTiming("default", { ...MEDIUM_SETTINGS, promoteMs: 60_000 })).not.toHaveProperty("promoteMs");
+  expect(changeToTiming("medium", MEDIUM_SETTINGS)).toEqual(TIMINGS.medium);
+});

@@ -1,0 +1,134 @@
+/**
+ * Measures how late each host's polls come, and stores its longest silence of each day. A poll that comes late is no proof:
+ * the coordinator may have been away, or its clock set. So a silence counts only if the host's own clocks show it, or if another
+ * host was heard on time throughout.
+ * Spec: SETTING-6
+ */
+import { isSameStart } from "#shared/core/cluster/identity/duplicate-agents.ts";
+import type { ClusterRequest } from "#shared/core/cluster/shell.ts";
+import type { ClusterState, ClusterStep, LiveHost } from "#shared/core/cluster/state.ts";
+import type { Poll } from "#shared/domain/messages.ts";
+import type { HostName } from "#shared/domain/names.ts";
+import { toleranceMs } from "#shared/domain/timing.ts";
+import {
+  DAY_MS,
+  MAX_SILENCE_MS,
+  type Silence,
+  SILENCES_KEPT_MS,
+  type Tolerance,
+  toleranceOf,
+} from "#shared/domain/tolerance.ts";
+import type { Store, StoredSilences } from "./store.ts";
+
+/** One lost poll can be anybody's fault. The next one follows within this time. */
+const LOST_POLL_MS = 2_000;
+/** The first protocol version whose polls have `unansweredMs`. */
+const KNOWS_UNANSWERED = 3;
+
+export class Silences {
+  readonly #store: Store;
+  readonly #transaction: (change: () => void) => void;
+  #stored: Map<HostName, StoredSilences>;
+  /** Since when all polls of a host have come on time, in `at`. Missing while they are refused. */
+  readonly #onTimeSince = new Map<HostName, number>();
+
+  constructor(store: Store, transaction: (change: () => void) => void) {
+    this.#store = store;
+    this.#transaction = transaction;
+    this.#stored = store.silences();
+  }
+
+  /** To be called when the storage was replaced by a copy. */
+  reload(): void {
+    this.#stored = this.#store.silences();
+    this.#onTimeSince.clear();
+  }
+
+  /** Of a poll, writes only a host's first one and a day's longest silence so far. */
+  afterStep(before: ClusterState, request: ClusterRequest, { state, answer, events }: ClusterStep): void {
+    for (const event of events) {
+      if (event.kind === "member-removed") this.#forget(event.member);
+      if (event.kind === "host-replaced" || event.kind === "router-removed") this.#forget(event.host);
+    }
+    if (request.kind !== "poll") return;
+    // A poll that comes again leaves the state as it is.
+    if (answer.kind === "reply" && state !== before) this.#hear(before, request.poll, state);
+    if (answer.kind === "refused" && answer.refusal.code !== "stale-poll") this.#onTimeSince.delete(request.poll.host);
+  }
+
+  view({ durable }: ClusterState, wallMs: number): Tolerance {
+    const hosts = Object.keys(durable.identities).map((host) => {
+      const { sinceWallMs = wallMs, silences = [] } = this.#stored.get(host) ?? {};
+      return {
+        host,
+        isMember: Object.hasOwn(durable.members, host),
+        observedMs: Math.min(Math.max(0, wallMs - sinceWallMs), SILENCES_KEPT_MS),
+        silences: recent(silences, wallMs).toSorted((a, b) => b.ms - a.ms),
+      };
+    });
+    return toleranceOf(durable.settings, durable.durability, hosts);
+  }
+
+  #hear(before: ClusterState, poll: Poll, { durable: { settings }, live: { at, wallMs } }: ClusterState): void {
+    const { host } = poll;
+    const known = before.live.hosts[host];
+    const last = known && this.#onTimeSince.has(host) && isSameStart(known.poll, poll) ? known : undefined;
+    const lateMs = last ? at - dueAt(last) : 0;
+    const isLate = lateMs > settings.pollTimeoutMs;
+    const hasLostPoll = !last || poll.seq > last.poll.seq + 1;
+    if (isLate || hasLostPoll) this.#onTimeSince.set(host, at);
+    const isWitnessed = last && isLate && !(hasLostPoll && lateMs < LOST_POLL_MS);
+    const ms = Math.max(stoodStillMs(before, poll, last), isWitnessed ? this.#witnessedMs(before, dueAt(last), at) : 0);
+    const isOutage = Math.max(ms, lateMs) > Math.max(MAX_SILENCE_MS, toleranceMs(settings, "async"));
+    this.#record(host, ms > settings.pollTimeoutMs && !isOutage ? Math.round(ms / 100) * 100 : 0, wallMs);
+  }
+
+  /** For how long after `fromAt` some host was heard on time without a break. */
+  #witnessedMs({ durable: { settings }, live }: ClusterState, fromAt: number, at: number): number {
+    const ends = Object.entries(live.hosts).map(([name, other]) => {
+      const sinceAt = this.#onTimeSince.get(name) ?? Infinity;
+      if (sinceAt > fromAt || other.handledAt <= fromAt + settings.pollTimeoutMs) return fromAt;
+      // Polls that a coordinator has held up arrive together, so the last moments prove nothing by themselves.
+      if (at - fromAt < LOST_POLL_MS && at - other.handledAt < settings.pollTimeoutMs) return fromAt;
+      return at <= dueAt(other) + settings.pollTimeoutMs ? at : other.handledAt;
+    });
+    return Math.max(fromAt, ...ends) - fromAt;
+  }
+
+  #record(host: HostName, ms: number, wallMs: number): void {
+    if (ms === 0 && this.#stored.has(host)) return;
+    const { sinceWallMs = wallMs, silences = [] } = this.#stored.get(host) ?? {};
+    const today = silences.find(({ endedWallMs }) => Math.floor(endedWallMs / DAY_MS) === Math.floor(wallMs / DAY_MS));
+    if (today && today.ms >= ms) return;
+    const others = recent(silences, wallMs).filter((silence) => silence !== today);
+    const next = { sinceWallMs, silences: ms > 0 ? [...others, { ms, endedWallMs: wallMs }] : others };
+    this.#transaction(() => this.#store.saveSilences(host, next));
+    this.#stored.set(host, next);
+  }
+
+  #forget(host: HostName): void {
+    this.#transaction(() => this.#store.deleteSilences(host));
+    this.#stored.delete(host);
+    this.#onTimeSince.delete(host);
+  }
+}
+
+function dueAt({ handledAt, reply }: LiveHost): number {
+  return handledAt + (reply?.nextPollMs ?? 0);
+}
+
+/** How much longer than it was told the agent has waited between a reply and its next poll, by clocks that nobody can set. */
+function stoodStillMs({ durable }: ClusterState, poll: Poll, last: LiveHost | undefined): number {
+  const { clocks, nonceClocks, unansweredMs = 0 } = poll;
+  if (!nonceClocks || (poll.protocol < KNOWS_UNANSWERED && last?.poll.seq !== poll.seq - 1)) return 0;
+  // This agent has not taken the last reply, and its clocks are of an earlier one.
+  if (last && last.reply?.nonce !== poll.nonce) return 0;
+  const toldMs =
+    last?.reply?.nextPollMs ?? Math.max(durable.settings.pollMs, durable.identities[poll.host]?.slowPollMs ?? 0);
+  return Math.max(clocks.monoMs - nonceClocks.monoMs, clocks.bootMs - nonceClocks.bootMs) - unansweredMs - toldMs;
+}
+
+/** What a clock that was far ahead has dated is dropped too. */
+function recent(silences: readonly Silence[], wallMs: number): Silence[] {
+  return silences.filter(({ endedWallMs }) => endedWallMs > wallMs - SILENCES_KEPT_MS && endedWallMs < wallMs + DAY_MS);
+}
