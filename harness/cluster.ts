@@ -1,6 +1,7 @@
 /** A whole dataservice on one machine: a coordinator, three members with their agents, and a host with the connector. */
 import { join } from "node:path";
 import type { Settings } from "#shared/domain/settings.ts";
+import { TIMINGS } from "#shared/domain/timing.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { Client } from "../cli/client.ts";
 import type { FirewallMode } from "./agent-config.ts";
@@ -23,6 +24,8 @@ export const ROUTER = "app1";
 export const HOLD_TIMEOUT_MS = 30_000;
 /** For a dataservice that fails over more often than the shipped budget allows, and must not be slowed down for that. */
 export const MANY_FAILOVERS = { budget: 1_000 };
+/** The shipped timing `medium`, for tests that wait for a lost host or the end of a lease. */
+export const SHORTER_TIMING = TIMINGS.medium;
 
 const CREATE_MS = 30_000;
 const ONLINE_MS = 120_000;

@@ -5,6 +5,7 @@
  */
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
+import { DEFAULT_SETTINGS, expiryWaitMs } from "#shared/domain/settings.ts";
 import { conclude, now, untilQuiet, untilWritesSince, type Actors, type Measured } from "./actors.ts";
 import { RealCoordinator } from "../coordinator.ts";
 import { longestGapMs, tenths } from "../figures.ts";
@@ -23,7 +24,7 @@ export interface RestartExtras {
 
 const DOWN_MS = { "coordinator-restart": 2_000, "coordinator-restart-20s": 20_000, "coordinator-away": 600_000 };
 /** Longer than a lease and its fence: any consequence of the restart has begun by then. */
-const AFTERWARDS_MS = 7_000;
+const AFTERWARDS_MS = expiryWaitMs(DEFAULT_SETTINGS, DEFAULT_SETTINGS);
 /** The pause after the kill begins with the last acknowledgement before it. */
 const BEFORE_MS = 100;
 

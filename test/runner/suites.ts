@@ -54,24 +54,23 @@ const WAITING = [
   "test/live/cluster/{problems,replicating,standby-coordinator,upgrade,validate}.test.ts",
   "test/live/guarantees/{postgres,mariadb}.test.ts",
   "test/hosts/{chaos,cloudflare}.test.ts",
-  "test/live/cluster/{bad-input,cut-from-site,hanging-disk,observed-durability,sites}.test.ts",
-  "test/live/{connector/frozen,connector/read-only-fallback,firewall/failover,stories/states}.test.ts",
+  "test/live/cluster/{bad-input,cut-from-site,hanging-disk,harmless-disks,observed-durability,restarted-alone,sites}.test.ts",
+  "test/live/{connector/dead-network,connector/frozen,connector/read-only-fallback,firewall/failover,stories/states}.test.ts",
   "test/worker/selfhost.test.ts",
   "test/live/interfaces/coordinator-check.test.ts",
   "test/live/postgres/{archive-backlog,conditions,old-primary,slots,slow-consumer,slow-stop,standby-feedback}.test.ts",
 ];
 
 /** They must meet one of the agent's deadlines at the first attempt, under no load but their own. */
-const ALONE = [
-  "test/live/cluster/{harmless-disks,restarted-alone,restarted-under-load}.test.ts",
-  "test/live/{applications/drivers,firewall/rules}.test.ts",
-  "test/hosts/{postgres,patroni}.test.ts",
-];
+const ALONE = ["test/live/{applications/drivers,firewall/rules}.test.ts", "test/hosts/{postgres,patroni}.test.ts"];
 
 /** Files with the same lock never run at the same time. */
 const LOCKS = {
   /** They keep both cores busy, or build the packages in dist/. */
-  cores: ["test/{hosts,package}/*.test.ts", "test/live/{containers/*,*/bulk-load,interfaces/status-page}.test.ts"],
+  cores: [
+    "test/{hosts,package}/*.test.ts",
+    "test/live/{containers/*,*/bulk-load,cluster/restarted-under-load,interfaces/status-page}.test.ts",
+  ],
   /** Debian's clusters, accounts and directories. */
   debian: ["test/live/{setup/*,postgres/packaged*,stories/installed,mariadb/tls}.test.ts"],
   /** A table of nftables with a fixed name. */
@@ -81,7 +80,7 @@ const LOCKS = {
   /** Loop devices. A frozen file system blocks every `sync` of the machine. */
   disks: [
     "test/{hosts,package}/*.test.ts",
-    "test/live/{*/disk,cluster/hanging-disk,postgres/promoted-slots,postgres/slow-replica}.test.ts",
+    "test/live/{*/disk,cluster/hanging-disk,cluster/harmless-disks,postgres/promoted-slots,postgres/slow-replica}.test.ts",
   ],
 };
 

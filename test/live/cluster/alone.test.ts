@@ -9,19 +9,18 @@ import { join } from "node:path";
 import { expect } from "vitest";
 import { conclude, now, untilQuiet, untilWritesSince } from "../../../harness/scenarios/actors.ts";
 import { WritingClients } from "../../../harness/clients.ts";
-import { DATASERVICE, HOLD_TIMEOUT_MS } from "../../../harness/cluster.ts";
+import { DATASERVICE, HOLD_TIMEOUT_MS, SHORTER_TIMING } from "../../../harness/cluster.ts";
 import { Probe } from "../../../harness/probe.ts";
 import { withSession } from "../../../harness/session.ts";
 import { until } from "../../../harness/until.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { test } from "../support/fixtures.ts";
 
-const AWAY_MS = 3 * DEFAULT_SETTINGS.ttlMs;
+const AWAY_MS = 3 * SHORTER_TIMING.ttlMs;
 const DEADLINE_MS = 60_000;
 
 // Spec: READ-2
 test("readers of a connector do not miss a coordinator that is away for three leases", async ({ ownStage }) => {
-  const cluster = await ownStage.cluster();
+  const cluster = await ownStage.cluster({ create: { settings: SHORTER_TIMING } });
   await cluster.untilOnline();
   const where = { port: cluster.readOnlyPort, deadlineMs: DEADLINE_MS };
   const read = () =>
@@ -51,7 +50,7 @@ test("readers of a connector do not miss a coordinator that is away for three le
 test("when a replica's host dies meanwhile, the primary's log says whose promise is missing before its server is closed, and then `ls`", async ({
   ownStage,
 }) => {
-  const cluster = await ownStage.cluster();
+  const cluster = await ownStage.cluster({ create: { settings: SHORTER_TIMING } });
   const { primary, epoch } = await cluster.untilOnline();
   const { member: dead = "" } = cluster.servers.find(({ member }) => member !== primary) ?? {};
   const log = join(cluster.host(primary ?? "").plan.directory, "agent.log");
@@ -134,7 +133,7 @@ class Line {
 
 // Spec: ALONE-5
 test("a primary that alone cannot reach the coordinator speaks to it through its peers", async ({ ownStage }) => {
-  const cluster = await ownStage.cluster();
+  const cluster = await ownStage.cluster({ create: { settings: SHORTER_TIMING } });
   const line = new Line(Number(new URL(cluster.coordinator.url).port));
   const clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS });
   const probe = new Probe(cluster.servers);

@@ -7,6 +7,7 @@ import { closeSync, mkdirSync, openSync, rmSync, writeSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { STATE_DIRECTORY } from "../../../harness/agent-config.ts";
 import { FIRST_PRIMARY, type RealCluster } from "../../../harness/cluster.ts";
 import { POSTGRES, withClient } from "../../../harness/database.ts";
@@ -16,8 +17,8 @@ import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
 import { moveToDisk, run } from "../support/disks.ts";
 
-const STEP_MS = 30_000;
-const LEASE_MS = 5_000;
+const STEP_MS = 60_000;
+const LEASE_MS = DEFAULT_SETTINGS.ttlMs;
 
 // A disk hangs by the kernel's own command on a file system of its own, which takes root and a loop device.
 describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (database) => {

@@ -15,6 +15,7 @@ import {
   HOLD_TIMEOUT_MS,
   MANY_FAILOVERS,
   type RealCluster,
+  SHORTER_TIMING,
 } from "../../../harness/cluster.ts";
 import type { RealHost } from "../../../harness/host.ts";
 import { lostNumbers } from "../../../harness/figures.ts";
@@ -33,7 +34,7 @@ let clients: WritingClients;
 
 test.beforeAll(async ({ stage }) => {
   // Its tests crash one primary after the other.
-  cluster = await stage.cluster({ create: { settings: MANY_FAILOVERS } });
+  cluster = await stage.cluster({ create: { settings: { ...MANY_FAILOVERS, ...SHORTER_TIMING } } });
   await cluster.untilOnline();
   clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS, writers: 4 });
   await clients.start();

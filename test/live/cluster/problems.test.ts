@@ -13,7 +13,7 @@ import { until } from "../../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 const LOOK = { deadlineMs: 60_000, everyMs: 100 };
-const { maxLossBytes, pollMs, stallMs } = DEFAULT_SETTINGS;
+const { maxLossBytes, pollMs, stallMs, ttlMs } = DEFAULT_SETTINGS;
 
 let cluster: RealCluster;
 
@@ -131,7 +131,7 @@ test("a primary that refuses its agent's login stays, and `ls` and `events` name
   await ask(FIRST_PRIMARY, ended);
   await untilProblem("login-refused");
   // For longer than a lease lasts, and than a server may be silent.
-  const [{ screen }] = await Promise.all([typed("ls"), pause(stallMs + pollMs)]);
+  const [{ screen }] = await Promise.all([typed("ls"), pause(Math.max(stallMs, ttlMs) + pollMs)]);
   expect(screen).toMatch(/The server of db1 refuses its agent's login: .*role postgres.* Add a line that admits/);
   expect(screen.replaceAll(" ", "")).toContain(file);
   expect((await typed("events")).screen).toMatch(/login-refused .*pg_hba\.conf.*Add a line that admits/);

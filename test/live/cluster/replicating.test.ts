@@ -5,7 +5,7 @@
 import { describe, expect } from "vitest";
 import { signal } from "../../../agent/os/processes.ts";
 import type { Status } from "#shared/protocol/api.ts";
-import { FIRST_PRIMARY, type RealCluster } from "../../../harness/cluster.ts";
+import { FIRST_PRIMARY, type RealCluster, SHORTER_TIMING } from "../../../harness/cluster.ts";
 import { withSession } from "../../../harness/session.ts";
 import { until } from "../../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
@@ -129,7 +129,9 @@ describe("with one acknowledgement, and `degrade`,", () => {
     { timeout: TEST_MS },
     async ({ stage }) => {
       await cluster.end();
-      const synchronous = await stage.cluster({ create: { durability: "sync", sync: { k: 1, onLoss: "degrade" } } });
+      const synchronous = await stage.cluster({
+        create: { durability: "sync", sync: { k: 1, onLoss: "degrade" }, settings: SHORTER_TIMING },
+      });
       await synchronous.untilOnline();
       await synchronous.untilSettled();
       const replicas = synchronous.servers.filter(({ member }) => member !== FIRST_PRIMARY);

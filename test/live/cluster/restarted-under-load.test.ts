@@ -5,6 +5,7 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { join } from "node:path";
 import { afterEach, expect } from "vitest";
+import { DEFAULT_SETTINGS, expiryWaitMs } from "#shared/domain/settings.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { hurry } from "../../../agent/os/priority.ts";
 import { thisHost } from "../../../agent/setup/host.ts";
@@ -31,7 +32,7 @@ const RESTARTS = 3;
 const DEADLINE_MS = 60_000;
 
 /** Longer than the wait for a lease with the default settings. */
-const AWAY_MS = 8_000;
+const AWAY_MS = expiryWaitMs(DEFAULT_SETTINGS, DEFAULT_SETTINGS) + 1_000;
 
 let spinners: ChildProcess[] = [];
 let writing: Actors | null = null;

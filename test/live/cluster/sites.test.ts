@@ -2,7 +2,7 @@
 import { expect, onTestFinished, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { WritingClients } from "../../../harness/clients.ts";
-import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
+import { DATASERVICE, type RealCluster, HOLD_TIMEOUT_MS } from "../../../harness/cluster.ts";
 import { POSTGRES, withClient } from "../../../harness/database.ts";
 import { blocksOf } from "../../../harness/hosts/page.ts";
 import { MARIADB } from "../../../harness/mariadb.ts";
@@ -55,7 +55,7 @@ test.for([POSTGRES, MARIADB])(
     const clients = new WritingClients({
       connectorPort: cluster.connectorPort,
       everyMs: 200,
-      holdTimeoutMs: 15_000,
+      holdTimeoutMs: HOLD_TIMEOUT_MS,
       database,
     });
     onTestFinished(() => clients.abandon());

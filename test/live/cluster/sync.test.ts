@@ -4,7 +4,7 @@
  * Spec: SYNC-1, SYNC-3
  */
 import { afterEach, describe, expect, onTestFinished } from "vitest";
-import type { CreateOptions, RealCluster } from "../../../harness/cluster.ts";
+import { type CreateOptions, type RealCluster, SHORTER_TIMING } from "../../../harness/cluster.ts";
 import { openSession } from "../../../harness/session.ts";
 import { until } from "../../../harness/until.ts";
 import { Writers, WRITERS } from "../support/writers.ts";
@@ -88,7 +88,7 @@ test("with both replicas acknowledging, the one that is left takes over at once"
 
 // Spec: SYNC-5
 test("writes wait when nobody is left to acknowledge, and continue when somebody is back", async ({ stage }) => {
-  const cluster = await loaded(stage, { durability: "sync" });
+  const cluster = await loaded(stage, { durability: "sync", settings: SHORTER_TIMING });
   await Promise.all(["db2", "db3"].map((name) => cluster.host(name).crash()));
   const before = writers?.acked.size ?? 0;
   await until("the replicas' absence", { deadlineMs: 30_000, everyMs: 100 }, async () => {

@@ -6,12 +6,17 @@ import { thawAll } from "../../../harness/freeze.ts";
 import { openSession } from "../../../harness/session.ts";
 import { eventually } from "../support/eventually.ts";
 import { test } from "../support/fixtures.ts";
+import { SHORTER_TIMING } from "../../../harness/cluster.ts";
 
 // Spec: DOOR-2, DOOR-3
 describe.each(["quiet", "busy"])("of a %s connector", (load) => {
   test("neither a write nor an acknowledgement that waited in it gets through", async ({ ownStage }) => {
     // Nothing but the connector keeps its clients from the old primary.
-    const cluster = await ownStage.cluster({ leaseFirewall: "off", connector: { carrier_threads: "1" } });
+    const cluster = await ownStage.cluster({
+      create: { settings: SHORTER_TIMING },
+      leaseFirewall: "off",
+      connector: { carrier_threads: "1" },
+    });
     const { primary, epoch } = await cluster.untilOnline();
     const [server, connector] = [cluster.host(String(primary)), cluster.host("app1")];
     const connect = async (port = cluster.connectorPort) => {

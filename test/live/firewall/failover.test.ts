@@ -6,7 +6,7 @@ import { describe, expect } from "vitest";
 import { LeaseFirewall, listFirewalls } from "../../../agent/firewall/lease-firewall.ts";
 import { firewallTable } from "../../../agent/firewall/ruleset.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
-import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
+import { DATASERVICE, type RealCluster, SHORTER_TIMING } from "../../../harness/cluster.ts";
 import { POSTGRES } from "../../../harness/database.ts";
 import type { RealHost } from "../../../harness/host.ts";
 import { runScenario } from "../../../harness/scenarios/scenario.ts";
@@ -44,7 +44,7 @@ describe.skipIf(!trial.ok)(`with lease firewalls${whyNot}`, () => {
   test("a server whose agent and guardian are killed is heard by nobody once its lease is over", async ({
     ownStage,
   }) => {
-    const cluster = await ownStage.cluster({ leaseFirewall: "require" });
+    const cluster = await ownStage.cluster({ create: { settings: SHORTER_TIMING }, leaseFirewall: "require" });
     const { figures, before, after } = await runScenario("kill-agents", cluster);
     expect(figures.dualWriters).toBe(0);
     const former = cluster.host(before.primary ?? "");
@@ -62,7 +62,7 @@ describe.skipIf(!trial.ok)(`with lease firewalls${whyNot}`, () => {
 
   // Spec: COMMAND-2
   test("a primary whose agent ends as soon as MAINTENANCE is set continues beyond its lease", async ({ ownStage }) => {
-    const cluster = await ownStage.cluster({ leaseFirewall: "require" });
+    const cluster = await ownStage.cluster({ create: { settings: SHORTER_TIMING }, leaseFirewall: "require" });
     const primary = cluster.host((await cluster.untilOnline()).primary ?? "");
     expect(await cluster.rex(["set", "policy", "maintenance"])).toMatchObject({
       stdout: "policy mode is now MAINTENANCE\n",

@@ -134,22 +134,25 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
 
   /** Rules as a machine finds them that has slept until its lease's last second, or `pastMs` longer. */
   async function wake(pastMs: number, canRewrite = true): Promise<void> {
-    await pause(SECOND_MS + 5 - (Date.now() % SECOND_MS));
-    const passage = { kind: "timed", forMs: 60_000, untilWallMs: Date.now() - pastMs } as const;
+    const wakesMs = pastMs > 0 ? Date.now() : (Math.ceil(Date.now() / SECOND_MS) + 1) * SECOND_MS;
+    const passage = { kind: "timed", forMs: 60_000, untilWallMs: wakesMs - pastMs } as const;
     const script =
       claimScript({ table, port }, "agent_1") + makeScript({ table, port, canRewrite }, "agent_1", passage);
     expect(await nft(script, { deadlineMs: DEADLINE_MS })).toMatchObject({ ok: true });
+    await pause(Math.max(0, wakesMs + 5 - Date.now()));
   }
 
   test("holds packets back in the lease's last second, and an extension resumes the session", async () => {
     const { client, host } = await converse();
+    const spare = new SpareNft();
+    spare.prepare();
     await wake(0);
     const heard = Promise.all([once(host, "data"), once(client, "data")]);
     client.write("question");
     host.write("answer");
     expect(await Promise.race([heard, pause(20)])).toBeUndefined();
     const passage = { kind: "timed", forMs: 60_000, untilWallMs: Date.now() + 60_000 } as const;
-    await nft(refreshScript({ table, port }, passage), { deadlineMs: DEADLINE_MS });
+    await nft(refreshScript({ table, port }, passage), { deadlineMs: DEADLINE_MS, spare });
     expect((await heard).map(String)).toEqual(["question", "answer"]);
   });
 

@@ -1,16 +1,15 @@
 /**
- * One attack on each guarantee of the specification, the same for every engine. They share a synchronous dataservice with the shipped
- * settings, and applications write through its connector all the while. What clients and servers say decides, where they can tell.
+ * One attack on each guarantee of the specification, the same for every engine. They share a synchronous dataservice with a shipped
+ * timing, and applications write through its connector all the while. What clients and servers say decides, where they can tell.
  */
 import { cpSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { LeaseFirewall } from "../../../agent/firewall/lease-firewall.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
 import { WritingClients } from "../../../harness/clients.ts";
-import { HOLD_TIMEOUT_MS, type RealCluster } from "../../../harness/cluster.ts";
+import { HOLD_TIMEOUT_MS, type RealCluster, SHORTER_TIMING } from "../../../harness/cluster.ts";
 import { type Database, withClient } from "../../../harness/database.ts";
 import { type Ack, byServer, dualWrites, errorsOpened, lostNumbers } from "../../../harness/figures.ts";
 import { Probe } from "../../../harness/probe.ts";
@@ -23,7 +22,7 @@ const LOOK = { deadlineMs: 120_000, everyMs: 100 };
 const ANSWER_MS = 5_000;
 const WRITE_EVERY_MS = 100;
 const WRITES = 20;
-const AWAY_MS = 3 * DEFAULT_SETTINGS.ttlMs;
+const AWAY_MS = 3 * SHORTER_TIMING.ttlMs;
 
 const firewall = await new LeaseFirewall({ table: "interrex_trial", port: 1 }, readClocks).probe();
 
@@ -36,7 +35,10 @@ export function attackGuarantees(database: Database): void {
 
     beforeAll(async () => {
       stage = await Stage.open(() => {}, database);
-      cluster = await stage.cluster({ create: { durability: "sync" }, leaseFirewall: "require" });
+      cluster = await stage.cluster({
+        create: { durability: "sync", settings: SHORTER_TIMING },
+        leaseFirewall: "require",
+      });
       await cluster.untilOnline();
       await ask(cluster, database.sql.createDirect);
       const { connectorPort } = cluster;

@@ -19,6 +19,7 @@ import {
   HOLD_TIMEOUT_MS,
   MANY_FAILOVERS,
   type RealCluster,
+  SHORTER_TIMING,
 } from "../../../harness/cluster.ts";
 import { withClient } from "../../../harness/database.ts";
 import { AGENT, CLIENT, MARIADB, optionFileOf, REPLICATOR } from "../../../harness/mariadb.ts";
@@ -47,7 +48,7 @@ beforeAll(async () => {
   stage = await Stage.open(() => {}, MARIADB);
   cluster = await stage.cluster({
     // Four of its tests lose the primary.
-    create: { settings: MANY_FAILOVERS },
+    create: { settings: { ...MANY_FAILOVERS, ...SHORTER_TIMING } },
     isMonitored: true,
     startServers: async (members, pristine) => {
       const [primary, ...replicas] = members;

@@ -22,6 +22,7 @@ import {
 } from "../support/company.ts";
 import { BIN, hasPackages, type PackagedServer } from "../postgres/packaged.ts";
 import { Writers } from "../support/writers.ts";
+import { HOLD_TIMEOUT_MS } from "../../../harness/cluster.ts";
 
 const SHOP = "shop";
 const LOOK = { deadlineMs: 60_000, everyMs: 50 };
@@ -172,7 +173,7 @@ function hostOf(name: string, token: string): RealHost {
     coordinatorUrl: coordinator.url,
     token,
     server: cluster ? serverOf(cluster) : null,
-    connector: cluster ? null : { port: connectorPort, holdTimeoutMs: 15_000 },
+    connector: cluster ? null : { port: connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS },
   });
 }
 
