@@ -51,6 +51,7 @@ import { JobRunner, type Work } from "./jobs/runner.ts";
 import { awaitState, LockError, lockData } from "./state/lock.ts";
 import { formatOptions, LogStream, stderrOut, logEvent, tellOfChange } from "./process/log.ts";
 import { keepUnitTidy } from "./service/control-groups.ts";
+import { listenToOperator } from "./service/continue.ts";
 import { ServiceLink } from "./service/link.ts";
 import { keysToPassOn } from "./legacy.ts";
 import { Membership } from "./membership.ts";
@@ -66,12 +67,15 @@ import { destinationOf } from "./peer/tunnel.ts";
 import type { TailRequest } from "./peer/tail.ts";
 import { tellOutcomes } from "./coordinator/failures.ts";
 import { staySmall } from "./process/memory.ts";
+import { readMachine } from "./state/machine.ts";
 import { StateFile, StateFileError } from "./state/state-file.ts";
 import { makeDirectory } from "./os/files.ts";
 import { undoExchange } from "./engine/exchange.ts";
 import { ManagerWatch } from "./watch/other-manager.ts";
 import { Secrets } from "./secrets/secrets.ts";
 import { watchStandstills } from "./os/standstill.ts";
+
+export { continueMain } from "./service/continue.ts";
 
 const ENDING = ["SIGTERM", "SIGINT"] as const;
 const DIAL_TIMEOUT_MS = 1_000;
@@ -224,6 +228,7 @@ function liveFor(config: AgentConfig, engine: Engine | null, view: ServerView): 
   return freshLive({
     bootId: readBootId(),
     place: readStateLocation(config.state_directory),
+    machine: engine ? readMachine(config.state_directory) : undefined,
     fenceMs: config.fence_ms,
     endpoint: engine?.endpoint ?? { host: "127.0.0.1", port: 1 },
     view,
@@ -336,8 +341,8 @@ async function serve(parts: {
         guardian?.tell(state);
         tidy?.(state.live.view.report.state);
       },
-      poll: (poll, isAlone) =>
-        client.poll(secrets.reportIn(poll), isAlone || client.isDetoured ? peers.channel?.detours() : []),
+      poll: (poll, isAlone, onLate) =>
+        client.poll(secrets.reportIn(poll), isAlone || client.isDetoured ? peers.channel?.detours() : [], onLate),
       coordinatorsId: () => client.addresses.id,
       keep: (durable, fsync) => file.write(durable, fsync),
       connectorReport,
@@ -364,6 +369,7 @@ async function serve(parts: {
     first,
   );
   void monitoring?.open(shell);
+  if (server) listenToOperator(config.state_directory, shell, log);
   for (const signal of ENDING) process.once(signal, () => end(0));
   log.info(
     {

@@ -9,7 +9,7 @@ import type { ConfigPort } from "#shared/core/shell/config.ts";
 import { AgentShell } from "#shared/core/shell/shell.ts";
 import type { BackupHost } from "./backup/host.ts";
 import { readClocks } from "./os/clocks.ts";
-import type { PollOutcome } from "./coordinator/client.ts";
+import type { OnLate, PollOutcome } from "./coordinator/client.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
 import { carryOut, type Means, type Rebuilds } from "./engine/carry-out.ts";
 import type { Engine, EngineOutcome } from "./engine/engine.ts";
@@ -46,7 +46,7 @@ export interface HostPorts {
   /** The agent takes no orders, and logs in to no other server. */
   watchesOnly?: boolean;
   /** `isAlone`: the coordinator has not answered for a while, so the poll also goes through peers. */
-  poll: (poll: Poll, isAlone: boolean) => Promise<PollOutcome>;
+  poll: (poll: Poll, isAlone: boolean, onLate: OnLate) => Promise<PollOutcome>;
   /** Of the coordinators' addresses that are stored. */
   coordinatorsId?: () => number | undefined;
   /** The agents on other hosts; null while there is no peer channel. */
@@ -127,10 +127,15 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         watch: managers?.report(shell.state),
         coordinatorsId: ports.coordinatorsId?.(),
       }),
-      poll: (poll, isAlone, then) => void sendPoll(poll, isAlone, then),
+      poll: (poll, isAlone, then, onLate) => {
+        const hearLate: OnLate = (outcome) => {
+          if (poll.seq > shell.state.live.answeredSeq) hear(poll, outcome, (reply) => reply && onLate(reply));
+        };
+        void ports.poll(poll, isAlone, hearLate).then((outcome) => hear(poll, outcome, then));
+      },
       letsClientsThrough: () => routes.letsClientsThrough,
       nudge: (hosts) => ports.peers?.nudge(hosts),
-      askPromises: (of, request, onPromise) => ports.peers?.askPromises(of, request, onPromise),
+      askPromises: (...asked) => ports.peers?.askPromises(...asked),
       reach:
         engine && ports.watchesOnly !== true ? (server, then) => void isReached(engine, server).then(then) : undefined,
       config: engine?.config && configPort(engine.config),
@@ -140,8 +145,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     first,
   );
   const routes = routesOf(ports, shell);
-  const sendPoll = async (poll: Poll, isAlone: boolean, then: (reply: Reply | null) => void): Promise<void> => {
-    const outcome = await ports.poll(poll, isAlone);
+  const hear = (poll: Poll, outcome: PollOutcome, then: (reply: Reply | null) => void): void => {
     if (shell.isStopped) return;
     ports.onPollOutcome(outcome);
     service?.hear(poll, outcome, starts > 0);

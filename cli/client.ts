@@ -305,7 +305,9 @@ export function refusal(status: number, text: string, url: URL): Failure {
       code: "unexpected-answer",
       detail: `${addressOf(url)} answered with status ${status} and no problem details`,
       remedy:
-        status >= 500 ? "try again; see the coordinator's log" : "check --url: it must be a coordinator's address",
+        status >= 500
+          ? `try again; see the coordinator's log. ${IN_AN_OUTAGE}`
+          : "check --url: it must be a coordinator's address",
       retryable: status >= 500,
     });
   }
@@ -363,7 +365,7 @@ export function silence(error: unknown, { settings, request, url, isInterrupted,
     return new Failure({
       code: "timed-out",
       detail: `${addressOf(url)} did not answer within ${settings.requestTimeoutMs / 1_000} s`,
-      remedy: `try again, or raise --timeout${maybe}`,
+      remedy: `try again, or raise --timeout${maybe}. ${IN_AN_OUTAGE}`,
       retryable: true,
     });
   }
@@ -372,10 +374,12 @@ export function silence(error: unknown, { settings, request, url, isInterrupted,
   return new Failure({
     code: "unreachable",
     detail: `${addressOf(url)} cannot be reached (${cause})`,
-    remedy: `check --url, the network and that the coordinator runs${maybe}`,
+    remedy: `check --url, the network and that the coordinator runs${maybe}. ${IN_AN_OUTAGE}`,
     retryable: true,
   });
 }
+
+const IN_AN_OUTAGE = "If a member is down too, run `rex agent continue` on the primary's host";
 
 /** The failures of proxies and certificates. The request was not sent then. */
 function beforeSending(error: unknown, cause: string): { detail: string; remedy: string; retryable: boolean } | null {

@@ -1,11 +1,13 @@
 /** What can go wrong for an operator: a stable code, what happened, and what to do about it. */
 import type { ShownLoss } from "#shared/domain/commands.ts";
+import type { ContinueRefusal } from "#shared/domain/continuing.ts";
 import type { RecoveryCode } from "#shared/domain/recovery.ts";
 import type { ErrorCode } from "#shared/protocol/errors.ts";
 
 /** The failures that the console itself detects. */
 export type LocalCode =
   | RecoveryCode
+  | ContinueRefusal
   | "usage"
   | "unknown-command"
   | "invalid-configuration"

@@ -329,7 +329,7 @@ export class Agent {
   promises(request: PromiseRequest): boolean {
     if (!this.isAlive || !this.#shell) return false;
     try {
-      return this.#shell.promise(request) === null;
+      return typeof this.#shell.promise(request) !== "string";
     } catch {
       return false;
     }

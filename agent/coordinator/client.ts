@@ -8,6 +8,7 @@ import { type Agent, request as httpRequest, type IncomingMessage, type RequestO
 import { request as httpsRequest } from "node:https";
 import type { LookupFunction } from "node:net";
 import { urlToHttpOptions } from "node:url";
+import { LATE_REPLY_TIMEOUT_MS } from "#shared/core/shell/ports.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import type { Address } from "#shared/domain/standby.ts";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, USER_AGENT } from "#shared/domain/version.ts";
@@ -20,10 +21,13 @@ import type { Detour } from "../peer/channel.ts";
 import { BadAnswer, causeOf, detailOf, type UnreachableCause } from "./failures.ts";
 
 export type PollOutcome =
-  | { kind: "reply"; reply: Reply }
+  | { kind: "reply"; reply: Reply; isLate?: true }
   /** The coordinator answered with a problem. It is logged, and does not affect the lease. */
   | { kind: "problem"; status: number; code: string; detail: string; coordinator?: Address }
   | { kind: "unreachable"; cause: UnreachableCause; detail: string };
+
+/** Takes a reply that has come after its poll's timeout. */
+export type OnLate = (outcome: Extract<PollOutcome, { kind: "reply" }>) => void;
 
 /** An answer as it arrived, not checked yet. */
 interface Answer {
@@ -33,6 +37,11 @@ interface Answer {
   signature: string | undefined;
   /** The target of a redirect; undefined without one. */
   location: string | undefined;
+}
+
+interface Asked {
+  poll: Poll;
+  text: string;
 }
 
 const MAX_REPLY_BYTES = 1_048_576;
@@ -62,7 +71,7 @@ export class CoordinatorClient {
     this.#address = urlToHttpOptions(urlOf(this.#way, `v1/dataservices/${options.dataservice}/poll`));
     this.#token = options.token;
     this.#timeoutMs = options.timeoutMs;
-    const keep = { keepAlive: true, maxSockets: 2, noDelay: true, lookup: options.lookup };
+    const keep = { keepAlive: true, maxFreeSockets: 2, noDelay: true, lookup: options.lookup };
     // A little less than the poll has, so that its error names a silent proxy.
     const connectMs = Math.floor(options.timeoutMs * NEW_CONNECTION_TIMES * 0.9);
     this.#agent = agentFor(this.#way, { ...keep, connectMs });
@@ -70,12 +79,13 @@ export class CoordinatorClient {
 
   /**
    * Sends one poll, and the same poll through each of the detours. One reply counts. Never rejects; settles
-   * within the timeout, or twice the timeout if a connection must be opened first.
+   * within the timeout, or twice the timeout if a connection must be opened first. With `onLate` the direct request stays open after that.
    * Spec: POLL-3, ALONE-5
    */
-  async poll(poll: Poll, detours: readonly Detour[] = []): Promise<PollOutcome> {
+  async poll(poll: Poll, detours: readonly Detour[] = [], onLate?: OnLate): Promise<PollOutcome> {
     const asked = { poll, text: JSON.stringify(poll) };
-    const { outcome, index } = await this.#ways.choose([null, ...detours].map((way) => this.#pollOn(asked, way)));
+    const direct = onLate ? this.#pollPatiently(asked, onLate) : this.#pollOn(asked, null);
+    const { outcome, index } = await this.#ways.choose([direct, ...detours.map((way) => this.#pollOn(asked, way))]);
     if (outcome.kind === "reply") this.#isDetoured = index > 0;
     return outcome;
   }
@@ -85,9 +95,30 @@ export class CoordinatorClient {
     return this.#isDetoured;
   }
 
-  async #pollOn(asked: { poll: Poll; text: string }, detour: Detour | null): Promise<PollOutcome> {
+  /** The next poll must not wait for a connection that may be dead, and the reply of a slow coordinator must not be lost. */
+  #pollPatiently(asked: Asked, onLate: OnLate): Promise<PollOutcome> {
+    const timeoutMs = this.#timeoutOn(null);
+    return new Promise((resolve) => {
+      let isLate = false;
+      const timer = setTimeout(() => {
+        isLate = true;
+        resolve({ kind: "unreachable", cause: "timeout", detail: "no whole answer in time" });
+      }, timeoutMs);
+      void this.#pollOn(asked, null, Math.max(timeoutMs, LATE_REPLY_TIMEOUT_MS)).then((outcome) => {
+        clearTimeout(timer);
+        return isLate && outcome.kind === "reply" ? onLate({ ...outcome, isLate: true }) : resolve(outcome);
+      });
+    });
+  }
+
+  #timeoutOn(detour: Detour | null): number {
+    const isConnected = detour === null && Object.keys(this.#agent.freeSockets).length > 0;
+    return this.#timeoutMs * (isConnected ? 1 : NEW_CONNECTION_TIMES);
+  }
+
+  async #pollOn(asked: Asked, detour: Detour | null, timeoutMs = this.#timeoutOn(detour)): Promise<PollOutcome> {
     try {
-      const answer = await this.#post(asked.text, detour);
+      const answer = await this.#post(asked.text, detour, timeoutMs);
       if (answer.status !== 200) return refusalOf(answer);
       return { kind: "reply", reply: replyOf(answer, { ...asked, token: this.#token }) };
     } catch (error) {
@@ -99,7 +130,7 @@ export class CoordinatorClient {
     this.#agent.destroy();
   }
 
-  async #post(text: string, detour: Detour | null): Promise<Answer> {
+  async #post(text: string, detour: Detour | null, timeoutMs: number): Promise<Answer> {
     const isSecure = this.#way.url.protocol === "https:";
     const send = isSecure ? httpsRequest : httpRequest;
     const headers = {
@@ -108,8 +139,6 @@ export class CoordinatorClient {
       "content-type": "application/json",
       "content-length": Buffer.byteLength(text),
     };
-    const isConnected = detour === null && Object.keys(this.#agent.freeSockets).length > 0;
-    const timeoutMs = this.#timeoutMs * (isConnected ? 1 : NEW_CONNECTION_TIMES);
     const deadline = new Deadline(timeoutMs);
     // The peer only passes bytes on. With TLS they are encrypted up to the coordinator, and the peer can read none.
     const socket = detour ? await detour(AbortSignal.timeout(timeoutMs)) : null;

@@ -7,7 +7,7 @@ import type { AgentConfig } from "../config.ts";
 import type { Detour } from "../peer/channel.ts";
 import { tellOfChange } from "../process/log.ts";
 import { Addresses, configuredFor } from "./addresses.ts";
-import { CoordinatorClient, type PollOutcome, Ways } from "./client.ts";
+import { CoordinatorClient, type OnLate, type PollOutcome, Ways } from "./client.ts";
 
 interface Reached {
   address: Address;
@@ -39,10 +39,10 @@ export class CoordinatorClients {
   }
 
   /** One reply counts; without one, what became of the poll at the current coordinator. Spec: STANDBY-4 */
-  async poll(poll: Poll, detours: readonly Detour[] = []): Promise<PollOutcome> {
+  async poll(poll: Poll, detours: readonly Detour[] = [], onLate?: OnLate): Promise<PollOutcome> {
     const asked = this.#clients().slice(0, poll.unansweredMs === undefined ? 1 : undefined);
     const { outcome, index } = await this.#ways.choose(
-      asked.map(({ client }, place) => this.#pollAt(client, poll, place === 0 ? detours : [])),
+      asked.map(({ client }, place) => this.#pollAt(client, poll, place === 0 ? detours : [], onLate)),
     );
     const replied = asked[index]?.address;
     if (outcome.kind !== "reply" || !replied) return outcome;
@@ -55,8 +55,13 @@ export class CoordinatorClients {
     for (const { client } of this.#open) client.close();
   }
 
-  async #pollAt(client: CoordinatorClient, poll: Poll, detours: readonly Detour[]): Promise<PollOutcome> {
-    const outcome = await client.poll(poll, detours);
+  async #pollAt(
+    client: CoordinatorClient,
+    poll: Poll,
+    detours: readonly Detour[],
+    onLate?: OnLate,
+  ): Promise<PollOutcome> {
+    const outcome = await client.poll(poll, detours, onLate);
     if (outcome.kind === "problem" && outcome.coordinator) this.addresses.refer(outcome.coordinator);
     return outcome;
   }

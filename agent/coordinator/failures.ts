@@ -170,6 +170,10 @@ export function tellOutcomes(log: Pick<Logger, "info" | "warn" | "error">): (out
   const logged = new Set<string>();
   let isAnswered = false;
   return (outcome) => {
+    if (outcome.kind === "reply" && outcome.isLate) {
+      if (!logged.has("late")) log.warn("coordinator answers late: its replies still count, and failovers take longer");
+      return void logged.add("late");
+    }
     if (outcome.kind === "reply") {
       if (!isAnswered) log.info("coordinator answers");
       isAnswered = true;

@@ -10,6 +10,8 @@ import type {
   Upstream,
 } from "#shared/domain/messages.ts";
 import { BUSY_TIMES } from "#shared/domain/timing.ts";
+import { zPromiseAnswer } from "#shared/protocol/wire.ts";
+import { readJson } from "../os/json.ts";
 import { Deadline, OutOfTime } from "../os/deadline.ts";
 import { SpacedSignal } from "../connector/spaced-signal.ts";
 import type { ConfigurationSource } from "../engine/configuration.ts";
@@ -28,7 +30,7 @@ import { pause, repeat } from "../os/wait.ts";
 
 /** However many nudges arrive, the agent polls for them no more often than this. */
 const NUDGE_SPACING_MS = 20;
-/** A promise is asked for again after a tenth of a lease; an answer that takes longer counts from its own request. */
+/** A promise is asked for again sooner; an answer that takes longer counts from its own request. */
 const ASK_TIMEOUT_MS = 1_000;
 const ROUTE_TIMEOUT_MS = 500;
 /** After this share of its time, a peer that has not sent a tail is asked whether it is there. */
@@ -187,13 +189,30 @@ export class PeerChannel {
   }
 
   /** Asks each of these members for a promise. `onPromise` is called for each that is given, and only then. */
-  askPromises(of: readonly string[], request: PromiseRequest, onPromise: (by: string) => void): void {
+  askPromises(
+    of: readonly string[],
+    request: PromiseRequest,
+    onPromise: (by: string, extraMs?: number) => void,
+    onRefusal?: (by: string, refusal: string) => void,
+  ): void {
     for (const to of of) {
-      this.#ask(to, { ...PROMISE, body: JSON.stringify(request) }, ASK_TIMEOUT_MS).then(
-        ({ status, body }) => (status === 200 ? onPromise(to) : this.#onFailure(to, new Error(`no promise: ${body}`))),
+      this.#askPromise(to, request).then(
+        ({ status, body }) => {
+          const { extraMs, refusal } = readJson(body, zPromiseAnswer) ?? {};
+          if (status === 200) return onPromise(to, extraMs);
+          if (refusal !== undefined) onRefusal?.(to, refusal);
+          return this.#onFailure(to, new Error(`no promise: ${body}`));
+        },
         (error: Error) => this.#onFailure(to, error),
       );
     }
+  }
+
+  /** An agent before protocol version 5 rejects `asker`, and is asked again for an ordinary promise. */
+  async #askPromise(to: string, request: PromiseRequest): Promise<{ status: number; body: string }> {
+    const answer = await this.#ask(to, { ...PROMISE, body: JSON.stringify(request) }, ASK_TIMEOUT_MS);
+    const { asker, ...ordinary } = request;
+    return answer.status === 400 && asker !== undefined ? this.#askPromise(to, ordinary) : answer;
   }
 
   /** The route that the agent of `member` proves for its own reign; null when it proves none. */

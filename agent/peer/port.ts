@@ -1,13 +1,6 @@
 /** What an agent asks of the agents on other hosts. */
-import type {
-  Endpoint,
-  Peer,
-  PromiseRequest,
-  ReaderQuestion,
-  Reply,
-  Route,
-  Upstream,
-} from "#shared/domain/messages.ts";
+import type { Endpoint, Peer, ReaderQuestion, Reply, Route, Upstream } from "#shared/domain/messages.ts";
+import type { AskPromises } from "#shared/core/shell/ports.ts";
 import type { CopyRequest } from "../engine/engine.ts";
 import type { TailRequest } from "./tail.ts";
 
@@ -19,8 +12,7 @@ export interface PeerPort {
   readonly writers?: string | null;
   /** Sends a nudge to these hosts; returns before it has left. */
   nudge: (hosts: readonly string[]) => void;
-  /** Asks for promises; `onPromise` is called for each that is given. */
-  askPromises: (of: readonly string[], request: PromiseRequest, onPromise: (by: string) => void) => void;
+  askPromises: AskPromises;
   /** The route that another member's agent proves for its own reign. */
   askRoute: (member: string) => Promise<Route | null>;
   /** Where another member's server may be read from, according to its own agent. */

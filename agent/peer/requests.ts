@@ -23,8 +23,8 @@ export interface PeerAnswer {
 export interface PeerHandlers {
   /** Poll at once: something may have happened. */
   onNudge: () => void;
-  /** Resolves with null once the promise is stored, or with why it is refused. Rejects if it cannot be stored. */
-  onPromise: (request: PromiseRequest) => Promise<string | null>;
+  /** Resolves once the promise is stored or refused. Rejects if it cannot be stored. */
+  onPromise: (request: PromiseRequest) => Promise<string | { extraMs: number } | null>;
   /** Where this host's server may be written to, and for how long that is certain; null when it may not. */
   route: (asker: string) => Route | null;
   /** Where this host's server may be read from; null when it may not. */
@@ -72,8 +72,9 @@ export async function answerPromise({ from, body }: PeerRequest, { onPromise }: 
   const request = readJson(body, zPromiseRequest);
   // A member asks only for itself.
   if (!request || request.holder !== from) return { status: 400 };
-  const refusal = await onPromise(request);
-  return refusal === null ? { status: 200 } : { status: 409, body: JSON.stringify({ refusal }) };
+  const answer = await onPromise(request);
+  if (typeof answer === "string") return { status: 409, body: JSON.stringify({ refusal: answer }) };
+  return { status: 200, ...(answer && { body: JSON.stringify(answer) }) };
 }
 
 export const READER = { method: "POST", path: "/reader" } as const;

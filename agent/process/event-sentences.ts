@@ -1,5 +1,6 @@
 /** The events of the member's machine, in words. */
 import type { MemberLogEvent } from "#shared/core/member/state.ts";
+import { continueCommand } from "#shared/domain/continuing.ts";
 import type { ReleaseCause } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
 
@@ -45,6 +46,13 @@ export function sentenceOf(event: MemberLogEvent): Said {
       ];
     case "promise-missing":
       return ["warn", missingPromise(event)];
+    case "continued":
+      return [
+        "warn",
+        `an operator has ordered epoch ${event.epoch} to continue without ${["the coordinator", ...event.without].join(", ")}`,
+      ];
+    case "waiver-ended":
+      return ["info", `the operator's order to continue without ${event.of.join(", ")} has ended`];
     case "promise-given":
       return ["info", `promised ${event.holder}, the primary of epoch ${event.epoch}, not to replace it meanwhile`];
     case "promise-refused":
@@ -86,5 +94,5 @@ function at({ timeline, lsn }: Position): string {
 function missingPromise({ of, leftMs }: Extract<MemberLogEvent, { kind: "promise-missing" }>): string {
   const [who, agents] = of.length === 1 ? ["has", "its agent"] : ["have", "their agents"];
   const when = `the right to write ends in ${Math.ceil(leftMs / 1_000)} s, and the server is then closed until the coordinator answers`;
-  return `${when}: ${of.join(", ")} ${who} not promised; start ${agents} in time, or bring the coordinator back`;
+  return `${when}: ${of.join(", ")} ${who} not promised; start ${agents} in time, or bring the coordinator back. If you know that no other member is being promoted, run \`${continueCommand(of)}\` on this host, now or later`;
 }

@@ -86,7 +86,7 @@ class Agents implements SimulatedAgents {
       nudge: (hosts) => this.#tell(hosts, (shell) => shell.pollForPeer()),
       askPromises: (of, request, onPromise) =>
         this.#tell(of, (shell) => {
-          if (shell.promise(request) === null) onPromise(shell.state.durable.host);
+          if (typeof shell.promise(request) !== "string") onPromise(shell.state.durable.host);
         }),
       onLogEvent: (event) => {
         if (event.kind === "opened") openings.push({ member: name, epoch: event.epoch, atMs: performance.now() });

@@ -13,16 +13,27 @@ import type { MemberDurable } from "#shared/core/member/state.ts";
 import { furtherPosition, type Position } from "#shared/domain/position.ts";
 import { readJson } from "../os/json.ts";
 import { replaceWhole, syncDirectory } from "../os/files.ts";
-import { zClocks, zInstallation, zName, zPosition, zReleaseCause, zUpstream } from "#shared/protocol/wire.ts";
+import {
+  zClocks,
+  zInstallation,
+  zLocalReigns,
+  zName,
+  zPosition,
+  zReleaseCause,
+  zUpstream,
+} from "#shared/protocol/wire.ts";
 
 const zCount = z.int().min(0);
 /** Each has room for a replaced file, until the old one's blocks are free again. */
 const RESERVE_BYTES = 8_192;
 const RESERVES = 8;
-/** 1: the first release. 2: adds what the server wrote outside a reign. 3: adds the coordinator's installation. */
-const FORMAT = 3;
+/**
+ * 1: the first release. 2: adds what the server wrote outside a reign. 3: adds the coordinator's installation. 4: adds long
+ * promises, and what `rex agent continue` has ordered.
+ */
+const FORMAT = 4;
 const zState = z.strictObject({
-  format: z.union([z.literal(1), z.literal(2), z.literal(FORMAT)]),
+  format: z.union([z.literal(1), z.literal(2), z.literal(3), z.literal(FORMAT)]),
   dataservice: zName,
   host: zName,
   startCount: zCount,
@@ -48,9 +59,18 @@ const zState = z.strictObject({
   frozenEpoch: zCount.nullable().default(null),
   promiseBindsMs: zCount.default(0),
   promise: z
-    .strictObject({ holder: z.string(), epoch: zCount, bindsMs: zCount, base: zClocks, bootId: z.string() })
+    .strictObject({
+      holder: z.string(),
+      epoch: zCount,
+      bindsMs: zCount,
+      base: zClocks,
+      bootId: z.string(),
+      long: z.strictObject({ asker: z.string(), firmMs: zCount }).optional(),
+    })
     .nullable()
     .default(null),
+  waived: z.array(zName).optional(),
+  localReigns: zLocalReigns.optional(),
   upstream: zUpstream.nullable(),
   version: zCount,
   mac: z.string(),
@@ -146,7 +166,9 @@ export class StateFile {
     } else {
       // Without anything new to store, the file stays readable for agents of earlier releases.
       const earlier = wroteOutsideReign ? { format: 2, wroteOutsideReign } : { format: 1 };
-      const format = installation ? { format: FORMAT, wroteOutsideReign, installation } : earlier;
+      const released = installation ? { format: 3, wroteOutsideReign, installation } : earlier;
+      const format =
+        state.promise?.long || state.waived || state.localReigns ? { ...released, format: FORMAT } : released;
       if (fsync) this.#replace(this.#stateJson, textOf({ ...format, ...state }), true);
       this.#replace(this.#leaseJson, leaseText, false);
       this.#extension = null;

@@ -8,6 +8,7 @@ import { awaitStandby } from "../copies/standby.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { reportingHosts } from "../reporting-hosts.ts";
 import type { Session } from "../session.ts";
+import { CONTINUE_HELP, type ContinueMain, parseContinue, runContinue, WITHOUT_OPTION } from "./agent-continue.ts";
 import {
   containerCallOf,
   deedOf,
@@ -77,15 +78,18 @@ const RUNNING: CommandSpec = {
 /** Sets up, runs or removes this host's agent. */
 export const AGENT: CommandSpec = {
   ...RUNNING,
-  operands: "[setup | remove | rehearse-upgrade VERSION]",
+  operands: "[setup | remove | continue | rehearse-upgrade VERSION]",
   summary: "set up, run or remove this host's agent",
   details: SETUP_DETAILS,
   example: "rex agent setup --join --apply",
-  options: [...RUNNING.options, ...SETUP_OPTIONS],
-  next: (before) => (before.length === 0 ? ["setup", "remove", "rehearse-upgrade"] : []),
-  partOf: (word) =>
-    word === "setup" || word === "remove" ? { ...AGENT, operands: word, options: optionsOf(word) } : null,
+  options: [...RUNNING.options, ...SETUP_OPTIONS, WITHOUT_OPTION],
+  next: (before) => (before.length === 0 ? ["setup", "remove", "continue", "rehearse-upgrade"] : []),
+  partOf: (word) => {
+    if (word === "continue") return { ...AGENT, ...CONTINUE_HELP };
+    return word === "setup" || word === "remove" ? { ...AGENT, operands: word, options: optionsOf(word) } : null;
+  },
   run: (call, session) => {
+    if (call.operands[0] === "continue") return orderToContinue(call, session);
     const verb = serviceVerbOf(call);
     if (verb !== null) return load<ServiceMain>(SETUP_MODULE, "serviceMain").then((main) => main(verb));
     const entry = containerCallOf(call);
@@ -105,6 +109,12 @@ export function configOf(call: Call, usual = USUAL_CONFIG): string {
   if (named !== undefined) return named;
   if (existsSync(usual)) return usual;
   throw usageFailure(`--config is missing, and there is no ${usual}`, usageOf(RUNNING));
+}
+
+async function orderToContinue(call: Call, session: Session): Promise<number> {
+  const [without, config] = [parseContinue(call), configOf(call)];
+  const main = await load<ContinueMain>(AGENT_MODULE, "continueMain");
+  return runContinue(session, () => main(config, without));
 }
 
 async function arrange(deed: Deed, call: Call, session: Session): Promise<number> {

@@ -13,7 +13,8 @@ import { CA_FILE, type Identity, isValidNow } from "#shared/net/served.ts";
 import type { OwnSecretsChange } from "#shared/protocol/rotation.ts";
 import { AUTHORITY_TITLE, newAuthority } from "#shared/x509/authority.ts";
 import { issuerOf, issueServer, newKey, pemOf, publicPartOf } from "#shared/x509/issue.ts";
-import { CannotStart, textOf } from "./config.ts";
+import { textOf } from "#shared/net/hardware.ts";
+import { CannotStart } from "./config.ts";
 import { writeWhole } from "./whole-file.ts";
 
 const DAY_MS = 86_400_000;

@@ -1,9 +1,10 @@
 /** The configuration with which workerd serves the same Worker that runs on Cloudflare. */
 import { createHash } from "node:crypto";
-import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
+import { realpathSync, statSync } from "node:fs";
 import { hostname } from "node:os";
 import type { LogFormat } from "#shared/domain/coordinator-log.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
+import { hardwareAddresses, textOf } from "#shared/net/hardware.ts";
 
 export interface ServeOptions {
   host: string;
@@ -102,8 +103,6 @@ export class CannotStart extends Error {
   }
 }
 
-const INTERFACES = "/sys/class/net";
-
 /**
  * A digest of the machine and of the folder with the objects. A cloned machine has the identity and the files of its
  * original, and needs other hardware addresses to run beside it. Spec: ONE-1
@@ -113,23 +112,4 @@ export function placeOf(objects: string): string {
   const machine = process.env["REX_MACHINE_ID"] || textOf("/etc/machine-id") || hostname();
   const parts = [machine, ...folder, ...hardwareAddresses()];
   return createHash("sha256").update(parts.join("\n")).digest("hex").slice(0, 32);
-}
-
-/** Bridges and tunnels come and go, and have no device. A bond changes the addresses of its members. */
-function hardwareAddresses(): string[] {
-  const names = existsSync(INTERFACES) ? readdirSync(INTERFACES) : [];
-  return names
-    .map((name) => `${INTERFACES}/${name}`)
-    .filter((path) => existsSync(`${path}/device`))
-    .map((path) => textOf(`${path}/bonding_slave/perm_hwaddr`) || textOf(`${path}/address`))
-    .toSorted();
-}
-
-/** Empty if the file cannot be read. */
-export function textOf(path: string): string {
-  try {
-    return readFileSync(path, "utf8").trim();
-  } catch {
-    return "";
-  }
 }

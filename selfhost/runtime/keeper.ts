@@ -13,7 +13,7 @@ import { CA_FILE } from "#shared/net/served.ts";
 import { type OwnSecrets, type OwnSecretsChange, zOwnSecretsChange } from "#shared/protocol/rotation.ts";
 import { replaceAuthority } from "./authority.ts";
 import type { ServedCertificate } from "./certificate.ts";
-import { textOf } from "./config.ts";
+import { textOf } from "#shared/net/hardware.ts";
 import type { Log } from "./log.ts";
 import { replaceAdminTokens, retire, type Secrets } from "./secrets.ts";
 import { forgetPair, retrustPair } from "./seeding.ts";

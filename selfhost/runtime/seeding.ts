@@ -5,7 +5,8 @@ import * as z from "zod";
 import type { Pair } from "#shared/domain/standby.ts";
 import { isRetired, type Seed, seedFiles, STANDBY_FILE, type StandbyFile, whyNoPair } from "#shared/net/seed.ts";
 import { zAddress } from "#shared/protocol/wire.ts";
-import { CannotStart, textOf } from "./config.ts";
+import { textOf } from "#shared/net/hardware.ts";
+import { CannotStart } from "./config.ts";
 import { writeWhole } from "./whole-file.ts";
 import { certificatesIn, fingerprintOf, renewedCa } from "#shared/net/certificates.ts";
 

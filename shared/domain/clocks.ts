@@ -20,3 +20,8 @@ export function largestElapsedMs(from: Clocks, to: Clocks): number {
 export function smallestElapsedMs(from: Clocks, to: Clocks): number {
   return Math.max(0, Math.min(to.monoMs - from.monoMs, to.bootMs - from.bootMs, to.wallMs - from.wallMs));
 }
+
+/** The reading `ms` after this one. */
+export function clocksAfter({ monoMs, bootMs, wallMs }: Clocks, ms: number): Clocks {
+  return { monoMs: monoMs + ms, bootMs: bootMs + ms, wallMs: wallMs + ms };
+}

@@ -121,7 +121,25 @@ export interface PromiseReport {
   holder: MemberName;
   epoch: Epoch;
   remainingMs: number;
+  /** Set while the holder can return it. `asker`: as in the request. Protocol version 5. */
+  long?: { id: string; asker: string } | undefined;
 }
+
+/** Names a long promise (Spec: ALONE-8). */
+export interface LongPromiseId {
+  by: MemberName;
+  id: string;
+}
+
+/** An epoch that a primary has started by itself, on an operator's word (Spec: ALONE-9). */
+export interface LocalReign {
+  epoch: Epoch;
+  timeline: number;
+  fork: Position;
+}
+
+/** How many of them can follow each other without a coordinator. */
+export const MAX_LOCAL_REIGNS = 10;
 
 /**
  * The replicas of which `k` must acknowledge each commit. Versions of a dataservice only grow, and none is used twice.
@@ -139,6 +157,10 @@ export interface PromiseRequest {
   epoch: Epoch;
   /** How long the promise binds its giver, counted from when the giver receives the request. */
   bindsMs: number;
+  /** The holder's machine, or else its location. Only an agent that returns long promises names it; protocol version 5. */
+  asker?: string | undefined;
+  /** Set if the holder has started `epoch` by itself: its last epoch that a coordinator has started. Protocol version 5. */
+  continues?: Epoch | undefined;
 }
 
 /** A problem that an agent has found with its server. `problems/servers.ts` has the sentences. */
@@ -327,6 +349,14 @@ export interface Poll {
   peer: Endpoint | null;
   results: CommandResult[];
   promises: PromiseReport[];
+  /** The long promises on which this agent no longer counts; protocol version 5. */
+  returnedPromises?: LongPromiseId[] | undefined;
+  /** Like `place`, but the same after a reboot; absent if the host cannot be told from its copies. Protocol version 5. */
+  machine?: string | undefined;
+  /** The members whose promises an operator has waived; protocol version 5. */
+  waived?: MemberName[] | undefined;
+  /** Oldest first, until a coordinator has answered; protocol version 5. */
+  localReigns?: LocalReign[] | undefined;
   /** The highest installation that this host has heard, and the electorate as it knows it; protocol version 3. */
   installation?: (SignedInstallation & { electorate: MemberName[] }) | undefined;
   /** For how long no coordinator that decides has replied; absent if one replied to the last poll. Protocol version 3. */
@@ -554,6 +584,10 @@ export interface Reply {
   profile?: ProfileOrder | undefined;
   /** The dataservice is only watched: nothing is ordered, and there is no route. Protocol version 4. */
   watched?: true | undefined;
+  /** The long promises that this host is to return; protocol version 5. */
+  returnPromises?: LongPromiseId[] | undefined;
+  /** The `id` of this host's long promise, once its holder has returned it; protocol version 5. */
+  promiseReturned?: string | undefined;
   /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
   barred?: HostName[] | undefined;
   /** The hosts to nudge if this poll has brought news: those that hold up the operation, or must react at once. */

@@ -35,6 +35,8 @@ export interface Reign {
   opened: boolean;
   /** Set if it is known to have begun with every commit that was acknowledged before. */
   isLossless?: true;
+  /** Set if its member has started it without the coordinator (Spec: ALONE-9). */
+  isLocal?: true;
   /** Display only. */
   mintedWallMs: number;
 }

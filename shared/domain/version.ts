@@ -35,6 +35,8 @@
  *   A reply gives a host new secrets (`SecretsOrder`), and a poll confirms them (`SecretsReport`).
  *   A reply says that the dataservice is only watched (`watched`), and a poll who manages its host (`WatchReport`).
  * - 5: since release 0.5.0.
+ *   A poll names its host's machine (`machine`), and what an operator has ordered there without the coordinator (`waived`, `LocalReign`).
+ *   Polls and replies return long promises (`LongPromiseId`).
  */
 export const PROTOCOL_VERSION = 5;
 export const OLDEST_PROTOCOL_VERSION = 1;

@@ -99,3 +99,12 @@ export function voucherOfText(text: string): Voucher {
   const optional = { ...(stopped.length > 0 && { stopped }), ...(operatedWallMs !== undefined && { operatedWallMs }) };
   return { installation, ...numbers, policy, sync, aside, ...optional };
 }
+
+/** The voucher behind its signature, as a member has stored it; null if there is none. */
+export function voucherIn(signed: string): Voucher | null {
+  try {
+    return voucherOfText(signed.slice(signed.indexOf("[")));
+  } catch {
+    return null;
+  }
+}

@@ -16,6 +16,7 @@ import {
   MAX_TROUBLES,
   NOTHING_SAID,
   type Command,
+  MAX_LOCAL_REIGNS,
   type Poll,
   type PromiseRequest,
   type ReaderQuestion,
@@ -210,8 +211,19 @@ export const zHealth = z.strictObject({
     .optional(),
 });
 
+const zMark = z.string().max(200);
+const zLongPromiseIds = z.array(z.strictObject({ by: zName, id: zMark })).max(100);
+export const zLocalReigns = z
+  .array(z.strictObject({ epoch: zCount, timeline: zCount, fork: zPosition }))
+  .max(MAX_LOCAL_REIGNS);
+
 /** A promise that this member has given and that still binds it. */
-export const zPromise = z.strictObject({ holder: zName, epoch: zCount, remainingMs: z.number() });
+export const zPromise = z.strictObject({
+  holder: zName,
+  epoch: zCount,
+  remainingMs: z.number(),
+  long: z.strictObject({ id: zMark, asker: zMark }).optional(),
+});
 
 /** The number of a coordinator that has taken over from another, and its signature. */
 export const zAddress = z.strictObject({
@@ -388,6 +400,11 @@ export const zPoll = z.strictObject({
   peer: zEndpoint.nullable(),
   results: z.array(zCommandResult).max(64),
   promises: z.array(zPromise).max(100),
+  /** These four: protocol version 5. */
+  returnedPromises: zLongPromiseIds.optional(),
+  machine: zMark.optional(),
+  waived: z.array(zName).max(100).optional(),
+  localReigns: zLocalReigns.optional(),
   /** The highest installation that this host has heard, and the electorate as it knows it; protocol version 3. */
   installation: zInstallation.extend({ electorate: z.array(zName).max(100) }).optional(),
   /** For how long no coordinator that decides has replied; protocol version 3. */
@@ -579,6 +596,9 @@ export const zReply = z.strictObject({
   profile: zProfileOrder.optional(),
   /** The dataservice is only watched; protocol version 4. */
   watched: z.literal(true).optional(),
+  /** These two: protocol version 5. */
+  returnPromises: zLongPromiseIds.optional(),
+  promiseReturned: zMark.optional(),
   /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
   barred: z.array(zName).max(200).optional(),
   /** The hosts to nudge if the poll brought news; the other agents that can be reached; and the key that all share. */
@@ -597,7 +617,12 @@ export const zPromiseRequest = z.strictObject({
   holder: zName,
   epoch: z.int().min(1),
   bindsMs: z.int().min(1).max(MAX_PROMISE_MS),
+  asker: zMark.optional(),
+  continues: z.int().min(1).optional(),
 });
+
+/** The body of its answer, unless that is an ordinary promise. */
+export const zPromiseAnswer = z.object({ refusal: zMark.optional(), extraMs: zCount.max(MAX_PROMISE_MS).optional() });
 
 /** What a connector asks of a replica's agent, over the peer channel. */
 export const zReaderQuestion = z.strictObject({ primary: zName, epoch: z.int().min(1), maxLatencyMs: zCount });

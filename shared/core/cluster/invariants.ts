@@ -38,7 +38,9 @@ type Rule = (before: ClusterState, after: ClusterState) => boolean;
 
 const clusterInvariants: Record<string, Rule> = {
   "epochs only grow, by one": ({ durable: a }, { durable: b }) =>
-    b.epoch === a.epoch || b.epoch === a.epoch + 1 || (isRebuiltFromMembers(a, b) && b.epoch > a.epoch),
+    b.epoch === a.epoch ||
+    b.epoch === a.epoch + 1 ||
+    (b.epoch > a.epoch && (isRebuiltFromMembers(a, b) || b.reigns.slice(a.epoch, -1).every(({ isLocal }) => isLocal))),
   "operation numbers only grow": ({ durable: a }, { durable: b }) => b.op >= a.op,
   "the version grows with every durable change": ({ durable: a }, { durable: b }) =>
     a === b ||
@@ -86,6 +88,9 @@ const clusterInvariants: Record<string, Rule> = {
     after.durable.phase.kind === "reigning" ||
     // The step that ended the reign may have restarted the wait for its lease first.
     before.durable.phase.kind === "reigning" ||
+    // A member has reported an epoch of its own, which is over already.
+    (after.lease !== null &&
+      after.durable.reigns[after.lease.epoch - 1]?.isLocal !== before.durable.reigns[after.lease.epoch - 1]?.isLocal) ||
     // A lease without an end gets one: that grants nothing.
     (hasNoExpiry(before) && (!hasNoExpiry(after) || isRebuiltFromMembers(before.durable, after.durable))),
   "what was released stays released": ({ durable: a }, { durable: b }) =>

@@ -467,6 +467,8 @@ export interface LeaseRecord {
   hasLeaseDoor: boolean;
   /** The location of the agent that was granted this epoch. No other may open in it. Null if it was not reported. */
   place: string | null;
+  /** Its machine, if that was reported. */
+  machine?: string | undefined;
   serial: number;
   /** The holder's last reported position, by which a successor's loss is measured. */
   position: Position | null;
@@ -487,8 +489,10 @@ export interface Witness {
 export interface LiveHost {
   poll: Poll;
   handledAt: number;
+  /** When that poll was sent at the earliest, in `at`. It may have waited for a coordinator that hung. */
+  sentAt: number;
   /** The newest nonces sent to this host, each with its time and the lease's serial at that time. */
-  issued: { nonce: string; serial: number; wallMs: number }[];
+  issued: { nonce: string; serial: number; at: number; wallMs: number }[];
   witness: Witness | null;
   /** The newest nonce of this coordinator instance that this start has returned; null before the first. */
   returned: string | null;
@@ -589,7 +593,7 @@ export interface LiveState {
   replacedStarts: Record<HostName, readonly ReplacedStart[]>;
   /** The highest timeline that any agent has reported, even a refused one. No number up to it is given out. */
   timelineSeen: number;
-  /** When an agent was heard again after none had been for a whole lease; null if that never happened. */
+  /** When a member was heard again after none had been for a whole lease; null if that never happened. */
   awayUntil: number | null;
   /** The end of the last time without any event, though agents should have polled, in `at`. */
   quietUntil: number;

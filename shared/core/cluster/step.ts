@@ -35,7 +35,7 @@ import { nextDeadlineAt } from "./reply/deadlines.ts";
 import { announceRestart } from "./lease/agent-restart.ts";
 import { removeFromElectorate } from "./lease/electorate.ts";
 import { assertClusterInvariants, assertReplyInvariants } from "./invariants.ts";
-import { restartExpiryWait, hasNoExpiry, witnessAfter } from "./lease/lease.ts";
+import { restartExpiryWait, hasNoExpiry, sentAtOf, witnessAfter } from "./lease/lease.ts";
 import { recordReplacedStart, isReplacedStart, releasedBy } from "./lease/relocated-agents.ts";
 import { noteRepairs, unansweredAfter } from "./durability/observed.ts";
 import { emitRefusedLogin } from "./problems/server.ts";
@@ -45,11 +45,12 @@ import { promisedBefore } from "./lease/promises.ts";
 import { liftBar } from "./identity/barred-hosts.ts";
 import { isFreshCopy, noteLegacy } from "./identity/replaced-hosts.ts";
 import { noteRefused } from "./identity/refused-polls.ts";
-import { isRestoring, voucherOf } from "./voucher.ts";
+import { isBeyond, isRestoring, voucherOf } from "./voucher.ts";
 import type { DuplicateEvidence } from "./events.ts";
 import { changeSettings } from "./settings.ts";
 import type { ClusterEvent, ClusterState, ClusterStep } from "./state.ts";
 import { receivedBy } from "./failover/inquiry.ts";
+import { noteLocalOrders } from "./failover/local-reigns.ts";
 import { advance } from "./failover/phases.ts";
 import { emit, newContext, identity, setIdentity, type StepContext } from "./context.ts";
 import { advanceJobs, noteJobs, requestJob } from "./jobs/jobs.ts";
@@ -275,12 +276,13 @@ function passTime(ctx: StepContext, event: ClusterEvent): void {
 function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void {
   const name = poll.host;
   const known = ctx.live.hosts[name];
-  noteAbsence(ctx);
+  if (poll.server) noteAbsence(ctx);
   const witness = witnessAfter(known, poll, ctx.lease?.serial ?? 0);
   const sameStart = known !== undefined && isSameStart(known.poll, poll);
   const heard = {
     poll,
     handledAt: ctx.live.at,
+    sentAt: sentAtOf(known, poll, ctx.live.at),
     issued: sameStart ? known.issued : [],
     witness,
     returned: returnedAfter(ctx.live, sameStart ? known : undefined, poll),
@@ -295,6 +297,9 @@ function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void
     furthest: null,
   };
   ctx.live = { ...ctx.live, hosts: { ...ctx.live.hosts, [name]: heard } };
+  // An outdated coordinator learns the epochs from the restoration that this voucher begins.
+  if ((poll.localReigns || poll.waived) && isDeciding(ctx) && !(voucher && isBeyond(ctx.durable, voucher)))
+    noteLocalOrders(ctx, poll);
   updateIdentity(ctx, poll);
   liftBar(ctx, name);
   noteLegacy(ctx, poll);
@@ -310,11 +315,12 @@ function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void
   if (isDeciding(ctx)) noteJobs(ctx, poll);
 }
 
-/** Notes that the coordinator was out of reach: before this poll no agent was heard for longer than any lease. */
+/** Notes that the coordinator was out of reach: before this poll no member was heard for longer than any lease. */
 function noteAbsence(ctx: StepContext): void {
   const { at, hosts } = ctx.live;
   let lastHeardAt = -Infinity;
-  for (const { handledAt } of Object.values(hosts)) lastHeardAt = Math.max(lastHeardAt, handledAt);
+  for (const { handledAt, poll } of Object.values(hosts))
+    if (poll.server) lastHeardAt = Math.max(lastHeardAt, handledAt);
   if (lastHeardAt === -Infinity || at - lastHeardAt <= ctx.durable.settings.ttlMs) return;
   ctx.live = { ...ctx.live, awayUntil: at };
 }

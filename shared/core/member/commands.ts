@@ -128,6 +128,15 @@ function openUnder(
     return refuseOpening(ctx, command, "no-lease");
   }
   if (!mayOpenWith(ctx, lease)) return refuseOpening(ctx, command, "no-door");
+  beginOpening(ctx, command, lease, command);
+  take(ctx, command);
+}
+
+type Opening = { deadlineMs: number } & ({ kind: "adopt" } | { kind: "promote"; timeline: number });
+
+/** Opens the server in the epoch of `lease`. Spec: OPEN-2 */
+export function beginOpening(ctx: StepContext, how: Opening, lease: HeldLease, command: Running["command"]): void {
+  const { epoch } = lease;
   const mustWait = needsFirewall(ctx, lease);
   setDurable(ctx, {
     founded: true,
@@ -140,15 +149,14 @@ function openUnder(
     frozenEpoch: null,
     upstream: null,
   });
-  const { deadlineMs } = command;
+  const { deadlineMs } = how;
   const task =
-    command.kind === "promote"
-      ? ({ kind: "promote", timeline: command.timeline, needsFirewall: mustWait, deadlineMs } as const)
+    how.kind === "promote"
+      ? ({ kind: "promote", timeline: how.timeline, needsFirewall: mustWait, deadlineMs } as const)
       : ({ kind: "adopt", needsFirewall: mustWait, deadlineMs } as const);
   const running = run(ctx, task, command);
   ctx.phase = { kind: "opening", epoch, running };
   ctx.events.push({ kind: "opening", epoch });
-  take(ctx, command);
 }
 
 /**

@@ -34,6 +34,18 @@ export function setDurable(ctx: StepContext, patch: Partial<MemberDurable>): voi
   ctx.durable = { ...ctx.durable, ...patch };
 }
 
+/** What identifies this state among its copies for longest; null if unknown. */
+export function homeOf({ machine, place }: MemberLive): string | null {
+  return machine ?? place;
+}
+
+/** Whether no coordinator has answered this state on this machine. Spec: ID-13, ID-16 */
+export function mayBeCopy({ durable, live }: Pick<StepContext, "durable" | "live">): boolean {
+  return (
+    durable.place !== null && live.place !== null && durable.place !== live.place && durable.place !== live.machine
+  );
+}
+
 /** Whether a task puts other data into the data directory. */
 export function isRebuild(task: TaskKind): boolean {
   return task === "rebuild" || task === "provision";

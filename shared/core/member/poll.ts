@@ -14,6 +14,7 @@ import {
 import { PROTOCOL_VERSION } from "../../domain/version.ts";
 import { awaitsFirewall, declaresFirewall } from "./lease-firewall.ts";
 import { remainingMs } from "./lease.ts";
+import { promiseIdOf } from "./long-promises.ts";
 import { missedPromises, promiseLeftMs } from "./promises.ts";
 import type { MemberState } from "./state.ts";
 import { isDataInDoubt, isUseless } from "./context.ts";
@@ -122,7 +123,11 @@ function headOf(
     syncSeen: durable.syncSet.version,
     connector,
     peer,
-    promises: promisesOf(durable, { bootId: live.bootId, clocks }),
+    promises: promisesOf({ durable, live }, clocks),
+    ...(live.returnedPromises.length > 0 && { returnedPromises: live.returnedPromises }),
+    ...(live.machine !== undefined && { machine: live.machine }),
+    ...(durable.waived && { waived: durable.waived }),
+    ...(durable.localReigns && { localReigns: durable.localReigns }),
     ...(unansweredMs !== undefined && { unansweredMs }),
     ...(coordinatorsId !== undefined && { coordinatorsId }),
     ...(agentKeys && { agentKeys }),
@@ -137,10 +142,12 @@ function withoutCheck(jobs: JobRuns): JobRuns {
   return others;
 }
 
-function promisesOf({ promise }: MemberState["durable"], now: { bootId: string; clocks: Clocks }): Poll["promises"] {
+function promisesOf(state: Pick<MemberState, "durable" | "live">, clocks: Clocks): Poll["promises"] {
+  const { promise } = state.durable;
   if (!promise) return [];
-  const remaining = Math.ceil(promiseLeftMs(promise, now.bootId, now.clocks));
-  return remaining > 0 ? [{ holder: promise.holder, epoch: promise.epoch, remainingMs: remaining }] : [];
+  const remaining = Math.ceil(promiseLeftMs(promise, state.live.bootId, clocks));
+  const long = promise.long && { long: { id: promiseIdOf(state), asker: promise.long.asker } };
+  return remaining > 0 ? [{ holder: promise.holder, epoch: promise.epoch, remainingMs: remaining, ...long }] : [];
 }
 
 /** The problems that the engine has found. If a missing promise keeps the server closed, that comes first. */

@@ -13,14 +13,18 @@ import { largestElapsedMs, smallestElapsedMs, type Clocks } from "../../domain/c
 import type { PromiseRequest, Route } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import type { Epoch, ProofKind } from "../../domain/reign.ts";
-import { leftWhenDueMs } from "../../domain/short-lease.ts";
+import { isTolerantLease, leftWhenDueMs } from "../../domain/short-lease.ts";
 import { covers, remainingMs } from "./lease.ts";
-import type { GivenPromise, HeldLease, MemberEvent, MemberState, PromiseRefusal } from "./state.ts";
-import { setDurable, type StepContext } from "./context.ts";
+import type { GivenPromise, HeldLease, MemberEvent, MemberState, Promised, PromiseRefusal } from "./state.ts";
+import { extraPromiseMs, longUntilOf } from "./long-promises.ts";
+import { homeOf, mayBeCopy, setDurable, type StepContext } from "./context.ts";
 
 /** The share of a lease by which an answer may be late before it is missed, and the pause between two requests. */
 const MISSED_SHARE = 0.1;
-/** The same for the first poll of a process. */
+/** The same at most, under a lease that is meant to outlast disturbances: little of it is left after one. */
+const MAX_MISSED_MS = 500;
+const MAX_ASK_AGAIN_MS = 250;
+/** The share for the first poll of a process. */
 const MISSED_AT_FIRST_SHARE = 0.02;
 
 /** Whether the coordinator's answer is so late that the agent must use its peers and ask for promises. Spec: ALONE-5 */
@@ -34,8 +38,12 @@ function untilAloneMs({ durable: { lease }, live }: Pick<MemberState, "durable" 
   if (live.isUndecided) return 0;
   // A new process polls at once, and most of its lease may have run out since the one before it died.
   const patienceMs =
-    live.answeredSeq === 0 ? lease.ttlMs * MISSED_AT_FIRST_SHARE : live.nextPollMs + lease.ttlMs * MISSED_SHARE;
+    live.answeredSeq === 0 ? lease.ttlMs * MISSED_AT_FIRST_SHARE : live.nextPollMs + missedMs(lease, MAX_MISSED_MS);
   return patienceMs - largestElapsedMs(live.answered, clocks);
+}
+
+function missedMs({ ttlMs }: HeldLease, maxMs: number): number {
+  return isTolerantLease(ttlMs) ? maxMs : ttlMs * MISSED_SHARE;
 }
 
 /** How long until promises must be asked for; null while none are needed. */
@@ -47,7 +55,8 @@ export function untilAskingMs(state: MemberState, clocks: Clocks): number | null
   if (policy === "maintenance" || promiseBindsMs === 0 || !durable.electorate.members.includes(durable.host))
     return null;
   const untilDue = remainingMs(lease, live.bootId, clocks) - leftWhenDueMs(lease.ttlMs);
-  const untilAgain = live.asked ? lease.ttlMs * MISSED_SHARE - largestElapsedMs(live.asked, clocks) : 0;
+  const againMs = missedMs(lease, live.missing ? MAX_ASK_AGAIN_MS : MAX_MISSED_MS);
+  const untilAgain = live.asked ? againMs - largestElapsedMs(live.asked, clocks) : 0;
   return Math.max(0, untilAloneMs(state, clocks), untilDue, untilAgain);
 }
 
@@ -56,12 +65,19 @@ export function askForPromises(ctx: StepContext): void {
   if (untilAskingMs(ctx, ctx.clocks) !== 0 || ctx.phase.kind !== "open") return;
   const { epoch } = ctx.phase;
   noteMissing(ctx, epoch);
-  const { host, promiseBindsMs } = ctx.durable;
   ctx.live = { ...ctx.live, asked: ctx.clocks };
-  const of = othersOf(ctx);
-  if (of.length > 0)
-    ctx.effects.push({ kind: "ask-promises", of, request: { holder: host, epoch, bindsMs: promiseBindsMs } });
-  else prolong(ctx, epoch);
+  requestPromises(ctx, { epoch, bindsMs: ctx.durable.promiseBindsMs });
+  // Long promises may stand for all answers.
+  if (neededOf(ctx).length === 0 || ctx.live.missing) prolong(ctx, epoch);
+}
+
+/** Asks every other member of the electorate, also one that is waived: it may be back. */
+export function requestPromises(ctx: StepContext, asked: Pick<PromiseRequest, "epoch" | "bindsMs">): void {
+  const { host: holder, localReigns = [], attempted } = ctx.durable;
+  const [of, asker] = [othersOf(ctx), homeOf(ctx.live)];
+  const continues = attempted - localReigns.length;
+  const request = { holder, ...asked, ...(asker !== null && { asker }), ...(continues < asked.epoch && { continues }) };
+  if (of.length > 0) ctx.effects.push({ kind: "ask-promises", of, request });
 }
 
 /**
@@ -70,10 +86,16 @@ export function askForPromises(ctx: StepContext): void {
  */
 function noteMissing(ctx: StepContext, epoch: Epoch): void {
   const { live, durable, clocks } = ctx;
-  const of = missingPromises(ctx, epoch);
+  const before = live.missing?.epoch === epoch ? live.missing.of : [];
+  const unanswered = missingPromises(ctx, epoch);
+  const of = neededOf(ctx).filter((name) => before.includes(name) || unanswered.includes(name));
   ctx.live = { ...live, missing: of.length > 0 ? { epoch, of } : null };
-  if (durable.lease === null || of.every((name) => live.missing?.of.includes(name))) return;
-  ctx.events.push({ kind: "promise-missing", epoch, of, leftMs: remainingMs(durable.lease, live.bootId, clocks) });
+  if (durable.lease === null || of.every((name) => before.includes(name))) return;
+  const base = oldestOf(of.map((name) => promisedAt(ctx, epoch, name))) ?? durable.lease.base;
+  const leftMs = Math.max(
+    ...[durable.lease, { ...durable.lease, base }].map((each) => remainingMs(each, live.bootId, clocks)),
+  );
+  ctx.events.push({ kind: "promise-missing", epoch, of, leftMs });
 }
 
 /** The members that were asked since the present right to write began, and have not promised since. */
@@ -101,14 +123,21 @@ export function missedPromises({ phase, durable, live }: MemberState): MemberNam
 }
 
 /** Handles a member's promise. */
-export function recordPromise(ctx: StepContext, { sent, by, epoch }: Extract<MemberEvent, { kind: "promised" }>): void {
+export function recordPromise(
+  ctx: StepContext,
+  { sent, by, epoch, extraMs = 0 }: Extract<MemberEvent, { kind: "promised" }>,
+): void {
   const { phase, live, clocks } = ctx;
   if (phase.kind !== "open" || phase.epoch !== epoch || !othersOf(ctx).includes(by)) return;
-  const known = live.promised.epoch === epoch ? live.promised.by : {};
-  const before = known[by];
+  const known: Promised = live.promised.epoch === epoch ? live.promised : { epoch, by: {} };
+  const before = known.by[by];
   // Of several answers of one member, the one to the newest request binds it longest.
   if (before && largestElapsedMs(before, clocks) <= largestElapsedMs(sent, clocks)) return;
-  ctx.live = { ...live, promised: { epoch, by: { ...known, [by]: sent } } };
+  const longUntil = longUntilOf(ctx, sent, extraMs);
+  const long = longUntil && { longUntil: { ...known.longUntil, [by]: longUntil } };
+  const of = live.missing?.epoch === epoch ? live.missing.of.filter((name) => name !== by) : [];
+  const missing = of.length > 0 ? { epoch, of } : null;
+  ctx.live = { ...live, missing, promised: { ...known, by: { ...known.by, [by]: sent }, ...long } };
   prolong(ctx, epoch);
 }
 
@@ -117,16 +146,27 @@ function prolong(ctx: StepContext, epoch: number): void {
   const { durable, live, clocks } = ctx;
   const { lease } = durable;
   if (lease?.epoch !== epoch) return;
-  const by = othersOf(ctx);
-  const sent = by.map((name) => (live.promised.epoch === epoch ? live.promised.by[name] : undefined));
+  const by = neededOf(ctx);
+  const sent = by.map((name) => promisedAt(ctx, epoch, name));
   const base = oldestOf([clocks, ...sent]);
   if (base === null) return;
   const { ttlMs, hasLeaseDoor } = lease;
   const promised: HeldLease = { epoch, ttlMs, base, bootId: live.bootId, hasLeaseDoor };
   if (!endsLater(promised, lease, { bootId: live.bootId, clocks })) return;
   setDurable(ctx, { lease: promised });
-  ctx.live = { ...live, missing: null };
   ctx.events.push({ kind: "promises-held", epoch, by });
+}
+
+/** The latest moment from which a member's promise can be counted. A long one is used only once its giver is missed. */
+function promisedAt({ live: { promised, missing } }: StepContext, epoch: Epoch, name: MemberName): Clocks | undefined {
+  if (promised.epoch !== epoch) return undefined;
+  const [sent, longUntil] = [promised.by[name], promised.longUntil?.[name]];
+  return sent && longUntil && missing?.of.includes(name) && longUntil.monoMs > sent.monoMs ? longUntil : sent;
+}
+
+/** The members without whose promises the right to write ends. Spec: ALONE-9 */
+function neededOf(ctx: StepContext): MemberName[] {
+  return othersOf(ctx).filter((name) => !ctx.durable.waived?.includes(name));
 }
 
 /**
@@ -158,7 +198,7 @@ function oldestOf(readings: readonly (Clocks | undefined)[]): Clocks | null {
 }
 
 /** The other members of the electorate, by the list that came with the lease. */
-function othersOf({ durable: { electorate, host } }: Pick<StepContext, "durable">): MemberName[] {
+export function othersOf({ durable: { electorate, host } }: Pick<StepContext, "durable">): MemberName[] {
   return electorate.members.filter((name) => name !== host);
 }
 
@@ -166,36 +206,56 @@ function othersOf({ durable: { electorate, host } }: Pick<StepContext, "durable"
 export function answerPromise(ctx: StepContext, request: PromiseRequest): void {
   const { holder, epoch } = request;
   const refusal = whyNotPromise(ctx, request);
-  ctx.effects.push({ kind: "answer-promise", refusal });
   if (refusal !== null) {
+    ctx.effects.push({ kind: "answer-promise", refusal });
     ctx.events.push({ kind: "promise-refused", holder, epoch, code: refusal });
     return;
   }
+  const promise = promiseFor(ctx, request);
+  setDurable(ctx, { promise });
+  ctx.live = { ...ctx.live, promisesGiven: ctx.live.promisesGiven + 1 };
+  ctx.effects.push({
+    kind: "answer-promise",
+    refusal,
+    ...(promise.long && { extraMs: promise.bindsMs - request.bindsMs }),
+  });
+  ctx.events.push({ kind: "promise-given", holder, epoch });
+}
+
+/** An earlier promise may bind for longer, and is not shortened. Only the agent that got it can return it. Spec: ALONE-8 */
+function promiseFor(ctx: StepContext, { asker, ...request }: PromiseRequest): GivenPromise {
   const { promise } = ctx.durable;
   const leftMs = promise ? promiseLeftMs(promise, ctx.live.bootId, ctx.clocks) : 0;
-  // An earlier promise may bind for longer, and is not shortened.
   const bindsMs = Math.max(request.bindsMs, Math.ceil(leftMs));
-  setDurable(ctx, { promise: { ...request, bindsMs, base: ctx.clocks, bootId: ctx.live.bootId } });
-  ctx.events.push({ kind: "promise-given", holder, epoch });
+  const given = { holder: request.holder, epoch: request.epoch, bindsMs, base: ctx.clocks, bootId: ctx.live.bootId };
+  if (asker === undefined) return given;
+  const isSameAsker = promise?.long?.asker === asker && promise.holder === request.holder;
+  const firmMs = isSameAsker ? Math.max(request.bindsMs, promise.long?.firmMs ?? 0) : bindsMs;
+  const longMs = Math.max(bindsMs, request.bindsMs + extraPromiseMs(ctx));
+  return longMs > firmMs ? { ...given, bindsMs: longMs, long: { asker, firmMs } } : { ...given, bindsMs: longMs };
 }
 
 /** Spec: ALONE-4 */
 function whyNotPromise(
   { durable, live, phase }: StepContext,
-  { holder, epoch }: PromiseRequest,
+  { holder, epoch, continues = epoch }: PromiseRequest,
 ): PromiseRefusal | null {
   if (!durable.founded) return "not-founded";
-  if (durable.place !== null && live.place !== null && durable.place !== live.place) return "maybe-a-copy";
+  if (mayBeCopy({ durable, live })) return "maybe-a-copy";
   if (holder === durable.host) return "own-request";
   // Spec: TOKEN-5
   if (live.barred.includes(holder)) return "token-revoked";
   const seen = Math.max(durable.epochSeen, durable.promise?.epoch ?? 0);
   // A former primary that is fenced late releases its successor's epoch too, which ends no reign.
   if (epoch < seen || epoch <= durable.attempted || epoch < durable.released) return "epoch-superseded";
+  // The coordinator may have given the number of a local epoch to another member. Spec: ALONE-9
+  const isTaken = durable.promise !== null && durable.promise.epoch > continues && durable.promise.holder !== holder;
+  if (continues < durable.epochSeen || isTaken) return "epoch-superseded";
   if (phase.kind === "opening" || phase.kind === "open") return "promotion-under-way";
   if (phase.kind === "closed" && phase.queued?.command.kind === "promote") return "promotion-under-way";
   // A successor may be elected by the position of this freeze: the old primary can be promised nothing more.
-  if (durable.frozenOp !== null && (durable.frozenEpoch ?? durable.epochSeen) >= epoch) return "frozen-for-a-successor";
+  if (durable.frozenOp !== null && (durable.frozenEpoch ?? durable.epochSeen) >= continues)
+    return "frozen-for-a-successor";
   return null;
 }
 

@@ -5,13 +5,16 @@
 import type { TaskCode } from "../../domain/task-codes.ts";
 import type { AutomaticRebuild } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
+import type { ContinueAnswer } from "../../domain/continuing.ts";
 import type { Policy } from "../../domain/datasource.ts";
 import {
   NOTHING_SAID,
   type Command,
   type CommandResult,
   type Endpoint,
+  type LocalReign,
   type LogPoint,
+  type LongPromiseId,
   type PromiseRequest,
   type Peer,
   type ReleaseCause,
@@ -65,9 +68,28 @@ export interface FirewallState {
 }
 
 /** A promise of this member: not to open in the place of `holder` while time alone has ended its reign. */
-export interface GivenPromise extends PromiseRequest {
+export interface GivenPromise extends Pick<PromiseRequest, "holder" | "epoch" | "bindsMs"> {
   base: Clocks;
   bootId: string;
+  /** Set if `asker` can return it. From then on it binds for `firmMs`. */
+  long?: { asker: string; firmMs: number } | undefined;
+}
+
+/** What the other members have answered to requests for promises of one epoch. */
+export interface Promised {
+  epoch: Epoch;
+  /** When the newest request was sent that each has answered with a promise. */
+  by: Record<MemberName, Clocks>;
+  /** Until when the long promise of each stands for further answers. */
+  longUntil?: Record<MemberName, Clocks>;
+}
+
+/** An operator's order to continue without these members, while the others are asked. */
+export interface Continuing {
+  without: MemberName[];
+  epoch: Epoch;
+  since: Clocks;
+  promised: MemberName[];
 }
 
 export interface MemberDurable {
@@ -76,7 +98,7 @@ export interface MemberDurable {
   startCount: number;
   /** New after a clone, a restore, a rewind or a lost state file. */
   incarnation: string;
-  /** The location of this state when the coordinator last answered; elsewhere it may be a copy. Null before that. */
+  /** The machine, or else the location, of this state when the coordinator last answered; elsewhere it may be a copy. Null before that. */
   place: string | null;
   systemId: string | null;
   /** Until it is bootstrapped, the agent only observes. */
@@ -113,6 +135,10 @@ export interface MemberDurable {
   promiseBindsMs: number;
   /** The last promise given; null when it is over. */
   promise: GivenPromise | null;
+  /** The members whose promises an operator has waived, until a coordinator grants a lease again. */
+  waived?: MemberName[] | undefined;
+  /** The epochs that this member has started by itself, until a coordinator has heard of them. */
+  localReigns?: LocalReign[] | undefined;
   /** The furthest position that the log of this data directory has reached; null if unknown. */
   furthest: Position | null;
 }
@@ -231,6 +257,8 @@ export interface MemberLive {
   bootId: string;
   /** The location of this process's state, under this boot; null if unknown. */
   place: string | null;
+  /** The same across reboots; absent if this host cannot be told from its copies. */
+  machine?: string | undefined;
   fenceMs: number;
   endpoint: Endpoint;
   view: ServerView;
@@ -255,8 +283,14 @@ export interface MemberLive {
   isUndecided: boolean;
   /** When promises were last asked for. */
   asked: Clocks | null;
-  /** The members that have promised for the epoch, each with the time of sending the newest request it answered. */
-  promised: { epoch: Epoch; by: Record<MemberName, Clocks> };
+  promised: Promised;
+  /** How many promises this process has given. */
+  promisesGiven: number;
+  /** The long promises that the newest reply has asked back. */
+  returnedPromises: LongPromiseId[];
+  continuing: Continuing | null;
+  /** When this process last started an epoch by itself. */
+  reopened: Clocks | null;
   /** The members whose promises this epoch lacks, or lacked when the right to write ended; null if it has all. */
   missing: { epoch: Epoch; of: MemberName[] } | null;
   /** The hosts that an operator has shut out, by the newest reply. They get no promise and no route. */
@@ -292,8 +326,11 @@ export type MemberEvent =
   | { kind: "replied"; clocks: Clocks; sent: Clocks; reply: Reply }
   /** A peer asks for a promise. The same step answers. */
   | { kind: "asked-to-promise"; clocks: Clocks; request: PromiseRequest }
-  /** A member has promised, in answer to a request that was sent at `sent`. */
-  | { kind: "promised"; clocks: Clocks; sent: Clocks; by: MemberName; epoch: Epoch }
+  /** A member has promised, in answer to a request that was sent at `sent`, and for `extraMs` longer than it was asked. */
+  | { kind: "promised"; clocks: Clocks; sent: Clocks; by: MemberName; epoch: Epoch; extraMs?: number | undefined }
+  | { kind: "not-promised"; clocks: Clocks; by: MemberName; epoch: Epoch; refusal: string }
+  /** An operator vouches that these members are not promoted while the coordinator is away. A later step answers. */
+  | { kind: "told-to-continue"; clocks: Clocks; without: MemberName[] }
   /** The kernel has set, or refused, the rule of the effect `id`. */
   | {
       kind: "firewall-set";
@@ -314,7 +351,8 @@ export type MemberEffect =
   /** Asks each of these members for a promise, at once. */
   | { kind: "ask-promises"; of: MemberName[]; request: PromiseRequest }
   /** The answer to a peer; null is the promise. */
-  | { kind: "answer-promise"; refusal: PromiseRefusal | null };
+  | { kind: "answer-promise"; refusal: PromiseRefusal | null; extraMs?: number }
+  | { kind: "answer-continue"; answer: ContinueAnswer };
 
 /** Why something changed on the host, for its log and for tests. */
 export type MemberLogEvent =
@@ -329,6 +367,8 @@ export type MemberLogEvent =
   | { kind: "promises-held"; epoch: Epoch; by: MemberName[] }
   /** These members have not answered a request for a promise. Without them the right to write ends in `leftMs`. */
   | { kind: "promise-missing"; epoch: Epoch; of: MemberName[]; leftMs: number }
+  | { kind: "continued"; epoch: Epoch; without: MemberName[] }
+  | { kind: "waiver-ended"; of: MemberName[] }
   | { kind: "promise-given"; holder: MemberName; epoch: Epoch }
   | { kind: "promise-refused"; holder: MemberName; epoch: Epoch; code: PromiseRefusal }
   | { kind: "fencing"; releases: Epoch; cause: ReleaseCause }
@@ -409,7 +449,7 @@ export const NO_LEASE_FIREWALL: FirewallState = {
 
 /** The `live` state of a new process: the values that it was given, and nothing heard or done yet. */
 export function freshLive(
-  given: Pick<MemberLive, "bootId" | "fenceMs" | "endpoint" | "view" | "nextPollMs"> & { place?: string },
+  given: Pick<MemberLive, "bootId" | "fenceMs" | "endpoint" | "view" | "nextPollMs" | "machine"> & { place?: string },
 ): MemberLive {
   return {
     ...given,
@@ -429,6 +469,10 @@ export function freshLive(
     isUndecided: false,
     asked: null,
     promised: { epoch: 0, by: {} },
+    promisesGiven: 0,
+    returnedPromises: [],
+    continuing: null,
+    reopened: null,
     missing: null,
   };
 }

@@ -14,6 +14,15 @@ import { type Reply, type SignedInstallation, isInRecovery } from "../../domain/
 import { assertMemberInvariants } from "./invariants.ts";
 import { covers, remainingMs } from "./lease.ts";
 import { obey, perform } from "./commands.ts";
+import {
+  advanceContinuing,
+  beginContinuing,
+  endContinuing,
+  notePromised,
+  noteRefusal,
+  untilContinuingMs,
+} from "./continuing.ts";
+import { forgetLongPromises, returnLongPromises } from "./long-promises.ts";
 import { hasLostLog, recordHighestPosition } from "./highest-position.ts";
 import {
   answerPromise,
@@ -44,6 +53,7 @@ import {
   beginStep,
   fence,
   fenceTask,
+  homeOf,
   isUseless,
   noteResult,
   pollNow,
@@ -84,7 +94,16 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
       answerPromise(ctx, event.request);
       break;
     case "promised":
+      notePromised(ctx, event);
       recordPromise(ctx, event);
+      break;
+    case "not-promised":
+      // A giver that has rebooted is still bound. Any other refusal is a reason to stop soon.
+      if (event.refusal !== "maybe-a-copy") forgetLongPromises(ctx, (name) => name === event.by);
+      noteRefusal(ctx, event);
+      break;
+    case "told-to-continue":
+      beginContinuing(ctx, event.without);
       break;
     case "firewall-set":
       recordFirewall(ctx, event);
@@ -92,6 +111,7 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
     case "tick":
       break;
   }
+  advanceContinuing(ctx);
   askForPromises(ctx);
   // A rule that the kernel has refused is requested again with the next event, not at once.
   if (event.kind !== "firewall-set") updateFirewall(ctx);
@@ -121,9 +141,10 @@ export function begin(durable: MemberDurable, live: MemberLive, clocks: Clocks):
 /** How long until time alone changes something; null if it never does. */
 export function nextDeadlineMs(state: MemberState, clocks: Clocks): number | null {
   const { phase, durable, live } = state;
-  if (phase.kind !== "open" && phase.kind !== "opening") return null;
+  const untilContinuing = untilContinuingMs(state, clocks);
+  if (phase.kind !== "open" && phase.kind !== "opening") return untilContinuing;
   const { bootId } = live;
-  const moments: number[] = [];
+  const moments = untilContinuing === null ? [] : [untilContinuing];
   if (phase.kind === "open" && phase.sessionBlock) moments.push(shutLeftMs(phase.sessionBlock, clocks));
   const hasNoExpiry = durable.policy === "maintenance" && covers(durable, phase.epoch, { bootId, clocks });
   if (!hasNoExpiry) moments.push(durable.lease ? Math.max(0, remainingMs(durable.lease, bootId, clocks)) : 0);
@@ -295,7 +316,8 @@ function recordReply(ctx: StepContext, sent: Clocks, reply: Reply): void {
     nextPollMs: reply.nextPollMs,
   };
   // The coordinator answers only the agent that it takes for the member.
-  if (ctx.live.place !== null && ctx.live.place !== ctx.durable.place) setDurable(ctx, { place: ctx.live.place });
+  const place = homeOf(ctx.live);
+  if (place !== null && place !== ctx.durable.place) setDurable(ctx, { place });
   if (number > chosen) chooseCoordinator(ctx, { number, mac });
   if (decides) recordDecisions(ctx, sent, reply);
 }
@@ -312,6 +334,8 @@ function recordDecisions(ctx: StepContext, sent: Clocks, reply: Reply): void {
   const missing = ctx.phase.kind === "open" ? null : ctx.live.missing;
   ctx.live = { ...ctx.live, answered: sent, asked: null, missing, barred: reply.barred ?? [] };
   ctx.live = { ...ctx.live, isWatched: reply.watched === true };
+  endContinuing(ctx, sent, reply);
+  returnLongPromises(ctx, reply);
   remember(ctx, reply);
   recordSyncSet(ctx, reply);
   const lease = heldLease(ctx, sent, reply);
@@ -333,9 +357,15 @@ function rememberElectorate(ctx: StepContext, { lease }: Reply, isHeld: boolean)
   const { electorate, electorateVersion } = lease;
   // If the member keeps an earlier right to write that ends later, promises must cover the longer of the two.
   const promiseBindsMs = isHeld ? lease.promiseBindsMs : Math.max(lease.promiseBindsMs, ctx.durable.promiseBindsMs);
-  if (promiseBindsMs !== ctx.durable.promiseBindsMs) setDurable(ctx, { promiseBindsMs });
+  if (promiseBindsMs !== ctx.durable.promiseBindsMs) {
+    setDurable(ctx, { promiseBindsMs });
+    // They were given for another lease.
+    forgetLongPromises(ctx, () => true);
+  }
   if (electorateVersion > ctx.durable.electorate.version) {
     setDurable(ctx, { electorate: { version: electorateVersion, members: electorate } });
+    // A member that has lost its state has forgotten its promise, and is listed anew.
+    forgetLongPromises(ctx, () => true);
   }
 }
 

@@ -130,14 +130,26 @@ export class Polls {
     const report = hasServer
       ? { ...pollOf(state, sending), ...this.#reach.report, ...this.#config.report }
       : routerPollOf(state, sending);
-    poll(report, isAlone(state, sent), (reply) => {
+    const onEnd = (reply: Reply | null): void => {
       this.#isPolling = false;
       if (this.#member.isStopped) return;
-      this.#unansweredSince = reply && reply.installation?.decides !== false ? null : (since ?? sent);
+      this.#noteAnswered(reply, sent);
       if (reply) this.#recordReply(reply, sent, occasion);
       else this.#occasion.hasNews ||= occasion.hasNews;
       this.#scheduleNext(reply !== null);
-    });
+    };
+    poll(report, isAlone(state, sent), onEnd, (reply) => this.#recordLate(reply, sent, occasion));
+  }
+
+  /** A slow coordinator still decides. All times in its reply count from sending the poll. Spec: POLL-3 */
+  #recordLate(reply: Reply, sent: Clocks, occasion: Occasion): void {
+    if (this.#member.isStopped || reply.answersSeq <= this.#member.state.live.answeredSeq) return;
+    this.#noteAnswered(reply, sent);
+    this.#recordReply(reply, sent, occasion);
+  }
+
+  #noteAnswered(reply: Reply | null, sent: Clocks): void {
+    this.#unansweredSince = reply && reply.installation?.decides !== false ? null : (this.#unansweredSince ?? sent);
   }
 
   #recordReply(reply: Reply, sent: Clocks, { hasNews, isHinted }: Occasion): void {

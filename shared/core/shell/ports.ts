@@ -27,6 +27,17 @@ export interface During {
   onProgress: (value: string) => void;
 }
 
+/** How long a reply is waited for, although the next poll has been sent. Spec: POLL-3 */
+export const LATE_REPLY_TIMEOUT_MS = 5_000;
+
+/** Asks other members for a promise. `onPromise` is called for each that is given, and `onRefusal` for each that is refused. */
+export type AskPromises = (
+  of: readonly string[],
+  request: PromiseRequest,
+  onPromise: (by: string, extraMs?: number) => void,
+  onRefusal: (by: string, refusal: string) => void,
+) => void;
+
 /** No function here calls its `then` before it has returned. */
 export interface ShellPorts {
   /** The member's state machine. The simulator puts faulty ones in its place. */
@@ -65,15 +76,14 @@ export interface ShellPorts {
   };
   /**
    * Sends a poll: with `unansweredMs` to every known coordinator, and with `isAlone` also through peers. The first reply counts;
-   * null means that none came in time.
+   * null means that none came in time. One that still comes within `LATE_REPLY_TIMEOUT_MS` of sending goes to `onLate`.
    */
-  poll: (poll: Poll, isAlone: boolean, then: (reply: Reply | null) => void) => void;
+  poll: (poll: Poll, isAlone: boolean, then: (reply: Reply | null) => void, onLate: (reply: Reply) => void) => void;
   /** Whether connectors let clients through under a proof, which only a reply can renew. */
   letsClientsThrough: () => boolean;
   /** Nudges the agents of these hosts to poll at once. */
   nudge: (hosts: readonly string[]) => void;
-  /** Asks other members for a promise. `onPromise` is called for each that is given. */
-  askPromises: (of: readonly string[], request: PromiseRequest, onPromise: (by: string) => void) => void;
+  askPromises: AskPromises;
 
   /** Connects to another member's server, and says whether anything answers there. Absent on a host that cannot. */
   reach?: ((server: Upstream, then: (isReached: boolean) => void) => void) | undefined;

@@ -7,6 +7,7 @@
  * The shell decides nothing about the cluster, and has no clock, timer, disk or network of its own.
  */
 import type { PromiseRequest, ReaderQuestion, Route, Upstream } from "../../domain/messages.ts";
+import type { ContinueAnswer } from "../../domain/continuing.ts";
 import { routeOf } from "../member/promises.ts";
 import { readableUnder } from "../member/health-checks.ts";
 import { whyNotReplace } from "../member/rebuild.ts";
@@ -22,6 +23,9 @@ const FENCE_AGAIN_MS = 50;
 const KEEP_RETRY_MS = 1_000;
 const CANCELLED: Outcome = { ok: false, code: "called-off", detail: "the server is being fenced" };
 
+/** Why a promise is refused, or by how much it is longer than was asked; null for an ordinary promise. */
+export type PromiseAnswer = PromiseRefusal | { extraMs: number } | null;
+
 export class AgentShell implements Member {
   readonly #ports: ShellPorts;
   readonly #first: MemberStep;
@@ -32,7 +36,9 @@ export class AgentShell implements Member {
   #isStopped = false;
   #cancelDeadline: () => void = () => {};
   /** The answer to the peer whose request is being handled; undefined until it is known. */
-  #promised: PromiseRefusal | null | undefined;
+  #promised: PromiseAnswer | undefined;
+  /** Waits for the answer to an operator's `continue`. */
+  #onContinued: ((answer: ContinueAnswer) => void) | null = null;
 
   /** `first` is the result of the state machine's `begin`; its durable part has been stored already. */
   constructor(ports: ShellPorts, first: MemberStep) {
@@ -91,12 +97,21 @@ export class AgentShell implements Member {
     this.handle({ kind: "tick", clocks: this.#ports.clocks() });
   }
 
-  /** Answers a peer that asks for a promise; null is the promise. Throws if it was not stored, and so not given. */
-  promise(request: PromiseRequest): PromiseRefusal | null {
+  /** Answers a peer that asks for a promise. Throws if it was not stored, and so not given. */
+  promise(request: PromiseRequest): PromiseAnswer {
     this.#promised = undefined;
     this.handle({ kind: "asked-to-promise", clocks: this.#ports.clocks(), request });
     if (this.#promised === undefined) throw new Error("the promise could not be kept");
     return this.#promised;
+  }
+
+  /** Carries out an operator's order to continue without these members. Spec: ALONE-9 */
+  continueWithout(without: string[], then: (answer: ContinueAnswer) => void): void {
+    if (this.#state.live.continuing) return then({ ok: false, code: "server-not-ready", members: [] });
+    this.#onContinued = then;
+    this.handle({ kind: "told-to-continue", clocks: this.#ports.clocks(), without });
+    // A coordinator that answers must get the chance, however seldom it is polled.
+    this.pollSoon();
   }
 
   /** This agent's proof that its member reigns; null if it does not, or the host that asks is barred. Spec: TOKEN-5 */
@@ -154,8 +169,10 @@ export class AgentShell implements Member {
       case "ask-promises":
         return this.#askPromises(effect);
       case "answer-promise":
-        this.#promised = effect.refusal;
+        this.#promised = effect.extraMs === undefined ? effect.refusal : { extraMs: effect.extraMs };
         return;
+      case "answer-continue":
+        return this.#onContinued?.(effect.answer);
       case "firewall":
         return this.#firewallRequests.add(effect);
     }
@@ -165,7 +182,12 @@ export class AgentShell implements Member {
     const { clocks, askPromises } = this.#ports;
     const sent = clocks();
     const { epoch } = request;
-    askPromises(of, request, (by) => this.handle({ kind: "promised", clocks: clocks(), sent, by, epoch }));
+    askPromises(
+      of,
+      request,
+      (by, extraMs) => this.handle({ kind: "promised", clocks: clocks(), sent, by, epoch, extraMs }),
+      (by, refusal) => this.handle({ kind: "not-promised", clocks: clocks(), by, epoch, refusal }),
+    );
   }
 
   #run(task: Task): void {

@@ -17,8 +17,9 @@ import type { SyncSet } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
 import { streamNameOf } from "../../../domain/successor.ts";
+import { TIMINGS } from "../../../domain/timing.ts";
 import { isHeard, isOnline, isPossibleSuccessor, livingPrimary, streamsFrom } from "../datasources.ts";
-import { isElectable } from "../lease/electorate.ts";
+import { isElectable, isElectorateHeard } from "../lease/electorate.ts";
 import { acknowledgerOf } from "../identity/duplicate-agents.ts";
 import { restartsUntil } from "../lease/agent-restart.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
@@ -247,6 +248,8 @@ export function suspect(ctx: StepContext, phase: Reigning): void {
   }
   const mayAct = durable.policy === "automatic" && (durable.operation === null || isRecoveringAutomatically(ctx));
   if (!isSilent || !mayAct || hasNoExpiry(ctx) || !canRevoke(ctx, phase)) return;
+  // Spec: PROOF-7
+  if (!isElectorateHeard(ctx, phase.primary, silentFrom(ctx, phase) - durable.settings.pollTimeoutMs)) return;
   // Spec: REBUILD-3
   endPlan(ctx, "no-active-primary");
   const op = nextOp(ctx);
@@ -265,10 +268,27 @@ export function suspicionAt(state: ClusterState, phase: Reigning): number | null
  * From when on a primary counts as silent, in `at`. A new instance of the coordinator waits for a whole lease more: the
  * one that it replaced may still answer the primary, until it fails to extend that lease, and ends.
  */
-function silentFrom(state: ClusterState, { primary }: Reigning): number {
+function silentFrom(state: ClusterState, { primary, isSuspected }: Reigning): number {
   const { suspicionMs, ttlMs } = state.durable.settings;
+  // A frozen replica no longer tries the primary's port.
+  if (suspicionMs > REFUSED_SUSPICION_MS && (isSuspected || isRefusing(state, primary)))
+    return Math.max(silentSince(state, primary), restartsUntil(state, primary)) + REFUSED_SUSPICION_MS;
   const leaseMs = Math.max(ttlMs, state.lease?.ttlMs ?? 0);
   return Math.max(silentSince(state, primary), leaseMs, restartsUntil(state, primary)) + suspicionMs;
+}
+
+/** The agent of a dead server gets this long to release its epoch itself. */
+const REFUSED_SUSPICION_MS = TIMINGS.medium.suspicionMs;
+
+/** Whether the primary's port refuses a replica, and none streams: its host is up, and its server is not. Spec: SYNC-6 */
+function isRefusing(state: ClusterState, primary: MemberName): boolean {
+  const replicas = state.durable.electorate.members.filter((name) => name !== primary && isHeard(state, name));
+  const servers = replicas.flatMap((name) => state.live.hosts[name]?.poll.server ?? []);
+  return (
+    servers.some(
+      ({ health, receiver }) => health.isUpstreamRefused && receiver.state === "ended" && receiver.upstream === primary,
+    ) && servers.every(({ receiver }) => receiver.state !== "streaming")
+  );
 }
 
 /**

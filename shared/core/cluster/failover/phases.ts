@@ -19,13 +19,13 @@ import { firewallClosesAt, inquiryMs } from "./inquiry.ts";
 import { isSilent, isStoppedByHost } from "../datasources.ts";
 import { refusesAgent } from "../replication.ts";
 import { advanceDurability } from "../durability/change.ts";
-import { emitEmptyElectorate, needsPromises, tendElectorate } from "../lease/electorate.ts";
+import { emitEmptyElectorate, isElectorateHeard, needsPromises, tendElectorate } from "../lease/electorate.ts";
 import { endReign, fencePrimary } from "./end-of-reign.ts";
 import { hasReleased, hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { retire } from "./former-primary.ts";
 import { judgeBootstrap } from "./bootstrap.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
-import { expiryAt, hasNoExpiry, isExpired } from "../lease/lease.ts";
+import { expiryAt, hasNoExpiry, hasRebooted, isExpired } from "../lease/lease.ts";
 import { startEpoch } from "./new-epoch.ts";
 import { awaitPromises, promisedUntil } from "../lease/promises.ts";
 import type { FailoverCause } from "../events.ts";
@@ -127,7 +127,7 @@ function reign(ctx: StepContext, phase: PhaseOf<"reigning">): void {
   const mayHaveEnded = mayTimeOut && isExpired(ctx, phase.epoch) && !saysItHolds(ctx, phase);
   if (mayHaveEnded) emitEmptyElectorate(ctx, phase);
   const isTimedOut = mayHaveEnded && needsPromises(ctx, phase);
-  if (isTimedOut && !awaitPromises(ctx, phase.epoch)) {
+  if (isTimedOut && !awaitPromises(ctx, phase.epoch) && arePromisesKnown(ctx, phase)) {
     return endReign(ctx, phase, "expired", causeOfExpiry(ctx, phase));
   }
   if (isRevoked(ctx, phase) && !awaitPromises(ctx, phase.epoch)) return endReign(ctx, phase, "revoked", "agent-silent");
@@ -160,6 +160,12 @@ function reign(ctx: StepContext, phase: PhaseOf<"reigning">): void {
     emit(ctx, { kind: "primary-fencing", op, epoch, member: primary, cause }, op);
     setPhase(ctx, { kind: "deposing", epoch, primary, op, cause });
   }
+}
+
+/** Spec: PROOF-7 */
+function arePromisesKnown(ctx: StepContext, { primary }: PhaseOf<"reigning">): boolean {
+  const { lease, live } = ctx;
+  return !lease || hasRebooted(ctx, lease) || isElectorateHeard(ctx, primary, live.leaseAt + lease.ttlMs);
 }
 
 /**
@@ -271,7 +277,7 @@ function promoteInstead(ctx: StepContext, phase: PhaseOf<"reigning">): void {
 }
 
 /**
- * Tells an outage of the coordinator from a failed primary. If no agent was heard for a whole lease, the coordinator
+ * Tells an outage of the coordinator from a failed primary. If no member was heard for a whole lease, the coordinator
  * was away: the primary gave up its lease in good order, and will return. If others were heard, it has failed.
  * Spec: ALONE-3
  */

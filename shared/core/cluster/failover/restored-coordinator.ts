@@ -151,7 +151,7 @@ function learn(ctx: StepContext, { host }: Poll, voucher: Voucher): void {
   ctx.durable = withLearnt(ctx.durable, voucher);
 }
 
-function markForReclone(ctx: StepContext, name: MemberName, epoch: Epoch): void {
+export function markForReclone(ctx: StepContext, name: MemberName, epoch: Epoch): void {
   if (identity(ctx, name).isStray) return;
   setIdentity(ctx, name, { isStray: true });
   emit(ctx, { kind: "member-strayed", member: name, epoch });

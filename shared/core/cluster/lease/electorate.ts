@@ -78,6 +78,21 @@ export function needsPromises(state: Pick<ClusterState, "durable">, { primary }:
   return state.durable.electorate.members.some((name) => name !== primary && isElectable(state, name));
 }
 
+/**
+ * Whether a member that must promise, or the primary itself, has sent a poll since `at`. Until then the primary may live on
+ * promises of which the coordinator has not heard.
+ * Spec: PROOF-7
+ */
+export function isElectorateHeard(
+  state: Pick<ClusterState, "durable" | "live">,
+  primary: MemberName,
+  at: number,
+): boolean {
+  return Object.entries(state.live.hosts).some(
+    ([name, { sentAt }]) => sentAt >= at && (name === primary || isElectable(state, name)),
+  );
+}
+
 /** To be called when a lease has expired. Reports once if that does not end the reign. */
 export function emitEmptyElectorate(
   ctx: StepContext,

@@ -13,7 +13,7 @@ import type { Epoch } from "../../../domain/reign.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
 import { isShortLease, leftWhenDueMs, MIN_LONG_LEASE_MS, RESTART_LEASE_MS } from "../../../domain/short-lease.ts";
 import { TIMINGS } from "../../../domain/timing.ts";
-import { isSameStart } from "../identity/duplicate-agents.ts";
+import { isElsewhere, isSameStart } from "../identity/duplicate-agents.ts";
 import type { LeaseRecord, LiveHost, LiveState, Witness } from "../state.ts";
 import type { StepContext } from "../context.ts";
 import { isAboutToRestart } from "./agent-restart.ts";
@@ -68,6 +68,7 @@ export function expiryAt(ctx: Pick<StepContext, "durable" | "lease" | "live">): 
 export function isExpired(ctx: StepContext, epoch: Epoch): boolean {
   const { lease, live } = ctx;
   const wait = waitMs(ctx);
+  if (lease?.epoch === epoch && !hasNoExpiry(ctx) && hasRebooted(ctx, lease)) return true;
   if (lease?.epoch !== epoch || wait === null || hasNoExpiry(ctx) || live.at - live.leaseAt < wait) return false;
   return Object.values(live.hosts).some((host) => {
     const witness = host.witness;
@@ -78,6 +79,23 @@ export function isExpired(ctx: StepContext, epoch: Epoch): boolean {
       smallestElapsedMs(witness.base, host.poll.clocks) >= wait
     );
   });
+}
+
+/** Whether the holder's machine reports from another boot that it has released the epoch. Spec: ID-16 */
+export function hasRebooted(
+  { live }: Pick<StepContext, "live">,
+  { member, epoch, place, machine }: LeaseRecord,
+): boolean {
+  const poll = live.hosts[member]?.poll;
+  if (!poll || machine === undefined || poll.machine !== machine) return false;
+  return isElsewhere(place, poll.place) && poll.released >= epoch;
+}
+
+/** When a poll that is handled at `at` was sent at the earliest: its sender has counted the time since a reply. */
+export function sentAtOf(host: LiveHost | undefined, poll: Poll, at: number): number {
+  const issued = issuedFor(host, poll);
+  const countedAt = issued && poll.nonceClocks ? issued.at + smallestElapsedMs(poll.nonceClocks, poll.clocks) : 0;
+  return Math.min(at, Math.max(countedAt, host?.sentAt ?? 0));
 }
 
 /** Records a grant or an extension that the reply to `poll` carries. */
@@ -126,7 +144,7 @@ export function restartExpiryWait(ctx: StepContext, lease: LeaseRecord): void {
 }
 
 /**
- * Whether to extend the holder's lease: a third is used, or less of a short one, by the coordinator's count or by the holder's.
+ * Whether to extend the holder's lease: a third is used, or less of a short or a tolerant one, by the coordinator's count or by the holder's.
  * The holder's count shows whether the reply with the last extension was lost.
  * Spec: LEASE-7
  */
@@ -154,6 +172,6 @@ export function issueNonce(live: LiveState, host: string, serial: number): { liv
   const nonce = `${live.generation}.${nonceCounter}`;
   const known = live.hosts[host];
   if (!known) throw new Error(`nothing heard of ${host}`);
-  const issued = [...known.issued, { nonce, serial, wallMs: live.wallMs }].slice(-NONCES_KEPT);
+  const issued = [...known.issued, { nonce, serial, at: live.at, wallMs: live.wallMs }].slice(-NONCES_KEPT);
   return { live: { ...live, nonceCounter, hosts: { ...live.hosts, [host]: { ...known, issued } } }, nonce };
 }

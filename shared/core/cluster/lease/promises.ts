@@ -3,7 +3,7 @@
  * given for. Safety does not depend on this, because a member that has promised refuses the promotion itself. But a
  * healthy primary is left alone, and no epoch is started in which no member would open.
  */
-import type { Poll } from "../../../domain/messages.ts";
+import type { Poll, PromiseReport, Reply } from "../../../domain/messages.ts";
 import type { Epoch, Reign } from "../../../domain/reign.ts";
 import { expiryWaitMs, MAX_FENCE_MS } from "../../../domain/settings.ts";
 import { hasReleased, isSameStart } from "../identity/duplicate-agents.ts";
@@ -52,7 +52,7 @@ function promised(ctx: StepContext, name: string): boolean {
 }
 
 /**
- * Until when a member's promises run, by its own report. No promise binds for longer than the longest wait for a lease.
+ * Until when a member's promises run, by its own report. A report counts no longer than the longest wait for a lease.
  * So a member that claims more, and is never heard again, cannot block every failover.
  * Spec: TOKEN-3
  */
@@ -72,6 +72,33 @@ export function promisedBefore(ctx: StepContext, poll: Poll): number {
   const known = ctx.live.hosts[poll.host];
   if (!known) return 0;
   return isSameStart(known.poll, poll) ? known.promisedUntil : promisedBy(ctx, poll.host);
+}
+
+/** Asks the sender of a poll for the long promises that it holds, and tells it when its own was returned. Spec: ALONE-8 */
+export function longPromisesFor({ live }: ClusterState, poll: Poll): Pick<Reply, "returnPromises" | "promiseReturned"> {
+  if (poll.protocol < KNOWS_LONG_PROMISES || poll.server === null) return {};
+  const returnPromises = Object.values(live.hosts).flatMap(
+    ({
+      poll: {
+        host: by,
+        promises: [given],
+      },
+    }) => (given?.long && isHeldBy(poll, given) ? [{ by, id: given.long.id }] : []),
+  );
+  const [own] = poll.promises;
+  const holder = own && live.hosts[own.holder]?.poll;
+  const returned =
+    holder &&
+    isHeldBy(holder, own) &&
+    holder.returnedPromises?.find(({ by, id }) => by === poll.host && id === own.long?.id);
+  return { ...(returnPromises.length > 0 && { returnPromises }), ...(returned && { promiseReturned: returned.id }) };
+}
+
+const KNOWS_LONG_PROMISES = 5;
+
+/** A copy of the holder cannot return what the original counts on. */
+function isHeldBy({ host, machine, place }: Poll, { holder, long }: PromiseReport): boolean {
+  return host === holder && (machine ?? place) === long?.asker;
 }
 
 /**

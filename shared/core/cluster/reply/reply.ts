@@ -13,6 +13,7 @@ import { expiryWaitMs } from "../../../domain/settings.ts";
 import { nudgeTargets, writersRouteOf } from "./nudges.ts";
 import { commandsFor, isPromotion } from "./commands.ts";
 import { grant, grantedMs, hasNoExpiry, isThirdUsed, issueNonce, longestRight } from "../lease/lease.ts";
+import { longPromisesFor } from "../lease/promises.ts";
 import { paceOf } from "./poll-interval.ts";
 import { isDraining, KNOWS_ORDERS, ordersFor, logNeedsFor, isReadable, ownDatasource } from "./orders.ts";
 import { isDeciding, KNOWS_INSTALLATIONS } from "../identity/installation.ts";
@@ -119,6 +120,7 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
     sync,
     ...(logNeeds && { logNeeds }),
     ...(decides && ownDatasource(ctx, poll)),
+    ...(decides && longPromisesFor(ctx, poll)),
     ...(decides && divergenceOf(ctx, poll)),
     ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),
     ...(coordinators && { coordinators }),
@@ -187,10 +189,19 @@ function grantLease(ctx: StepContext, poll: Poll, promotes: boolean): Lease | nu
   const ttlMs = grantedMs(ctx, poll);
   const position = phase.opened ? poll.server.position : (ctx.lease?.position ?? null);
   const fenceMs = Math.max(poll.fenceMs, ctx.durable.settings.fenceMs);
-  const { hasLeaseDoor, place } = poll;
+  const { hasLeaseDoor, place, machine } = poll;
   const log = { position, ...paddingOf(phase.opened ? poll.server.health : ctx.lease) };
   const right = longestRight(ctx, poll);
-  grant(ctx, poll, { member: poll.host, epoch: phase.epoch, ...right, fenceMs, hasLeaseDoor, place, ...log });
+  grant(ctx, poll, {
+    member: poll.host,
+    epoch: phase.epoch,
+    ...right,
+    fenceMs,
+    hasLeaseDoor,
+    place,
+    ...(machine && { machine }),
+    ...log,
+  });
   const { electorate } = ctx.durable;
   const promiseBindsMs = expiryWaitMs({ ttlMs, fenceMs, hasLeaseDoor }, ctx.durable.settings);
   return {

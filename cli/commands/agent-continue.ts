@@ -1,0 +1,100 @@
+/** `rex agent continue`: the primary writes on while the coordinator and a member are both gone. Spec: ALONE-9 */
+import { type ContinueAnswer, continueCommand, type ContinueRefusal } from "#shared/domain/continuing.ts";
+import { failure, usageFailure } from "../failure.ts";
+import type { Session } from "../session.ts";
+import type { Call, CommandSpec, OptionSpec } from "./command.ts";
+import { optionText, parseName } from "./operands.ts";
+
+export type ContinueMain = (config: string, without: string[]) => Promise<ContinueAnswer>;
+
+export const WITHOUT_OPTION: OptionSpec = {
+  flags: "--without <members>",
+  summary: "continue: the members that you know to be down, comma-separated",
+};
+
+export const CONTINUE_HELP: Partial<CommandSpec> = {
+  operands: "continue",
+  summary: "let the primary write while the coordinator and a member are both gone",
+  details: [
+    "",
+    "Run it on the primary's host, before or after its server has stopped writing. Without --without it names the members",
+    "that are missing. The order ends when they or the coordinator answer again.",
+    "",
+    "You guarantee that no member which you name has been promoted, or can be: its host is down, or the coordinator is down",
+    "for everybody. If only this host is cut off from them, the command causes a split brain.",
+  ],
+  example: continueCommand(["db2"]),
+  options: [
+    WITHOUT_OPTION,
+    { flags: "--config <file>", summary: "the agent's configuration, if it is not /etc/interrex/agent.toml" },
+  ],
+};
+
+const USAGE = "agent continue [--without MEMBER,MEMBER] [--config FILE]";
+
+const REFUSALS: Record<ContinueRefusal, (members: string[]) => [detail: string, remedy: string]> = {
+  "coordinator-answers": () => ["the coordinator answers this agent, and decides", "see `rex ls`"],
+  "not-the-primary": () => [
+    "this host is not the last primary, or cannot prove that it has all its data",
+    "run it on the primary's host. Only a coordinator can promote another member",
+  ],
+  "in-maintenance": () => [
+    "in MAINTENANCE a primary needs no promises, and only the coordinator opens one",
+    "bring the coordinator back if the server is read-only",
+  ],
+  "server-not-ready": () => [
+    "the server is stopped or starting, or an earlier order is under way",
+    "try again in a few seconds. If the server stays stopped, start its service",
+  ],
+  "too-many-epochs": () => ["the server was opened too often without a coordinator", "bring the coordinator back"],
+  "unknown-member": (members) => [
+    "--without names a host whose promise is not needed",
+    members.length > 0 ? `name only those of ${members.join(", ")} that are down` : "leave it out",
+  ],
+  "promise-missing": (members) => [
+    `there is no promise of ${members.join(", ")}`,
+    `make sure that no other member has been promoted or can be, then run \`${continueCommand(members)}\``,
+  ],
+  "reign-superseded": (members) => [
+    `according to ${members.join(", ")}, the coordinator has begun to replace this primary`,
+    "do not open this server: look for the new primary, or bring the coordinator back",
+  ],
+  "promotion-failed": () => ["the server could not be opened", "see the agent's log, and run the command again"],
+};
+
+export function parseContinue(call: Call): string[] {
+  if (call.operands.length > 1 || Object.keys(call.options).some((name) => name !== "without" && name !== "config"))
+    throw usageFailure("'agent continue' takes only --without and --config", USAGE);
+  return (
+    optionText(call, "without")
+      ?.split(",")
+      .map((name) => parseName(name.trim(), "--without")) ?? []
+  );
+}
+
+export async function runContinue(session: Session, order: () => Promise<ContinueAnswer>): Promise<number> {
+  if (!session.json) session.screen.write("Asking the other members ...\n");
+  const answer = await order().catch((error: NodeJS.ErrnoException) => {
+    const remedy = "run the command as root on the primary's host, while its agent runs";
+    throw failure("unreachable", `this host's agent cannot be asked: ${error.code ?? error.message}`, remedy);
+  });
+  if (!answer.ok) throw failure(answer.code, ...REFUSALS[answer.code](answer.members));
+  const { ok: _, ...result } = answer;
+  session.screen.write(`${session.json ? JSON.stringify(result) : linesOf(answer).join("\n")}\n`);
+  return 0;
+}
+
+function linesOf({ epoch, without, isReopened, commitsWait }: ContinueAnswer & { ok: true }): string[] {
+  const names = without.join(", ");
+  return [
+    isReopened
+      ? `The server is the primary again, in epoch ${epoch}.`
+      : `The server stays the primary of epoch ${epoch}.`,
+    names === ""
+      ? "All other members have promised not to replace it."
+      : `It needs no promise of ${names} for now. Do not let ${names} reach the coordinator while this host cannot.`,
+    ...(commitsWait
+      ? [`WARNING: commits wait for a synchronous replica. Bring ${names} or the coordinator back.`]
+      : []),
+  ];
+}

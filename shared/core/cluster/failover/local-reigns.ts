@@ -1,0 +1,116 @@
+/**
+ * What an operator has ordered on the primary's host while the coordinator was away (shared/core/member/continuing.ts).
+ * Spec: ALONE-9
+ */
+import { isSetByOperator } from "../../../domain/datasource.ts";
+import type { LocalReign, Poll } from "../../../domain/messages.ts";
+import { wentThrough } from "../../../domain/position.ts";
+import { type Reign, TIMELINE_LEEWAY } from "../../../domain/reign.ts";
+import {
+  beginOperation,
+  emit,
+  endOperation,
+  endPlan,
+  identity,
+  member,
+  nextOp,
+  setPhase,
+  type StepContext,
+} from "../context.ts";
+import { interruptDurability } from "../durability/change.ts";
+import { openSet } from "../durability/sync-sets.ts";
+import { removeFromElectorate } from "../lease/electorate.ts";
+import { restartExpiryWait } from "../lease/lease.ts";
+import { abandonRecovery } from "../operations/recovery.ts";
+import { isRestoring, leaseReportedBy, voucherOf } from "../voucher.ts";
+import { markForReclone } from "./restored-coordinator.ts";
+
+/** Enters the epochs that a poll reports into the table of reigns. No member is elected whose promise the primary does not need. */
+export function noteLocalOrders(ctx: StepContext, poll: Poll): void {
+  const { host, localReigns, waived = [] } = poll;
+  if (poll.server === null) return;
+  if (localReigns && !isRestoring(ctx)) noteReigns(ctx, poll, localReigns);
+  if (ctx.lease?.member !== host || ctx.lease.epoch !== poll.attempted || poll.released >= poll.attempted) return;
+  for (const name of waived) if (name !== host) removeFromElectorate(ctx, name);
+}
+
+function noteReigns(ctx: StepContext, poll: Poll, reported: LocalReign[]): void {
+  const isKnown = ({ epoch }: LocalReign): boolean => {
+    const known = ctx.durable.reigns[epoch - 1];
+    return known?.isLocal === true && known.member === poll.host;
+  };
+  const unknown = reported.filter((reign) => !isKnown(reign));
+  const newest = unknown.at(-1);
+  if (!newest) return;
+  // Its writes since then are those of any diverged member: named, saved, and not replicated.
+  if (!mayContinue(ctx, poll, unknown)) return markForReclone(ctx, poll.host, newest.epoch);
+  endWork(ctx);
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, "reopening", true);
+  for (const reign of unknown) enter(ctx, poll, reign, op);
+  const { epoch, timeline } = newest;
+  // One that is still open is seen to open like any other.
+  const opened = poll.released >= epoch && ctx.durable.reigns.at(-1)?.opened === true;
+  setPhase(ctx, {
+    kind: "reigning",
+    epoch,
+    primary: poll.host,
+    op,
+    how: "promote",
+    proof: "released",
+    timeline,
+    opened,
+    isSuspected: false,
+  });
+  const { settings } = ctx.durable;
+  const held = {
+    member: poll.host,
+    epoch,
+    place: poll.place,
+    marginMs: settings.marginMs,
+    serial: ctx.lease?.serial ?? 0,
+  };
+  restartExpiryWait(ctx, {
+    ...held,
+    position: null,
+    paddingBytes: 0,
+    ...leaseReportedBy(poll, settings),
+    grantedWallMs: ctx.live.wallMs,
+  });
+}
+
+/** Whether these epochs follow the sender's last reign, and no other member has been given one since. */
+function mayContinue(ctx: StepContext, { host, attempted }: Poll, reigns: LocalReign[]): boolean {
+  const { durable } = ctx;
+  const last = attempted - reigns.length;
+  const maxTimeline = voucherOf(durable).timeline + TIMELINE_LEEWAY;
+  if (!reigns.every(({ epoch, timeline }, index) => epoch === last + index + 1 && timeline <= maxTimeline))
+    return false;
+  if (last < 1 || last > durable.epoch || attempted < durable.epoch || durable.watch) return false;
+  if (identity(ctx, host).isStray || isSetByOperator(member(ctx, host).reason)) return false;
+  // The coordinator may have begun to open the same member again, in a reply that was lost.
+  return durable.reigns
+    .slice(last - 1)
+    .every((reign) => reign.member === host && (reign.epoch === last || !reign.opened));
+}
+
+function endWork(ctx: StepContext): void {
+  const { plan } = ctx.durable;
+  interruptDurability(ctx, "primary-lost");
+  if (plan?.kind === "recover") abandonRecovery(ctx, plan);
+  else endPlan(ctx, "primary-lost");
+  endOperation(ctx, ctx.durable.operation?.kind === "reopening" ? "" : "promotion-failed");
+}
+
+function enter(ctx: StepContext, { host, server }: Poll, local: LocalReign, op: number): void {
+  const { epoch } = local;
+  const { reigns } = ctx.durable;
+  const minted = { epoch, member: host, parent: epoch - 1, proof: "released" } as const;
+  const opened = !!server?.position && wentThrough(server.position, local.timeline);
+  // Vouchers may name the time at which the coordinator started an epoch with this number.
+  const mintedWallMs = reigns[epoch - 1]?.mintedWallMs ?? ctx.live.wallMs;
+  const reign: Reign = { ...local, ...minted, opened, isLocal: true, isLossless: true, mintedWallMs };
+  ctx.durable = { ...ctx.durable, epoch, reigns: reigns.toSpliced(epoch - 1, 1, reign) };
+  openSet(ctx, minted);
+  emit(ctx, { kind: "epoch-minted", ...minted, op }, op);
+}
