@@ -6,6 +6,9 @@ import { join } from "node:path";
 import { until } from "../until.ts";
 import { ip, type Machine, type Site } from "./machine.ts";
 
+const setOf = (hosts: Machine[]) => `{ ${hosts.map(({ address }) => address).join()} }`;
+const between = (from: Machine[], to: Machine[]) => `ip saddr ${setOf(from)} ip daddr ${setOf(to)}`;
+
 export class Network {
   readonly #site: Site;
   readonly #children = new Set<ChildProcess>();
@@ -17,15 +20,23 @@ export class Network {
 
   /** Drops packets in one direction: `percent` of them, or only those of connections to `ports`. */
   drop(from: Machine[], to: Machine[], { percent, ports }: { percent?: number; ports?: number[] } = {}): () => void {
-    const set = (hosts: Machine[]) => `{ ${hosts.map(({ address }) => address).join()} }`;
     const matches = [
-      `ip saddr ${set(from)} ip daddr ${set(to)}`,
+      between(from, to),
       ports === undefined ? "" : `tcp dport { ${ports.join()} }`,
       percent === undefined ? "" : `numgen random mod 100 < ${percent}`,
     ];
+    return this.#filter(`${matches.join(" ")} drop;`);
+  }
+
+  /** Drops both directions, from the same moment to the same moment. */
+  cut(side: Machine[], others: Machine[]): () => void {
+    return this.#filter(`${between(side, others)} drop; ${between(others, side)} drop;`);
+  }
+
+  #filter(rules: string): () => void {
     const table = `table bridge fault${(this.#tables += 1)}`;
     const nft = (text: string) => void execFileSync("nsenter", [this.#enter, "nft", text], { timeout: 30_000 });
-    nft(`${table} { chain cut { type filter hook forward priority 0; ${matches.join(" ")} drop; }; }`);
+    nft(`${table} { chain cut { type filter hook forward priority 0; ${rules} }; }`);
     return () => nft(`delete ${table}`);
   }
 

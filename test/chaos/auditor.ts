@@ -9,7 +9,7 @@ import { contentsOf } from "./contents.ts";
 import { DATABASES, insert } from "./database.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Entry, Span, Write } from "./history.ts";
-import { identify, type Query, withSession } from "./session.ts";
+import { identify, type Query, withSession } from "../../harness/hosts/session.ts";
 
 interface Means {
   random: Random;

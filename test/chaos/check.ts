@@ -1,4 +1,5 @@
 /** Judges a history. It imports nothing of the product, and reads none of its logs. */
+import { harmsOf } from "../../harness/hosts/disturbances/harm.ts";
 import { alarmsOf, standingAt, WRITES_LOST } from "./alarms.ts";
 import { failedCommands, unequalMembers, unrecoverable, wrongRecoveries } from "./check-data.ts";
 import { changedSessions, refusedLogins } from "./check-sessions.ts";
@@ -8,6 +9,7 @@ export type Check =
   | "lost-write"
   | "two-writers"
   | "outage"
+  | "harm"
   | "not-healed"
   | "unequal-members"
   | "wrong-recovery"
@@ -44,6 +46,7 @@ export function violationsOf(history: readonly Entry[]): Violation[] {
     ),
     ...as("two-writers", twoWriters(history)),
     ...as("outage", longOutages(history)),
+    ...as("harm", harmfulDisturbances(history)),
     ...as("not-healed", notHealed(history)),
     ...as("unequal-members", unequalMembers(history)),
     ...as("wrong-recovery", wrongRecoveries(history)),
@@ -145,6 +148,13 @@ function longOutages(history: readonly Entry[]): string[] {
     return [
       `no write for ${(toMs - fromMs) / 1_000} s from ${clockOf(fromMs)}${after}; ${(dueMs - fromMs) / 1_000} s are allowed`,
     ];
+  });
+}
+
+function harmfulDisturbances(history: readonly Entry[]): string[] {
+  return entriesOf(history, "disturbance").flatMap(({ name, fromMs, seen, cost }) => {
+    const harms = harmsOf(seen, cost);
+    return harms.length === 0 ? [] : `${name} at ${clockOf(fromMs)}: ${harms.join("; ")}`;
   });
 }
 

@@ -11,7 +11,7 @@ import { contentsOf } from "./contents.ts";
 import { awkwardWrite } from "./database.ts";
 import { type Contents, monotonicMs, type Entry, type SessionSettings } from "./history.ts";
 import { SETTINGS } from "./settings.ts";
-import { identify, type Query, withSession } from "./session.ts";
+import { identify, type Query, withSession } from "../../harness/hosts/session.ts";
 
 export interface ClientOptions {
   engine: EngineName;
@@ -19,11 +19,13 @@ export interface ClientOptions {
   /** How often the clients were started before: they end with the power of their host. */
   restarts: number;
   members: string[];
+  /** Only one writes, through the connector. */
+  isLight: boolean;
   /** The addresses of these, and of a host that may become one. */
   servers: Record<string, string>;
 }
 
-const { engine, originMs, restarts, members, servers } = JSON.parse(process.argv[2] ?? "") as ClientOptions;
+const { engine, originMs, restarts, members, servers, isLight } = JSON.parse(process.argv[2] ?? "") as ClientOptions;
 const IDS_PER_START = 10_000_000;
 const WRITE_EVERY_MS = 200;
 const CATCH_UP_TIMEOUT_MS = 60_000;
@@ -103,13 +105,14 @@ async function rowsOf(server: string): Promise<({ server: string } & Contents)[]
 }
 
 createInterface({ input: process.stdin }).on("line", (line) => Object.assign(servers, JSON.parse(line)));
-await Promise.all([
-  ...["connector", ...members].map(logIn),
-  ...["connector", "connector", ...Object.keys(servers)].map((via) =>
-    write(via, (id) => [`INSERT INTO t VALUES (${id})`]),
-  ),
-  write("connector", (id, count) => awkwardWrite(engine, id, count)),
-]);
+const plain = (via: string) => write(via, (id) => [`INSERT INTO t VALUES (${id})`]);
+if (isLight) await plain("connector");
+else
+  await Promise.all([
+    ...["connector", ...members].map(logIn),
+    ...["connector", "connector", ...Object.keys(servers)].map(plain),
+    write("connector", (id, count) => awkwardWrite(engine, id, count)),
+  ]);
 for (const dueMs = now() + CATCH_UP_TIMEOUT_MS; ; await pause(1_000)) {
   const copies = (await Promise.all(members.map(rowsOf))).flat();
   const areAlike =

@@ -1,10 +1,12 @@
 /** The dataservice of a run: how it is installed, and what an operator sees of it. */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import type { Durability } from "#shared/domain/datasource.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs } from "#shared/domain/settings.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { isOnPath } from "../../harness/binaries.ts";
+import { makeClockShiftable } from "../../harness/hosts/disturbances/kinds.ts";
 import { type HostName, Hosts, whyNoHosts } from "../../harness/hosts/hosts.ts";
 import { Installation } from "../../harness/hosts/installation.ts";
 import type { Machine } from "../../harness/hosts/machine.ts";
@@ -18,6 +20,9 @@ import { DATABASES, OUTSIDE } from "./database.ts";
 import type { Sample } from "./history.ts";
 
 const PACKAGES = { postgres: "postgresql pgbackrest", mariadb: "mariadb-server mariadb-backup", mysql: "" };
+
+const NO_FIREWALL = String.raw`sed -i '/^kernel_door/d; /^\[server\]/a kernel_door = "off"' /etc/interrex/agent.toml
+rex agent setup --apply`;
 
 const LINK_ROUND_TRIP_MS = 40;
 const PATIENCE = { deadlineMs: 300_000, everyMs: 2_000 };
@@ -51,8 +56,17 @@ export function whyNoChaos(): string | null {
   return whyNoHosts() ?? (isEquipped ? null : "apt-get install nftables e2fsprogs vde-switch vde-wirefilter");
 }
 
+export interface Layout {
+  sites?: boolean;
+  /** For disturbances alone: without backups. */
+  disturbances?: boolean;
+  durability: Durability;
+  firewall: boolean;
+}
+
 export class Dataservice extends Installation {
   readonly engine: EngineName;
+  readonly layout: Layout;
   readonly sites = { east: [this.at.db1, this.at.db2], west: [this.at.db3, this.at.db4] };
   readonly hasSites = this.hosts.all.includes(this.at.db4);
   readonly coordinators = [this.at.mon1, this.at.mon2];
@@ -61,9 +75,10 @@ export class Dataservice extends Installation {
   readonly #names: HostName[] = ["db1", "db2", "db3"];
   #hasStandby = false;
 
-  constructor(engine: EngineName, hasSites = false) {
-    super(new Hosts({ hasStandby: true, hasFourth: hasSites, hasDisks: true }));
+  constructor(engine: EngineName, layout: Layout) {
+    super(new Hosts({ hasStandby: true, hasFourth: layout.sites === true, hasDisks: true }));
     this.engine = engine;
+    this.layout = layout;
   }
 
   /** Those that stay, on their present hosts. */
@@ -85,6 +100,7 @@ export class Dataservice extends Installation {
     await Promise.all(servers.map((host) => this.makeOutside(host)));
     await db1.type(TUNING[this.engine]);
     await app1.type("apt-get install ./interrex_*.deb");
+    makeClockShiftable(app1);
     const setUp = (host: Machine) => host.type("rex agent setup --join --apply", this.joinLineOf(host.name));
     await Promise.all([...this.members, app1].map(setUp));
     await this.#untilWell();
@@ -96,10 +112,17 @@ export class Dataservice extends Installation {
       await this.#untilWell();
     }
     await mon2.type("apt-get install ./interrex*.deb");
-    // Before the tables, so that the first recoveries replay their creation. The clients tell servers apart once in a session.
-    await makeFit(this, { standby: "mon2", except: ["alerts", "sessions"] });
+    if (!this.layout.firewall) for (const host of this.members) await host.type(NO_FIREWALL);
+    if (this.layout.disturbances) {
+      await mon2.type("rex coordinator setup --standby - --apply", await this.rex("coordinator backup - 2>/dev/null"));
+      await this.rex("set auto_rejoin true");
+      if (this.layout.durability === "sync") await this.rex("set durability sync 1");
+    } else {
+      // Before the tables, so that the first recoveries replay their creation. The clients tell servers apart once in a session.
+      await makeFit(this, { standby: "mon2", except: ["alerts", "sessions"] });
+      for (const host of this.members) await host.type(backupLines());
+    }
     this.#hasStandby = true;
-    for (const host of this.members) await host.type(backupLines());
     await this.#untilWell();
     await this.#administer(DATABASES[this.engine].schema, "app");
     if (this.hasSites) {
@@ -116,6 +139,7 @@ export class Dataservice extends Installation {
     await host.type(
       `${preparation(this.engine)}\napt-get install ./interrex_*.deb nftables zstd ${PACKAGES[this.engine]}`,
     );
+    makeClockShiftable(host);
   }
 
   /** The directory of the tables that are not in the data directory. */

@@ -1,4 +1,5 @@
 /** What can happen to a host. Each fault returns its repair, if it needs one. */
+import { makeClockShiftable } from "../../harness/hosts/disturbances/kinds.ts";
 import type { Machine } from "../../harness/hosts/machine.ts";
 import { STORAGE } from "../../harness/hosts/storage.ts";
 import { ACTS } from "./acts.ts";
@@ -132,8 +133,11 @@ export const FAULTS = {
   /** As docs/operate/upgrades.md has it. The packages are the same, and setup restarts what they have replaced. */
   upgrade: async (_, { service }) => {
     const { coordinators, members, at } = service;
-    const upgrade = (host: Machine, part: string) =>
-      command(host, `apt-get install --reinstall ./interrex*.deb; sync -f /; rex ${part} setup --apply`);
+    const upgrade = async (host: Machine, part: string): Promise<void> => {
+      await command(host, "apt-get install --reinstall ./interrex*.deb");
+      makeClockShiftable(host);
+      await command(host, `sync -f /; rex ${part} setup --apply`);
+    };
     for (const host of coordinators) await upgrade(host, "coordinator");
     await command(at.mon1, "rex set policy maintenance");
     for (const host of [...members, at.app1]) await upgrade(host, "agent");

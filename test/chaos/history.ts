@@ -1,5 +1,6 @@
 /** What a run writes down, a line of JSON for each entry. Times are milliseconds since the start of the clients. */
 import { readFileSync } from "node:fs";
+import type { Cost, Seen } from "../../harness/hosts/disturbances/harm.ts";
 
 /** A write that was acknowledged. `life` tells the starts of a server apart. */
 export interface Write {
@@ -105,6 +106,17 @@ export type Entry =
   | { kind: "error"; via: string; atMs: number; error: string; isRefusal?: boolean }
   /** `graceMs`: how much longer than L1's bound an outage may last from now on. */
   | { kind: "fault"; atMs: number; fault: string; host: string; graceMs: number }
+  /** Noted when all is well again. It began at `fromMs`. */
+  | {
+      kind: "disturbance";
+      atMs: number;
+      fromMs: number;
+      name: string;
+      ms: number;
+      outageMs: number;
+      cost: Cost;
+      seen: Seen;
+    }
   | { kind: "repair"; atMs: number; fault: string; host: string }
   /** An operator's command, given as a fault, has failed. `mustWork`: no other fault has disturbed it. */
   | { kind: "refused"; atMs: number; why: string; mustWork?: boolean }

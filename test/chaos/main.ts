@@ -8,14 +8,14 @@ import { Command, InvalidArgumentError, Option } from "commander";
 import type { EngineName } from "#shared/domain/position.ts";
 import { provide } from "../../harness/provide.ts";
 import type { Check } from "./check.ts";
-import { Dataservice, whyNoChaos } from "./dataservice.ts";
+import { Dataservice, type Layout, whyNoChaos } from "./dataservice.ts";
 import { readHistory, type Entry } from "./history.ts";
-import { EPISODES, SITE_EPISODES } from "./plan.ts";
+import { CALM_EPISODES, EPISODES, SITE_EPISODES } from "./plan.ts";
 import { PLANTED, PLANTED_SEED, plantedCopy } from "./planted.ts";
 import { reportOf, textOf } from "./report.ts";
 import { Run } from "./run.ts";
 
-interface Options {
+interface Options extends Layout {
   engine: EngineName;
   minutes: number;
   seed: number;
@@ -24,7 +24,7 @@ interface Options {
   check?: string;
   plant?: Check;
   json?: true;
-  sites?: true;
+  sources?: string;
 }
 
 const EVIDENCE_TIMEOUT_MS = 30_000;
@@ -35,9 +35,9 @@ function whole(text: string): number {
 }
 
 function episodes(text: string): string[] {
-  const unknown = text
-    .split(",")
-    .find((name) => !(process.argv.includes("--sites") ? SITE_EPISODES : EPISODES).includes(name));
+  let known = process.argv.includes("--sites") ? SITE_EPISODES : EPISODES;
+  if (process.argv.includes("--disturbances")) known = CALM_EPISODES;
+  const unknown = text.split(",").find((name) => !known.includes(name));
   if (unknown !== undefined) throw new InvalidArgumentError(`There is no episode '${unknown}': --help lists them.`);
   return text.split(",");
 }
@@ -56,12 +56,20 @@ const options = new Command("npm run chaos --")
   .addOption(new Option("--seed <n>", "decides the faults").argParser(whole).default(randomInt(1_000_000), "random"))
   .option("--only <episodes>", `these in turn, with commas between: ${EPISODES.join(", ")}`, episodes)
   .option("--sites", `four members in two sites, 40 ms apart, with these episodes: ${SITE_EPISODES.join(", ")}`)
+  .addOption(
+    new Option("--disturbances", `only the episodes that must be harmless: ${CALM_EPISODES.join(", ")}`).conflicts(
+      "sites",
+    ),
+  )
+  .addOption(new Option("--durability <mode>", "with --disturbances").choices(["sync", "async"]).default("sync"))
+  .option("--no-firewall", "with --disturbances: the members have no lease firewall")
+  .option("--sources <checkout>", "make the packages of another version, after `npm ci` there", typedPath)
   .option("--out <directory>", "an empty one, for history and evidence (default: a new one in /var/tmp)", typedPath)
   .option("--check <history>", "run nothing, and check the history.jsonl of an earlier run", typedPath)
   .addOption(
     new Option("--plant <check>", "run a product with a fault that must fail this check")
       .choices(Object.keys(PLANTED))
-      .conflicts(["engine", "minutes", "seed", "only", "check", "sites"]),
+      .conflicts(["engine", "minutes", "seed", "only", "check", "sites", "disturbances", "sources"]),
   )
   .option("--json", "print the report as JSON")
   .exitOverride(({ exitCode }) => process.exit(exitCode === 0 ? 0 : 2))
@@ -80,6 +88,8 @@ try {
 }
 
 async function chaos({ engine, seed, plant, ...rest }: Options): Promise<Entry[]> {
+  if (!rest.disturbances && (rest.durability !== "sync" || !rest.firewall))
+    throw new Error("--durability async and --no-firewall need --disturbances");
   const missing = whyNoChaos() ?? (engine === "mysql" ? provide(engine) : null);
   if (missing !== null) throw new Error(`no test hosts: ${missing}`);
   const out = rest.out ?? mkdtempSync("/var/tmp/interrex-chaos-");
@@ -95,12 +105,12 @@ async function chaos({ engine, seed, plant, ...rest }: Options): Promise<Entry[]
   // A reader that has gone must not prevent the clean-up.
   process.stderr.on("error", () => {});
   say(`${engine}, seed ${seed}. History and evidence: ${out}\nMaking the packages, and booting the hosts ...`);
-  const service = new Dataservice(engine, rest.sites);
+  const service = new Dataservice(engine, rest);
   let run: Run | null = null;
   try {
     await Promise.race([
       interrupted,
-      service.powerOn(plant && plantedCopy(plant, join(service.hosts.share, "sources"))),
+      service.powerOn(plant ? plantedCopy(plant, join(service.hosts.share, "sources")) : rest.sources),
     ]);
     say("Installing ...");
     await Promise.race([interrupted, service.install()]);

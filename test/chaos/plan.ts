@@ -1,4 +1,6 @@
 /** Which faults a seed has, and in which order. An episode begins with a dataservice that is well. */
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { type Disturbance, DISTURBANCES } from "../../harness/hosts/disturbances/kinds.ts";
 import { seededRandom, type Random } from "../../sim/random.ts";
 import type { FaultName } from "./faults.ts";
 
@@ -20,6 +22,8 @@ export interface Step {
 export interface Episode {
   name: string;
   steps: Step[];
+  /** In place of steps. `share`: its length, as a part of the timing's tolerance. */
+  disturbance?: { kind: Disturbance; share: number; outageMs: number };
 }
 
 const OF_ANY_HOST = [
@@ -46,12 +50,16 @@ const OF_MEMBERS = [
   "cut-from-coordinators",
 ] as const;
 
+/** About so long after a primary has fallen silent, its failover begins. */
+const FAILOVER_MS = DEFAULT_SETTINGS.ttlMs;
 /** A fault up to this length ends on time, often in the middle of a failover. A longer one lasts until clients write. */
-export const MAX_BRIEF_MS = 8_000;
+export const MAX_BRIEF_MS = FAILOVER_MS + 2_500;
 
 function stepsBy(random: Random) {
   return (fault: FaultName, role: Role, more: Partial<Step> = {}): Step => {
-    const lastsMs = random.chance(0.25) ? random.whole(1_000, MAX_BRIEF_MS) : random.whole(15_000, 30_000);
+    const lastsMs = random.chance(0.25)
+      ? random.whole(FAILOVER_MS - 4_000, MAX_BRIEF_MS)
+      : random.whole(15_000, 30_000);
     return { fault, role, afterMs: 0, lastsMs, ...more };
   };
 }
@@ -61,7 +69,7 @@ function dataEpisodesOf(random: Random): Episode[] {
   const step = stepsBy(random);
   const alone = { mustWork: true };
   const soon = () => ({ afterMs: random.whole(1_000, 6_000) });
-  const [outage, meanwhile] = [{ lastsMs: 30_000 }, { afterMs: random.whole(10_000, 20_000), lastsMs: 15_000 }];
+  const [outage, meanwhile] = [{ lastsMs: 30_000 }, { afterMs: random.whole(5_000, 15_000), lastsMs: 15_000 }];
   const episodes = {
     backup: [step("backup", "coordinator", alone)],
     verify: [step("verify", "coordinator", alone)],
@@ -116,6 +124,16 @@ function actEpisodesOf(random: Random): Episode[] {
   return Object.entries(episodes).map(([name, steps]) => ({ name, steps }));
 }
 
+export const CALM_EPISODES = Object.keys(DISTURBANCES) as Disturbance[];
+
+/** Those that must be harmless. Most are as long as they may be. */
+function calmEpisodesOf(random: Random): Episode[] {
+  return CALM_EPISODES.map((kind) => {
+    const share = random.chance(0.7) ? 1 : random.whole(20, 99) / 100;
+    return { name: kind, steps: [], disturbance: { kind, share, outageMs: random.whole(10_000, 25_000) } };
+  });
+}
+
 function episodesOf(random: Random, hasSites: boolean): Episode[] {
   const step = stepsBy(random);
   const singles = (role: Role, faults: readonly FaultName[]) =>
@@ -124,7 +142,7 @@ function episodesOf(random: Random, hasSites: boolean): Episode[] {
   if (hasSites) {
     const givenUp = (fault: FaultName) => [
       step(fault, "primary", { lastsMs: 30_000 }),
-      step("failover-site", "coordinator", { afterMs: random.whole(5_000, 15_000) }),
+      step("failover-site", "coordinator", { afterMs: FAILOVER_MS + random.whole(3_000, 13_000) }),
     ];
     return [
       { name: "site-lost", steps: givenUp("power-off-site") },
@@ -157,7 +175,7 @@ function episodesOf(random: Random, hasSites: boolean): Episode[] {
     ],
     "coordinator-in-failover": [
       step("power-off", "primary"),
-      step("kill-interrex", "coordinator", { afterMs: random.whole(1_000, 5_000) }),
+      step("kill-interrex", "coordinator", { afterMs: FAILOVER_MS + random.whole(-1_000, 2_000) }),
     ],
     "crash-in-switch": [
       step("switch", "coordinator"),
@@ -186,27 +204,36 @@ function episodesOf(random: Random, hasSites: boolean): Episode[] {
 const namesOf = (hasSites: boolean): string[] => episodesOf(seededRandom(0), hasSites).map(({ name }) => name);
 export const DATA_EPISODES = dataEpisodesOf(seededRandom(0)).map(({ name }) => name);
 export const ACT_EPISODES = actEpisodesOf(seededRandom(0)).map(({ name }) => name);
-export const EPISODES = [...namesOf(false), ...DATA_EPISODES, ...ACT_EPISODES];
+export const EPISODES = [...namesOf(false), ...DATA_EPISODES, ...ACT_EPISODES, ...CALM_EPISODES];
 export const SITE_EPISODES = namesOf(true);
 
-/** Without end: those that are `named`, in their order, or else all, shuffled for each round. Of four, one is about data, and two are acts. */
+/** Without end: those that are `named`, in their order, or else all, shuffled for each round. Of five, one is about data, two are acts, and one is a disturbance. */
 export function* planOf(seed: number, named?: readonly string[], hasSites = false): Generator<Episode, never> {
   const random = seededRandom(seed);
   const ofData = random.fork("data");
   const ofActs = random.fork("acts");
+  const ofCalm = random.fork("calm");
+  const calm = endlessly(ofCalm, calmEpisodesOf);
   const [data, acts] = [endlessly(ofData, dataEpisodesOf), endlessly(ofActs, actEpisodesOf)];
   for (let round = 0; ; round += 1) {
     const all = episodesOf(random, hasSites);
     const pick = (name: string) =>
-      [...all, ...dataEpisodesOf(ofData), ...actEpisodesOf(ofActs)].filter((episode) => episode.name === name);
+      [...all, ...dataEpisodesOf(ofData), ...actEpisodesOf(ofActs), ...calmEpisodesOf(ofCalm)].filter(
+        (episode) => episode.name === name,
+      );
     const shuffled = random.shuffled(all.filter(({ name }) => name !== "upgrade"));
     // Once and early: it restarts everything, and would hide a leak.
     if (round === 0) shuffled.splice(random.whole(2, 6), 0, ...pick("upgrade"));
     for (const episode of named?.flatMap(pick) ?? shuffled) {
       yield episode;
-      if (!named && !hasSites) yield* [acts, data, acts].map((each) => each.next().value);
+      if (!named && !hasSites) yield* [acts, data, acts, calm].map((each) => each.next().value);
     }
   }
+}
+
+/** Only disturbances, shuffled for each round. */
+export function calmPlanOf(seed: number): Generator<Episode, never> {
+  return endlessly(seededRandom(seed), calmEpisodesOf);
 }
 
 function* endlessly(random: Random, episodes: (random: Random) => Episode[]): Generator<Episode, never> {

@@ -32,6 +32,8 @@ const LEASE_LASTS_TOO_LONG = {
   replace: "{ epoch, ttlMs: ttlMs * 4, base: sent,",
 };
 
+const LEASE_ENDS_EARLY = { ...LEASE_LASTS_TOO_LONG, replace: "{ epoch, ttlMs: Math.ceil(ttlMs / 3), base: sent," };
+
 const HANGING_PRIMARY_STAYS = {
   file: "shared/core/cluster/failover/stalled-commit.ts",
   search: ">= ctx.durable.settings.stallMs",
@@ -108,6 +110,7 @@ export const PLANTED: Record<Check, Planted> = {
   "lost-write": SPLIT_BRAIN,
   "two-writers": SPLIT_BRAIN,
   outage: { patches: [HANGING_PRIMARY_STAYS], only: ["primary:freeze-server"], minutes: 0 },
+  harm: { patches: [LEASE_ENDS_EARLY], only: ["pause-primary"], minutes: 0 },
   "not-healed": { patches: [NOBODY_REJOINS], only: ["primary:kill-server"], minutes: 0 },
   "silent-outage": { patches: [NOTHING_IS_RAISED], only: ["all-hosts"], minutes: 0 },
   "silent-loss": { ...SPLIT_BRAIN, patches: [...SPLIT_BRAIN.patches, NOTHING_IS_RAISED] },

@@ -7,7 +7,11 @@ import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
 import { setTimeout as pause } from "node:timers/promises";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { toleranceMs } from "#shared/domain/timing.ts";
 import type { Status } from "#shared/protocol/api.ts";
+import { harmsOf } from "../../harness/hosts/disturbances/harm.ts";
+import { DISTURBANCES, UNITS } from "../../harness/hosts/disturbances/kinds.ts";
+import { LongSessions } from "../../harness/hosts/disturbances/long-sessions.ts";
 import type { Machine } from "../../harness/hosts/machine.ts";
 import { until } from "../../harness/until.ts";
 import { seededRandom, type Random } from "../../sim/random.ts";
@@ -21,7 +25,7 @@ import { FAULTS } from "./faults.ts";
 import { SETTINGS } from "./settings.ts";
 import { Refused } from "./strike.ts";
 import { clockOf, entriesOf, monotonicMs, type Entry, type Write } from "./history.ts";
-import { MAX_BRIEF_MS, planOf, type Episode, type Role, type Step } from "./plan.ts";
+import { calmPlanOf, MAX_BRIEF_MS, planOf, type Episode, type Role, type Step } from "./plan.ts";
 import type { ReceiverOptions } from "./receiver.ts";
 
 /** After the last repair: then a person is called. An operation that is under way gets as much again. */
@@ -34,6 +38,8 @@ const RECOVER_EVERY_MS = 240_000;
 const FINAL_RECOVERIES = 3;
 const RECEIVER = { host: "10.77.0.1", port: 8080 };
 
+/** Notes what a disturbance has done, when all is well again. */
+type Judge = () => Promise<void>;
 type Child = ChildProcessByStdio<Writable, Readable, null>;
 
 export interface RunOptions {
@@ -50,6 +56,7 @@ export class Run {
   readonly #originMs = monotonicMs();
   readonly #receiver: Child;
   readonly #auditor: Auditor;
+  readonly #sessions = new LongSessions();
   #clients: Child;
   #clientStarts = 0;
   readonly #stopped = new AbortController();
@@ -89,6 +96,7 @@ export class Run {
       originMs: this.#originMs,
       restarts: this.#clientStarts,
       members: members.map(({ name }) => name),
+      isLight: this.#isLight,
       servers: this.#service.addresses,
     };
     this.#clientStarts += 1;
@@ -114,28 +122,34 @@ export class Run {
     const url = `http://${RECEIVER.host}:${RECEIVER.port}/`;
     await this.#service.rex(`webhook create ${url} --events problem-raised,problem-resolved`);
     await this.#playAll();
+    this.#sessions.close();
     this.#stopped.signal.throwIfAborted();
     const online = this.#status?.datasources.filter(({ state }) => state === "online") ?? [];
     this.#note({ kind: "end", atMs: this.#now, online: online.map(({ member }) => member) });
     this.#say("reading every server's rows");
     this.#clients.stdin.end();
     await once(this.#clients, "close");
-    await this.#auditor.recoverInTheEnd(entriesOf(this.history, "write"), FINAL_RECOVERIES);
+    if (!this.#isLight) await this.#auditor.recoverInTheEnd(entriesOf(this.history, "write"), FINAL_RECOVERIES);
   }
 
   stop(): void {
     this.#stopped.abort();
+    this.#sessions.close();
     for (const child of [this.#clients, this.#receiver]) child.kill("SIGKILL");
   }
 
   async #playAll(): Promise<void> {
     const { seed, only, minutes } = this.#options;
-    const [plan, random] = [planOf(seed, only, this.#service.hasSites), seededRandom(seed)];
+    const plan = this.#isLight && !only ? calmPlanOf(seed) : planOf(seed, only, this.#service.hasSites);
+    const random = seededRandom(seed);
+    let judge: Judge | void = undefined;
     let recoverAtMs = RECOVER_EVERY_MS;
     for (let count = 0, known = violationsOf(this.history).length; ; count += 1) {
-      const wrong = (await this.#awaitHealing()) ?? (await this.#writeAtRest());
+      let wrong = await this.#awaitHealing(judge ? HEAL_TIMEOUT_MS / 2 : HEAL_TIMEOUT_MS);
+      if (judge) await judge();
+      if (!this.#isLight) wrong ??= await this.#writeAtRest();
       if (wrong !== null) this.#note({ kind: "person", atMs: this.#now, why: wrong });
-      else {
+      else if (!this.#isLight) {
         await this.#awaitResolution();
         if (this.#now > recoverAtMs) {
           await this.#auditor.recoverMeanwhile(entriesOf(this.history, "write"));
@@ -147,10 +161,35 @@ export class Run {
       if (found > known) await this.#saveEvidence();
       known = found;
       if (wrong !== null && !(await this.#typeRemedies(wrong))) return;
-      for (const sample of await this.#service.samples(this.#now, this.#standbyUrl)) this.#note(sample);
+      if (!this.#isLight)
+        for (const sample of await this.#service.samples(this.#now, this.#standbyUrl)) this.#note(sample);
       if (count > 0 && this.#now >= minutes * 60_000) return;
-      await this.#play(plan.next().value, random.fork(String(count)));
+      const [episode, own] = [plan.next().value, random.fork(String(count))];
+      judge = await (episode.disturbance ? this.#disturb(episode.disturbance, own) : this.#play(episode, own));
     }
+  }
+
+  async #disturb({ kind, share, outageMs }: Required<Episode>["disturbance"], random: Random): Promise<Judge> {
+    const { engine, hosts, members, at, layout } = this.#service;
+    const primary = await this.#sessions.open(at.app1, members, { engine, hasConnector: true });
+    const replica = random.pick(members.filter((host) => host !== primary));
+    const ms = Math.round(share * toleranceMs(DEFAULT_SETTINGS, layout.durability));
+    // At any moment between two renewals.
+    await this.#pause(random.whole(0, DEFAULT_SETTINGS.pollMs));
+    const fromMs = this.#now;
+    this.#note({ kind: "fault", atMs: fromMs, fault: kind, host: "the dataservice", graceMs: 0 });
+    this.#say(`${kind} (${ms} ms; of a coordinator ${outageMs} ms; primary ${primary.name}, replica ${replica.name})`);
+    const coordinators = [this.#hostOf("coordinator", random), this.#hostOf("standby", random)];
+    const scene = { hosts, members, primary, replica, coordinators, units: UNITS, ms, outageMs };
+    const cost = (await DISTURBANCES[kind]({ ...scene, isSync: layout.durability === "sync" })) ?? {};
+    this.#say(`  end of ${kind}`);
+    return async () => {
+      const seen = await this.#sessions.report();
+      this.#note({ kind: "disturbance", atMs: this.#now, fromMs, name: kind, ms, outageMs, cost, seen });
+      for (const harm of harmsOf(seen, cost)) this.#say(`  HARM: ${harm}`);
+      // What happens between other episodes may cut them.
+      if (!this.#isLight) this.#sessions.close();
+    };
   }
 
   async #play({ name, steps }: Episode, random: Random): Promise<void> {
@@ -301,6 +340,11 @@ export class Run {
   #pause(ms: number): Promise<void> {
     const { signal } = this.#stopped;
     return pause(ms, undefined, { signal }).catch(() => signal.throwIfAborted());
+  }
+
+  /** With disturbances alone there are few clients, and nothing happens between episodes. */
+  get #isLight(): boolean {
+    return this.#service.layout.disturbances === true;
   }
 
   get #standbyUrl(): string {

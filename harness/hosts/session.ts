@@ -11,9 +11,15 @@ const LOGIN = { user: "app", password: "secret", database: "app" };
 /** The socket is closed, and no cancel is sent: a cancelled commit would report success. */
 const ANSWER_TIMEOUT_MS = 15_000;
 
-export async function withSession<T>(engine: EngineName, at: Address, work: (query: Query) => Promise<T>): Promise<T> {
+/** With a `timeoutMs` of 0 it waits for ever. */
+export async function withSession<T>(
+  engine: EngineName,
+  at: Address,
+  work: (query: Query) => Promise<T>,
+  timeoutMs = ANSWER_TIMEOUT_MS,
+): Promise<T> {
   const socket = new Socket().setNoDelay().on("error", () => {});
-  socket.setTimeout(ANSWER_TIMEOUT_MS, () => socket.destroy(new Error("no answer")));
+  socket.setTimeout(timeoutMs, () => socket.destroy(new Error("no answer")));
   try {
     if (engine === "postgres") {
       const where = "path" in at ? { host: at.path.replace(/\/[^/]*$/, ""), port: 5432 } : at;

@@ -1,0 +1,95 @@
+/**
+ * Long sessions, a process in the network of app1. They have no timeout, and never connect again. It prints what they
+ * have seen when all are open, and for each line of its input.
+ */
+import { createInterface } from "node:readline";
+import { setTimeout as pause } from "node:timers/promises";
+import type { EngineName } from "#shared/domain/position.ts";
+import { identify, type Query, withSession } from "../session.ts";
+import type { Seen, SessionSeen } from "./harm.ts";
+
+export interface ClientOptions {
+  engine: EngineName;
+  /** The members' addresses. */
+  servers: Record<string, string>;
+  hasConnector: boolean;
+}
+
+const { engine, servers, hasConnector } = JSON.parse(process.argv[2] ?? "") as ClientOptions;
+const [SERVER_PORT, CONNECTOR_PORT] = engine === "postgres" ? [5432, 6432] : [3306, 3306];
+const IS_REPLICA = `SELECT ${engine === "postgres" ? "pg_is_in_recovery()" : "@@read_only"} AS value`;
+const EVERY_MS = 200;
+/** A session hangs that has no answer so long after a report was asked for. */
+const ANSWER_TIMEOUT_MS = 20_000;
+const PRIMARY_TIMEOUT_MS = 90_000;
+
+const sessions: { seen: SessionSeen; answeredMs: number }[] = [];
+const acknowledged: number[] = [];
+/** Above the rows of an earlier process. */
+let lastRow = Date.now();
+
+const addressOf = (server: string) => ({ host: servers[server] ?? "", port: SERVER_PORT });
+const ask = (server: string, sql: string) => withSession(engine, addressOf(server), (query) => query(sql));
+
+async function findPrimary(likely: string[] = []): Promise<string | null> {
+  for (const dueMs = performance.now() + PRIMARY_TIMEOUT_MS; performance.now() < dueMs; await pause(1_000)) {
+    for (const server of new Set([...likely, ...Object.keys(servers)])) {
+      const [row] = await ask(server, IS_REPLICA).catch(() => []);
+      if (Number(row?.["value"]) === 0) return server;
+    }
+  }
+  return null;
+}
+
+function open(via: SessionSeen["via"], at: { host: string; port: number }, isWriter: boolean): void {
+  const seen: SessionSeen = { via, server: "no server", longestWaitMs: 0, error: null, isHanging: false };
+  const session = { seen, answeredMs: 0 };
+  sessions.push(session);
+  const work = async (query: Query): Promise<void> => {
+    seen.server = (await identify(engine, query, servers)).server;
+    for (; ; await pause(EVERY_MS)) {
+      const [row, sentMs] = [(lastRow += 1), performance.now()];
+      await query(isWriter ? `INSERT INTO calm VALUES (${row})` : "SELECT 1");
+      if (isWriter) acknowledged.push(row);
+      session.answeredMs = performance.now();
+      seen.longestWaitMs = Math.max(seen.longestWaitMs, Math.round(session.answeredMs - sentMs));
+    }
+  };
+  withSession(engine, at, work, 0).catch((error: unknown) => (seen.error = String(error)));
+}
+
+async function countLost(server: string, rows: number[]): Promise<number> {
+  if (rows.length === 0) return 0;
+  const [found] = await ask(server, `SELECT count(*) AS n FROM calm WHERE n IN (${rows.join()})`);
+  return rows.length - Number(found?.["n"]);
+}
+
+async function report(before: string): Promise<void> {
+  const askedMs = performance.now();
+  const silent = () => sessions.filter(({ seen, answeredMs }) => seen.error === null && answeredMs < askedMs);
+  while (silent().length > 0 && performance.now() < askedMs + ANSWER_TIMEOUT_MS) await pause(EVERY_MS);
+  for (const { seen } of silent()) seen.isHanging = true;
+  const now = await findPrimary([before]);
+  const rows = acknowledged.splice(0);
+  const all: Seen = {
+    sessions: sessions.map(({ seen }) => seen),
+    primary: { before, now },
+    acknowledged: rows.length,
+    lost: now === null ? 0 : await countLost(now, rows),
+  };
+  process.stdout.write(`${JSON.stringify(all)}\n`);
+  for (const { seen } of sessions) seen.longestWaitMs = 0;
+}
+
+const primary = await findPrimary();
+if (primary === null) throw new Error("no server accepts writes");
+await ask(primary, "CREATE TABLE IF NOT EXISTS calm (n bigint PRIMARY KEY)");
+for (const server of Object.keys(servers)) {
+  open("direct", addressOf(server), server === primary);
+  if (!hasConnector) continue;
+  if (server === primary) open("connector", { host: "127.0.0.1", port: CONNECTOR_PORT }, true);
+  else open("reader", { host: "127.0.0.1", port: CONNECTOR_PORT + 1 }, false);
+}
+await report(primary);
+for await (const _ of createInterface({ input: process.stdin })) await report(primary);
+process.exit();

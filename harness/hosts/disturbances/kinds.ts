@@ -1,0 +1,189 @@
+/** Passing disturbances of test hosts, for any failover system. Each is over when its function returns. */
+import { readFileSync, writeFileSync } from "node:fs";
+import { setTimeout as pause } from "node:timers/promises";
+import type { Hosts } from "../hosts.ts";
+import type { Machine } from "../machine.ts";
+import type { Cost } from "./harm.ts";
+
+export interface Scene {
+  hosts: Hosts;
+  members: Machine[];
+  primary: Machine;
+  /** The one that is disturbed. */
+  replica: Machine;
+  /** The first one decides. */
+  coordinators: Machine[];
+  units: { agent: string; coordinator: string };
+  isSync: boolean;
+  /** The length of a disturbance of hosts, agents, clocks or the network. */
+  ms: number;
+  /** How long the coordinator is slow, failing or away, before anything else happens. */
+  outageMs: number;
+}
+
+type Disturb = (scene: Scene) => Promise<Cost | void>;
+
+export const UNITS = { agent: "interrex-agent", coordinator: "interrex-coordinator" };
+
+const INSTALLED = "/usr/lib/interrex";
+/** Between two disturbances: the lease is renewed meanwhile. */
+const REST_MS = 5_000;
+/** The part of an agent's absence that is left for its start. */
+const START_MS = 1_000;
+const SLOW_ROUND_TRIP_MS = 1_200;
+const CLOCK_OFFSET_MS = 90_000;
+
+const OFFSET_FILE = "/etc/clock-offset";
+const OFFSET_BYTES = 12;
+const SHIFTED_CLOCK = `{
+  const [fs, now, text] = [require("node:fs"), Date.now, Buffer.alloc(${OFFSET_BYTES})];
+  const file = fs.openSync("${OFFSET_FILE}");
+  Date.now = () => now() + Number(text.toString("latin1", 0, fs.readSync(file, text, 0, text.length, 0)));
+}
+`;
+
+/** Answers 503 in place of the coordinator, which keeps running, for as many ms as its argument says. */
+const FAILING_FRONT = `const nft = (text) => require("node:child_process").execFileSync("nft", [text]);
+const pem = require("node:fs").readFileSync("/var/lib/interrex-coordinator/server.pem");
+const fail = (request, response) => request.resume().on("end", () => response.writeHead(503).end());
+require("node:https").createServer({ key: pem, cert: pem }, fail).listen(8503, () => {
+  nft(\`table ip failing {
+    chain fresh { type nat hook prerouting priority -100; tcp dport 8787 tcp flags syn redirect to 8503; }
+    chain kept { type filter hook input priority 0; iif eth0 tcp dport 8787 reject with tcp reset; }
+  }\`);
+  setTimeout(() => {
+    nft("flush table ip failing");
+    process.exit();
+  }, Number(process.argv[2]));
+});`;
+
+/**
+ * All hosts have this machine's wall clock. So only the one that agent and guardian read is shifted, and not that of
+ * kernel and server. Call it before they start.
+ */
+export function makeClockShiftable(host: Machine): void {
+  shiftClock(host, 0, "w");
+  for (const program of ["agent", "guardian"]) {
+    const path = host.pathOf(`${INSTALLED}/dist/agent/${program}.cjs`);
+    writeFileSync(path, SHIFTED_CLOCK + readFileSync(path, "utf8"));
+  }
+}
+
+function shiftClock(host: Machine, ms: number, flag = "r+"): void {
+  writeFileSync(host.pathOf(OFFSET_FILE), String(ms).padStart(OFFSET_BYTES), { flag });
+}
+
+async function stepClock(host: Machine, ms: number): Promise<void> {
+  shiftClock(host, ms);
+  await pause(REST_MS);
+  shiftClock(host, 0);
+}
+
+/** The time runs while `begin` works, because the repair takes about as long to take effect. Returns the whole length. */
+async function during(ms: number, begin: () => () => void): Promise<number> {
+  const beganMs = performance.now();
+  const repair = begin();
+  await pause(Math.max(0, beganMs + ms - performance.now()));
+  repair();
+  return Math.round(performance.now() - beganMs);
+}
+
+const namesOf = (hosts: Machine[]): string[] => hosts.map(({ name }) => name);
+
+/** As a hypervisor does it: not even their kernels answer. */
+async function pauseHosts({ hosts, members, ms }: Scene, paused: Machine[]): Promise<Cost> {
+  const droppedMs = await during(ms, () => {
+    const reconnect = hosts.network.cut(paused, hosts.all);
+    for (const host of paused) host.setFrozen(true);
+    return () => {
+      reconnect();
+      for (const host of paused) host.setFrozen(false);
+    };
+  });
+  return { droppedMs, waiting: namesOf(paused.includes(hosts.at.app1) ? members : paused) };
+}
+
+/** The guardian may have killed it meanwhile. */
+async function stallAgent({ units, ms }: Scene, host: Machine): Promise<void> {
+  await host.type(
+    `pid=$(systemctl show -P MainPID ${units.agent}); [ $pid -gt 1 ]; kill -STOP $pid; sleep ${ms / 1_000}; kill -CONT $pid || true`,
+  );
+}
+
+async function restartAgent({ units }: Scene, host: Machine): Promise<void> {
+  await host.type(`systemctl restart ${units.agent}`);
+}
+
+/** It is killed, and so prepares nothing. */
+async function removeAgent({ units: { agent }, ms }: Scene, host: Machine): Promise<void> {
+  await host.type(`pid=$(systemctl show -P MainPID ${agent}); [ $pid -gt 1 ]
+kill -STOP $pid; sleep ${Math.max(0, ms - START_MS) / 1_000} &
+systemctl stop --no-block ${agent} & kill -KILL $pid; wait; systemctl start ${agent}`);
+}
+
+function withoutCoordinator(meanwhile?: Disturb): Disturb {
+  return async (scene) => {
+    const { hosts, coordinators, members, outageMs } = scene;
+    const reconnect = hosts.network.cut(coordinators, [...members, hosts.at.app1]);
+    await pause(outageMs);
+    const cost = await meanwhile?.(scene);
+    if (meanwhile) await pause(REST_MS);
+    reconnect();
+    return cost;
+  };
+}
+
+async function onCoordinators({ coordinators }: Scene, line: string, input?: string): Promise<void> {
+  await Promise.all(coordinators.map((host) => host.type(line, input)));
+}
+
+export const DISTURBANCES = {
+  "pause-primary": (scene) => pauseHosts(scene, [scene.primary]),
+  "pause-replica": (scene) => pauseHosts(scene, [scene.replica]),
+  "pause-router": (scene) => pauseHosts(scene, [scene.hosts.at.app1]),
+  "pause-coordinator": (scene) => pauseHosts(scene, scene.coordinators.slice(0, 1)),
+  "pause-all": (scene) => pauseHosts(scene, scene.hosts.all),
+  "stall-primary-agent": (scene) => stallAgent(scene, scene.primary),
+  "stall-replica-agent": (scene) => stallAgent(scene, scene.replica),
+  "restart-primary-agent": (scene) => restartAgent(scene, scene.primary),
+  "absent-primary-agent": (scene) => removeAgent(scene, scene.primary),
+  "absent-replica-agent": (scene) => removeAgent(scene, scene.replica),
+  "dead-network": async ({ hosts: { network, all }, members, ms }) => ({
+    droppedMs: await during(ms, () => network.cut(all, all)),
+    waiting: namesOf(members),
+  }),
+  /** Not from its clients. */
+  "cut-off-primary": async ({ hosts, primary, members, coordinators, isSync, ms }) => ({
+    droppedMs: await during(ms, () => hosts.network.cut([primary], [...members, ...coordinators])),
+    waiting: isSync ? [primary.name] : [],
+  }),
+  "step-primary-clock": ({ primary, ms }) => stepClock(primary, ms),
+  "step-router-clock": ({ hosts, ms }) => stepClock(hosts.at.app1, ms),
+  "slow-coordinator": async ({ hosts, coordinators, outageMs }) => {
+    const repair = await hosts.network.delay(coordinators, SLOW_ROUND_TRIP_MS / 2, 0);
+    await pause(outageMs);
+    await repair();
+  },
+  "failing-coordinator": (scene) => onCoordinators(scene, `${INSTALLED}/bin/node - ${scene.outageMs}`, FAILING_FRONT),
+  "stopped-coordinator": (scene) => {
+    const unit = scene.units.coordinator;
+    return onCoordinators(scene, `systemctl stop ${unit}; sleep ${scene.outageMs / 1_000}; systemctl start ${unit}`);
+  },
+  away: withoutCoordinator(),
+  "away:restart-primary-agent": withoutCoordinator((scene) => restartAgent(scene, scene.primary)),
+  "away:restart-replica-agent": withoutCoordinator((scene) => restartAgent(scene, scene.replica)),
+  "away:pause-replica": withoutCoordinator((scene) => pauseHosts(scene, [scene.replica])),
+  "away:reboot-replica": withoutCoordinator(async ({ replica }) => {
+    await replica.reboot();
+    return { rebooted: replica.name };
+  }),
+  "away:replica-clock-ahead": async (scene) => {
+    shiftClock(scene.replica, CLOCK_OFFSET_MS);
+    await pause(REST_MS);
+    await withoutCoordinator()(scene);
+    await pause(REST_MS);
+    shiftClock(scene.replica, 0);
+  },
+} satisfies Record<string, Disturb>;
+
+export type Disturbance = keyof typeof DISTURBANCES;

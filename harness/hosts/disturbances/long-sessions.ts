@@ -1,0 +1,47 @@
+/** Starts the sessions that judge disturbances, and asks what they have seen. */
+import { spawn, type ChildProcessByStdio } from "node:child_process";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import type { Readable, Writable } from "node:stream";
+import type { Machine } from "../machine.ts";
+import type { ClientOptions } from "./clients.ts";
+import type { Seen } from "./harm.ts";
+
+export class LongSessions {
+  #child: ChildProcessByStdio<Writable, Readable, null> | null = null;
+  #lines: AsyncIterator<string, undefined> | null = null;
+  #primary = "";
+
+  /** Those that are open stay. Returns the primary. */
+  async open(from: Machine, members: Machine[], options: Omit<ClientOptions, "servers">): Promise<Machine> {
+    if (this.#child === null) {
+      const servers = Object.fromEntries(members.map(({ name, address }) => [name, address]));
+      const program = [process.execPath, ...process.execArgv, join(import.meta.dirname, "clients.ts")];
+      const words = [`--net=/run/netns/${from.namespace}`, ...program, JSON.stringify({ ...options, servers })];
+      this.#child = spawn("nsenter", words, { stdio: ["pipe", "pipe", "inherit"] });
+      this.#child.stdin.on("error", () => {});
+      this.#lines = createInterface({ input: this.#child.stdout })[Symbol.asyncIterator]();
+      this.#primary = (await this.#next()).primary.before;
+    }
+    return members.find(({ name }) => name === this.#primary)!;
+  }
+
+  /** If one of them is lost, all are closed. */
+  async report(): Promise<Seen> {
+    this.#child?.stdin.write("\n");
+    const seen = await this.#next();
+    if (seen.sessions.some(({ error, isHanging }) => error !== null || isHanging)) this.close();
+    return seen;
+  }
+
+  close(): void {
+    this.#child?.kill("SIGKILL");
+    this.#child = null;
+  }
+
+  async #next(): Promise<Seen> {
+    const line = (await this.#lines?.next())?.value;
+    if (line === undefined) throw new Error("the process of the long sessions has exited");
+    return JSON.parse(line) as Seen;
+  }
+}
