@@ -38,7 +38,7 @@ import { startPatroni } from "./failover/patroni.ts";
 import { startRepmgr } from "./failover/repmgr.ts";
 import { type Plan, processesOf, type Server, type System, untilReady } from "./failover/system.ts";
 import { Writer } from "./failover/writer.ts";
-import { useDebianPostgres, wholeNumber } from "./options.ts";
+import { chosen, useDebianPostgres, wholeNumber } from "./options.ts";
 
 const SCENARIOS = ["switchover", "server-killed", "host-crashed", "host-frozen"] as const;
 type Scenario = (typeof SCENARIOS)[number];
@@ -292,14 +292,6 @@ function recorded(file: string): Figures[] {
   if (!existsSync(file)) return [];
   const lines = readFileSync(file, "utf8").split("\n").filter(Boolean);
   return lines.map((line): Figures => JSON.parse(line) as Figures);
-}
-
-function chosen<T extends string>(asked: string | undefined, all: readonly T[]): T[] {
-  const names = asked?.split(",").map((name) => name.trim()) ?? all;
-  const unknown = names.find((name) => !all.some((each) => each === name));
-  if (unknown === undefined) return all.filter((each) => names.includes(each));
-  console.error(`'${unknown}' is none of: ${all.join("; ")}`);
-  process.exit(2);
 }
 
 const { values } = parseArgs({

@@ -21,3 +21,11 @@ export function wholeNumber(option: string, text: string, least = 1): number {
     throw new Error(`--${option} ${text}: use a whole number from ${least} on`);
   return Number(text);
 }
+
+/** Those that are named with commas between; all, if none is. */
+export function chosen<T extends string>(asked: string | undefined, all: readonly T[]): T[] {
+  const names = asked?.split(",").map((name) => name.trim()) ?? all;
+  const unknown = names.find((name) => !all.some((each) => each === name));
+  if (unknown === undefined) return all.filter((each) => names.includes(each));
+  throw new Error(`'${unknown}' is none of: ${all.join("; ")}`);
+}

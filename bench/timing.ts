@@ -4,7 +4,7 @@
  *   node bench/timing.ts lost-host [--runs N] [--scenario freeze-primary]   the outage, by turns
  *   node bench/timing.ts busy [--minutes N] [--load N]                      needless failovers beside spinning processes
  *
- * `--only fast,default` chooses sets.
+ * `--only fast,default` chooses sets. `--sync` and `--no-firewall` change the dataservices.
  */
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
@@ -28,6 +28,8 @@ const { values, positionals } = parseArgs({
     scenario: { type: "string", default: "crash-primary" },
     minutes: { type: "string", default: "30" },
     load: { type: "string", default: "20" },
+    sync: { type: "boolean", default: false },
+    "no-firewall": { type: "boolean", default: false },
     only: { type: "string", default: TIMING_NAMES.join() },
   },
 });
@@ -46,7 +48,10 @@ try {
 async function start(timing: TimingName): Promise<RealCluster> {
   const stage = stages.get(timing) ?? (await Stage.open(console.error));
   stages.set(timing, stage);
-  const cluster = await stage.cluster({ create: { settings: TIMINGS[timing] } });
+  const cluster = await stage.cluster({
+    create: { settings: TIMINGS[timing], durability: values.sync ? "sync" : "async" },
+    leaseFirewall: values["no-firewall"] ? "off" : "auto",
+  });
   clusters.push(cluster);
   await cluster.untilOnline();
   if (timing === "distant") {
@@ -64,6 +69,8 @@ async function measureLostHost(): Promise<void> {
   for (let run = 0; run < Number(values.runs); run += 1) {
     for (const [timing, times] of outages) {
       const cluster = await start(timing);
+      // A coordinator suspects nobody before it has run for a lease.
+      if (values.sync) await pause(TIMINGS[timing].ttlMs);
       const { figures, timeline } = await runScenario(scenario, cluster);
       await cluster.end();
       console.error(JSON.stringify({ timing, ...figures, timeline }));

@@ -3,6 +3,7 @@ import { mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { fetchOnce, runShown } from "../fetch/cache.mjs";
 import { ENVIRONMENT, hostImage } from "./image.ts";
+import type { Machine } from "./machine.ts";
 
 const WANTED = { patroni: "patroni python3-etcd", etcd: "etcd-server" };
 
@@ -19,6 +20,26 @@ ${Object.entries(WANTED)
       `mkdir -p "$OUT/${name}/partial"; chroot "$WORK/root" apt-get install -y -qq --download-only -o Dir::Cache::Archives=/mnt/${name} ${packages}`,
   )
   .join("\n")}`;
+
+/** For mon1. */
+export const ETCD = `apt-get install /share/etcd/*.deb
+printf 'ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379\\nETCD_ADVERTISE_CLIENT_URLS=http://10.77.0.10:2379\\n' >> /etc/default/etcd
+systemctl restart etcd`;
+
+/** `changes`: lines of Python that change its `config`, or the part `dcs` of it. */
+export const patroniInstallation = (
+  { address }: Machine,
+  changes: string,
+): string => `mkdir -p /etc/postgresql-common/createcluster.d
+echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.d/patroni.conf
+apt-get install postgresql /share/patroni/*.deb
+printf 'etcd3:\\n  hosts: 10.77.0.10:2379\\n' > /etc/patroni/dcs.yml
+pg_createconfig_patroni --hostip=${address} --network=10.77.0.0/24 --port=5432 17 main
+python3 -c 'import yaml; path = "/etc/patroni/17-main.yml"
+config = yaml.safe_load(open(path))
+dcs = config["bootstrap"]["dcs"]
+${changes}
+yaml.safe_dump(config, open(path, "w"))'`;
 
 /** Returns a directory in which `patroni/` and `etcd/` hold the packages, with all that the image lacks for them. */
 export function patroniPackages(): string {

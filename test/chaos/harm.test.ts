@@ -1,4 +1,3 @@
-/** Spec: CALM-1 */
 import { expect, test } from "vitest";
 import { type Cost, harmsOf, type Seen, type SessionSeen } from "../../harness/hosts/disturbances/harm.ts";
 

@@ -5,35 +5,21 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import type { Machine } from "../../harness/hosts/machine.ts";
 import { ROOT } from "../../harness/hosts/page.ts";
-import { patroniPackages } from "../../harness/hosts/patroni.ts";
+import { ETCD, patroniInstallation, patroniPackages } from "../../harness/hosts/patroni.ts";
 import { until } from "../../harness/until.ts";
 import { Company } from "./company.ts";
 
 export const PATRONICTL = "patronictl -c /etc/patroni/17-main.yml";
 export const UNIT = "patroni@17-main";
 
-const ETCD = `apt-get install /share/etcd/*.deb
-printf 'ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379\\nETCD_ADVERTISE_CLIENT_URLS=http://10.77.0.10:2379\\n' >> /etc/default/etcd
-systemctl restart etcd`;
-
 /** Only Patroni's store has these. It passes the first on the server's command line. */
 const STORED = `
-config = yaml.safe_load(open(path))
-dcs = config["bootstrap"]["dcs"]
 dcs.update(ttl=20, loop_wait=2, retry_timeout=5, primary_start_timeout=0)
 dcs["postgresql"]["parameters"] = {"max_connections": 137, "work_mem": "7MB", "shared_buffers": "16MB", "wal_keep_size": "256MB",
   "checkpoint_completion_target": 0}
 dcs["postgresql"]["pg_hba"].append("host all app,rewinder 10.77.0.0/24 scram-sha-256")
 config["postgresql"]["pgpass"] = "/tmp/pgpass"
-config["postgresql"]["authentication"]["rewind"] = {"username": "rewinder", "password": "secret"}
-yaml.safe_dump(config, open(path, "w"))`;
-
-const installation = ({ address }: Machine): string => `mkdir -p /etc/postgresql-common/createcluster.d
-echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.d/patroni.conf
-apt-get install postgresql /share/patroni/*.deb
-printf 'etcd3:\\n  hosts: 10.77.0.10:2379\\n' > /etc/patroni/dcs.yml
-pg_createconfig_patroni --hostip=${address} --network=10.77.0.0/24 --port=5432 17 main
-python3 -c 'import yaml; path = "/etc/patroni/17-main.yml"${STORED}'`;
+config["postgresql"]["authentication"]["rewind"] = {"username": "rewinder", "password": "secret"}`;
 
 export function sql(host: Machine, statement: string, database = "postgres"): Promise<string> {
   return host.type(`cd /; runuser -u postgres -- psql -XAtq -v ON_ERROR_STOP=1 ${database}`, statement);
@@ -54,7 +40,7 @@ export class PatroniCompany extends Company {
     const { mon1, db1, db2 } = this.at;
     cpSync(patroniPackages(), this.hosts.share, { recursive: true });
     await this.powerOn();
-    await Promise.all([mon1.type(ETCD), db1.type(installation(db1)), db2.type(installation(db2))]);
+    await Promise.all([mon1.type(ETCD), ...[db1, db2].map((host) => host.type(patroniInstallation(host, STORED)))]);
     await db1.type(`systemctl enable --now ${UNIT}`);
     await this.shows(db1, `${PATRONICTL} list`, /db1 .*Leader .*running/);
     await sql(db1, "CREATE ROLE app LOGIN PASSWORD 'secret'; CREATE DATABASE app OWNER app;");
