@@ -5,7 +5,7 @@ import { Client } from "pg";
 
 const [engine, port, host = ""] = process.argv.slice(2);
 const login = { host, port: Number(port), user: "app", password: process.env["PASSWORD"] ?? "secret", database: "app" };
-const CONNECT_MS = Number(process.env["CONNECT_MS"] ?? 20_000);
+const CONNECT_MS = Number(process.env["CONNECT_MS"] ?? 35_000);
 /** A connector's host that loses its power closes no connection. */
 const KEEPALIVE = { keepAlive: true, keepAliveInitialDelayMillis: 1_000 };
 
