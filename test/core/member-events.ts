@@ -87,6 +87,16 @@ export function give(member: Member, event: MemberEvent): MemberStep {
   return result;
 }
 
+/** Lets time pass without any answer until the member is no longer open, and returns how much. */
+export function openForMs(member: Member, mostMs = 300_000): number {
+  const beganMs = member.atMs;
+  while (member.state.phase.kind === "open" && member.atMs - beganMs < mostMs) {
+    member.atMs += 100;
+    give(member, { kind: "tick", clocks: clocksAt(member.atMs) });
+  }
+  return member.atMs - beganMs;
+}
+
 /** A reply to the next poll, sent at this very moment. */
 export function replyWith(member: Member, parts: Partial<Reply>, clocks: Clocks = clocksAt(member.atMs)): MemberEvent {
   const answersSeq = member.state.live.answeredSeq + 1;

@@ -1,0 +1,157 @@
+/** Promises that outlast their giver's pause or reboot, and their return. Spec: ALONE-8 */
+import { describe, expect, test } from "vitest";
+import { MAX_EXTRA_MS, promiseIdOf } from "#shared/core/member/long-promises.ts";
+import { promiseLeftMs, routeOf } from "#shared/core/member/promises.ts";
+import { begin } from "#shared/core/member/step.ts";
+import type { Lease, PromiseRequest } from "#shared/domain/messages.ts";
+import { clocksAt, IN_RECOVERY, poll, type PollPatch, runningCluster } from "../builders.ts";
+import { give, leaseOf, liveOf, type Member, memberPhases, openForMs, replyWith, TTL_MS } from "../member-events.ts";
+
+const REQUEST: PromiseRequest = { holder: "db2", epoch: 4, bindsMs: 7_000, asker: "machine-2" };
+
+function askAfter(member: Member, ms: number, request = REQUEST) {
+  member.atMs += ms;
+  return give(member, { kind: "asked-to-promise", clocks: clocksAt(member.atMs), request }).effects[0];
+}
+
+function boundForMs({ state: { durable, live }, atMs }: Member): number {
+  return durable.promise ? promiseLeftMs(durable.promise, live.bootId, clocksAt(atMs)) : 0;
+}
+
+describe("a giver", () => {
+  test.each([
+    [1_000, undefined],
+    [10_000, 70_000],
+    [3_600_000, MAX_EXTRA_MS],
+  ])("that was not answered for %i ms adds %s ms", (ms, extraMs) => {
+    const member = memberPhases["closed-idle"]();
+    expect(askAfter(member, ms)).toEqual({ kind: "answer-promise", refusal: null, extraMs });
+    expect(boundForMs(member)).toBe(7_000 + (extraMs ?? 0));
+  });
+
+  test("adds nothing for a released agent, which would not return it", () => {
+    const member = memberPhases["closed-idle"]();
+    askAfter(member, 60_000, { ...REQUEST, asker: undefined });
+    expect(boundForMs(member)).toBe(7_000);
+  });
+
+  test("is bound for one more ordinary promise after the return", () => {
+    const member = memberPhases["closed-idle"]();
+    askAfter(member, 10_000);
+    member.atMs += 20_000;
+    give(member, replyWith(member, { promiseReturned: promiseIdOf(member.state) }));
+    expect(boundForMs(member)).toBe(7_000);
+  });
+
+  test("stays bound if it has promised again since", () => {
+    const member = memberPhases["closed-idle"]();
+    askAfter(member, 10_000);
+    const promiseReturned = promiseIdOf(member.state);
+    askAfter(member, 0);
+    give(member, replyWith(member, { promiseReturned }));
+    expect(boundForMs(member)).toBe(77_000);
+  });
+
+  test("stays bound to the original when a copy returns its own promise", () => {
+    const member = memberPhases["closed-idle"]();
+    askAfter(member, 10_000);
+    askAfter(member, 1_000, { ...REQUEST, asker: "a copy" });
+    give(member, replyWith(member, { promiseReturned: promiseIdOf(member.state) }));
+    expect(boundForMs(member)).toBe(76_000);
+  });
+
+  // Spec: ID-16
+  test.each([
+    ["machine-1", null],
+    ["a copy", "maybe-a-copy"],
+    [undefined, "maybe-a-copy"],
+  ])("that boots as %s is still bound, and answers %s", (machine, refusal) => {
+    const member = memberPhases["closed-idle"]();
+    member.state.live = { ...member.state.live, place: "boot-1/dir", machine: "machine-1" };
+    give(member, replyWith(member, {}));
+    askAfter(member, 10_000);
+    const live = { ...liveOf(IN_RECOVERY, "boot-2"), place: "boot-2/dir", machine };
+    const booted = { state: begin(member.state.durable, live, clocksAt(0)).state, atMs: 0 };
+    expect(askAfter(booted, 0)).toMatchObject({ refusal });
+    expect(boundForMs(booted)).toBe(77_000);
+  });
+});
+
+function promiseLong(member: Member, sentMs = member.atMs): Member {
+  give(member, {
+    kind: "promised",
+    clocks: clocksAt(member.atMs),
+    sent: clocksAt(sentMs),
+    by: "db2",
+    epoch: 4,
+    extraMs: 60_000,
+  });
+  return member;
+}
+
+describe("a holder", () => {
+  const RETURN = { returnPromises: [{ by: "db2", id: "1.1" }] };
+
+  test("writes while its giver is silent, and stops well before that is free", () => {
+    expect(openForMs(promiseLong(memberPhases.open()))).toBe(54_000 + TTL_MS);
+  });
+
+  test("proves no more than a lease to connectors", () => {
+    const member = promiseLong(memberPhases.open());
+    openForMs(member, 30_000);
+    expect(routeOf(member.state, clocksAt(member.atMs))?.validMs).toBeLessThanOrEqual(TTL_MS);
+  });
+
+  test("keeps it when a coordinator answers that has not heard the giver", () => {
+    const member = promiseLong(memberPhases.open());
+    give(member, replyWith(member, { lease: leaseOf(4) }));
+    expect(openForMs(member)).toBe(54_000 + TTL_MS);
+  });
+
+  test.each([
+    ["it is asked back", RETURN],
+    ["the electorate changes", { lease: { ...(leaseOf(4) as Lease), electorateVersion: 9 } }],
+    ["promises must bind for longer", { lease: { ...(leaseOf(4) as Lease), promiseBindsMs: 9_000 } }],
+  ])("no longer counts on it when %s", (_, reply) => {
+    const member = promiseLong(memberPhases.open());
+    give(member, replyWith(member, reply));
+    expect(openForMs(member)).toBe(TTL_MS);
+  });
+
+  test("nor when its giver knows of a successor", () => {
+    const member = promiseLong(memberPhases.open());
+    give(member, {
+      kind: "not-promised",
+      clocks: clocksAt(member.atMs),
+      by: "db2",
+      epoch: 4,
+      refusal: "epoch-superseded",
+    });
+    expect(openForMs(member)).toBe(TTL_MS);
+  });
+
+  test("nor if it was on its way during the return", () => {
+    const member = memberPhases.open();
+    member.atMs += 100;
+    give(member, replyWith(member, RETURN));
+    expect(openForMs(promiseLong(member, member.atMs - 100))).toBe(TTL_MS - 100);
+  });
+});
+
+test.each([
+  ["machine-1", "1.1"],
+  ["a copy", undefined],
+])("the coordinator takes a promise back only from the machine that holds it: %s", (machine, id) => {
+  const cluster = runningCluster();
+  const replyTo = (host: string, patch: PollPatch) => {
+    const { answer } = poll(cluster, host, { protocol: 5, ...patch });
+    if (answer.kind !== "reply") throw new Error(answer.kind);
+    return answer.reply;
+  };
+  const promises = [{ holder: "db1", epoch: 1, remainingMs: 77_000, long: { id: "1.1", asker: "machine-1" } }];
+  replyTo("db2", { promises });
+  expect(replyTo("db1", { machine }).returnPromises?.[0]?.id).toBe(id);
+  expect(replyTo("db2", {}).promiseReturned).toBeUndefined();
+  replyTo("db1", { returnedPromises: [{ by: "db2", id: "1.1" }] });
+  expect(replyTo("db2", {}).promiseReturned).toBe(id);
+});

@@ -1,0 +1,109 @@
+/** The coordinator is patient with silence, and quick on evidence. Spec: CALM-1 */
+import { describe, expect, test } from "vitest";
+import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import {
+  begunPatch,
+  type Cluster,
+  endedPatch,
+  nextPoll,
+  openPatch,
+  pass,
+  passWithout,
+  phaseOf,
+  poll,
+  releasedPatch,
+  REPLICAS,
+  ROUTER,
+  runningCluster,
+  send,
+  setDurable,
+  tickOn,
+} from "../builders.ts";
+import { round, synchronous } from "../synchronous.ts";
+
+/** The primary has just got a lease of the default timing. */
+function tolerant(cluster = runningCluster()): Cluster {
+  setDurable(cluster, { settings: DEFAULT_SETTINGS });
+  poll(cluster, "db1", { ...openPatch(1), machine: "machine-1" });
+  return cluster;
+}
+
+// Spec: LEASE-7
+test("the lease is extended every second, also after a poll out of turn, and witnesses poll just after that", () => {
+  const cluster = tolerant();
+  pass(cluster, 800);
+  expect(poll(cluster, "db1", { leaseRemainingMs: 11_200 }).answer).toMatchObject({
+    reply: { lease: null, nextPollMs: 200 },
+  });
+  expect(poll(cluster, "db2").answer).toMatchObject({ reply: { nextPollMs: 350 } });
+  pass(cluster, 200);
+  expect(poll(cluster, "db1", { leaseRemainingMs: 11_000 }).answer).toMatchObject({
+    reply: { lease: { ttlMs: 12_000 }, nextPollMs: 1_000 },
+  });
+});
+
+// Spec: PROOF-7
+test("a coordinator that returns ends no reign on a router's poll, nor on one that has waited for it", () => {
+  const cluster = runningCluster();
+  const waited = nextPoll(cluster, "db2");
+  pass(cluster, 9_000);
+  send(cluster, { kind: "poll", poll: waited });
+  poll(cluster, ROUTER);
+  expect(phaseOf(cluster).kind).toBe("reigning");
+  poll(cluster, "db3");
+  expect(phaseOf(cluster).kind).toBe("collecting");
+});
+
+function settled(): Cluster {
+  const cluster = tolerant(synchronous());
+  round(cluster);
+  round(cluster);
+  return cluster;
+}
+
+// Spec: SYNC-6
+describe("a silent synchronous primary", () => {
+  const refused = { server: { ...endedPatch("db1").server, health: { ...NOTHING_SAID, isUpstreamRefused: true } } };
+
+  test.each([
+    ["nobody", [], 12_000],
+    ["one replica while others stream", ["db2"], 12_000],
+    ["all replicas", REPLICAS, 2_000],
+  ])("whose port refuses %s", (_, hosts, ms) => {
+    const cluster = settled();
+    for (const host of hosts) poll(cluster, host, refused);
+    passWithout(cluster, ms - 1, ["db1"]);
+    expect(phaseOf(cluster)).toMatchObject({ isSuspected: false });
+    passWithout(cluster, 1, ["db1"]);
+    for (const host of hosts) poll(cluster, host, { server: { health: NOTHING_SAID } });
+    expect(phaseOf(cluster)).toMatchObject({ isSuspected: true });
+  });
+
+  // Spec: PROOF-7
+  test("is not suspected while its replicas are silent too", () => {
+    const cluster = settled();
+    passWithout(cluster, 10_000, ["db1"]);
+    tickOn(cluster, 2_000);
+    expect(phaseOf(cluster)).toMatchObject({ isSuspected: false });
+  });
+});
+
+// Spec: ID-16
+test.each([
+  ["the same machine", "machine-1", [], "collecting"],
+  ["a copy", "machine-2", [], "reigning"],
+  ["an unknown machine", undefined, [], "reigning"],
+  [
+    "the same machine, while a promise runs",
+    "machine-1",
+    [{ holder: "db1", epoch: 1, remainingMs: 9_000 }],
+    "reigning",
+  ],
+])("a release after a boot of %s", (_, machine, promises, kind) => {
+  const cluster = tolerant();
+  passWithout(cluster, 4_000, ["db1"]);
+  poll(cluster, "db2", { promises });
+  poll(cluster, "db1", { ...begunPatch(2), ...releasedPatch(1), place: "boot-2 of db1", machine });
+  expect(phaseOf(cluster).kind).toBe(kind);
+});
