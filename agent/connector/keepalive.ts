@@ -20,9 +20,9 @@ let turns: NodeJS.Timeout | null = null;
 
 /** Ends `socket` when its peer has been gone for about 80 s. */
 export function keepAlive(socket: Socket): void {
-  const group = groups[added++ % groups.length]!;
-  group.add(socket.setKeepAlive(true, KEEP_ALIVE_MS));
-  socket.once("close", () => group.delete(socket));
+  const group = groups[added++ % groups.length];
+  group?.add(socket.setKeepAlive(true, KEEP_ALIVE_MS));
+  socket.once("close", () => group?.delete(socket));
   turns ??= setTimeout(nextTurn, TURN_MS).unref();
 }
 
@@ -32,8 +32,8 @@ export function keepAliveSoon(socket: Socket): void {
 }
 
 function nextTurn(): void {
-  for (const socket of groups.at(-1)!) socket.setKeepAlive(true, NOT_DUE_MS);
-  const due = groups.shift()!;
+  for (const socket of groups.at(-1) ?? []) socket.setKeepAlive(true, NOT_DUE_MS);
+  const due = groups.shift() ?? new Set<Socket>();
   groups.push(due);
   for (const socket of due) {
     if (socket.destroyed) due.delete(socket);

@@ -46,10 +46,10 @@ function untilGone(pid: number): Promise<boolean> {
   return until("its end", LOOK, () => (parentOf(pid) === null ? { found: true } : { missing: "it is there" }));
 }
 
-/** The client gets an error, and no byte before it. */
-async function isReset(client: Socket): Promise<void> {
+/** The next data that the client gets, or the code of its error. */
+function heardBy(client: Socket): Promise<unknown> {
   const heard = once(client, "data", { signal: AbortSignal.timeout(DEADLINE_MS) });
-  await expect(heard).rejects.toMatchObject({ code: "ECONNRESET" });
+  return heard.then(String, ({ code }: NodeJS.ErrnoException) => code);
 }
 
 // Spec: KERNEL-1
@@ -106,7 +106,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     });
     const ended = new Promise<void>((resolve, reject) => {
       host.once("close", () => resolve());
-      setTimeout(() => reject(new Error("the connection was not ended")), 2 * DEADLINE_MS).unref();
+      setTimeout(() => reject(new Error("the connection was not ended")), DEADLINE_MS).unref();
     });
     host.write("acknowledged");
     await Promise.race([ended, wasHeard]);
@@ -129,7 +129,9 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     await isPassing(line);
     await isPassing(await converse());
     await untilOver(lease);
-    await Promise.all([isKeptIn(line), isReset(line.client)]);
+    const heard = heardBy(line.client);
+    await isKeptIn(line);
+    expect(await heard).toBe("ECONNRESET");
   });
 
   /** Rules as a machine finds them that has slept until its lease's last second, or `pastMs` longer. */
@@ -157,7 +159,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
   });
 
   // Spec: KERNEL-2
-  test.each([
+  test.each<readonly [string, string, (host: Socket) => unknown]>([
     ["answers", "127.0.0.1", (host: Socket) => host.write("acknowledged")],
     ["answers at length", "127.0.0.1", (host: Socket) => host.write(Buffer.alloc(1 << 20))],
     ["ends", "127.0.0.1", (host: Socket) => host.destroy()],
@@ -168,7 +170,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     await isPassing({ client, host });
     await wake(SECOND_MS);
     act(host);
-    await isReset(client);
+    expect(await heardBy(client)).toBe("ECONNRESET");
   });
 
   // Spec: KERNEL-2
@@ -177,7 +179,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     await wake(SECOND_MS, false);
     await isKeptIn(line);
     line.client.write("anybody there?");
-    await isReset(line.client);
+    expect(await heardBy(line.client)).toBe("ECONNRESET");
   });
 
   // Spec: KERNEL-2
@@ -190,7 +192,9 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     sleptMs = 60_000;
     host.write("acknowledged");
     host.destroy();
-    await Promise.all([isReset(client), firewall.set({ kind: "lease", lease: { ...leaseOf(120_000), epoch: 2 } })]);
+    const heard = heardBy(client);
+    await firewall.set({ kind: "lease", lease: { ...leaseOf(120_000), epoch: 2 } });
+    expect(await heard).toBe("ECONNRESET");
     await isPassing(await converse());
   });
 
