@@ -12,7 +12,7 @@ import { ERRANT_PROBLEMS, SERVER_PROBLEMS, UNLOGGED_PROBLEMS } from "#shared/dom
 import { CONFIG_PROBLEMS } from "#shared/domain/problems/config.ts";
 import { STREAM_PROBLEMS } from "#shared/domain/problems/streams.ts";
 import { SETTINGS, typedName } from "#shared/domain/settings.ts";
-import { TIMINGS } from "#shared/domain/timing.ts";
+import { lostHostMs, secondsText, type Timing, TIMING_NAMES, TIMINGS, toleranceMs } from "#shared/domain/timing.ts";
 import type { DatasourceStatus } from "#shared/protocol/api.ts";
 import { ERRORS } from "#shared/protocol/errors.ts";
 import { TOPICS } from "#shared/protocol/event-filter.ts";
@@ -111,6 +111,10 @@ function settings(names: string[]): string {
   );
 }
 
+function byDurability(msOf: typeof toleranceMs, timing: Timing): string {
+  return `${secondsText(msOf(timing, "async"))} / ${secondsText(msOf(timing, "sync"))}`;
+}
+
 const DECISIONS = "docs/internals/decisions/README.md";
 
 const PARTS: Record<string, () => string> = {
@@ -119,6 +123,28 @@ const PARTS: Record<string, () => string> = {
   "commands-setup": () => commands(COMMANDS.filter(({ name }) => FOR_SETUP.has(name))),
   "settings-common": () => settings(COMMON_SETTINGS),
   "settings-timing": () => settings(TIMING_SETTINGS),
+  timings: () =>
+    table(
+      [
+        "`rex set timing`",
+        "tolerates, async / sync",
+        "waits for a lost host, async / sync",
+        "window of asynchronous loss",
+      ],
+      Object.entries(TIMINGS).map(([name, timing]) => [
+        code(name),
+        byDurability(toleranceMs, timing),
+        byDurability(lostHostMs, timing),
+        secondsText(timing.ttlMs),
+      ]),
+    ),
+  "timing-values": () =>
+    table(
+      ["setting", ...TIMING_NAMES.map(code)],
+      TIMING_SETTINGS.map((key) =>
+        [code(typedName(key))].concat(TIMING_NAMES.map((name) => String(TIMINGS[name][key as keyof Timing]))),
+      ),
+    ),
   settings: () =>
     settings(Object.keys(SETTINGS).filter((key) => ![...COMMON_SETTINGS, ...TIMING_SETTINGS].includes(key))),
   decisions: () =>
@@ -187,7 +213,7 @@ const PARTS: Record<string, () => string> = {
 };
 
 const GENERATED = /<!-- generated: ([\w-]+) -->[^]*?<!-- end -->/g;
-const PAGES = globSync(["docs/reference/*.md", DECISIONS], { cwd: ROOT });
+const PAGES = globSync(["docs/reference/*.md", DECISIONS, "README.md", "docs/operate/switching.md"], { cwd: ROOT });
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
 
 test.each(PAGES)("%s is current", async (path) => {
