@@ -3,6 +3,8 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from "node:os";
 import { delimiter, join } from "node:path";
 import { afterAll, afterEach, beforeEach, describe, expect, it } from "vitest";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
+import { toleranceOf } from "#shared/domain/tolerance.ts";
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
@@ -538,7 +540,7 @@ describe("settings", () => {
   it("shows what is in force, and what each is for", async () => {
     const { out } = await run(["settings"]);
     expect(out).toMatch(/^`set NAME VALUE` changes these:\n {2}auto_rejoin +false {2}whether failed members/);
-    expect(out).toMatch(/\n {2}ttl_ms +5000 {2}how long a lease runs/);
+    expect(out).toMatch(/\n {2}ttl_ms +12000 {2}how long a lease runs/);
     expect(JSON.parse((await run(["settings", "--json"])).out)).toEqual(api.settings);
   });
 
@@ -553,6 +555,15 @@ describe("settings", () => {
   it.each([["auto_rejoin"], ["autoRejoin"], ["AUTO-REJOIN"]])("is changed as %s", async (name) => {
     expect(await run(["set", name, "True"])).toEqual({ status: 0, out: "auto_rejoin is now true\n", err: "" });
     expect(api.requests).toEqual(['PATCH /v1/dataservices/alpha/settings {"autoRejoin":true}']);
+  });
+
+  it("tells an old dataservice of the new timing, which also raises its timeouts", async () => {
+    api.settings = MEDIUM_SETTINGS;
+    const tolerance = toleranceOf(MEDIUM_SETTINGS, "async", []);
+    api.override = (request) => (request.includes("/tolerance") ? { status: 200, body: tolerance } : undefined);
+    expect((await run(["settings"])).out).toContain("`set timing default`");
+    expect(JSON.parse((await run(["settings", "--json"])).out)).toEqual({ ...api.settings, tolerance });
+    expect((await run(["set", "timing", "default"])).out).toContain("promote_ms is now 20000\n");
   });
 
   it("sets a timing in one change, and names it", async () => {
@@ -790,6 +801,11 @@ describe("why and validate", () => {
     expect((await run(["why", "db3"])).out).not.toContain("db2 is the first");
     const unknown = await run(["why", "db9", "--json"]);
     expect(firstError(unknown.err).remedy).toBe("its members are db1, db2, db3");
+  });
+
+  it("advise a timing without failing", async () => {
+    answer({ ...READINESS, tolerance: toleranceOf(MEDIUM_SETTINGS, "sync", []) });
+    expect(await run(["validate"])).toMatchObject({ status: 0, out: expect.stringContaining("`set timing default`") });
   });
 
   it("end with status 0 only if nothing would stop or hurt a failover", async () => {

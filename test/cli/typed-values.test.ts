@@ -26,7 +26,7 @@ test.each([
 test.each([
   ["set durability", /^usage: set durability .*sync K /s, /maintenance|timing/],
   ["set POLICY manual", /^usage: set policy .*maintenance {2}/s, /durability/i],
-  ["set ttl_ms", /^usage: set ttl_ms VALUE\n.*The default is 5000\./s, /policy/],
+  ["set ttl_ms", /^usage: set ttl_ms VALUE\n.*The default is 12000\./s, /policy/],
   ["set site_failover", /^usage: set site_failover \{manual\|automatic\}/, /units/],
   ["set nonsense", /^usage: set \{policy /, /nonsense/],
   ["switch to db2", /^usage: switch /, /usage: set/],

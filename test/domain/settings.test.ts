@@ -54,8 +54,8 @@ describe("settings", () => {
 describe("the wait for an expired lease", () => {
   // Spec: LEASE-4
   test("is the largest lease, the largest fence and the margin", () => {
-    expect(expiryWaitMs({ ttlMs: 5_000, fenceMs: 1_500 }, DEFAULT_SETTINGS)).toBe(7_000);
-    expect(expiryWaitMs({ ttlMs: 9_000, fenceMs: 100 }, DEFAULT_SETTINGS)).toBe(11_000);
-    expect(expiryWaitMs({ ttlMs: 100, fenceMs: 4_000 }, DEFAULT_SETTINGS)).toBe(9_500);
+    expect(expiryWaitMs({ ttlMs: 5_000, fenceMs: 1_500 }, DEFAULT_SETTINGS)).toBe(14_000);
+    expect(expiryWaitMs({ ttlMs: 19_000, fenceMs: 100 }, DEFAULT_SETTINGS)).toBe(21_000);
+    expect(expiryWaitMs({ ttlMs: 100, fenceMs: 4_000 }, DEFAULT_SETTINGS)).toBe(16_500);
   });
 });

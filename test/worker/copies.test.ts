@@ -145,7 +145,7 @@ describe("a backup", () => {
     await pair();
     const whole = await give();
     const { answered_requests: _answers, deliveries: _deliveries, problems: _problems, ...rest } = whole.tables;
-    const { keyring: _keyring, tokens: _tokens, ...tables } = rest;
+    const { keyring: _keyring, silences: _silences, tokens: _tokens, ...tables } = rest;
     await forget();
     expect(await (await take({ ...whole, migration: 4, tables }, "restore")).json()).toMatchObject({
       role: "taking-over",

@@ -48,7 +48,7 @@ describe("the metrics of a dataservice", () => {
     expect(seen.has('interrex_member_lag_bytes{dataservice="alpha",member="db1"}')).toBe(false);
     const leaseS = seen.get('interrex_lease_remaining_seconds{dataservice="alpha"}') ?? 0;
     expect(leaseS).toBeGreaterThan(0);
-    expect(leaseS).toBeLessThanOrEqual(5);
+    expect(leaseS).toBeLessThanOrEqual(12);
     const heardS = seen.get('interrex_agent_last_poll_timestamp_seconds{dataservice="alpha",host="db1"}') ?? 0;
     expect(heardS).toSatisfy((at: number) => at > beganS - 1 && at < Date.now() / 1_000 + 1);
   });

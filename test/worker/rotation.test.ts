@@ -105,7 +105,7 @@ describe("a rotation", () => {
     db2.member.poll = { ...released, protocol: 3 };
     db2.heard = "";
     await rotation(ALL);
-    await rounds([db1, db2], 15);
+    await rounds([db1, db2], 22);
     const waitsFor = [
       { host: "db2", why: "old-agent" },
       { host: "db3", why: "away" },

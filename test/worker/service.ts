@@ -73,6 +73,14 @@ export async function round(service: Service, { silent = [] as string[], apartMs
   }
 }
 
+/** The replicas poll just after the primary, as they are told at rest: a late poll would be stored as a silence. */
+export async function rest(service: Service, seconds: number): Promise<void> {
+  for (let second = 0; second < seconds; second += 1) {
+    pass(940);
+    await round(service);
+  }
+}
+
 /** Rounds until `done` says so; throws after `limit` of them. */
 export async function roundsUntil(
   service: Service,

@@ -102,10 +102,10 @@ describe("settings", () => {
     );
     expect(await refusedWith(await change({ ttlMs: 2_000 }), "invalid-settings")).toMatch(/^ttlMs: 2000 is invalid/);
     // The setting that is changed may be fine by itself.
-    expect(await refusedWith(await change({ pollMs: 4_000 }), "invalid-settings")).toMatch(
-      /^pollMs: this conflicts with ttlMs, which is 5000. For ttlMs use more than 7500/,
+    expect(await refusedWith(await change({ pollMs: 8_000 }), "invalid-settings")).toMatch(
+      /^pollMs: this conflicts with ttlMs, which is 12000. For ttlMs use more than 13500/,
     );
-    expect(await refusedWith(await change({ pollMs: 1_200 }), "invalid-settings")).toContain("suspicionMs");
+    expect(await refusedWith(await change({ pollMs: 7_200, ttlMs: 20_000 }), "invalid-settings")).toContain("silentMs");
     expect(await refusedWith(await change({ frobnicate: 1 }), "invalid-request")).toContain("frobnicate");
     expect(await refusedWith(await change({ autoRejoin: "yes" }), "invalid-request")).toContain('autoRejoin: "yes"');
     expect(await stored()).toEqual(before);

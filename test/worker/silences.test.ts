@@ -126,6 +126,18 @@ describe("no host's silence is", () => {
     expect(await kept()).toEqual([]);
   });
 
+  it("the pause after a reply that came too late", async ({ service }) => {
+    const live = await atRest(service);
+    await service.members.db2.speak(async (poll, token) => {
+      const response = await send(poll, token);
+      await live(600, { paused: ["db2"] });
+      return response;
+    });
+    await live(1_000, { paused: ["db2"] });
+    await live(2_000);
+    expect(await kept()).toEqual([]);
+  });
+
   it("a reboot, or an outage", async ({ service }) => {
     const live = await atRest(service);
     const { db2 } = service.members;

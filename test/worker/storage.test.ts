@@ -14,6 +14,7 @@ import {
   isWhole,
   killPrimary,
   pass,
+  rest,
   round,
   roundsUntil,
   rowsChanged,
@@ -36,16 +37,9 @@ async function lease(): Promise<{ serial: number; confirmations: number }> {
 describe("rows written", () => {
   // Spec: LEASE-7
   it("are at rest one per lease extension and nothing else", async ({ service }) => {
-    // The replicas poll just after the primary, as they are told: a late poll would be stored as a silence.
-    const rest = async (seconds: number): Promise<void> => {
-      for (let second = 0; second < seconds; second += 1) {
-        pass(940);
-        await round(service);
-      }
-    };
-    await rest(2);
+    await rest(service, 2);
     const before = { rows: await rowsChanged(), ...(await lease()) };
-    await rest(40);
+    await rest(service, 40);
     const after = { rows: await rowsChanged(), ...(await lease()) };
     const extensions = after.serial - before.serial;
     expect(extensions).toBeGreaterThanOrEqual(38);

@@ -18,7 +18,7 @@ import {
   killPrimary,
   pass,
   refusedWith,
-  round,
+  rest,
   roundsUntil,
   rowsChanged,
   send,
@@ -377,13 +377,13 @@ describe("at rest", () => {
   it("a webhook costs nothing: one row for each lease extension", async ({ service }) => {
     const webhook = await subscribe();
     await until(isEmpty, webhook);
-    await round(service, { apartMs: 333 });
+    await rest(service, 2);
     const serial = async (): Promise<number> => {
       const [lease] = (await stored())["lease"] as { body: string }[];
       return (JSON.parse(lease!.body) as { serial: number }).serial;
     };
     const before = { rows: await rowsChanged(), serial: await serial() };
-    for (let second = 0; second < 20; second += 1) await round(service, { apartMs: 333 });
+    await rest(service, 20);
     expect((await rowsChanged()) - before.rows).toBe((await serial()) - before.serial);
   });
 

@@ -75,12 +75,15 @@ export class Silences {
     const last = known && this.#onTimeSince.has(host) && isSameStart(known.poll, poll) ? known : undefined;
     const lateMs = last ? at - dueAt(last) : 0;
     const isLate = lateMs > settings.pollTimeoutMs;
-    const hasLostPoll = !last || poll.seq > last.poll.seq + 1;
+    const hasLostPoll = !last || poll.seq > last.poll.seq + 1 || replyMs(last, poll) > settings.pollTimeoutMs;
     if (isLate || hasLostPoll) this.#onTimeSince.set(host, at);
-    const isWitnessed = last && isLate && !(hasLostPoll && lateMs < LOST_POLL_MS);
-    const ms = Math.max(stoodStillMs(before, poll, last), isWitnessed ? this.#witnessedMs(before, dueAt(last), at) : 0);
+    const ms = Math.max(
+      stoodStillMs(before, poll, last),
+      last && isLate ? this.#witnessedMs(before, dueAt(last), at) : 0,
+    );
     const isOutage = Math.max(ms, lateMs) > Math.max(MAX_SILENCE_MS, toleranceMs(settings, "async"));
-    this.#record(host, ms > settings.pollTimeoutMs && !isOutage ? Math.round(ms / 100) * 100 : 0, wallMs);
+    const leastMs = Math.max(settings.pollTimeoutMs, hasLostPoll ? LOST_POLL_MS : 0);
+    this.#record(host, ms > leastMs && !isOutage ? Math.round(ms / 100) * 100 : 0, wallMs);
   }
 
   /** For how long after `fromAt` some host was heard on time without a break. */
@@ -115,6 +118,11 @@ export class Silences {
 
 function dueAt({ handledAt, reply }: LiveHost): number {
   return handledAt + (reply?.nextPollMs ?? 0);
+}
+
+/** How long the host has waited for the last reply. If it has given up, it polls when it likes, and not as it was told. */
+function replyMs(last: LiveHost, { nonce, nonceClocks }: Poll): number {
+  return nonceClocks && nonce === last.reply?.nonce ? nonceClocks.monoMs - last.poll.clocks.monoMs : Infinity;
 }
 
 /** How much longer than it was told the agent has waited between a reply and its next poll, by clocks that nobody can set. */
