@@ -84,7 +84,8 @@ describe("the poll interval", () => {
     expect(replyTo(cluster, "app1").nextPollMs).toBeLessThan((MEDIUM_SETTINGS.ttlMs * 2) / 3);
     expect(replyTo(cluster, "db1").lease?.ttlMs).toBe(20_000);
     pass(cluster, 100);
-    expect(replyTo(cluster, "db1").nextPollMs).toBe(6_000);
+    // Counted from the grant.
+    expect(replyTo(cluster, "db1").nextPollMs).toBe(5_900);
     expect(replyTo(cluster, "app1").nextPollMs).toBe(6_000);
   });
 

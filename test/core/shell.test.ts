@@ -31,6 +31,7 @@ class Host {
   readonly firewalls: ((outcome: Outcome) => void)[] = [];
   readonly tasks: { mayOpen: (answer: (may: Outcome) => void) => void; end: (outcome: Outcome) => void }[] = [];
   readonly polls: ((reply: Reply | null) => void)[] = [];
+  readonly late: ((reply: Reply) => void)[] = [];
   nowMs = 0;
   hasRoom = true;
   /** When the machine wants to look at the time next. */
@@ -72,7 +73,7 @@ class Host {
         cancelCopy: () => void this.told.push("cancel-copy"),
         setFirewall: (_, then) => (this.told.push("firewall"), this.firewalls.push(then)),
         aboutHost: () => ({ connector: null, peer: null }),
-        poll: (_, __, then) => (this.told.push("poll"), this.polls.push(then)),
+        poll: (_, __, then, onLate) => (this.told.push("poll"), this.polls.push(then), this.late.push(onLate)),
         letsClientsThrough: () => false,
         nudge: () => {},
         askPromises: () => {},
@@ -269,4 +270,16 @@ describe("a poll", () => {
       expect(host.timers.map(({ ms }) => ms)).toEqual(isAnswered ? [] : [1_000]);
     }
   });
+});
+
+// Spec: POLL-3
+test("a reply after its poll's timeout counts from sending that poll", () => {
+  const events: MemberEvent[] = [];
+  const host = new Host((event) => (events.push(event), {}));
+  host.shell.pollSoon();
+  host.observations[0]?.();
+  host.polls[0]?.(null);
+  host.nowMs = 1_200;
+  host.late[0]?.({ ...REPLY, answersSeq: 1 });
+  expect(events.at(-1)).toMatchObject({ kind: "replied", sent: clocksAt(0), clocks: clocksAt(1_200) });
 });

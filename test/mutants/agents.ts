@@ -1083,8 +1083,8 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "NET-2",
     what: "a refused promise counts as given",
     file: PEER_CHANNEL,
-    search: "(status === 200 ? onPromise(to) : this.#onFailure",
-    replace: "(status > 0 ? onPromise(to) : this.#onFailure",
+    search: "if (status === 200) return onPromise",
+    replace: "if (status > 0) return onPromise",
     ...BY_ASKING,
   },
   {

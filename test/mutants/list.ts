@@ -10,6 +10,7 @@ import { REACH_FAULTS } from "./reach.ts";
 import { RENEWAL_FAULTS } from "./renewals.ts";
 import { SHELL_FAULTS } from "./shell.ts";
 import { SITE_FAULTS } from "./sites.ts";
+import { TOLERANCE_FAULTS } from "./tolerance.ts";
 import { WATCH_FAULTS } from "./watch.ts";
 
 const CLOCKS = "shared/domain/clocks.ts";
@@ -1332,7 +1333,7 @@ export const FAULTS: readonly Fault[] = [
     what: "a member that was frozen for a successor promises to the one before",
     file: MEMBER_PROMISES,
     search:
-      'if (durable.frozenOp !== null && (durable.frozenEpoch ?? durable.epochSeen) >= epoch) return "frozen-for-a-successor";',
+      'if (durable.frozenOp !== null && (durable.frozenEpoch ?? durable.epochSeen) >= continues) return "frozen-for-a-successor";',
     replace: "",
   },
   {
@@ -2078,4 +2079,5 @@ export const FAULTS: readonly Fault[] = [
   ...COMMAND_FAULTS,
   ...AGENT_FAULTS,
   ...WATCH_FAULTS,
+  ...TOLERANCE_FAULTS,
 ];

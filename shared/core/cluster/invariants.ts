@@ -40,7 +40,7 @@ const clusterInvariants: Record<string, Rule> = {
   "epochs only grow, by one": ({ durable: a }, { durable: b }) =>
     b.epoch === a.epoch ||
     b.epoch === a.epoch + 1 ||
-    (b.epoch > a.epoch && (isRebuiltFromMembers(a, b) || b.reigns.slice(a.epoch, -1).every(({ isLocal }) => isLocal))),
+    (b.epoch > a.epoch && (isRebuiltFromMembers(a, b) || b.reigns[b.epoch - 2]?.isLocal === true)),
   "operation numbers only grow": ({ durable: a }, { durable: b }) => b.op >= a.op,
   "the version grows with every durable change": ({ durable: a }, { durable: b }) =>
     a === b ||

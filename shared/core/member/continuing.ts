@@ -9,13 +9,12 @@ import { type Clocks, largestElapsedMs } from "../../domain/clocks.ts";
 import type { ContinueRefusal } from "../../domain/continuing.ts";
 import { isInRecovery, MAX_LOCAL_REIGNS, type Reply } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
-import { withoutOwn } from "../../domain/position.ts";
+import { hasReached, withoutOwn } from "../../domain/position.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs } from "../../domain/settings.ts";
 import { isStreamOf } from "../../domain/successor.ts";
 import { voucherIn } from "../../domain/voucher.ts";
 import { beginOpening } from "./commands.ts";
 import { isUseless, mayBeCopy, setDurable, type StepContext } from "./context.ts";
-import { hasLostLog } from "./highest-position.ts";
 import { mayOpenWith } from "./lease-firewall.ts";
 import { remainingMs } from "./lease.ts";
 import { othersOf, requestPromises } from "./promises.ts";
@@ -53,12 +52,14 @@ function obstacleOf(ctx: StepContext): ContinueRefusal | null {
   if (!isLast || upstream !== null || frozenOp !== null || mayBeCopy(ctx) || isKnownToBeReplaced(ctx))
     return "not-the-primary";
   if (phase.kind !== "closed" || phase.running !== null) return "server-not-ready";
-  if (releaseCause === "commanded" || durable.wroteOutsideReign || isUseless(ctx) || hasLostLog(ctx))
-    return "not-the-primary";
+  if (releaseCause === "commanded" || durable.wroteOutsideReign || isUseless(ctx)) return "not-the-primary";
   if ((durable.localReigns?.length ?? 0) >= MAX_LOCAL_REIGNS) return "too-many-epochs";
   // Spec: SYNC-3
   const isSettled = durable.syncSet.version === 0 || isSynced(ctx);
-  return isInRecovery(live.view.report) && live.view.isWhole && isSettled ? null : "server-not-ready";
+  const { report, position, isWhole } = live.view;
+  if (!isInRecovery(report) || !position || !isWhole || !isSettled) return "server-not-ready";
+  // Spec: ID-14
+  return durable.furthest === null || hasReached(position, durable.furthest) ? null : "not-the-primary";
 }
 
 /** A former primary that is shunned gets no command of its successor's epoch. Its voucher names that epoch. */

@@ -98,3 +98,18 @@ test("a near coordinator does not keep a poll from hearing a higher installation
   const never = new Promise<PollOutcome>(() => {});
   expect(await ways.choose([never, Promise.resolve(replyOf(1))])).toMatchObject({ index: 1 });
 });
+
+// Spec: POLL-3
+test("a poll times out, and its reply is still delivered", async () => {
+  server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const coordinator = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const client = new CoordinatorClient({ coordinator, dataservice: "alpha", token: "t", timeoutMs: 200 });
+  const asked = once(server, "request") as Promise<Parameters<RequestListener>>;
+  let onLate: (outcome: PollOutcome) => void = () => {};
+  const late = new Promise((resolve) => (onLate = resolve));
+  expect(await client.poll(POLL, [], onLate)).toMatchObject({ kind: "unreachable", cause: "timeout" });
+  answering({})(...(await asked));
+  expect(await late).toEqual({ kind: "reply", reply: EMPTY_REPLY, isLate: true });
+  client.close();
+});

@@ -201,3 +201,26 @@ test("a directory that is gone is named with the remedy", () => {
   const file = new StateFile(join(directory, "gone"));
   expect(() => file.write(durable(), true)).toThrow(/cannot be written \(ENOENT\): make its directory writable/);
 });
+
+// Spec: ALONE-8, ALONE-9
+test.each<[Partial<MemberDurable>, number]>([
+  [{ waived: undefined, localReigns: undefined }, 1],
+  [{ waived: ["db2"] }, 4],
+  [
+    {
+      promise: {
+        holder: "db2",
+        epoch: 1,
+        bindsMs: 9,
+        base: LEASE.base,
+        bootId: "boot",
+        long: { asker: "m", firmMs: 7 },
+      },
+    },
+    4,
+  ],
+])("%j is stored in format %i", (patch, format) => {
+  new StateFile(directory).write(durable(patch), true);
+  expect(new StateFile(directory).read()).toEqual(durable(patch));
+  expect(JSON.parse(readFileSync(join(directory, "state.json"), "utf8"))).toMatchObject({ format });
+});

@@ -56,7 +56,8 @@ describe("after all members were away at once", () => {
   test.each([10_000, 60_000, 600_000])("also if a connector's host has seen the lease expire, %i ms long", (ms) => {
     const cluster = servingCluster();
     live(cluster, ms, { silent: ["db2", ...OTHERS] });
-    expect(phaseOf(cluster).kind).not.toBe("reigning");
+    // The members may live on promises. Spec: PROOF-7
+    expect(phaseOf(cluster).kind).toBe("reigning");
     boot(cluster, "db2");
     live(cluster, 60_000, { silent: OTHERS });
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", epoch: 1, code: "members-awaited" });

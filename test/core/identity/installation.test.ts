@@ -243,6 +243,8 @@ describe("what another installation has decided", () => {
     const moved = startedIn("there", first);
     confirm(moved, MEMBERS);
     passWithout(first, 3 * WAIT_MS, MEMBERS);
+    ask(first, { kind: "set-policy", policy: "manual" });
+    poll(first, ROUTER);
     expect(first.polls[ROUTER]?.version).toBeGreaterThan(moved.state.durable.version);
     moved.atMs = first.atMs;
     poll(moved, ROUTER);

@@ -165,6 +165,8 @@ test("may have promised: it is elected by no time before the primary has confirm
   const cluster = promisedAndForgotten();
   expect(ineligible(cluster.state, { epoch: 1 }, "db3")).toBe("not-in-electorate");
   live(cluster, WAIT_MS + 10_000, { silent: ["db1", "db2", "db4"] });
+  expect(cluster.state.durable).toMatchObject({ epoch: 1, phase: { kind: "reigning" } });
+  poll(cluster, "db2");
   expect(cluster.state.durable).toMatchObject({ epoch: 1, phase: { kind: "collecting", proof: "expired" } });
   expect(ineligible(cluster.state, { epoch: 1 }, "db3")).toBe("not-in-electorate");
 });

@@ -24,6 +24,7 @@ import { round, synchronous } from "../synchronous.ts";
 
 /** The primary has just got a lease of the default timing. */
 function tolerant(cluster = runningCluster()): Cluster {
+  passWithout(cluster, 1_000, []);
   setDurable(cluster, { settings: DEFAULT_SETTINGS });
   poll(cluster, "db1", { ...openPatch(1), machine: "machine-1" });
   return cluster;

@@ -101,6 +101,7 @@ describe("writers are sent", () => {
     cluster.atMs += 2_000;
     expect(routeOf(cluster, "read-write").validMs).toBe(validMs - 2_000);
     cluster.atMs += ttlMs;
+    poll(cluster, "db2");
     expect(routeOf(cluster, "read-write")).toMatchObject({ target: null, validMs: 0 });
   });
 
