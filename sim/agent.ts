@@ -24,6 +24,7 @@ import { answersProbe, hasToken } from "./shut-out.ts";
 import type { Random } from "./random.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Appointment, World } from "./world.ts";
+import { type AskPeer, Listeners } from "./listeners.ts";
 import { Connector } from "./connector.ts";
 
 /** How late a timer of a busy process may fire. */
@@ -34,6 +35,7 @@ const OBSERVATION_MS = { asARule: 20, busy: 800 };
 const KEEP_FAILURE_P = 0.25;
 /** How soon an agent that could not start is started again. */
 const RESTART_MS = 1_000;
+const ROUTE_TIMEOUT_MS = 500;
 
 export interface AgentPorts {
   world: World;
@@ -53,6 +55,8 @@ export class Agent {
   isAlive = true;
   readonly engine: Engine;
   readonly connector: Connector | null;
+  /** Only in worlds whose clients are judged. */
+  listeners: Listeners | null = null;
   readonly #kernel: KernelTools;
   readonly #host: Host;
   readonly #ports: AgentPorts;
@@ -172,8 +176,29 @@ export class Agent {
 
   #live(first: MemberStep): void {
     this.#shell = new AgentShell(this.#shellPorts(first), first);
+    if (this.#ports.scenario.course) this.listeners = new Listeners(this.#host, this.#shell, this.#askPeer);
     this.#shell.start();
   }
+
+  readonly #askPeer: AskPeer = (peer, answer, then) => {
+    const { network, hostOf } = this.#ports;
+    const { name } = this.#host;
+    let isOver = false;
+    const settle: typeof then = (word) => {
+      if (isOver) return;
+      isOver = true;
+      cancel();
+      then(word);
+    };
+    const cancel = this.#after(ROUTE_TIMEOUT_MS, () => settle(undefined));
+    network.send(name, peer, () => {
+      const agent = hostOf(peer)?.agent;
+      agent?.act(() => {
+        const word = agent.#shell ? answer(agent.#shell) : undefined;
+        network.send(peer, name, () => this.act(() => settle(word)));
+      });
+    });
+  };
 
   #shellPorts(first: MemberStep): ShellPorts {
     const { machines, checkers, network } = this.#ports;
@@ -194,7 +219,7 @@ export class Agent {
       guard: () => {
         if (this.isAlive) checkers.memberStepped(this.#host, newest);
       },
-      hasServer: true,
+      hasServer: this.#ports.scenario.routers?.includes(name) !== true,
       observe: (then) => this.#observe(then),
       run: (task, during, then) => {
         if (!this.#diesHere()) this.#run(task, during, then);
@@ -222,7 +247,7 @@ export class Agent {
       poll: (poll, isAlone, then) => {
         if (!this.#diesHere()) this.#poll({ ...poll, seq: poll.seq + this.#seqBefore }, isAlone, then);
       },
-      letsClientsThrough: () => false,
+      letsClientsThrough: () => this.listeners?.routes.letsClientsThrough ?? false,
       nudge: (hosts) => {
         for (const peer of hosts) network.send(name, peer, () => this.#ports.hostOf(peer)?.agent?.hearNudge());
       },
@@ -350,6 +375,7 @@ export class Agent {
       cancel();
       if (reply && poll.hostOrder === "stop") this.#hearAboutStop(reply);
       if (reply) this.connector?.hear(reply);
+      this.listeners?.hear(reply, poll.clocks);
       then(reply);
       if (reply && this.isAlive && reply.installation?.decides !== false) this.#host.jobs.obey(reply.jobs);
     };
@@ -357,7 +383,9 @@ export class Agent {
       if (!isOver) settle(reply);
       else if (reply && scenario.hasLateReplies) this.#hearLate(reply, poll.clocks);
     };
-    const cancel = this.#after(scenario.settings.pollTimeoutMs, () => settle(null));
+    // A poll on a new connection has twice the time.
+    const isNew = scenario.course !== undefined && (isAlone || poll.seq === 1 || poll.unansweredMs !== undefined);
+    const cancel = this.#after(scenario.settings.pollTimeoutMs * (isNew ? 2 : 1), () => settle(null));
     this.#seq = poll.seq;
     checkers.polled(this.#host, poll);
     if (!hasToken(network, name)) return;

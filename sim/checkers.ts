@@ -44,6 +44,7 @@ export interface Violation {
     | "G5"
     | "G6"
     | "G7"
+    | "G8"
     | "L1"
     | "invariant";
   what: string;

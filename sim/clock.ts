@@ -10,7 +10,7 @@ import type { World } from "./world.ts";
  * How far a clock's rate may differ from true time. Two clocks that err in opposite directions then differ by less than
  * the margin of 500 ms during a lease, its fence and the margin itself (7,000 ms), as the guarantees assume.
  */
-const RATE_ERROR = 0.035;
+export const RATE_ERROR = 0.035;
 
 /**
  * The rates of a machine's three clocks: `any` rate for each, one rate for all (`agree`), or the `slow` or `fast`
@@ -18,7 +18,7 @@ const RATE_ERROR = 0.035;
  */
 export type Clockwork = "any" | "agree" | "slow" | "fast";
 
-const RATES = { slow: 1 - RATE_ERROR, fast: 1 + RATE_ERROR } as const;
+const SIGNS = { slow: -1, fast: 1 } as const;
 
 function allAt(one: number): Clocks {
   return { monoMs: one, bootMs: one, wallMs: one };
@@ -35,10 +35,10 @@ export class HostClock {
   #sleptMs = 0;
   #asleepSinceMs: number | null = null;
 
-  constructor(world: World, random: Random, clocks: Clockwork = "any") {
+  constructor(world: World, random: Random, clocks: Clockwork = "any", error = RATE_ERROR) {
     this.#world = world;
-    const rates = { monoMs: rate(random), bootMs: rate(random), wallMs: rate(random) };
-    this.#rates = clocks === "any" ? rates : allAt(clocks === "agree" ? rates.monoMs : RATES[clocks]);
+    const rates = { monoMs: rate(random, error), bootMs: rate(random, error), wallMs: rate(random, error) };
+    this.#rates = clocks === "any" ? rates : allAt(clocks === "agree" ? rates.monoMs : 1 + SIGNS[clocks] * error);
     this.#bootedAtMs = -random.between(1_000, 1e9);
     this.#wallOffsetMs = 1.7e12 + random.between(-1e6, 1e6);
   }
@@ -99,10 +99,10 @@ export class WallClock {
   #rate: number;
   #offsetMs = 1.7e12;
 
-  constructor(world: World, random: Random, clocks: Clockwork = "any") {
+  constructor(world: World, random: Random, clocks: Clockwork = "any", error = RATE_ERROR) {
     this.#world = world;
-    const any = rate(random);
-    this.#rate = clocks === "slow" || clocks === "fast" ? RATES[clocks] : any;
+    const any = rate(random, error);
+    this.#rate = clocks === "slow" || clocks === "fast" ? 1 + SIGNS[clocks] * error : any;
   }
 
   read(): number {
@@ -118,8 +118,8 @@ export class WallClock {
   }
 }
 
-function rate(random: Random): number {
+function rate(random: Random, error: number): number {
   // Half of all clocks run at an extreme rate, because these use up the margins.
-  if (random.chance(0.5)) return random.chance(0.5) ? 1 + RATE_ERROR : 1 - RATE_ERROR;
-  return 1 + random.between(-RATE_ERROR, RATE_ERROR);
+  if (random.chance(0.5)) return random.chance(0.5) ? 1 + error : 1 - error;
+  return 1 + random.between(-error, error);
 }

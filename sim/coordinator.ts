@@ -78,6 +78,8 @@ export class Coordinator {
   readonly rivals = new Rivals();
   /** The data incarnations of agents whose tokens are revoked for good. */
   readonly deadTokens = new Set<string>();
+  /** Until then every poll is answered with an error. */
+  failsUntilMs = 0;
   /** At the first coordinator, if it has a standby. */
   pair: CoordinatorPair | null = null;
 
@@ -85,7 +87,7 @@ export class Coordinator {
   constructor(ports: CoordinatorPorts, found?: { stored: Coordinator["stored"]; place: string }) {
     this.#ports = ports;
     const random = ports.random.fork("clock of the coordinator");
-    this.clock = new WallClock(ports.world, random, ports.scenario.clocks === "opposed" ? "fast" : "any");
+    this.clock = new WallClock(ports.world, random, ports.scenario.clocks === "opposed" ? "fast" : "any", ports.scenario.clockError);
     this.stored = found?.stored ?? { durable: this.#created(false), lease: null, generation: 0 };
     this.#place = found?.place ?? FIRST_PLACE;
     this.start();
@@ -97,7 +99,7 @@ export class Coordinator {
       dataservice: "alpha",
       members,
       primary: members[0]?.name ?? "",
-      routers: [],
+      routers: this.#ports.scenario.routers ?? [],
       settings: { ...settings, autoRejoin, autoRebuild: isUnattended === true },
       durability,
       syncPolicy: { ...syncPolicy, k: Math.min(syncPolicy.k, members.length - 1) },
@@ -235,7 +237,7 @@ export class Coordinator {
     const zombie = this.#zombies[0];
     const incarnation = zombie && this.#ports.random.chance(REACHES_ZOMBIE_P) ? zombie : this.#current;
     if (!incarnation) return;
-    if (this.deadTokens.has(poll.incarnation)) return respond(null);
+    if (this.deadTokens.has(poll.incarnation) || this.#ports.world.nowMs < this.failsUntilMs) return respond(null);
     const voucher = poll.mac === "" ? null : voucherOfText(poll.mac);
     const installation = poll.installation?.number ?? 0;
     const result = this.#step(incarnation, { kind: "poll", poll, voucher, installation });

@@ -32,6 +32,8 @@ export class Host {
   streamedUntilMs = -Infinity;
   /** What its agent sees of another manager, if the dataservice was created to be watched. */
   otherManager: "acting" | "paused" = "acting";
+  /** The member that the newest route for writers has named, as the agent's address book keeps it. */
+  storedWriters: string | null = null;
   isOn = true;
   isPaused = false;
   isAsleep = false;
@@ -52,7 +54,7 @@ export class Host {
     const { clocks, members } = ports.scenario;
     const opposed = server.name === members[0]?.name ? "slow" : "fast";
     const clockwork = clocks === "opposed" ? opposed : clocks;
-    this.clock = new HostClock(ports.world, ports.random.fork(`clock of ${server.name}`), clockwork);
+    this.clock = new HostClock(ports.world, ports.random.fork(`clock of ${server.name}`), clockwork, ports.scenario.clockError);
     this.leaseFirewall = new SimulatedFirewall(ports.world, this.clock, () => server.lookAgain());
     this.jobs = new Jobs(ports.world, ports.random.fork(`backups of ${server.name}`));
     this.#losses = ports.random.fork(`lost extensions of ${server.name}`);

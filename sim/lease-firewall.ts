@@ -38,6 +38,11 @@ export class SimulatedFirewall {
     return monoMs >= table.untilMonoMs || wallMs >= table.untilWallMs;
   }
 
+  /** The wall clock's bound only drops packets. */
+  get resetsSessions(): boolean {
+    return this.#table.kind === "timed" && this.#clock.read().monoMs >= this.#table.untilMonoMs;
+  }
+
   /** Whether the port closes by itself when the lease ends, whatever happens to the agent. */
   get shutsBySelf(): boolean {
     return this.#table.kind === "timed";

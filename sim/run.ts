@@ -20,6 +20,7 @@ import { CoordinatorPair } from "./standby.ts";
 import { World } from "./world.ts";
 import { leaveLostSite, withSites } from "./sites.ts";
 import { attackTakeover, withTakeover } from "./takeover.ts";
+import { runCourse, toleranceScenario } from "./tolerance.ts";
 import { runOtherManager } from "./other-manager.ts";
 
 /** How long the world may take to come to rest after the last fault. */
@@ -53,6 +54,7 @@ interface Stage {
   checkers: Checkers;
   coordinator: Coordinator;
   hosts: Host[];
+  routers: Host[];
   /** Copies of hosts, made during the run. They are no members. */
   copies: Host[];
   copy: (host: Host, isLive: boolean) => Host | null;
@@ -67,9 +69,23 @@ export interface Alterations {
 
 /** Runs one seed to its end, or to the first violation. */
 export function runSeed(seed: number, { machines = REAL_MACHINES, scenario: altered = {} }: Alterations = {}): Outcome {
-  const stage = setStage(withTakeover(withSites({ ...scenarioOf(seed), ...altered })), machines);
+  const drawn = { ...scenarioOf(seed), ...(altered.course && toleranceScenario(seed, altered.course)) };
+  const stage = setStage(withTakeover(withSites({ ...drawn, ...altered })), machines);
   const { world, checkers, scenario } = stage;
   const isBroken = (): boolean => checkers.violation !== null;
+  if (scenario.course) runCourse({ ...stage, random: seededRandom(seed).fork("course") }, scenario.course);
+  else runChaos(stage, isBroken);
+  if (!isBroken()) calm(stage);
+  const calmFromMs = world.nowMs;
+  const rest = isBroken() ? ({ kind: "unsettled", why: "a rule was broken" } as const) : heal(stage);
+  const healedMs = world.nowMs - calmFromMs;
+  if (!isBroken()) awaitBackupForGap(stage);
+  return { ...summary(stage), seed, rest, healedMs };
+}
+
+function runChaos(stage: Stage, isBroken: () => boolean): void {
+const { world, scenario } = stage;
+const { seed } = scenario;
   world.chaos = scenario.chaosFromMs === 0;
   world.runUntil(scenario.chaosFromMs, isBroken);
   world.chaos = true;
@@ -80,12 +96,6 @@ export function runSeed(seed: number, { machines = REAL_MACHINES, scenario: alte
   else strike();
   attackTakeover({ ...stage, random: seededRandom(seed).fork("strikes") });
   world.runUntil(scenario.chaosUntilMs, isBroken);
-  if (!isBroken()) calm(stage);
-  const calmFromMs = world.nowMs;
-  const rest = isBroken() ? ({ kind: "unsettled", why: "a rule was broken" } as const) : heal(stage);
-  const healedMs = world.nowMs - calmFromMs;
-  if (!isBroken()) awaitBackupForGap(stage);
-  return { ...summary(stage), seed, rest, healedMs };
 }
 
 function watchArchive(stage: Stage): void {
@@ -120,6 +130,7 @@ function setStage(scenario: Scenario, machines: Machines): Stage {
       coordinator,
     );
   const hosts: Host[] = [];
+  const routers: Host[] = [];
   const copies: Host[] = [];
   let branch = FIRST_BRANCH;
   const everyone = (): Host[] => [...hosts, ...copies];
@@ -156,7 +167,7 @@ function setStage(scenario: Scenario, machines: Machines): Stage {
       checkers,
       machines,
       scenario,
-      hostOf: (peer) => hosts.find((host) => host.name === peer) ?? null,
+      hostOf: (peer) => hosts.find((host) => host.name === peer) ?? routers.find((host) => host.name === peer) ?? null,
       random: random.fork(`agent of ${name}`),
       hosts,
     };
@@ -178,7 +189,12 @@ function setStage(scenario: Scenario, machines: Machines): Stage {
     checkers.serverChanged(host);
     host.startAgent();
   }
-  return { world, network, checkers, coordinator, hosts, copies, copy, scenario };
+  routers.push(...(scenario.routers ?? []).map((name) => make(name, false)));
+  for (const router of routers) {
+    router.server.empty();
+    router.startAgent();
+  }
+  return { world, network, checkers, coordinator, hosts, routers, copies, copy, scenario };
 }
 
 /** Ends all faults: connections work again, and everything that has stopped continues. */

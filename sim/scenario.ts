@@ -131,7 +131,17 @@ export type FaultKind =
   | (typeof DURABILITY_FAULTS)[number]
   | (typeof SETTINGS_FAULTS)[number];
 
+export type Course = "disturbances" | "disturbed-coordinator" | "long-outages" | "timely-failovers";
+
 export interface Scenario {
+  /** What happens in place of random faults (`tolerance.ts`). */
+  course?: Course;
+  /** The longest disturbance of a course; by default what the timing tolerates. */
+  maxDisturbanceMs?: number;
+  /** Hosts that have only a connector. */
+  routers?: string[];
+  /** How far a clock's rate may differ from true time; by default as far as the timing `medium` allows. */
+  clockError?: number;
   seed: number;
   members: { name: string; priority: number; site?: string }[];
   /** The seed spreads the members over two or three sites, and chooses the settings for them. */

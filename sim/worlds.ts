@@ -15,6 +15,7 @@ import { SHUT_OUT } from "./shut-out.ts";
 import { SITES } from "./sites.ts";
 import { TAKEOVER } from "./takeover.ts";
 import { COMMANDS, COMMANDS_IN_SITES } from "./operator.ts";
+import { TOLERANCE_WORLDS } from "./tolerance.ts";
 import { WATCHED } from "./other-manager.ts";
 
 /** The world that the seed itself determines. */
@@ -280,6 +281,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     ],
     faultEveryMs: 12_000,
   },
+  ...TOLERANCE_WORLDS,
   force: {
     ...QUIET,
     faults: ["operator-force", "operator-datasource", "operator-fail", "operator-recover", "server-crash"],

@@ -4,6 +4,7 @@
  */
 import type { Clocks } from "../../domain/clocks.ts";
 import type { ReaderQuestion, Route, Upstream } from "../../domain/messages.ts";
+import { RENEWAL_MS } from "../../domain/short-lease.ts";
 import type { ReadOnlyRoute, ReadWriteRoute } from "../connector/route-rules.ts";
 import type { AgentShell } from "./shell.ts";
 
@@ -27,8 +28,8 @@ export class Routes {
   /** The member that the newest route for writers names, and whether its agent is being asked. */
   #writersTarget: string | null = null;
   #isAskingRoute = false;
-  /** The coordinator's newest list for readers, and until when it holds. After half of that its members are asked. */
-  #readers: { route: ReadOnlyRoute; untilBootMs: number } | null = null;
+  /** The coordinator's newest list for readers, when it was last confirmed, and since when each replica has not confirmed it. */
+  #readers: { route: ReadOnlyRoute; sentBootMs: number; missedSince: Map<string, number> } | null = null;
   #isAskingReaders = false;
 
   constructor(ports: RoutePorts, shell: AgentShell) {
@@ -44,7 +45,7 @@ export class Routes {
   hear(routes: readonly Route[], sent: Clocks): void {
     this.#take(routes, sent);
     for (const route of routes) {
-      if (route.service === "read-only") this.#readers = { route, untilBootMs: sent.bootMs + route.validMs };
+      if (route.service === "read-only") this.#readers = { route, sentBootMs: sent.bootMs, missedSince: new Map() };
     }
   }
 
@@ -78,22 +79,29 @@ export class Routes {
 
   /**
    * Without the coordinator the readers' listener relies on what the replicas of its last list say of themselves. That
-   * counts only under the proof of the primary's agent, and no longer than that.
+   * counts only under the proof of the primary's agent, and no longer than that. A replica that pauses or loses its stream keeps
+   * its readers for as long as a list holds.
    * Spec: READ-2
    */
   #askReaders({ epoch, target, validMs }: ReadWriteRoute, sent: Clocks): void {
     const known = this.#readers;
     if (!known || !target || this.#isAskingReaders || known.route.epoch > epoch) return;
-    // A young list needs no confirmation, so one lost poll cuts no session.
-    if (sent.bootMs < known.untilBootMs - known.route.validMs / 2) return;
+    if (sent.bootMs - known.sentBootMs < Math.min(RENEWAL_MS, known.route.validMs / 4)) return;
     this.#isAskingReaders = true;
     const question = { primary: target.member, epoch, maxLatencyMs: known.route.maxLatencyMs };
-    this.#askEach(known.route.targets, question, (targets) => {
+    this.#askEach(known.route.targets, question, (words) => {
       this.#isAskingReaders = false;
       // If the coordinator has answered meanwhile, its list is newer.
       if (this.#shell.isStopped || this.#readers !== known) return;
+      const targets = known.route.targets.flatMap((listed) => {
+        const word = words.find(({ member }) => member === listed.member);
+        const missedSince = known.missedSince.get(listed.member) ?? sent.bootMs;
+        if (word) known.missedSince.delete(listed.member);
+        else known.missedSince.set(listed.member, missedSince);
+        return word ?? (sent.bootMs - missedSince < known.route.validMs ? listed : []);
+      });
       const route = { ...known.route, epoch, targets, validMs: Math.min(validMs, known.route.validMs) };
-      this.#readers = { route: known.route, untilBootMs: sent.bootMs + route.validMs };
+      known.sentBootMs = sent.bootMs;
       this.#ports.onRoutes([route], sent.bootMs);
     });
   }

@@ -210,7 +210,9 @@ describe("without a coordinator the readers' port", () => {
     // The one that said no is asked again.
     await expect.poll(() => asked.length, SOON).toBeGreaterThan(2);
     const told = routes.filter(({ service }) => service === "read-only").slice(1);
-    expect(told[0]).toEqual({ ...readers, targets: [at("db2")] });
+    // It keeps its readers for as long as a list holds.
+    expect(told[0]).toEqual(readers);
+    await expect.poll(() => routes, SOON).toContainEqual({ ...readers, targets: [at("db2")] });
     const question = { primary: "db1", epoch: 2, maxLatencyMs: 700 };
     expect(asked.slice(0, 2)).toEqual([
       ["db2", question],
