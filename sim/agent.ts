@@ -7,8 +7,8 @@ import type { Poll, PromiseRequest, Reply } from "#shared/domain/messages.ts";
 import { freshLive, NO_LEASE_FIREWALL } from "#shared/core/member/state.ts";
 import type { MemberDurable, MemberEvent, MemberState, MemberStep, Task } from "#shared/core/member/state.ts";
 import { mayGiveTail } from "#shared/core/member/tail.ts";
-import type { During, Outcome, ShellPorts } from "#shared/core/shell/ports.ts";
-import { AgentShell } from "#shared/core/shell/shell.ts";
+import { type AskPromises, type During, LATE_REPLY_TIMEOUT_MS, type Outcome, type ShellPorts } from "#shared/core/shell/ports.ts";
+import { AgentShell, type PromiseAnswer } from "#shared/core/shell/shell.ts";
 import type { Checkers } from "./checkers.ts";
 import type { Coordinator } from "./coordinator.ts";
 import type { Host } from "./host.ts";
@@ -25,6 +25,7 @@ import type { Random } from "./random.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Appointment, World } from "./world.ts";
 import { type AskPeer, Listeners } from "./listeners.ts";
+import { isUnreadable, releasedPoll, releasedRequest } from "./released-agents.ts";
 import { Connector } from "./connector.ts";
 
 /** How late a timer of a busy process may fire. */
@@ -144,6 +145,7 @@ export class Agent {
     const fresh = freshLive({
       bootId: clock.bootId,
       place: this.#host.stateLocation,
+      machine: this.#host.machine,
       fenceMs: scenario.settings.fenceMs,
       endpoint: server.endpoint,
       view: server.view(),
@@ -244,15 +246,17 @@ export class Agent {
         rebuild: { method: "clone" },
         coordinatorsId: this.#ports.coordinator.pair?.idAt(name),
       }),
-      poll: (poll, isAlone, then) => {
-        if (!this.#diesHere()) this.#poll({ ...poll, seq: poll.seq + this.#seqBefore }, isAlone, then);
+      poll: (poll, ...rest) => {
+        const { releasedProtocol } = this.#host;
+        const numbered = this.#seqBefore === 0 ? poll : { ...poll, seq: poll.seq + this.#seqBefore };
+        if (!this.#diesHere()) this.#poll(releasedProtocol ? releasedPoll(numbered, releasedProtocol) : numbered, ...rest);
       },
       letsClientsThrough: () => this.listeners?.routes.letsClientsThrough ?? false,
       nudge: (hosts) => {
         for (const peer of hosts) network.send(name, peer, () => this.#ports.hostOf(peer)?.agent?.hearNudge());
       },
-      askPromises: (of, request, onPromise) => {
-        if (!this.#diesHere()) this.#askPromises(of, request, onPromise);
+      askPromises: (...asked) => {
+        if (!this.#diesHere()) this.#askPromises(...asked);
       },
       reach:
         this.#ports.scenario.hasReachProbes &&
@@ -336,28 +340,37 @@ export class Agent {
     });
   }
 
-  #askPromises(of: readonly string[], request: PromiseRequest, onPromise: (by: string) => void): void {
+  #askPromises(...[of, request, onPromise, onRefusal]: Parameters<AskPromises>): void {
     const { network, hosts, checkers } = this.#ports;
-    const { name } = this.#host;
+    const { name, releasedProtocol } = this.#host;
     for (const peer of hosts.filter((host) => of.includes(host.name))) {
+      const asked = (releasedProtocol ?? peer.releasedProtocol) ? releasedRequest(request) : request;
       network.send(name, peer.name, () =>
         peer.agent?.act(() => {
-          if (!peer.agent?.promises(request)) return;
-          checkers.promised(peer);
-          network.send(peer.name, name, () => this.act(() => onPromise(peer.name)));
+          const answer = peer.agent?.promise(asked);
+          if (answer === undefined) return;
+          if (typeof answer !== "string") checkers.promised(peer);
+          const hear = () => (typeof answer === "string" ? onRefusal(peer.name, answer) : onPromise(peer.name, answer?.extraMs));
+          network.send(peer.name, name, () => this.act(hear));
         }),
       );
     }
   }
 
-  /** Whether this agent promises what a peer's request asks for. */
-  promises(request: PromiseRequest): boolean {
-    if (!this.isAlive || !this.#shell) return false;
+  /** This agent's answer to a peer's request; undefined if it gives none. */
+  promise(request: PromiseRequest): PromiseAnswer | undefined {
     try {
-      return typeof this.#shell.promise(request) !== "string";
+      return this.isAlive ? this.#shell?.promise(request) : undefined;
     } catch {
-      return false;
+      return undefined;
     }
+  }
+
+  /** An operator types `rex agent continue` on this host. */
+  continueWithout(members: string[]): void {
+    const { name, isHalted, releasedProtocol } = this.#host;
+    if (!this.isAlive || isHalted || releasedProtocol) return;
+    this.#shell?.continueWithout(members, (answer) => this.#ports.world.note("operator", `continue on ${name}: ${JSON.stringify(answer)}`));
   }
 
   /** A peer's nudge has arrived. */
@@ -365,23 +378,22 @@ export class Agent {
     this.act(() => this.#shell?.pollForPeer());
   }
 
-  /** Sends a poll. The first answer within the poll's timeout counts. */
-  #poll(poll: Poll, isAlone: boolean, then: (reply: Reply | null) => void): void {
+  /** Sends a poll. The first answer counts. */
+  #poll(...[poll, isAlone, then, onLate]: Parameters<ShellPorts["poll"]>): void {
     const { coordinator, network, checkers, scenario } = this.#ports;
-    const { name } = this.#host;
+    const { name, clock, releasedProtocol } = this.#host;
     let isOver = false;
     const settle = (reply: Reply | null): void => {
       isOver = true;
       cancel();
-      if (reply && poll.hostOrder === "stop") this.#hearAboutStop(reply);
-      if (reply) this.connector?.hear(reply);
-      this.listeners?.hear(reply, poll.clocks);
-      then(reply);
-      if (reply && this.isAlive && reply.installation?.decides !== false) this.#host.jobs.obey(reply.jobs);
+      this.#hear(poll, reply, then);
     };
     const hear = (reply: Reply | null): void => {
-      if (!isOver) settle(reply);
-      else if (reply && scenario.hasLateReplies) this.#hearLate(reply, poll.clocks);
+      if (!isOver) return settle(reply);
+      if (!reply || releasedProtocol) return;
+      const isAwaited = clock.read().monoMs - poll.clocks.monoMs < LATE_REPLY_TIMEOUT_MS;
+      if (isAwaited && poll.seq > (this.state?.live.answeredSeq ?? 0)) this.#hear(poll, reply, onLate);
+      else if (scenario.hasLateReplies) this.#hearLate(reply, poll.clocks);
     };
     // A poll on a new connection has twice the time.
     const isNew = scenario.course !== undefined && (isAlone || poll.seq === 1 || poll.unansweredMs !== undefined);
@@ -403,6 +415,16 @@ export class Agent {
       );
     }
     if (scenario.hasTunnel && isAlone) this.#tunnel(poll, hear);
+  }
+
+  #hear<Heard extends Reply | null>(poll: Poll, reply: Heard, then: (reply: Heard) => void): void {
+    const { name, releasedProtocol, jobs } = this.#host;
+    if (reply && releasedProtocol && isUnreadable(reply)) this.#ports.checkers.fail("invariant", `${name} cannot read a reply`);
+    if (reply && poll.hostOrder === "stop") this.#hearAboutStop(reply);
+    if (reply) this.connector?.hear(reply);
+    this.listeners?.hear(reply, poll.clocks);
+    then(reply);
+    if (reply && this.isAlive && reply.installation?.decides !== false) jobs.obey(reply.jobs);
   }
 
   /** Spec: SERVICE-2 */

@@ -31,6 +31,7 @@ import { stopService } from "./services.ts";
 import { upgrade } from "./upgrade.ts";
 import type { World } from "./world.ts";
 import { cutSiteOff, leaveSiteBehind, loseSite, moveToSite } from "./sites.ts";
+import { continueWithout } from "./continuing.ts";
 import { typeConfig } from "./changing-config.ts";
 import { typeAnyCommand } from "./operator.ts";
 
@@ -65,8 +66,8 @@ export function unleash(ports: FaultPorts): void {
 }
 
 /** How long a fault lasts: mostly short, sometimes longer than any timeout. */
-function spell(random: Random): number {
-  return random.pick([random.between(20, 500), random.between(300, 3_000), random.between(3_000, 15_000)]);
+function spell({ random, scenario: { stretch = 1 } }: FaultPorts): number {
+  return random.pick([random.between(20, 500), random.between(300, 3_000), random.between(3_000, 15_000) * stretch]);
 }
 
 /** Half of all faults are aimed at the primary; the others can hit any host. */
@@ -80,7 +81,7 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
   const { world, random, network, hosts } = ports;
   // Operators do not always type at the right coordinator.
   const coordinator = ports.coordinator.rivals.anyBeside(ports.coordinator, random);
-  const forMs = spell(random);
+  const forMs = spell(ports);
   world.note("fault", `${kind} ${host.name}`);
   switch (kind) {
     case "agent-partition":
@@ -114,6 +115,9 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return fillDisk(ports, host, forMs);
     case "cut-from-members":
       return cutFromMembers(ports, host, forMs);
+    case "cut-from-all":
+      cutFromMembers(ports, host, 2 * forMs);
+      return cut(network, random, { a: host.name, b: "coordinator", forMs: 2 * forMs });
     case "log-removed":
       return removeLog(ports);
     case "log-file-ended":
@@ -146,7 +150,7 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       stepWall(host, wallStep(random));
       // If the agent counts its lease only by this clock, that shows when the lease is not renewed.
       if (random.chance(0.4))
-        cut(network, random, { a: host.name, b: "coordinator", forMs: random.between(6_000, 12_000) });
+        cut(network, random, { a: host.name, b: "coordinator", forMs: random.between(6_000, 12_000) * (ports.scenario.stretch ?? 1) });
       return;
     case "coordinator-crash":
       return coordinator.crash(forMs);
@@ -188,6 +192,8 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return coordinator.clock.step(wallStep(random));
     case "operator-any":
       return typeAnyCommand(ports, host);
+    case "operator-continue":
+      return continueWithout(ports);
     case "operator-config":
       return typeConfig(ports);
     case "operator-fail":
@@ -353,7 +359,7 @@ function cut(network: Network, random: Random, line: { a: string; b: string; for
  * Delays a reply to a host, and then cuts the host off. So the last reply that arrives is an old one. No poll gets
  * through any more, and the host reaches no peer that could promise anything.
  */
-function delayLastWord({ world, random, network, coordinator, hosts }: FaultPorts, host: Host): void {
+function delayLastWord({ world, random, network, coordinator, hosts, scenario }: FaultPorts, host: Host): void {
   network.holdUp("coordinator", host.name, { byMs: random.between(300, 3_200), forMs: 4_000 });
   if (random.chance(0.3)) return;
   const serial = coordinator.stored.lease?.serial;
@@ -361,7 +367,7 @@ function delayLastWord({ world, random, network, coordinator, hosts }: FaultPort
   const watch = (): void => {
     if (!world.chaos || world.nowMs > untilMs) return;
     if (coordinator.stored.lease?.serial === serial) return void world.after(10, watch);
-    const forMs = random.between(6_000, 15_000);
+    const forMs = random.between(6_000, 15_000) * (scenario.stretch ?? 1);
     network.block(host.name, "coordinator", forMs);
     for (const other of hosts) if (other !== host) network.block(host.name, other.name, forMs);
   };

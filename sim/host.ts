@@ -71,6 +71,16 @@ export class Host {
     return this.disk.written.founded;
   }
 
+  /** The protocol version of its agent, if that is of an earlier release. */
+  get releasedProtocol(): number | undefined {
+    return this.#ports.scenario.releasedAgents?.[this.name];
+  }
+
+  /** A reboot keeps it, and a copy has another. */
+  get machine(): string | undefined {
+    return this.#ports.scenario.knowsMachines && !this.releasedProtocol ? `machine of ${this.name}` : undefined;
+  }
+
   /** The location of the agent's state under this boot. A copy of a running machine has the same one. */
   get stateLocation(): string {
     return `${this.clock.bootId} of ${this.isLiveImage && this.original ? this.original.name : this.name}`;
@@ -120,7 +130,8 @@ export class Host {
   crashAgent(downMs: number, slowMs = 0): void {
     this.#ports.world.note(this.name, "agent dies");
     this.agent?.kill();
-    if (this.#losses.chance(0.5)) {
+    // In reality that takes a death within milliseconds of the extension, which costs no more time than one just before it.
+    if (this.#losses.chance(0.5) && !this.#ports.scenario.course) {
       this.disk.loseExtension();
       this.guard();
     }

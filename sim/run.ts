@@ -3,6 +3,7 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import type { AgentPorts } from "./agent.ts";
 import { restartUnconfirmed } from "./changing-config.ts";
 import { Checkers, type Violation } from "./checkers.ts";
+import { RATE_ERROR } from "./clock.ts";
 import { Coordinator } from "./coordinator.ts";
 import { unleash } from "./faults.ts";
 import { Freshness } from "./freshness.ts";
@@ -12,7 +13,7 @@ import { holdsAll, restOf, type Rest } from "./liveness.ts";
 import { REAL_MACHINES, type Machines } from "./machines.ts";
 import { Network } from "./network.ts";
 import { seededRandom } from "./random.ts";
-import { scenarioOf, type Scenario } from "./scenario.ts";
+import { scenarioOf, type Scenario, withVersions } from "./scenario.ts";
 import { FIRST_BRANCH } from "./log.ts";
 import { Server, type Write } from "./server.ts";
 import { restWithoutOperator } from "./unattended.ts";
@@ -69,7 +70,8 @@ export interface Alterations {
 
 /** Runs one seed to its end, or to the first violation. */
 export function runSeed(seed: number, { machines = REAL_MACHINES, scenario: altered = {} }: Alterations = {}): Outcome {
-  const drawn = { ...scenarioOf(seed), ...(altered.course && toleranceScenario(seed, altered.course)) };
+  const own = Object.keys(altered).length === 0 ? withVersions(scenarioOf(seed)) : scenarioOf(seed);
+  const drawn = { ...own, ...(altered.course && toleranceScenario(seed, altered.course)) };
   const stage = setStage(withTakeover(withSites({ ...drawn, ...altered })), machines);
   const { world, checkers, scenario } = stage;
   const isBroken = (): boolean => checkers.violation !== null;
@@ -319,7 +321,9 @@ function operate(stage: Stage, isLate: boolean): void {
 function heal(stage: Stage): Rest {
   const { world, checkers, coordinator, hosts } = stage;
   const { isUnattended } = stage.scenario;
-  const endMs = world.nowMs + HEALING_MS;
+  // A long promise whose holder cannot return it must run out first, on the slowest clock.
+  const promisedMs = Math.max(...hosts.map(({ disk: { written } }) => (written.promise?.long ? written.promise.bindsMs : 0)));
+  const endMs = world.nowMs + HEALING_MS + promisedMs / (1 - RATE_ERROR);
   let restingSinceMs: number | null = null;
   let rest: Rest = { kind: "unsettled", why: "not looked at yet" };
   while (world.nowMs < endMs && checkers.violation === null) {

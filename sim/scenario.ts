@@ -5,8 +5,9 @@
 import type { SyncPolicy } from "#shared/core/cluster/state.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { Durability } from "#shared/domain/datasource.ts";
-import { type Settings } from "#shared/domain/settings.ts";
-import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
+import { DEFAULT_SETTINGS, expiryWaitMs, type Settings } from "#shared/domain/settings.ts";
+import { MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
+import { RATE_ERROR } from "./clock.ts";
 import { FAIR_WEATHER, type Weather } from "./network.ts";
 import { seededRandom, type Random } from "./random.ts";
 
@@ -102,7 +103,7 @@ export const SITE_FAULTS = ["site-lost", "site-cut-off", "site-left-behind", "op
 export const COMMAND_FAULTS = ["operator-any"] as const;
 
 /** Hosts that others refuse or do not reach. They have a world of their own (`shut-out.ts`). */
-export const ACCESS_FAULTS = ["token-revoked", "unreached", "cut-from-sites"] as const;
+export const ACCESS_FAULTS = ["token-revoked", "unreached", "cut-from-sites", "cut-from-all"] as const;
 
 /** An operator changes the servers' configuration. This has worlds of its own (`changing-config.ts`). */
 export const CONFIG_FAULTS = ["operator-config"] as const;
@@ -110,7 +111,11 @@ export const CONFIG_FAULTS = ["operator-config"] as const;
 /** Hosts are replaced under their names. This has a world of its own (`replaced-hosts.ts`). */
 export const REPLACEMENT_FAULTS = ["host-replaced"] as const;
 
+/** An operator continues without the coordinator and a member. This has a world of its own (`continuing.ts`). */
+export const CONTINUE_FAULTS = ["operator-continue"] as const;
+
 export type FaultKind =
+  | (typeof CONTINUE_FAULTS)[number]
   | (typeof REPLACEMENT_FAULTS)[number]
   | (typeof CONFIG_FAULTS)[number]
   | (typeof ACCESS_FAULTS)[number]
@@ -138,6 +143,12 @@ export interface Scenario {
   course?: Course;
   /** The longest disturbance of a course; by default what the timing tolerates. */
   maxDisturbanceMs?: number;
+  /** The protocol versions of the hosts whose agents are of earlier releases. */
+  releasedAgents?: Record<string, number>;
+  /** Whether agents can tell a reboot of their machine from a copy of it. */
+  knowsMachines: boolean;
+  /** How many times longer the longest faults last, so that they outlast a longer lease. */
+  stretch?: number;
   /** Hosts that have only a connector. */
   routers?: string[];
   /** How far a clock's rate may differ from true time; by default as far as the timing `medium` allows. */
@@ -225,6 +236,22 @@ export function scenarioOf(seed: number): Scenario {
   // Where nothing may end a reign, no operator restarts servers.
   if (scenario.reignStays !== null || !random.chance(1 / 8)) return scenario;
   return { ...scenario, faults: [...scenario.faults, ...RENEWAL_FAULTS] };
+}
+
+/**
+ * What a seed adds in its own world: two in five have the default timing, and one in four has agents of earlier releases. Named
+ * worlds are made for the timing `medium`, under which more leases end in the same time.
+ */
+export function withVersions(scenario: Scenario): Scenario {
+  const random = seededRandom(scenario.seed).fork("versions");
+  const released = random.chance(1 / 4) ? scenario.members.filter(() => random.chance(0.6)) : [];
+  const releasedAgents = Object.fromEntries(released.map(({ name }) => [name, random.pick([1, 2, 3, 4, 4])]));
+  if (!random.chance(2 / 5)) return { ...scenario, releasedAgents };
+  const { takeoverMs, promoteMs } = DEFAULT_SETTINGS;
+  const settings = { ...scenario.settings, ...TIMINGS.default, takeoverMs, promoteMs };
+  const stretch = expiryWaitMs(settings, settings) / expiryWaitMs(MEDIUM_SETTINGS, MEDIUM_SETTINGS);
+  // The same margin covers less drift during a longer lease.
+  return { ...scenario, releasedAgents, settings, stretch, clockError: RATE_ERROR / stretch };
 }
 
 function scenarioWithoutRenewals(seed: number): Scenario {
@@ -456,6 +483,7 @@ function anyScenario(seed: number, random: Random): Omit<Scenario, "durability" 
     answersUpstream: random.chance(0.5),
     streamsTakeMs: seededRandom(seed).fork("streams").pick([8, 8, 8, 300]),
     readsTails: seededRandom(seed).fork("tails").chance(0.8),
+    knowsMachines: seededRandom(seed).fork("machines").chance(0.7),
     autoRejoin: seededRandom(seed).fork("rejoin").chance(0.4),
     hasLeaseFirewall: seededRandom(seed).fork("lease door").chance(0.4),
   };

@@ -128,6 +128,8 @@ export class Server {
   #fullSinceMs: number | null = null;
   /** Since when the network has kept this replica from its upstream. */
   #unreachedSinceMs: number | null = null;
+  /** Whether its latest attempt found nothing listening. A machine that is off may be behind a filter that says so. */
+  #isRefused = false;
   /** The upstream that it has reached since it began to follow it. An agent reports the loss of no other. */
   #reachedUpstream: Server | null = null;
   /** Since when the postmaster alone hangs: sessions and streams continue, and no new one begins. */
@@ -319,6 +321,7 @@ export class Server {
       ...(this.#fullSinceMs !== null && { noSpaceMs: this.#ports.world.nowMs - this.#fullSinceMs }),
       ...(this.#wantsStream &&
         this.#unreachedSinceMs !== null && { upstreamWaitMs: this.#ports.world.nowMs - this.#unreachedSinceMs }),
+      ...(this.#wantsStream && this.#isRefused && { isUpstreamRefused: true }),
       ...(this.syncResets.repairs.length > 0 && { repairs: this.syncResets.repairs }),
     };
   }
@@ -541,6 +544,7 @@ export class Server {
     this.conninfo = upstream;
     this.stream = null;
     this.#unreachedSinceMs = null;
+    this.#isRefused = false;
     this.#connectSoon();
   }
 
@@ -743,6 +747,7 @@ export class Server {
     if (upstream && this.#reaches(upstream)) this.#reachedUpstream = upstream;
     const isUnreached = upstream !== null && upstream === this.#reachedUpstream && !this.#reaches(upstream);
     this.#unreachedSinceMs = isUnreached ? (this.#unreachedSinceMs ?? this.#ports.world.nowMs) : null;
+    this.#isRefused = upstream?.life === null && !upstream.isAsleep && this.#reaches(upstream);
     const isStill = this.isHung || this.isAsleep || this.#isDiskStuck;
     if (!this.config.streams) return;
     if (!upstream || isStill || !this.#mayStreamFrom(upstream)) return this.#connectSoon();

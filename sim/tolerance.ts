@@ -49,6 +49,8 @@ export function toleranceScenario(seed: number, course: Course): Partial<Scenari
     isUntimely: false,
     hasGuardian: true,
     hasTunnel: true,
+    knowsMachines: true,
+    readsTails: true,
     hasConnectors: true,
     hasLateReplies: false,
     answersUpstream: true,
@@ -215,7 +217,17 @@ const FAILURES = {
     server.kill();
     return 5_000 + 10 * byMs;
   },
+  "server-and-agent-killed": ({ scenario }, host) => {
+    host.crashAgent(Infinity);
+    host.server.kill();
+    return scenario.durability === "sync" ? 5_000 : 15_000;
+  },
   "host-silent": (ports, host) => {
+    // The long promises of an outage are returned after it.
+    if (ports.random.chance(0.3)) {
+      trouble(ports, "down", 12_000);
+      pass(ports, 35_000);
+    }
     DISTURBANCES["host-cut-off"](ports, host, Infinity);
     host.powerOff(Infinity);
     return 15_000;

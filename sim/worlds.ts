@@ -15,6 +15,7 @@ import { SHUT_OUT } from "./shut-out.ts";
 import { SITES } from "./sites.ts";
 import { TAKEOVER } from "./takeover.ts";
 import { COMMANDS, COMMANDS_IN_SITES } from "./operator.ts";
+import { CONTINUED } from "./continuing.ts";
 import { TOLERANCE_WORLDS } from "./tolerance.ts";
 import { WATCHED } from "./other-manager.ts";
 
@@ -282,6 +283,18 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     faultEveryMs: 12_000,
   },
   ...TOLERANCE_WORLDS,
+  continued: { ...QUIET, ...CONTINUED },
+  // Long promises are given, used and returned. They must be safe alone.
+  "long-promises": {
+    ...QUIET,
+    durability: "async",
+    chaosUntilMs: 80_000,
+    faults: ["coordinator-crash", "coordinator-crash", "agent-partition", "cut-from-all", "cut-from-all", "machine-reboot", "agent-crash", "wall-step"],
+    faultEveryMs: 5_000,
+    stretch: 2,
+    isUntimely: false,
+    answersUpstream: false,
+  },
   force: {
     ...QUIET,
     faults: ["operator-force", "operator-datasource", "operator-fail", "operator-recover", "server-crash"],

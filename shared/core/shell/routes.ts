@@ -98,7 +98,9 @@ export class Routes {
         const missedSince = known.missedSince.get(listed.member) ?? sent.bootMs;
         if (word) known.missedSince.delete(listed.member);
         else known.missedSince.set(listed.member, missedSince);
-        return word ?? (sent.bootMs - missedSince < known.route.validMs ? listed : []);
+        // A replica of an earlier epoch may be the primary now.
+        const mayStay = epoch === known.route.epoch && sent.bootMs - missedSince < known.route.validMs;
+        return word ?? (mayStay ? listed : []);
       });
       const route = { ...known.route, epoch, targets, validMs: Math.min(validMs, known.route.validMs) };
       known.sentBootMs = sent.bootMs;

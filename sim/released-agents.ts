@@ -1,0 +1,19 @@
+/** Agents of released versions, as their peers and the coordinator see them. They run today's machine, without what protocol 5 adds. */
+import type { Poll, PromiseRequest, Reply } from "#shared/domain/messages.ts";
+
+export function releasedPoll(poll: Poll, protocol: number): Poll {
+  const { server } = poll;
+  if (!server?.health.isUpstreamRefused) return { ...poll, protocol };
+  const { isUpstreamRefused: _, ...health } = server.health;
+  return { ...poll, protocol, server: { ...server, health } };
+}
+
+/** Without `asker` no promise is a long one. */
+export function releasedRequest({ holder, epoch, bindsMs }: PromiseRequest): PromiseRequest {
+  return { holder, epoch, bindsMs };
+}
+
+/** A released agent refuses a whole reply that has an unknown field. */
+export function isUnreadable({ returnPromises, promiseReturned }: Reply): boolean {
+  return returnPromises !== undefined || promiseReturned !== undefined;
+}
