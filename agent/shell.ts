@@ -157,10 +157,8 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     ({ diverged } = reply);
     // Before the routes, so that no client is let in whom an operator keeps out.
     ports.onConnectorOrders(reply.connector ?? NO_ORDERS);
-    routes.hear(reply.routes, poll.clocks);
     ports.peers?.learn(reply);
-    // A coordinator that takes over, or that the primary has left, knows of no lease. Spec: DOOR-6
-    if (!reply.routes.some((route) => route.service === "read-write")) routes.askPeers();
+    routes.hear(reply.routes, poll.clocks);
     then(reply);
     if (reply.installation?.decides !== false) ports.jobs?.obey(reply.jobs);
     profile?.hear(reply);

@@ -7,7 +7,13 @@ import type { Poll, PromiseRequest, Reply } from "#shared/domain/messages.ts";
 import { freshLive, NO_LEASE_FIREWALL } from "#shared/core/member/state.ts";
 import type { MemberDurable, MemberEvent, MemberState, MemberStep, Task } from "#shared/core/member/state.ts";
 import { mayGiveTail } from "#shared/core/member/tail.ts";
-import { type AskPromises, type During, LATE_REPLY_TIMEOUT_MS, type Outcome, type ShellPorts } from "#shared/core/shell/ports.ts";
+import {
+  type AskPromises,
+  type During,
+  LATE_REPLY_TIMEOUT_MS,
+  type Outcome,
+  type ShellPorts,
+} from "#shared/core/shell/ports.ts";
 import { AgentShell, type PromiseAnswer } from "#shared/core/shell/shell.ts";
 import type { Checkers } from "./checkers.ts";
 import type { Coordinator } from "./coordinator.ts";
@@ -249,7 +255,8 @@ export class Agent {
       poll: (poll, ...rest) => {
         const { releasedProtocol } = this.#host;
         const numbered = this.#seqBefore === 0 ? poll : { ...poll, seq: poll.seq + this.#seqBefore };
-        if (!this.#diesHere()) this.#poll(releasedProtocol ? releasedPoll(numbered, releasedProtocol) : numbered, ...rest);
+        if (!this.#diesHere())
+          this.#poll(releasedProtocol ? releasedPoll(numbered, releasedProtocol) : numbered, ...rest);
       },
       letsClientsThrough: () => this.listeners?.routes.letsClientsThrough ?? false,
       nudge: (hosts) => {
@@ -344,13 +351,16 @@ export class Agent {
     const { network, hosts, checkers } = this.#ports;
     const { name, releasedProtocol } = this.#host;
     for (const peer of hosts.filter((host) => of.includes(host.name))) {
+      // A released agent refuses the request for an epoch that no coordinator has started.
+      if (peer.releasedProtocol && request.continues !== undefined) continue;
       const asked = (releasedProtocol ?? peer.releasedProtocol) ? releasedRequest(request) : request;
       network.send(name, peer.name, () =>
         peer.agent?.act(() => {
           const answer = peer.agent?.promise(asked);
           if (answer === undefined) return;
           if (typeof answer !== "string") checkers.promised(peer);
-          const hear = () => (typeof answer === "string" ? onRefusal(peer.name, answer) : onPromise(peer.name, answer?.extraMs));
+          const hear = () =>
+            typeof answer === "string" ? onRefusal(peer.name, answer) : onPromise(peer.name, answer?.extraMs);
           network.send(peer.name, name, () => this.act(hear));
         }),
       );
@@ -370,7 +380,9 @@ export class Agent {
   continueWithout(members: string[]): void {
     const { name, isHalted, releasedProtocol } = this.#host;
     if (!this.isAlive || isHalted || releasedProtocol) return;
-    this.#shell?.continueWithout(members, (answer) => this.#ports.world.note("operator", `continue on ${name}: ${JSON.stringify(answer)}`));
+    this.#shell?.continueWithout(members, (answer) =>
+      this.#ports.world.note("operator", `continue on ${name}: ${JSON.stringify(answer)}`),
+    );
   }
 
   /** A peer's nudge has arrived. */
@@ -419,7 +431,8 @@ export class Agent {
 
   #hear<Heard extends Reply | null>(poll: Poll, reply: Heard, then: (reply: Heard) => void): void {
     const { name, releasedProtocol, jobs } = this.#host;
-    if (reply && releasedProtocol && isUnreadable(reply)) this.#ports.checkers.fail("invariant", `${name} cannot read a reply`);
+    if (reply && releasedProtocol && isUnreadable(reply))
+      this.#ports.checkers.fail("invariant", `${name} cannot read a reply`);
     if (reply && poll.hostOrder === "stop") this.#hearAboutStop(reply);
     if (reply) this.connector?.hear(reply);
     this.listeners?.hear(reply, poll.clocks);

@@ -87,7 +87,12 @@ export class Coordinator {
   constructor(ports: CoordinatorPorts, found?: { stored: Coordinator["stored"]; place: string }) {
     this.#ports = ports;
     const random = ports.random.fork("clock of the coordinator");
-    this.clock = new WallClock(ports.world, random, ports.scenario.clocks === "opposed" ? "fast" : "any", ports.scenario.clockError);
+    this.clock = new WallClock(
+      ports.world,
+      random,
+      ports.scenario.clocks === "opposed" ? "fast" : "any",
+      ports.scenario.clockError,
+    );
     this.stored = found?.stored ?? { durable: this.#created(false), lease: null, generation: 0 };
     this.#place = found?.place ?? FIRST_PLACE;
     this.start();

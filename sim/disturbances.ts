@@ -17,7 +17,7 @@ export const DISTURBANCES = {
   },
   "all-paused": (ports, _, forMs) => {
     for (const host of allHosts(ports)) pauseHost(ports, host, forMs);
- ports.harm.allowWait(forMs);
+    ports.harm.allowWait(forMs);
   },
   "agent-stalled": (_, host, forMs) => host.pause(forMs),
   "agent-restarted": ({ random }, host, forMs) => {
@@ -37,7 +37,8 @@ export const DISTURBANCES = {
 } satisfies Record<string, (ports: DisturbedPorts, host: Host, ms: number) => void>;
 
 export const TROUBLES = {
-  slow: (ports, forMs) => slowDown(ports, { byMs: ports.random.between(200, ports.random.pick([1_500, 4_000, 8_000])), forMs }),
+  slow: (ports, forMs) =>
+    slowDown(ports, { byMs: ports.random.between(200, ports.random.pick([1_500, 4_000, 8_000])), forMs }),
   failing: (ports, forMs) => {
     for (const each of troubled(ports)) each.failsUntilMs = ports.world.nowMs + forMs;
   },

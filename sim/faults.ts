@@ -150,7 +150,11 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       stepWall(host, wallStep(random));
       // If the agent counts its lease only by this clock, that shows when the lease is not renewed.
       if (random.chance(0.4))
-        cut(network, random, { a: host.name, b: "coordinator", forMs: random.between(6_000, 12_000) * (ports.scenario.stretch ?? 1) });
+        cut(network, random, {
+          a: host.name,
+          b: "coordinator",
+          forMs: random.between(6_000, 12_000) * (ports.scenario.stretch ?? 1),
+        });
       return;
     case "coordinator-crash":
       return coordinator.crash(forMs);

@@ -101,7 +101,10 @@ export class HarmChecker {
     this.#judgeWait(client, isServed || (host.isHalted && this.#servedAtMs.has(client)));
     for (const [member, reader] of readers) {
       const mayWait = host.isHalted || this.excused.has(member);
-      this.#judgeWait(`a reader of ${member} through ${host.name}`, mayWait || READ_ONLY.covers(listeners.readers, reader, bootMs));
+      this.#judgeWait(
+        `a reader of ${member} through ${host.name}`,
+        mayWait || READ_ONLY.covers(listeners.readers, reader, bootMs),
+      );
     }
   }
 

@@ -54,7 +54,12 @@ export class Host {
     const { clocks, members } = ports.scenario;
     const opposed = server.name === members[0]?.name ? "slow" : "fast";
     const clockwork = clocks === "opposed" ? opposed : clocks;
-    this.clock = new HostClock(ports.world, ports.random.fork(`clock of ${server.name}`), clockwork, ports.scenario.clockError);
+    this.clock = new HostClock(
+      ports.world,
+      ports.random.fork(`clock of ${server.name}`),
+      clockwork,
+      ports.scenario.clockError,
+    );
     this.leaseFirewall = new SimulatedFirewall(ports.world, this.clock, () => server.lookAgain());
     this.jobs = new Jobs(ports.world, ports.random.fork(`backups of ${server.name}`));
     this.#losses = ports.random.fork(`lost extensions of ${server.name}`);

@@ -25,8 +25,18 @@ export class Listeners {
         clocks: () => host.clock.read(),
         hasConnector: () => true,
         storedWriters: () => host.storedWriters,
-        askRoute: (member, then) => ask(member, (peer) => peer.route(host.name), (route) => then(route ?? null)),
-        askReader: (member, question, then) => ask(member, (peer) => peer.readable(question), (word) => then(word ?? null)),
+        askRoute: (member, then) =>
+          ask(
+            member,
+            (peer) => peer.route(host.name),
+            (route) => then(route ?? null),
+          ),
+        askReader: (member, question, then) =>
+          ask(
+            member,
+            (peer) => peer.readable(question),
+            (word) => then(word ?? null),
+          ),
         onRoutes: (routes, sentMs) => this.#take(routes, sentMs),
       },
       shell,
@@ -36,9 +46,9 @@ export class Listeners {
   /** Takes what became of a poll. */
   hear(reply: Reply | null, sent: Clocks): void {
     if (reply) this.routes.hear(reply.routes, sent);
+    else this.routes.askPeers();
     const writers = reply?.routes.find((route) => route.service === "read-write");
     if (writers?.target) this.#host.storedWriters = writers.target.member;
-    if (!writers) this.routes.askPeers();
   }
 
   #take(routes: Route[], sentMs: number): void {

@@ -86,8 +86,8 @@ export function runSeed(seed: number, { machines = REAL_MACHINES, scenario: alte
 }
 
 function runChaos(stage: Stage, isBroken: () => boolean): void {
-const { world, scenario } = stage;
-const { seed } = scenario;
+  const { world, scenario } = stage;
+  const { seed } = scenario;
   world.chaos = scenario.chaosFromMs === 0;
   world.runUntil(scenario.chaosFromMs, isBroken);
   world.chaos = true;
@@ -322,7 +322,9 @@ function heal(stage: Stage): Rest {
   const { world, checkers, coordinator, hosts } = stage;
   const { isUnattended } = stage.scenario;
   // A long promise whose holder cannot return it must run out first, on the slowest clock.
-  const promisedMs = Math.max(...hosts.map(({ disk: { written } }) => (written.promise?.long ? written.promise.bindsMs : 0)));
+  const promisedMs = Math.max(
+    ...hosts.map(({ disk: { written } }) => (written.promise?.long ? written.promise.bindsMs : 0)),
+  );
   const endMs = world.nowMs + HEALING_MS + promisedMs / (1 - RATE_ERROR);
   let restingSinceMs: number | null = null;
   let rest: Rest = { kind: "unsettled", why: "not looked at yet" };

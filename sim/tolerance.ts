@@ -87,7 +87,11 @@ function episode(ports: DisturbedPorts, { isTroubled, withinMs }: { isTroubled: 
   if (isTroubled) {
     const kind = random.pick(keysOf(TROUBLES));
     const forMs = random.between(100, random.pick([5_000, 20_000, 40_000]));
-    const leadMs = random.pick([random.between(-10_000, 0), random.between(0, 3_000), random.between(0, forMs + 3_000)]);
+    const leadMs = random.pick([
+      random.between(-10_000, 0),
+      random.between(0, 3_000),
+      random.between(0, forMs + 3_000),
+    ]);
     world.after(-leadMs, () => trouble(ports, kind, forMs));
     endMs += Math.max(0, -leadMs) + forMs;
     pass(ports, leadMs);
@@ -106,7 +110,8 @@ function trouble(ports: DisturbedPorts, kind: keyof typeof TROUBLES, forMs: numb
 
 function isSwitching(ports: DisturbedPorts): boolean {
   const { plan, epoch } = deciding(ports).stored.durable;
-  const isUnaware = ({ agent }: Host) => agent?.listeners?.writers.proof?.epoch !== epoch || !agent.listeners.writers.accepting;
+  const isUnaware = ({ agent }: Host) =>
+    agent?.listeners?.writers.proof?.epoch !== epoch || !agent.listeners.writers.accepting;
   return plan?.kind === "switch" || (ports.harm.excused.size > 1 && allHosts(ports).some(isUnaware));
 }
 
@@ -262,7 +267,8 @@ function isWhole(ports: DisturbedPorts): boolean {
   const primary = primaryOf(ports).server;
   if (!state || !isDeciding(state) || state.durable.operation !== null || !primary.accepts) return false;
   return ports.hosts.every(
-    ({ name, server }) => state.durable.members[name]?.state === "online" && (server === primary || server.stream?.upstream === primary),
+    ({ name, server }) =>
+      state.durable.members[name]?.state === "online" && (server === primary || server.stream?.upstream === primary),
   );
 }
 

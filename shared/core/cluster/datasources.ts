@@ -66,6 +66,21 @@ export function isSilent(state: ClusterState, name: MemberName): boolean {
   return state.live.at - silentSince(state, name) >= state.durable.settings.silentMs;
 }
 
+/** When any member was last heard, in `at`. */
+export function membersHeardAt({ live }: ClusterState): number {
+  let at = -Infinity;
+  for (const { handledAt, poll } of Object.values(live.hosts)) if (poll.server) at = Math.max(at, handledAt);
+  return at;
+}
+
+/** A time in which no member was heard, if it lasts or has ended within `silentMs`. The coordinator itself may have been cut off. */
+export function recentOutage(state: ClusterState): { from: number; until: number } | null {
+  const { unheard, at } = state.live;
+  const from = Math.max(0, membersHeardAt(state));
+  const recent = unheard && from - unheard.until < state.durable.settings.silentMs ? unheard : null;
+  return at - from > recentMs(state) ? { from: recent?.from ?? from, until: at } : recent;
+}
+
 /** Whether a replica streams from the living primary, belongs to its line, and has lost no log. */
 export function streamsFrom(state: ClusterState, name: MemberName, primary: MemberName): boolean {
   const host = state.live.hosts[name];

@@ -595,6 +595,8 @@ export interface LiveState {
   timelineSeen: number;
   /** When a member was heard again after none had been for a whole lease; null if that never happened. */
   awayUntil: number | null;
+  /** The last time in which no member was heard for several polls. Those that follow each other closely are one. */
+  unheard?: { from: number; until: number };
   /** The end of the last time without any event, though agents should have polled, in `at`. */
   quietUntil: number;
   /** The hosts that were silent already when that time began. */

@@ -10,7 +10,7 @@ import { isReadmitted, isRebuilding, refusalOfDuplicate, refusePoll } from "./id
 import { handleRequest } from "./requests/commands.ts";
 import { switchBeforeStop } from "./requests/host-order.ts";
 import { changeHosts } from "./hosts.ts";
-import { isSilent, observeDatasources } from "./datasources.ts";
+import { isSilent, membersHeardAt, observeDatasources, recentOutage } from "./datasources.ts";
 import {
   duplicateEvidence,
   rivalEvidence,
@@ -317,10 +317,8 @@ function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void
 
 /** Notes that the coordinator was out of reach: before this poll no member was heard for longer than any lease. */
 function noteAbsence(ctx: StepContext): void {
-  const { at, hosts } = ctx.live;
-  let lastHeardAt = -Infinity;
-  for (const { handledAt, poll } of Object.values(hosts))
-    if (poll.server) lastHeardAt = Math.max(lastHeardAt, handledAt);
+  const [{ at }, lastHeardAt, unheard] = [ctx.live, membersHeardAt(ctx), recentOutage(ctx)];
+  if (unheard?.until === at) ctx.live = { ...ctx.live, unheard };
   if (lastHeardAt === -Infinity || at - lastHeardAt <= ctx.durable.settings.ttlMs) return;
   ctx.live = { ...ctx.live, awayUntil: at };
 }

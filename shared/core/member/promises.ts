@@ -240,7 +240,8 @@ function whyNotPromise(
   { durable, live, phase }: StepContext,
   { holder, epoch, continues = epoch }: PromiseRequest,
 ): PromiseRefusal | null {
-  if (!durable.founded) return "not-founded";
+  // A replica may get its first command after the primary has opened. It is enough that a coordinator has admitted its state.
+  if (!durable.founded && durable.place === null) return "not-founded";
   if (mayBeCopy({ durable, live })) return "maybe-a-copy";
   if (holder === durable.host) return "own-request";
   // Spec: TOKEN-5

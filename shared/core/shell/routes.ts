@@ -47,6 +47,10 @@ export class Routes {
     for (const route of routes) {
       if (route.service === "read-only") this.#readers = { route, sentBootMs: sent.bootMs, missedSince: new Map() };
     }
+    // A coordinator that takes over, or has not heard the members, leaves out what it does not know. Spec: DOOR-6
+    const writers = routes.find((route) => route.service === "read-write");
+    if (!writers) this.askPeers();
+    else if (!routes.some(({ service }) => service === "read-only")) this.#askReaders(writers, sent);
   }
 
   #take(routes: readonly Route[], sent: Clocks): void {
