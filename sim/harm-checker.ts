@@ -89,9 +89,9 @@ export class HarmChecker {
     if (nowMs - sinceMs > MAX_WAIT_MS) this.#fail(`${client} waits too long`);
   }
 
-  /** A connector is a part of its agent: its clients wait while that stands still, and its sessions end with it. */
+  /** A connector is a part of its agent: its clients wait while that stands still, its sessions end with it, and it serves after the first poll. */
   #judgeConnector(host: Host): void {
-    const listeners = host.agent?.isAlive ? host.agent.listeners : null;
+    const listeners = host.agent?.isAlive && host.agent.listeners?.hasPolled ? host.agent.listeners : null;
     const client = `a writer through ${host.name}`;
     if (!listeners) return this.#judgeWait(client, this.#servedAtMs.has(client));
     const { writer, readers } = this.#sessions.get(listeners) ?? this.#connect(host, listeners);

@@ -13,6 +13,7 @@ export type AskPeer = <T>(peer: string, answer: (shell: AgentShell) => T, then: 
 export class Listeners {
   writers = READ_WRITE.unheard;
   readers = READ_ONLY.unheard;
+  hasPolled = false;
   /** Called after each change of the two. */
   onRoutes: () => void = () => {};
   readonly routes: Routes;
@@ -45,6 +46,7 @@ export class Listeners {
 
   /** Takes what became of a poll. */
   hear(reply: Reply | null, sent: Clocks): void {
+    this.hasPolled = true;
     if (reply) this.routes.hear(reply.routes, sent);
     else this.routes.askPeers();
     const writers = reply?.routes.find((route) => route.service === "read-write");

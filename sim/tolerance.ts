@@ -43,7 +43,8 @@ export function toleranceScenario(seed: number, course: Course): Partial<Scenari
     hasStandby: random.chance(0.25),
     weather: { ...FAIR_WEATHER, maxMs: random.pick([3, 10, 20]) },
     clockError: 0.0001,
-    streamsTakeMs: 8,
+    // The end of a stream overtakes no log.
+    streamsTakeMs: 1,
     faults: ["operator-durability"],
     reignStays: null,
     isUntimely: false,

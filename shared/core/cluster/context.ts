@@ -97,7 +97,7 @@ export function setState(
   reason: StateReason,
   more: { isLeaseLost?: true } = {},
 ): void {
-  const { isKeptOut: _, ...before } = member(ctx, name);
+  const { isKeptOut: _, isMissedInOutage: __, ...before } = member(ctx, name);
   if (before.state === state && stateReasonsEqual(before.reason, reason)) return;
   const record = { ...before, state, reason, sinceWallMs: ctx.live.wallMs };
   ctx.durable = { ...ctx.durable, members: { ...ctx.durable.members, [name]: record } };

@@ -19,6 +19,8 @@ import { member, setHost, setMember, setState, type StepContext } from "./contex
 export function observeDatasources(ctx: StepContext): void {
   recordReports(ctx);
   for (const name of Object.keys(ctx.durable.members)) {
+    if (member(ctx, name).isMissedInOutage && !isOutageRecent(ctx))
+      setMember(ctx, name, { isMissedInOutage: undefined });
     observeReplicator(ctx, name);
     observeOne(ctx, name);
   }
@@ -73,12 +75,14 @@ export function membersHeardAt({ live }: ClusterState): number {
   return at;
 }
 
-/** A time in which no member was heard, if it lasts or has ended within `silentMs`. The coordinator itself may have been cut off. */
-export function recentOutage(state: ClusterState): { from: number; until: number } | null {
-  const { unheard, at } = state.live;
-  const from = Math.max(0, membersHeardAt(state));
-  const recent = unheard && from - unheard.until < state.durable.settings.silentMs ? unheard : null;
-  return at - from > recentMs(state) ? { from: recent?.from ?? from, until: at } : recent;
+/** Whether no member was heard for several polls. The coordinator itself may be cut off. */
+export function hearsNobody(state: ClusterState): boolean {
+  return state.live.at - Math.max(0, membersHeardAt(state)) > recentMs(state);
+}
+
+/** For how long the coordinator has heard members without a break. No longer silence is certainly a member's own. */
+export function hearingForMs(state: ClusterState): number {
+  return hearsNobody(state) ? 0 : state.live.at - (state.live.unheardUntil ?? 0);
 }
 
 /** Whether a replica streams from the living primary, belongs to its line, and has lost no log. */
@@ -168,10 +172,20 @@ function observeOne(ctx: StepContext, name: MemberName): void {
   if (record.state === "shunned") return;
   // A member that was just added has nothing to say yet.
   if (!hasReported(ctx, name)) return;
-  if (isSilent(ctx, name)) return setState(ctx, name, "failed", { kind: "manager-stopped" });
+  if (isSilent(ctx, name)) return markSilent(ctx, record);
   const host = ctx.live.hosts[name];
   if (!host?.poll.server) return;
   observeReplica(ctx, name, host);
+}
+
+/** Spec: READ-1 */
+function markSilent(ctx: StepContext, { name, state }: MemberRecord): void {
+  setState(ctx, name, "failed", { kind: "manager-stopped" });
+  if (state === "online" && isOutageRecent(ctx)) setMember(ctx, name, { isMissedInOutage: true });
+}
+
+function isOutageRecent(state: ClusterState): boolean {
+  return hearingForMs(state) < state.durable.settings.silentMs;
 }
 
 /** Whether a rebuild has succeeded after its recovery had given up on it. */

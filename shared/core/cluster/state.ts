@@ -313,6 +313,8 @@ export interface MemberRecord {
   replicator?: "offline" | "starting" | undefined;
   /** An operator has failed it as the primary, which its present reason no longer says. Ends with that reason. */
   isKeptOut?: true;
+  /** It is FAILED for a silence in which no other member was heard either, and may have served all along. */
+  isMissedInOutage?: true | undefined;
   /** Its writes that the primary lacks, until an operator acknowledges them. Spec: LOSS-1 */
   lostWrites?: Loss[];
   /** The epoch in which a certain loss of its present data directory was acknowledged. */
@@ -595,8 +597,8 @@ export interface LiveState {
   timelineSeen: number;
   /** When a member was heard again after none had been for a whole lease; null if that never happened. */
   awayUntil: number | null;
-  /** The last time in which no member was heard for several polls. Those that follow each other closely are one. */
-  unheard?: { from: number; until: number };
+  /** The same after several polls. */
+  unheardUntil?: number;
   /** The end of the last time without any event, though agents should have polled, in `at`. */
   quietUntil: number;
   /** The hosts that were silent already when that time began. */

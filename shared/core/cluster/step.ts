@@ -10,7 +10,7 @@ import { isReadmitted, isRebuilding, refusalOfDuplicate, refusePoll } from "./id
 import { handleRequest } from "./requests/commands.ts";
 import { switchBeforeStop } from "./requests/host-order.ts";
 import { changeHosts } from "./hosts.ts";
-import { isSilent, membersHeardAt, observeDatasources, recentOutage } from "./datasources.ts";
+import { hearsNobody, isSilent, membersHeardAt, observeDatasources } from "./datasources.ts";
 import {
   duplicateEvidence,
   rivalEvidence,
@@ -317,8 +317,8 @@ function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void
 
 /** Notes that the coordinator was out of reach: before this poll no member was heard for longer than any lease. */
 function noteAbsence(ctx: StepContext): void {
-  const [{ at }, lastHeardAt, unheard] = [ctx.live, membersHeardAt(ctx), recentOutage(ctx)];
-  if (unheard?.until === at) ctx.live = { ...ctx.live, unheard };
+  const [{ at }, lastHeardAt] = [ctx.live, membersHeardAt(ctx)];
+  if (hearsNobody(ctx)) ctx.live = { ...ctx.live, unheardUntil: at };
   if (lastHeardAt === -Infinity || at - lastHeardAt <= ctx.durable.settings.ttlMs) return;
   ctx.live = { ...ctx.live, awayUntil: at };
 }

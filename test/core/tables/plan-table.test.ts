@@ -788,7 +788,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "connector-holds": to("collecting-natural switch-stopping", []),
     "connector-does-not-hold": to("collecting-natural switch-undoing", [], "command-issued", "switch-rolled-back"),
     "connector-silent": to("collecting-natural switch-undoing", ["freeze"], "command-issued", "switch-rolled-back"),
-    "switch-takes-long": to("collecting-natural switch-undoing", "none", "switch-rolled-back"),
+    "switch-takes-long": to("collecting-natural switch-stopping", "none"),
     "operator-shuns-target": to("collecting-natural switch-stopping", "operation-under-way"),
   },
   "switch-stopping, promoting": {
@@ -887,7 +887,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "connector-holds": to("reigning-opening switch-stopping", []),
     "connector-does-not-hold": to("reigning-opening switch-stopping", []),
     "connector-silent": to("reigning-opening switch-stopping", []),
-    "switch-takes-long": to("deposing switch-stopping", "none", "primary-fencing"),
+    "switch-takes-long": to("reigning-opening switch-stopping", "none"),
     "operator-shuns-target": to("reigning-opening switch-stopping", "operation-under-way"),
   },
   "switch-returning": {
@@ -1138,7 +1138,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "connector-holds": to("collecting-natural switch-undoing", []),
     "connector-does-not-hold": to("collecting-natural switch-undoing", [], "command-issued"),
     "connector-silent": to("collecting-natural switch-undoing", ["freeze"], "command-issued"),
-    "switch-takes-long": to("vacant", "none", "failover-aborted", "datasource-changed", "switch-undone"),
+    "switch-takes-long": to("collecting-natural switch-undoing", "none"),
     "operator-shuns-target": to("collecting-natural switch-undoing", "operation-under-way"),
   },
 };

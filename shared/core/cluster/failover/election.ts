@@ -6,6 +6,8 @@ import { START_REFUSED } from "../../../domain/engines.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { amountOf, coversPosition, wentThrough } from "../../../domain/position.ts";
 import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
+import { expiryWaitMs } from "../../../domain/settings.ts";
+import { isTolerantLease } from "../../../domain/short-lease.ts";
 import { abort } from "./abort.ts";
 import { isCandidateAtWork, startingHolder } from "./at-work.ts";
 import { CONSEQUENCES } from "./causes.ts";
@@ -21,7 +23,9 @@ import {
   winnerInSite,
 } from "./candidates.ts";
 import { countFailover, heldBackMs } from "./budget.ts";
-import { isHeard, isStoppedByHost } from "../datasources.ts";
+import { hearingForMs, isHeard, isStoppedByHost } from "../datasources.ts";
+import { recentMs } from "../replication.ts";
+import { heardAt } from "../silence.ts";
 import { markFailed } from "./old-primary.ts";
 import { startEpoch } from "./new-epoch.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
@@ -66,6 +70,7 @@ export function collect(ctx: StepContext, given: PhaseOf<"collecting">): void {
   if (awaitMembers(ctx, phase)) return;
   if (phase.inquiry.kind === "asking") return inquire(ctx, phase);
   if (phase.cause === "switch") return handOver(ctx, phase);
+  if (phase.cause === "switch-undone" && awaitStopped(ctx)) return;
   if (abortIfRefused(ctx, phase)) return;
   if (startingHolder(ctx) !== null) {
     ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
@@ -215,6 +220,7 @@ function handOver(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   // A target whose stream has ended too early fetches the rest.
   const mayFetch = verdict === "waiting" && isFinal;
   if (mayFetch && beginSalvage(ctx, phase, [plan.target])) return;
+  if (awaitStopped(ctx)) return;
   const isLost = !isHeard(ctx, plan.primary);
   const isBehind = verdict === "waiting" || verdict === "complete";
   // To start the old primary again takes longer than a busy host needs for its report.
@@ -227,6 +233,16 @@ function handOver(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   emit(ctx, { kind: "switch-rolled-back", op, member: plan.primary, step: "stopping", code }, op);
   setStep(ctx, { ...plan, step: { kind: "undoing", code } });
   setPhase(ctx, { ...phase, cause: "switch-undone", salvage: { kind: "none" } });
+}
+
+/** Waits for the primary that a switch has stopped, while its silence may be a disturbance, or the coordinator's. Spec: SWITCH-6 */
+function awaitStopped(ctx: StepContext): boolean {
+  const { plan, settings } = ctx.durable;
+  if (plan?.kind !== "switch" || isHeard(ctx, plan.primary)) return false;
+  const silentMs = Math.min(ctx.live.at - heardAt(ctx, plan.primary), hearingForMs(ctx));
+  if (silentMs >= (isTolerantLease(settings.ttlMs) ? expiryWaitMs(settings, settings) : recentMs(ctx))) return false;
+  ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
+  return true;
 }
 
 /** The last primary, if the election waits for its return: after a lost lease or an undone switch, for example. */

@@ -16,7 +16,7 @@ import { heldBackMs } from "./budget.ts";
 import { hasToApply } from "./candidates.ts";
 import { collect, patienceMs } from "./election.ts";
 import { firewallClosesAt, inquiryMs } from "./inquiry.ts";
-import { isSilent, isStoppedByHost } from "../datasources.ts";
+import { hearsNobody, isHeard, isSilent, isStoppedByHost } from "../datasources.ts";
 import { refusesAgent } from "../replication.ts";
 import { advanceDurability } from "../durability/change.ts";
 import { emitEmptyElectorate, isElectorateHeard, needsPromises, tendElectorate } from "../lease/electorate.ts";
@@ -154,12 +154,21 @@ function reign(ctx: StepContext, phase: PhaseOf<"reigning">): void {
     ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
     return;
   }
+  if (mayBeOpenUnheard(ctx, phase)) return;
   if (mayTimeOut && ctx.live.at - ctx.live.phaseAt >= ctx.durable.settings.promoteMs) {
     const { epoch, primary, op } = phase;
     const cause = "promotion-timed-out";
     emit(ctx, { kind: "primary-fencing", op, epoch, member: primary, cause }, op);
     setPhase(ctx, { kind: "deposing", epoch, primary, op, cause });
   }
+}
+
+/** Whether the member may have opened in time, and could not report it. Only an open primary asks for promises. Spec: OPEN-8 */
+function mayBeOpenUnheard(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): boolean {
+  if (ctx.lease?.epoch !== epoch || isHeard(ctx, primary)) return false;
+  const hasPromised = (name: MemberName): boolean =>
+    isHeard(ctx, name) && ctx.live.hosts[name]?.poll.promises.some((each) => each.epoch === epoch) === true;
+  return hearsNobody(ctx) || ctx.durable.electorate.members.some(hasPromised);
 }
 
 /** Spec: PROOF-7 */

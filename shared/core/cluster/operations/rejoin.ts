@@ -150,6 +150,8 @@ function membersDue(ctx: StepContext): MemberRecord[] {
 
 function mayRejoin(ctx: StepContext, record: MemberRecord): boolean {
   const { name, state, reason } = record;
+  // It returns by itself, and a recovery would cut its readers.
+  if (record.isMissedInOutage) return false;
   if (state === "online" || isKeptOut(record) || pauseLeftMs(ctx, name) > 0) return false;
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server || !isHeard(ctx, name) || hasDuplicateAgent(ctx, name) || isStoppedByHost(ctx, name)) return false;

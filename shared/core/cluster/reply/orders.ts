@@ -69,15 +69,18 @@ export function ownDatasource(
  * the best there is. A replica leaves the list when it is elected, so that nobody writes through the port for readers.
  * Spec: READ-1
  */
-export function isReadable(ctx: StepContext, { name, role, state, replicator }: MemberRecord): boolean {
+export function isReadable(
+  ctx: StepContext,
+  { name, role, state, replicator, isMissedInOutage }: MemberRecord,
+): boolean {
   if (replicator !== undefined) return false;
   const { phase, settings } = ctx.durable;
   const isPromoted = phase.kind === "reigning" && phase.primary === name;
   // Readers can hold up what it has to apply first (Spec: CHOOSE-10).
   if (phase.kind === "collecting" && phase.salvage.kind === "fetching" && phase.salvage.winner === name) return false;
-  if (role !== "replica" || state !== "online" || isPromoted) return false;
+  if (role !== "replica" || (state !== "online" && !isMissedInOutage) || isPromoted) return false;
   if (!isInRecovery(ctx.live.hosts[name]?.poll.server?.report)) return false;
   if ((dataAgeMs(ctx, name) ?? Infinity) > settings.maxLatencyMs) return false;
   // In MAINTENANCE the member's state does not show this.
-  return !isSilent(ctx, name) && !standsStill(ctx, name);
+  return (isMissedInOutage ?? !isSilent(ctx, name)) && !standsStill(ctx, name);
 }

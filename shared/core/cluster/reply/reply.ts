@@ -26,7 +26,7 @@ import { isHolding, isUndoable } from "../operations/switchover.ts";
 import { divergenceOf } from "../errant.ts";
 import { barredFor, isBarred } from "../identity/barred-hosts.ts";
 import { reachOrdersFor } from "../reach.ts";
-import { isSilent, livingPrimary, recentOutage } from "../datasources.ts";
+import { hearingForMs, hearsNobody, isSilent } from "../datasources.ts";
 import { mayStop } from "../requests/host-order.ts";
 import { syncFor } from "../durability/sync-sets.ts";
 import { member, newContext, setHost, type StepContext } from "../context.ts";
@@ -286,7 +286,7 @@ function provenForMs(ctx: StepContext, holder: MemberName, lease: LeaseRecord): 
 
 /** The connectors' routes. An unknown route is left out, and the one sent before stays valid for its time. */
 function routesOf(ctx: StepContext, writers: Route | null, { protocol }: Poll): Route[] {
-  const readOnly = isReaderUnheard(ctx) || isReaderMissedInOutage(ctx) ? null : readOnlyRoute(ctx, protocol);
+  const readOnly = isReaderUnheard(ctx) ? null : readOnlyRoute(ctx, protocol);
   return [protocol >= KNOWS_AGES ? dated(ctx, writers) : writers, readOnly].filter((route) => route !== null);
 }
 
@@ -311,25 +311,14 @@ function dated(ctx: StepContext, route: Route | null): Route | null {
 }
 
 /** Whether a replica that serves readers was not heard yet, and this coordinator is too young to call it silent. */
-function isReaderUnheard({ durable, live }: StepContext): boolean {
-  if (live.at >= durable.settings.silentMs) return false;
-  return Object.values(durable.members).some(
-    ({ name, role, state }) => role === "replica" && state === "online" && !live.hosts[name],
-  );
-}
-
-/** Whether a replica has fallen silent while no member was heard, and may not have had the time to report since. Spec: READ-1 */
-function isReaderMissedInOutage(ctx: StepContext): boolean {
+function isReaderUnheard(ctx: StepContext): boolean {
   const { durable, live } = ctx;
-  const outage = recentOutage(ctx);
-  // The list must follow a change of the primary at once.
-  if (!outage || livingPrimary(ctx) === null || live.phaseAt > outage.from) return false;
-  return Object.values(durable.members).some(({ name, role, state, reason }) => {
-    const isMissed = reason.kind === "manager-stopped" || (state === "online" && isSilent(ctx, name));
-    return (
-      role === "replica" && isMissed && (live.hosts[name]?.handledAt ?? 0) > outage.from - durable.settings.silentMs
-    );
-  });
+  if (hearingForMs(ctx) >= durable.settings.silentMs) return false;
+  return Object.values(durable.members).some(({ name, role, state, isMissedInOutage }) =>
+    isMissedInOutage
+      ? !live.hosts[name] || hearsNobody(ctx)
+      : role === "replica" && state === "online" && !live.hosts[name],
+  );
 }
 
 /**

@@ -1,0 +1,21 @@
+/** The worlds of disturbances hold (`worlds.test.ts`). Here their checker must see harm where there is some. Spec: CALM-1 */
+import { expect, test } from "vitest";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
+import { REAL_MACHINES, type Machines } from "../../sim/machines.ts";
+import { firstBroken } from "./sound.ts";
+
+const SEEDS = { from: 1, seeds: 10 };
+
+test("disturbances beyond the tolerance are found to do harm", { timeout: 0 }, () => {
+  const scenario = { course: "disturbances", settings: MEDIUM_SETTINGS, maxDisturbanceMs: 10_000 } as const;
+  expect(firstBroken(SEEDS, { scenario })?.rule).toBe("G8");
+});
+
+// Spec: ALONE-8
+test("so is a replica's absence during an outage, if no promise is a long one", { timeout: 0 }, () => {
+  const { member } = REAL_MACHINES;
+  const step: Machines["member"]["step"] = (state, event) =>
+    member.step(state, event.kind === "promised" ? { ...event, extraMs: 0 } : event);
+  const machines = { ...REAL_MACHINES, member: { ...member, step } };
+  expect(firstBroken(SEEDS, { machines, scenario: { course: "long-outages" } })?.rule).toBe("G8");
+});
