@@ -28,7 +28,7 @@ export const CHECK_HELP = {
     "Three simulated agents poll it in a temporary dataservice. Then the primary's server is killed, and then its",
     "successor's host is lost. Each latency is shown beside the setting that it must fit, with what to set if it does not.",
     "Run it on a member's host: it measures latency from there. It needs the administrator's token, but no database.",
-    "It takes about 25 s, changes no other dataservice, and deletes its own, also after Ctrl-C.",
+    "It takes about 45 s, changes no other dataservice, and deletes its own, also after Ctrl-C.",
     "The exit status is 0 if the settings fit, also with warnings, and otherwise 1.",
   ],
   example: "rex coordinator check --url https://rex.example.com --token-file admin-token --timing fast",
