@@ -101,7 +101,13 @@ export class Dataservice extends Installation {
     await db1.type(TUNING[this.engine]);
     await app1.type("apt-get install ./interrex_*.deb");
     makeClockShiftable(app1);
-    const setUp = (host: Machine) => host.type("rex agent setup --join --apply", this.joinLineOf(host.name));
+    const enter = (host: Machine) => host.type("rex agent setup --join --apply", this.joinLineOf(host.name));
+    // Setup waits 3 s for the coordinator, which can be too little where several runs install at once.
+    const setUp = (host: Machine) =>
+      enter(host).catch((error: unknown) => {
+        if (!String(error).includes("no whole answer came")) throw error;
+        return enter(host);
+      });
     await Promise.all([...this.members, app1].map(setUp));
     await this.#untilWell();
     await this.#administer(APPLICATION[this.engine === "postgres" ? "postgres" : "binlog"], "postgres");

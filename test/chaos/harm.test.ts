@@ -1,3 +1,4 @@
+/** Spec: CALM-1 */
 import { expect, test } from "vitest";
 import { type Cost, harmsOf, type Seen, type SessionSeen } from "../../harness/hosts/disturbances/harm.ts";
 
