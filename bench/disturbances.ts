@@ -54,7 +54,7 @@ const [systems, kinds] = [chosen(values.only, Object.keys(SYSTEMS)), chosen(valu
 const results: { system: string; kind: Disturbance; harms: string[] }[] = [];
 
 async function measure(system: string, hosts: Hosts, sessions: LongSessions): Promise<void> {
-  const { units, hasConnector, restMs } = await SYSTEMS[system]!(hosts);
+  const { units, hasConnector, restMs, recover } = await SYSTEMS[system]!(hosts);
   const [members, { mon1, app1 }] = [membersOf(hosts), hosts.at];
   const scene = { hosts, members, coordinators: [mon1], units, isSync: system.endsWith("-sync"), ms, outageMs };
   // Only the clock of Interrex's programs can be shifted.
@@ -71,6 +71,7 @@ async function measure(system: string, hosts: Hosts, sessions: LongSessions): Pr
     results.push(result);
     const longestWaitMs = Math.max(...seen.sessions.map((session) => session.longestWaitMs));
     console.log(JSON.stringify({ ...result, longestWaitMs, droppedMs: cost.droppedMs }));
+    if (result.harms.length > 0) await recover?.();
     await untilReplicating(hosts);
     if (result.harms.length > 0) await pause(restMs);
   }

@@ -13,6 +13,8 @@ export interface System {
   hasConnector: boolean;
   /** Within this time after a disturbance it has reacted, and renewed its lease. */
   restMs: number;
+  /** What an operator types after a failover. */
+  recover?: () => Promise<unknown>;
 }
 
 const RULE = "host app app 10.77.0.0/24 scram-sha-256";
@@ -49,7 +51,7 @@ export async function installInterrex(hosts: Hosts, isSync: boolean, sources?: s
   await (await untilReplicating(hosts)).type(PSQL, APPLICATION);
   await installation.rex("set auto_rejoin true");
   if (isSync) await installation.rex("set durability sync 1");
-  return { units: UNITS, hasConnector: true, restMs: 6_000 };
+  return { units: UNITS, hasConnector: true, restMs: 6_000, recover: () => hosts.at.mon1.run("rex --yes recover") };
 }
 
 export async function installPatroni(hosts: Hosts, hasFailsafe: boolean): Promise<System> {
