@@ -55,8 +55,8 @@ function refusal(member: Member, epoch: number): MemberEvent {
 function stopped(): Member {
   const member = memberPhases.open();
   openForMs(member);
-  for (const report of [STOPPED, IN_RECOVERY]) {
-    give(member, observed(member, report));
+  for (const seen of [STOPPED, IN_RECOVERY]) {
+    give(member, observed(member, seen));
     give(member, finished(member, true));
   }
   return member;
