@@ -200,6 +200,8 @@ export class Dataservice extends Installation {
           .map(({ member, state }) => `${member} ${state}`),
         ...(status.problems ?? [])
           .filter(({ code }) => !outlastsRepair(code))
+          // One late reply renews this notice, and it only says that a failover would wait.
+          .filter(({ code }) => !this.layout.disturbances || code !== "promises-in-use")
           .map(({ code, member }) => (member === null ? code : `${code} of ${member}`)),
         ...(status.operation ? [`${status.operation.kind} under way`] : []),
         ...(status.policy === "automatic" ? [] : [`policy ${status.policy}`]),

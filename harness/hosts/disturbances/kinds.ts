@@ -28,8 +28,8 @@ export const UNITS = { agent: "interrex-agent", coordinator: "interrex-coordinat
 const INSTALLED = "/usr/lib/interrex";
 /** Between two disturbances: the lease is renewed meanwhile. */
 const REST_MS = 5_000;
-/** The part of an agent's absence that is left for its start. */
-const START_MS = 1_000;
+/** The part of an agent's absence that is left for its start, which takes this long at load 30. */
+const START_MS = 4_000;
 const SLOW_ROUND_TRIP_MS = 1_200;
 const CLOCK_OFFSET_MS = 90_000;
 
