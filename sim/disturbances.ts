@@ -21,6 +21,8 @@ export const DISTURBANCES = {
   },
   "agent-stalled": (_, host, forMs) => host.pause(forMs),
   "agent-restarted": ({ random }, host, forMs) => {
+    // A promotion does not survive its agent.
+    if (host.agent?.state?.phase.kind === "opening" && !host.server.accepts) return host.pause(forMs);
     const downMs = random.between(0, forMs);
     host.crashAgent(downMs, forMs - downMs);
   },

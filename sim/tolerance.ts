@@ -125,7 +125,8 @@ function disturb(ports: DisturbedPorts): void {
   const host = random.chance(0.5) ? primaryOf(ports) : random.pick(allHosts(ports));
   if (ms === 0 || ports.checkers.violation) return;
   world.note("fault", `${kind} ${host.name} for ${ms.toFixed()} ms`);
-  if (isSwitching(ports)) harm.allowWait(ms + SWITCH_MS);
+  // The switch may have to be undone.
+  if (isSwitching(ports)) harm.allowWait(ms + 2 * SWITCH_MS);
   DISTURBANCES[kind](ports, host, ms);
   pass(ports, ms);
 }

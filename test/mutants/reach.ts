@@ -42,7 +42,7 @@ export const REACH_FAULTS: Fault[] = [
     rule: "FENCE-9",
     what: "a neighbour takes over although the link has only just come back",
     file: STALLED,
-    search: " && found.forMs >= settings.stallMs",
+    search: " && found.forMs >= cutOffMs(ctx)",
     replace: "",
     tests: OF_REACH,
   },

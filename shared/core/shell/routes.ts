@@ -103,7 +103,7 @@ export class Routes {
         if (word) known.missedSince.delete(listed.member);
         else known.missedSince.set(listed.member, missedSince);
         // A replica of an earlier epoch may be the primary now.
-        const mayStay = epoch === known.route.epoch && sent.bootMs - missedSince < known.route.validMs;
+        const mayStay = listed.member !== target.member && sent.bootMs - missedSince < known.route.validMs;
         return word ?? (mayStay ? listed : []);
       });
       const route = { ...known.route, epoch, targets, validMs: Math.min(validMs, known.route.validMs) };

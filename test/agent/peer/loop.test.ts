@@ -220,6 +220,15 @@ describe("without a coordinator the readers' port", () => {
     ]);
   });
 
+  test("loses a replica at once that has become the primary", async () => {
+    const promoted = { ...writers, epoch: 3, target: at("db2") };
+    const { routes } = run((poll) =>
+      poll.seq === 1 ? once(poll) : reply(poll, { routes: [promoted], nextPollMs: 50 }),
+    );
+    const next = () => routes.filter(({ service }) => service === "read-only")[1];
+    await expect.poll(next, SOON).toMatchObject({ targets: [at("db3")] });
+  });
+
   test("is told nothing when nobody proves a reign, and by nobody who speaks for another", async () => {
     const alone = run(once, { askReader: (member) => Promise.resolve(at(member)) });
     const lateMs = performance.now() + readers.validMs;

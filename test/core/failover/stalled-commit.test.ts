@@ -2,8 +2,8 @@
 import { expect, test } from "vitest";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import { NOTHING_SAID, type ServerHealth } from "#shared/domain/messages.ts";
-import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
-import { ask, phaseOf, runningCluster, type Cluster } from "../builders.ts";
+import { MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
+import { ask, phaseOf, runningCluster, type Cluster, setDurable } from "../builders.ts";
 import { listen, reasonsOf } from "../listening.ts";
 import { further, killServer, live, liveUntil, say, serverOf } from "../living.ts";
 import { round, synchronous } from "../synchronous.ts";
@@ -100,6 +100,9 @@ test("that no replica can reach is succeeded only if its commits wait, and its s
   expect(causesAfter(streamless(synchronous()), all)).toEqual(["cut-off"]);
   expect(causesAfter(streamless(synchronous()), { ...all, db4: { upstreamWaitMs: stallMs - 1 } })).toEqual([]);
   expect(causesAfter(synchronous(), all)).toEqual([]);
+  const distant = streamless(synchronous());
+  setDurable(distant, { settings: { ...MEDIUM_SETTINGS, ...TIMINGS.distant } });
+  expect(causesAfter(distant, all)).toEqual([]);
   for (const cluster of [runningCluster(), synchronous({ onLoss: "degrade" }), synchronous({ k: 3 })])
     expect(causesAfter(streamless(cluster), all)).toEqual([]);
 });

@@ -5,6 +5,7 @@
  */
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
+import { toleranceMs } from "../../../domain/timing.ts";
 import { eligibleMembers } from "./candidates.ts";
 import { isHeard, isPossibleSuccessor, isReplicating } from "../datasources.ts";
 import type { FailoverCause } from "../events.ts";
@@ -58,7 +59,7 @@ function symptomOf(ctx: StepContext, primary: MemberName): FailoverCause | null 
   if (hasLasted(noSpaceMs)) return "disk-full";
   if (awaitedReplicas(ctx) === 0) return null;
   const isCutOff = (name: MemberName): boolean =>
-    hasLasted(healthOf(ctx, name)?.upstreamWaitMs) && !isReplicating(ctx, name, primary);
+    (healthOf(ctx, name)?.upstreamWaitMs ?? 0) >= cutOffMs(ctx) && !isReplicating(ctx, name, primary);
   const isAlone = ctx.durable.electorate.members.every((name) => name === primary || isCutOff(name));
   return isAlone || isNeighbourBetter(ctx, primary, isCutOff) ? "cut-off" : null;
 }
@@ -70,10 +71,10 @@ function symptomOf(ctx: StepContext, primary: MemberName): FailoverCause | null 
  */
 function isNeighbourBetter(ctx: StepContext, primary: MemberName, isCutOff: (name: MemberName) => boolean): boolean {
   const k = awaitedReplicas(ctx);
-  const { electorate, settings } = ctx.durable;
+  const { electorate } = ctx.durable;
   const hasFound = (isReached: boolean, from: MemberName, to: MemberName): boolean => {
     const found = reachOf(ctx, from, to);
-    return found?.isReached === isReached && found.forMs >= settings.stallMs;
+    return found?.isReached === isReached && found.forMs >= cutOffMs(ctx);
   };
   const isFed = (name: MemberName): boolean => isHeard(ctx, name) && isReplicating(ctx, name, primary);
   const awaited = awaitedBy(ctx, primary).filter((name) => isHeard(ctx, name));
@@ -86,6 +87,11 @@ function isNeighbourBetter(ctx: StepContext, primary: MemberName, isCutOff: (nam
       (heir) =>
         acknowledgersFor(ctx, heir).filter((name) => usable.has(name) && hasFound(true, name, heir)).length >= k,
     );
+}
+
+/** A network that is dead for less may be a disturbance. Spec: CALM-1 */
+function cutOffMs({ durable: { settings } }: StepContext): number {
+  return Math.max(settings.stallMs, toleranceMs(settings, "sync"));
 }
 
 /** What has filled one disk may be about to fill the others. */
