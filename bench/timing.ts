@@ -13,9 +13,11 @@ import { goAhead, stepBack } from "../agent/os/priority.ts";
 import { OwnedChild } from "../harness/child.ts";
 import { WritingClients } from "../harness/clients.ts";
 import { DATASERVICE, HOLD_TIMEOUT_MS, type RealCluster } from "../harness/cluster.ts";
+import { withClient } from "../harness/database.ts";
 import { lostNumbers, median } from "../harness/figures.ts";
 import { runScenario } from "../harness/scenarios/scenario.ts";
 import { Stage } from "../harness/stage.ts";
+import { until } from "../harness/until.ts";
 import { buildAgent } from "./build-agent.ts";
 import { atDistance } from "./timing/distance.ts";
 
@@ -59,6 +61,11 @@ async function start(timing: TimingName): Promise<RealCluster> {
     for (const host of cluster.hosts.values()) await host.reachCoordinatorAt(url);
     // The status cannot tell whether it rests on a poll from before the restart.
     await pause(3 * TIMINGS.distant.pollMs);
+    await until("the connector", { deadlineMs: 60_000, everyMs: 200 }, () =>
+      withClient(cluster.database, { port: cluster.connectorPort, deadlineMs: HOLD_TIMEOUT_MS }, async () => ({
+        found: true,
+      })).catch((error: unknown) => ({ missing: String(error) })),
+    );
   }
   return cluster;
 }
