@@ -17,6 +17,7 @@ import {
   losePower,
   promoteByHand,
   refuseAgent,
+  cutAfterOutage,
   cutFromMembers,
   fillDisk,
   removeLog,
@@ -115,9 +116,8 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return fillDisk(ports, host, forMs);
     case "cut-from-members":
       return cutFromMembers(ports, host, forMs);
-    case "cut-from-all":
-      cutFromMembers(ports, host, 2 * forMs);
-      return cut(network, random, { a: host.name, b: "coordinator", forMs: 2 * forMs });
+    case "cut-after-outage":
+      return cutAfterOutage(ports);
     case "log-removed":
       return removeLog(ports);
     case "log-file-ended":

@@ -103,7 +103,7 @@ export const SITE_FAULTS = ["site-lost", "site-cut-off", "site-left-behind", "op
 export const COMMAND_FAULTS = ["operator-any"] as const;
 
 /** Hosts that others refuse or do not reach. They have a world of their own (`shut-out.ts`). */
-export const ACCESS_FAULTS = ["token-revoked", "unreached", "cut-from-sites", "cut-from-all"] as const;
+export const ACCESS_FAULTS = ["token-revoked", "unreached", "cut-from-sites", "cut-after-outage"] as const;
 
 /** An operator changes the servers' configuration. This has worlds of its own (`changing-config.ts`). */
 export const CONFIG_FAULTS = ["operator-config"] as const;

@@ -41,6 +41,20 @@ export function cutFromMembers({ random, network, hosts }: FaultPorts, { name }:
     network.block(isDeaf ? other.name : name, isDeaf ? name : other.name, forMs);
 }
 
+/** Only its clients still reach the primary, from about the time at which it is to return its long promises. Spec: ALONE-8 */
+export function cutAfterOutage(ports: FaultPorts): void {
+  const { world, random, network, coordinator } = ports;
+  const primary = reigning(ports);
+  if (!primary || !coordinator.state || !network.reaches(primary.name, "coordinator")) return;
+  const awayMs = random.between(4_000, 9_000);
+  coordinator.crash(awayMs);
+  world.after(awayMs + random.between(-1_000, 6_000), () => {
+    if (!world.chaos) return;
+    cutFromMembers(ports, primary, 60_000);
+    network.block(primary.name, "coordinator", 60_000);
+  });
+}
+
 /** An agent is restarted on a busy machine. It observes its server only seconds later, while its lease still runs. */
 export function restartAgentSlowly({ random }: FaultPorts, host: Host): void {
   const [downMs, slowMs] = [random.between(10, 200), random.between(300, 5_000)];

@@ -4,12 +4,15 @@ import { runSeed } from "../../sim/run.ts";
 import { WORLDS } from "../../sim/worlds.ts";
 
 const MAX_SEEDS = 400;
+/** Tried first, to save time: the coordinator restarts while the primary does. */
+const RARE_SEED = 195;
 const TURN = ["applying", "restarting", "streaming", "verifying"];
 const STEPS = ["trying", ...TURN.flatMap((step) => [`${step} of a replica`, `${step} of the primary`])];
 
 test("the primary fails and the coordinator restarts at every step of a change", { timeout: 0 }, () => {
   const missing = new Set(STEPS.flatMap((step) => [`fails at step ${step}`, `restarts at step ${step}`]));
-  for (let seed = 1; seed <= MAX_SEEDS && missing.size > 0; seed += 1) {
+  for (const seed of [RARE_SEED, ...Array.from({ length: MAX_SEEDS }, (_, index) => index + 1)]) {
+    if (missing.size === 0) break;
     const { violation, trace } = runSeed(seed, { scenario: WORLDS["config"] ?? {} });
     expect(violation && [seed, violation.what]).toBeNull();
     for (const line of trace) {

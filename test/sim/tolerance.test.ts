@@ -2,6 +2,7 @@
 import { expect, test } from "vitest";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { REAL_MACHINES, type Machines } from "../../sim/machines.ts";
+import { WORLDS } from "../../sim/worlds.ts";
 import { firstBroken } from "./sound.ts";
 
 const SEEDS = { from: 1, seeds: 10 };
@@ -18,4 +19,15 @@ test("so is a replica's absence during an outage, if no promise is a long one", 
     member.step(state, event.kind === "promised" ? { ...event, extraMs: 0 } : event);
   const machines = { ...REAL_MACHINES, member: { ...member, step } };
   expect(firstBroken(SEEDS, { machines, scenario: { course: "long-outages" } })?.rule).toBe("G8");
+});
+
+test("a primary that still counts on the long promises that it has returned is a second writer", { timeout: 0 }, () => {
+  const { member } = REAL_MACHINES;
+  const step: Machines["member"]["step"] = (state, event) => {
+    const next = member.step(state, event);
+    const live = { ...next.state.live, promised: state.live.promised };
+    return event.kind === "replied" ? { ...next, state: { ...next.state, live } } : next;
+  };
+  const machines = { ...REAL_MACHINES, member: { ...member, step } };
+  expect(firstBroken({ from: 1, seeds: 40 }, { machines, scenario: WORLDS["long-promises"] ?? {} })?.rule).toBe("G1");
 });
