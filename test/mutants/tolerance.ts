@@ -4,6 +4,7 @@ import type { Fault } from "./fault.ts";
 const TOLERANCE = ["test/core/lease/tolerance.test.ts"];
 const LONG = ["test/core/lease/long-promises.test.ts"];
 const CONTINUING = ["test/core/lease/continuing.test.ts"];
+const UNHEARD = ["test/core/unheard.test.ts"];
 const SHELL = ["test/core/shell.test.ts"];
 
 export const TOLERANCE_FAULTS: readonly Fault[] = [
@@ -141,5 +142,41 @@ export const TOLERANCE_FAULTS: readonly Fault[] = [
     search: "reign.member === host && (",
     replace: "(",
     tests: CONTINUING,
+  },
+  {
+    id: "unheard-promotion-timed-out",
+    rule: "OPEN-8",
+    what: "a promotion times out while the coordinator hears nobody",
+    file: "shared/core/cluster/failover/phases.ts",
+    search: "if (mayBeOpenUnheard(ctx, phase)) return;",
+    replace: "",
+    tests: UNHEARD,
+  },
+  {
+    id: "readers-cut-after-outage",
+    rule: "READ-1",
+    what: "replicas lose their readers for the coordinator's outage",
+    file: "shared/core/cluster/datasources.ts",
+    search: 'state === "online" && isOutageRecent(ctx)',
+    replace: "false",
+    tests: UNHEARD,
+  },
+  {
+    id: "paused-primary-passed-over",
+    rule: "SWITCH-6",
+    what: "a switch does not wait for the paused host of its old primary",
+    file: "shared/core/cluster/failover/election.ts",
+    search: 'plan?.kind !== "switch" || isHeard(ctx, plan.primary)',
+    replace: "true",
+    tests: UNHEARD,
+  },
+  {
+    id: "unadmitted-member-promises",
+    rule: "ALONE-4",
+    what: "an agent promises that no coordinator has answered",
+    file: "shared/core/member/promises.ts",
+    search: "!durable.founded && durable.place === null",
+    replace: "false",
+    tests: UNHEARD,
   },
 ];
