@@ -21,9 +21,8 @@ import { homeOf, mayBeCopy, setDurable, type StepContext } from "./context.ts";
 
 /** The share of a lease by which an answer may be late before it is missed, and the pause between two requests. */
 const MISSED_SHARE = 0.1;
-/** The same at most, under a lease that is meant to outlast disturbances: little of it is left after one. */
-const MAX_MISSED_MS = 500;
-const MAX_ASK_AGAIN_MS = 250;
+/** A lease that is meant to outlast disturbances has little left after one. So answers are missed sooner, and asked for more often. */
+const TOLERANT = { soonerMs: 700, askAgainMs: 250 };
 /** The share for the first poll of a process. */
 const MISSED_AT_FIRST_SHARE = 0.02;
 
@@ -37,13 +36,12 @@ function untilAloneMs({ durable: { lease }, live }: Pick<MemberState, "durable" 
   if (live.answered === null || lease === null) return Number.POSITIVE_INFINITY;
   if (live.isUndecided) return 0;
   // A new process polls at once, and most of its lease may have run out since the one before it died.
-  const patienceMs =
-    live.answeredSeq === 0 ? lease.ttlMs * MISSED_AT_FIRST_SHARE : live.nextPollMs + missedMs(lease, MAX_MISSED_MS);
+  const patienceMs = live.answeredSeq === 0 ? lease.ttlMs * MISSED_AT_FIRST_SHARE : live.nextPollMs + missedMs(lease);
   return patienceMs - largestElapsedMs(live.answered, clocks);
 }
 
-function missedMs({ ttlMs }: HeldLease, maxMs: number): number {
-  return isTolerantLease(ttlMs) ? maxMs : ttlMs * MISSED_SHARE;
+function missedMs({ ttlMs }: HeldLease): number {
+  return ttlMs * MISSED_SHARE - (isTolerantLease(ttlMs) ? TOLERANT.soonerMs : 0);
 }
 
 /** How long until promises must be asked for; null while none are needed. */
@@ -55,7 +53,7 @@ export function untilAskingMs(state: MemberState, clocks: Clocks): number | null
   if (policy === "maintenance" || promiseBindsMs === 0 || !durable.electorate.members.includes(durable.host))
     return null;
   const untilDue = remainingMs(lease, live.bootId, clocks) - leftWhenDueMs(lease.ttlMs);
-  const againMs = missedMs(lease, live.missing ? MAX_ASK_AGAIN_MS : MAX_MISSED_MS);
+  const againMs = live.missing && isTolerantLease(lease.ttlMs) ? TOLERANT.askAgainMs : missedMs(lease);
   const untilAgain = live.asked ? againMs - largestElapsedMs(live.asked, clocks) : 0;
   return Math.max(0, untilAloneMs(state, clocks), untilDue, untilAgain);
 }

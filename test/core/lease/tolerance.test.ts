@@ -1,9 +1,11 @@
 /** The coordinator is patient with silence, and quick on evidence. Spec: CALM-1 */
 import { describe, expect, test } from "vitest";
-import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { isAlone } from "#shared/core/member/promises.ts";
+import { type Lease, NOTHING_SAID } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import {
   begunPatch,
+  clocksAt,
   type Cluster,
   endedPatch,
   nextPoll,
@@ -20,6 +22,7 @@ import {
   setDurable,
   tickOn,
 } from "../builders.ts";
+import { give, leaseOf, memberPhases, replyWith } from "../member-events.ts";
 import { round, synchronous } from "../synchronous.ts";
 
 /** The primary has just got a lease of the default timing. */
@@ -42,6 +45,17 @@ test("the lease is extended every second, also after a poll out of turn, and wit
   expect(poll(cluster, "db1", { leaseRemainingMs: 11_000 }).answer).toMatchObject({
     reply: { lease: { ttlMs: 12_000 }, nextPollMs: 1_000 },
   });
+});
+
+// Spec: ALONE-1
+test.each([
+  [12_000, 500],
+  [60_000, 5_300],
+])("under a lease of %i ms the primary turns to its peers when a reply is %i ms late", (ttlMs, lateMs) => {
+  const member = memberPhases.open();
+  give(member, replyWith(member, { lease: { ...(leaseOf(4) as Lease), ttlMs } }));
+  const dueMs = member.atMs + 1_000 + lateMs;
+  expect([dueMs - 1, dueMs].map((ms) => isAlone(member.state, clocksAt(ms)))).toEqual([false, true]);
 });
 
 // Spec: PROOF-7
