@@ -2,6 +2,7 @@
 import { streamNameOf } from "#shared/domain/successor.ts";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
+import { KNOWS_INSTALLATIONS } from "#shared/core/cluster/identity/installation.ts";
 import type { DurableState, OperatorRequest } from "#shared/core/cluster/state.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { Postcondition } from "#shared/domain/commands.ts";
@@ -157,6 +158,8 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
   "coordinator-obeyed": ({ hosts, force, before: { phase }, after: { installation } }) =>
     hosts
       .filter(({ name }) => !force && phase.kind === "reigning" && phase.primary === name)
+      // An older agent can only show that it was given this address (ONE-3).
+      .filter(({ releasedProtocol = KNOWS_INSTALLATIONS }) => releasedProtocol >= KNOWS_INSTALLATIONS)
       .map((host) => ({
         what: `${host.name} has chosen this coordinator`,
         holds: () => (host.disk.synced.installation?.number ?? 0) >= installation.number,
