@@ -60,7 +60,7 @@ describe("the suites", () => {
       expect(atOnce(({ isComputing, isWaiting }) => !isComputing && !isWaiting)).toBe(2);
       expect(atOnce(({ isComputing }) => !isComputing)).toBe(3);
       expect(most(/./)).toBeGreaterThan(2);
-      expect(moments.filter((jobs) => count(jobs, /restarted-under-load/) > 0)).toEqual([[expect.anything()]]);
+      expect(moments.filter((jobs) => count(jobs, /applications.drivers/) > 0)).toEqual([[expect.anything()]]);
       expect(most(/live.(postgres.packaged|setup|stories.installed)/)).toBe(1);
       expect(most(/^test.(hosts|package)|live.*-disk/)).toBe(1);
     },
