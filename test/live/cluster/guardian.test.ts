@@ -5,15 +5,16 @@ import { connect, createServer, type AddressInfo, type Server } from "node:net";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, expect } from "vitest";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import type { HeldLease } from "#shared/core/member/state.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
-import { type RealCluster, SHORTER_TIMING } from "../../../harness/cluster.ts";
+import type { RealCluster } from "../../../harness/cluster.ts";
 import type { RealHost } from "../../../harness/host.ts";
 import { until } from "../../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
-const LEASE_MS = SHORTER_TIMING.ttlMs;
+const LEASE_MS = DEFAULT_SETTINGS.ttlMs;
 const POLL_EVERY_MS = 1;
 const ONLINE_MS = 30_000;
 const figures: string[] = [];
@@ -21,7 +22,7 @@ const figures: string[] = [];
 let cluster: RealCluster;
 
 test.beforeAll(async ({ stage }) => {
-  cluster = await stage.cluster({ create: { settings: SHORTER_TIMING } });
+  cluster = await stage.cluster();
   await cluster.untilOnline();
 });
 

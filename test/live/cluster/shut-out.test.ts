@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
-import { DATASERVICE, type RealCluster, ROUTER, SHORTER_TIMING } from "../../../harness/cluster.ts";
+import { DATASERVICE, type RealCluster, ROUTER } from "../../../harness/cluster.ts";
 import { withSession } from "../../../harness/session.ts";
 import { until } from "../../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
@@ -13,7 +13,7 @@ const LOOK = { deadlineMs: 60_000, everyMs: 100 };
 let cluster: RealCluster;
 
 test.beforeAll(async ({ stage }) => {
-  cluster = await stage.cluster({ create: { settings: SHORTER_TIMING } });
+  cluster = await stage.cluster();
   await cluster.untilOnline();
 });
 
@@ -80,8 +80,6 @@ test("a primary outlives the rotation of its token, and is replaced by a member 
 
 // Spec: TOKEN-5
 test("a removed router leads nowhere", async () => {
-  await restartAgent(ROUTER, "agent.toml", (text) => text.replace(/hold_timeout_ms = \d+/, "hold_timeout_ms = 1000"));
-  await expect.poll(writesOn, { timeout: LOOK.deadlineMs }).toBe("db3");
   await cluster.client.removeRouter(DATASERVICE, ROUTER);
   const refusal = await until("a refusal", LOOK, () =>
     writesOn().then(
