@@ -1,6 +1,7 @@
 /**
  * Runs the tests, and ends with one plain line of the real counts. Without arguments the short suite runs; `--gate`,
  * `--rest` and `--all` name the others. Other arguments go to vitest: `npm test -- test/core`, `npm test -- --project unit`.
+ * After a suite's name they are parts of paths, and those of its files run side by side: `npm run test:all -- cluster/ firewall/`.
  */
 import { delimiter, dirname } from "node:path";
 import { BinariesError } from "../../harness/binaries.ts";
@@ -9,7 +10,7 @@ import { BUNDLED_VARIABLE } from "../../harness/rex.ts";
 import { isOldNode, lackingTools } from "./lacking.ts";
 import { runInLanes } from "./lanes.ts";
 import { layOutRex } from "./packaged.ts";
-import { forRoot, type Job, jobsOf, leftByGate, leftOut, shardOf, type Suite, suites } from "./suites.ts";
+import { chosenOf, forRoot, type Job, jobsOf, leftByGate, leftOut, shardOf, type Suite, suites } from "./suites.ts";
 import { failureOf, type FileOutcome, skipOf, summaryOf } from "./summary.ts";
 import { runNode, runVitest } from "./vitest.ts";
 
@@ -59,9 +60,9 @@ async function run(): Promise<FileOutcome[]> {
     if (how !== null) return [failureOf(script, how)];
   }
   process.env[BUNDLED_VARIABLE] = layOutRex();
-  if (isChosen) return runVitest(words);
+  if (isChosen && suite === undefined) return runVitest(words);
   const shard = process.env["INTERREX_SHARD"] || "1/1";
-  const files = shardOf(suites()[suite ?? "short"], shard);
+  const files = shardOf(chosenOf(suites()[suite ?? "short"], words), shard);
   if (files === null) return [failureOf("INTERREX_SHARD", `'${shard}' is no shard: write 2/6 for the second of six`)];
   try {
     lacking.push(...provideAll(), ...lackingTools());
@@ -73,7 +74,7 @@ async function run(): Promise<FileOutcome[]> {
   process.env[FETCH_VARIABLE] = "no";
   if (shard !== "1/1") notes.push(`only shard ${shard} has run`);
   if (suite === undefined) return runSuite("npm test", files);
-  notes.push(...(suite === "gate" ? leftByGate() : []), ...leftOut());
+  if (!isChosen) notes.push(...(suite === "gate" ? leftByGate() : []), ...leftOut());
   return runSuite(`test:${suite}`, files);
 }
 

@@ -142,6 +142,12 @@ export function suites(): Record<"short" | "gate" | "rest" | "all", Suite> {
   };
 }
 
+/** The files whose path contains one of the words, or all if there is no word. */
+export function chosenOf({ others, live }: Suite, words: string[]): Suite {
+  const isChosen = (file: string) => words.length === 0 || words.some((word) => file.includes(word));
+  return { others: others.filter(isChosen), live: live.filter(isChosen) };
+}
+
 /** The share of one machine, named like `2/6`. Null if the text names none. */
 export function shardOf({ others, live }: Suite, text: string): Suite | null {
   const [shard = 0, shards = 0] = /^(\d+)\/(\d+)$/.exec(text)?.slice(1).map(Number) ?? [];
