@@ -85,12 +85,15 @@ export class CoordinatorClient {
   async poll(poll: Poll, detours: readonly Detour[] = [], onLate?: OnLate): Promise<PollOutcome> {
     const asked = { poll, text: JSON.stringify(poll) };
     const direct = onLate ? this.#pollPatiently(asked, onLate) : this.#pollOn(asked, null);
-    const { outcome, index } = await this.#ways.choose([direct, ...detours.map((way) => this.#pollOn(asked, way))]);
-    if (outcome.kind === "reply") this.#isDetoured = index > 0;
-    return outcome;
+    const chosen = await this.#ways.choose([direct, ...detours.map((way) => this.#pollOn(asked, way))]);
+    if (chosen.outcome.kind !== "reply") return chosen.outcome;
+    this.#isDetoured = chosen.index > 0;
+    // A detour that is merely quicker is not needed.
+    void direct.then((outcome) => (this.#isDetoured &&= rankOf({ outcome, index: 0 }) < rankOf(chosen)));
+    return chosen.outcome;
   }
 
-  /** Whether the last reply came by a detour. The next poll then takes the detours at once. */
+  /** Whether the last reply came by a detour only. The next poll then takes the detours at once. */
   get isDetoured(): boolean {
     return this.#isDetoured;
   }

@@ -421,6 +421,23 @@ test("a coordinator at an IPv6 address is known by its certificate through a pee
   expect(await client.poll(poll, one.detours())).toMatchObject({ kind: "reply" });
 });
 
+test("a peer that is merely quicker than the direct way is not used again", async () => {
+  const asked = Promise.withResolvers<() => void>();
+  const slow = await web((request, response) => asked.resolve(() => answering({})(request, response)));
+  const [one, two] = await Promise.all([channelOf("db1"), channelOf("db2", (await web(answering({}))).url)]);
+  one.learn({ peers: [{ host: "db2", endpoint: two.endpoint }], peerKey: PEER_KEY });
+  two.learn({ peers: [], peerKey: PEER_KEY });
+  const client = clientOf(slow.url, TIMEOUT_MS.long);
+  const poll = routerPollOf(
+    { durable: closedDurable({ epoch: EPOCH, op: 5 }), live: liveOf(WRITABLE) },
+    { seq: 1, clocks: readClocks(), connector: null, peer: null },
+  );
+  expect(await client.poll(poll, one.detours())).toMatchObject({ kind: "reply" });
+  expect(client.isDetoured).toBe(true);
+  (await asked.promise)();
+  await expect.poll(() => client.isDetoured, { timeout: TIMEOUT_MS.long }).toBe(false);
+});
+
 test("a lease that nobody extends ends by itself, whatever is answered meanwhile", async () => {
   const { loop, events, until } = await holder(await web(withStatus(503)), straight, { ttlMs: 700 });
   await until(() => events.some(({ kind }) => kind === "fencing"));
