@@ -49,7 +49,7 @@ import { GuardianLink } from "./guardian/link.ts";
 import { RoleHook } from "./hooks.ts";
 import { JobRunner, type Work } from "./jobs/runner.ts";
 import { awaitState, LockError, lockData } from "./state/lock.ts";
-import { formatOptions, LogStream, stderrOut, logEvent, tellOfChange } from "./process/log.ts";
+import { formatOptions, LogStream, stderrOut, logEvent, tellOfChange, withFewRenewals } from "./process/log.ts";
 import { keepUnitTidy } from "./service/control-groups.ts";
 import { listenToOperator } from "./service/continue.ts";
 import { ServiceLink } from "./service/link.ts";
@@ -348,7 +348,7 @@ async function serve(parts: {
       connectorReport,
       onRoutes: (routes, sentBootMs) => connector?.setRoutes(routes, sentBootMs),
       onConnectorOrders: (orders) => connector?.obey(orders),
-      onLogEvent: (reason) => logEvent(log, reason, config.log_format),
+      onLogEvent: withFewRenewals((reason) => logEvent(log, reason, config.log_format)),
       onWarning: (text) => log.warn(text),
       onPollOutcome: (outcome) => {
         tell(outcome);

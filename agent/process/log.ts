@@ -97,6 +97,23 @@ export function logEvent(
   else log.info(data, kind);
 }
 
+const RENEWALS: ReadonlySet<MemberLogEvent["kind"]> = new Set(["promises-held", "promise-given", "promise-refused"]);
+const REPEAT_AFTER_MS = 60_000;
+
+/** Promises are renewed every second, maybe for hours. The same renewal is passed on once a minute. */
+export function withFewRenewals(
+  tell: (event: MemberLogEvent) => void,
+  nowMs = () => performance.now(),
+): (event: MemberLogEvent) => void {
+  let last = { text: "", atMs: 0 };
+  return (event) => {
+    const text = RENEWALS.has(event.kind) ? JSON.stringify(event) : "";
+    if (text !== "" && text === last.text && nowMs() - last.atMs < REPEAT_AFTER_MS) return;
+    last = { text, atMs: nowMs() };
+    tell(event);
+  };
+}
+
 /** What pino needs to write this format to stderr. */
 export function formatOptions(format: LogFormat, host: string): LoggerOptions {
   if (format === "json") return { base: { host } };

@@ -1,6 +1,6 @@
 import { spawnSync } from "node:child_process";
 import { expect, test } from "vitest";
-import { logEvent } from "../../../agent/process/log.ts";
+import { logEvent, withFewRenewals } from "../../../agent/process/log.ts";
 import type { MemberLogEvent } from "#shared/core/member/state.ts";
 
 function lineOf(reason: MemberLogEvent, format: "json" | "text" = "json"): { level: string; text: string } | undefined {
@@ -61,4 +61,16 @@ test("JSON is the same in the journal as anywhere", () => {
     { level: 30, host: "db1", msg: "agent started" },
     { level: 40, host: "db1" },
   ]);
+});
+
+test("promises that are renewed every second are logged once a minute, and at once when they change", () => {
+  let second = 0;
+  const logged: number[] = [];
+  const tell = withFewRenewals(
+    () => logged.push(second),
+    () => second * 1_000,
+  );
+  for (; second < 150; second += 1)
+    tell({ kind: "promises-held", epoch: 1, by: second < 130 ? ["db2", "db3"] : ["db2"] });
+  expect(logged).toEqual([0, 60, 120, 130]);
 });
