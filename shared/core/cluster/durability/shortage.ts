@@ -6,14 +6,18 @@ const KEY = '{"kind":"sync-degraded"';
 
 /**
  * Reports each shortage once. The replicas of a new dataservice get `silentMs` to begin streaming: nothing has degraded
- * while they do.
+ * while they do, unless commits are told to wait for fewer than before.
  * Spec: SYNC-5
  */
-export function reportShortage(ctx: StepContext, { primary, proof }: PhaseOf<"reigning">, available: number): void {
+export function reportShortage(
+  ctx: StepContext,
+  { primary, proof }: PhaseOf<"reigning">,
+  { available, isLowered }: { available: number; isLowered: boolean },
+): void {
   const { syncPolicy, settings } = ctx.durable;
   const { k, onLoss } = syncPolicy;
   if (available >= k) return forgetShortage(ctx);
-  if (proof === "founded" && ctx.live.at - ctx.live.phaseAt < settings.silentMs) return;
+  if (!isLowered && proof === "founded" && ctx.live.at - ctx.live.phaseAt < settings.silentMs) return;
   emitOnce(ctx, { kind: "sync-degraded", member: primary, k, available, onLoss });
 }
 

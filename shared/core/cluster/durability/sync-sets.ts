@@ -437,8 +437,9 @@ function updatePrimarySet(ctx: StepContext, phase: Reigning): void {
   if (phase.isSuspected || plan?.kind === "switch") return;
   const newest = ctx.durable.syncSets.at(-1);
   const fit = membersFit(ctx, primary, newest?.members.map(nameOf) ?? []);
-  reportShortage(ctx, phase, fit.length);
   const wanted = wantedSet(ctx.durable.syncPolicy, fit);
+  const isLowered = wanted !== null && newest !== undefined && newest.version > 0 && wanted.k < newest.k;
+  reportShortage(ctx, phase, { available: fit.length, isLowered });
   if (wanted === null || isCurrent(ctx, newest, wanted)) return;
   if (newest && newest.version > 0 && wanted.k >= newest.k && mayWait(ctx, newest, wanted)) return;
   changeSet(ctx, { epoch, primary }, wanted, durabilityChange?.op);
