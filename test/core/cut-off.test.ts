@@ -25,8 +25,7 @@ test.each([
   expect(problemsOf(cluster.state).map(({ code }) => code)).not.toContain("no-member-heard");
 });
 
-// Spec: PROBLEM-2, PROBLEM-3
-test("the silence of all members is reviewed until it is raised, and resolves no other problem", () => {
+function reviewed() {
   const cluster = runningCluster();
   let raised = NONE_RAISED;
   const told: string[] = [];
@@ -38,10 +37,26 @@ test("the silence of all members is reviewed until it is raised, and resolves no
       told.push(...review.events.map(({ kind, member, code }) => `${kind} ${member ?? code}`));
     }
   };
+  return { told, reviewFor, isRaised: () => isSilenceRaised(raised, cluster.state) };
+}
+
+// Spec: PROBLEM-1
+test.each([16, 17, 18])("after an outage of %i s, no alarm blames those who poll a second later", (seconds) => {
+  const { told, reviewFor } = reviewed();
+  reviewFor(5, []);
+  reviewFor(seconds, [...MEMBERS, ROUTER]);
+  reviewFor(1, ["db1", "db2", "db3"]);
+  reviewFor(5, []);
+  expect(told.filter((line) => !line.endsWith("no-member-heard"))).toEqual([]);
+});
+
+// Spec: PROBLEM-2, PROBLEM-3
+test("the silence of all members is reviewed until it is raised, and resolves no other problem", () => {
+  const { told, reviewFor, isRaised } = reviewed();
   reviewFor(45, ["db4"]);
   reviewFor(10, MEMBERS);
-  expect(isSilenceRaised(raised, cluster.state)).toBe(false);
+  expect(isRaised()).toBe(false);
   reviewFor(15, MEMBERS);
-  expect(isSilenceRaised(raised, cluster.state)).toBe(true);
+  expect(isRaised()).toBe(true);
   expect(told).toEqual(["problem-raised db4", "problem-raised no-member-heard"]);
 });

@@ -5,6 +5,7 @@ const TOLERANCE = ["test/core/lease/tolerance.test.ts"];
 const LONG = ["test/core/lease/long-promises.test.ts"];
 const CONTINUING = ["test/core/lease/continuing.test.ts"];
 const UNHEARD = ["test/core/unheard.test.ts"];
+const PEER_LOOP = ["test/agent/peer/loop.test.ts"];
 const SHELL = ["test/core/shell.test.ts"];
 
 export const TOLERANCE_FAULTS: readonly Fault[] = [
@@ -178,5 +179,50 @@ export const TOLERANCE_FAULTS: readonly Fault[] = [
     search: "!durable.founded && durable.place === null",
     replace: "false",
     tests: UNHEARD,
+  },
+  {
+    id: "readers-cut-at-first-silence",
+    rule: "READ-2",
+    what: "without the coordinator, a replica loses its readers when it misses one question",
+    file: "shared/core/shell/routes.ts",
+    search: "sent.bootMs - missedSince < known.route.validMs",
+    replace: "false",
+    tests: PEER_LOOP,
+  },
+  {
+    id: "readers-kept-for-ever",
+    rule: "READ-2",
+    what: "without the coordinator, a silent replica keeps its readers for ever",
+    file: "shared/core/shell/routes.ts",
+    search: "sent.bootMs - missedSince < known.route.validMs",
+    replace: "true",
+    tests: PEER_LOOP,
+  },
+  {
+    id: "readers-stay-on-new-primary",
+    rule: "READ-2",
+    what: "a replica that has become the primary keeps its readers",
+    file: "shared/core/shell/routes.ts",
+    search: "listed.member !== target.member && ",
+    replace: "",
+    tests: PEER_LOOP,
+  },
+  {
+    id: "cut-off-within-tolerance",
+    rule: "FENCE-9",
+    what: "a primary counts as cut off from its replicas within the tolerance",
+    file: "shared/core/cluster/failover/stalled-commit.ts",
+    search: 'Math.max(settings.stallMs, toleranceMs(settings, "sync"))',
+    replace: "settings.stallMs",
+    tests: ["test/core/failover/stalled-commit.test.ts"],
+  },
+  {
+    id: "alarm-at-coordinators-return",
+    rule: "PROBLEM-1",
+    what: "after an outage of the coordinator, an alarm blames the members that have yet to poll",
+    file: "shared/core/cluster/problems/raised.ts",
+    search: " || isJustBack(review.state)",
+    replace: "",
+    tests: ["test/core/cut-off.test.ts"],
   },
 ];

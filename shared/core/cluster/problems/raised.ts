@@ -167,10 +167,9 @@ function whilePresent(review: Review, entry: Entry, worst: Problem, all: readonl
   if (isKnown || (raised && isRecovered))
     return { raised, waitingMs: null, goneMs: null, ...(isRecovered && { isRecovered }) };
   const waitingMs = entry.waitingMs === null ? 0 : entry.waitingMs + review.passedMs;
-  if (
-    waitingMs < (isRecovered && worst.severity !== "info" ? RAISE_IN_RECOVERY_AFTER_MS : RAISE_AFTER_MS[worst.severity])
-  )
-    return { raised, waitingMs, goneMs: null };
+  const afterMs =
+    isRecovered && worst.severity !== "info" ? RAISE_IN_RECOVERY_AFTER_MS : RAISE_AFTER_MS[worst.severity];
+  if (waitingMs < afterMs || isJustBack(review.state)) return { raised, waitingMs, goneMs: null };
   if (raised) resolve(review, raised, rank(worst) <= rank(raised) ? { replacedBy: worst.code } : {});
   const { code, member, severity, detail, remedy, facts } = worst;
   const announced = { code, member, severity, detail, cause: causeOf(worst) };
@@ -183,6 +182,11 @@ function whilePresent(review: Review, entry: Entry, worst: Problem, all: readonl
     ...(checked && { checked }),
   };
   return { raised: { ...announced, ...marks }, waitingMs: null, goneMs: null };
+}
+
+/** After an outage of the coordinator one member is heard first, and the others seem to be missing. */
+function isJustBack(state: ClusterState): boolean {
+  return state.live.unheardUntil !== undefined && state.live.at - state.live.unheardUntil < recentMs(state);
 }
 
 function hostsOf({ facts: { hosts } }: Problem): readonly HostName[] {
