@@ -34,6 +34,8 @@ export class HarmChecker {
   maxEpoch = 1;
   /** Members that an operator or a reboot has taken out of service. Their servers may stop, and their sessions end. */
   readonly excused = new Set<string>();
+  switchTarget: string | null = null;
+  readonly #untold = new Set<string>();
   readonly #ports: HarmPorts;
   readonly #lives = new Map<Host, number | null>();
   readonly #sessions = new WeakMap<Listeners, Sessions>();
@@ -56,6 +58,18 @@ export class HarmChecker {
   /** Clients would wait for so long without Interrex too. */
   allowWait(forMs: number): void {
     this.#waitsUntilMs = Math.max(this.#waitsUntilMs, this.#ports.world.nowMs + forMs);
+  }
+
+  /** Without the coordinator, a replica that does not follow the switch's target yet falls behind, and must lose its readers. */
+  excuseUntoldReplicas(): void {
+    for (const { name, agent } of this.#ports.hosts)
+      if (agent?.state?.durable.upstream?.member !== this.switchTarget) this.#untold.add(name);
+  }
+
+  endExcuses(): void {
+    this.excused.clear();
+    this.#untold.clear();
+    this.switchTarget = null;
   }
 
   #fail(what: string): void {
@@ -125,7 +139,8 @@ export class HarmChecker {
     sessions.writer ??= READ_WRITE.dialable(writers, bootMs)[0] ?? null;
     for (const [member, reader] of sessions.readers) {
       if (!READ_ONLY.isSuperseded(readers, reader)) continue;
-      if (!this.excused.has(member)) this.#fail(`a reader of ${member} through ${name} is cut`);
+      if (!this.excused.has(member) && !this.#untold.has(member))
+        this.#fail(`a reader of ${member} through ${name} is cut`);
       sessions.readers.delete(member);
     }
     for (const reader of READ_ONLY.dialable(readers, bootMs)) sessions.readers.set(reader.target.member, reader);

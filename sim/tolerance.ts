@@ -106,6 +106,9 @@ function trouble(ports: DisturbedPorts, kind: keyof typeof TROUBLES, forMs: numb
   ports.world.note("fault", `coordinator ${kind} for ${forMs.toFixed()} ms`);
   // Only the coordinator can finish a switch, and tell the connectors of it.
   if (isSwitching(ports)) ports.harm.allowWait(forMs + SETTLE_TIMEOUT_MS);
+  // Late replies and a disturbance can add up to the timeout of its promotion. The switch is then undone in a new epoch.
+  if (kind === "slow" && isSwitching(ports)) ports.harm.maxEpoch += 1;
+  if (ports.harm.switchTarget !== null) ports.harm.excuseUntoldReplicas();
   TROUBLES[kind](ports, forMs);
 }
 
@@ -113,7 +116,7 @@ function isSwitching(ports: DisturbedPorts): boolean {
   const { plan, epoch } = deciding(ports).stored.durable;
   const isUnaware = ({ agent }: Host) =>
     agent?.listeners?.writers.proof?.epoch !== epoch || !agent.listeners.writers.accepting;
-  return plan?.kind === "switch" || (ports.harm.excused.size > 1 && allHosts(ports).some(isUnaware));
+  return plan?.kind === "switch" || (ports.harm.switchTarget !== null && allHosts(ports).some(isUnaware));
 }
 
 function disturb(ports: DisturbedPorts): void {
@@ -138,6 +141,7 @@ function switchOver(ports: DisturbedPorts): void {
   const { harm } = ports;
   const to = anyReplica(ports).name;
   harm.excused.add(primaryOf(ports).name).add(to);
+  harm.switchTarget = to;
   harm.maxEpoch += 1;
   harm.allowWait(SWITCH_MS);
   deciding(ports).command({ kind: "switch", to });
@@ -175,7 +179,7 @@ function longOutage(ports: DisturbedPorts): void {
     if (random.chance(0.3) || world.nowMs > endMs - 65_000) disturb(ports);
     else takeAway(ports, random.pick([60_000, random.between(1_000, 60_000)]));
     pass(ports, random.between(10_000, 30_000));
-    ports.harm.excused.clear();
+    ports.harm.endExcuses();
   }
   settle(ports);
 }
@@ -260,7 +264,7 @@ function settle(ports: DisturbedPorts): void {
   const primary = primaryOf(ports).server;
   if (hosts.some(({ server }) => !server.acknowledged.every((write) => primary.holds(write))))
     checkers.fail("G8", "an acknowledged write is lost");
-  harm.excused.clear();
+  harm.endExcuses();
   harm.maxEpoch = deciding(ports).stored.durable.epoch;
 }
 

@@ -10,7 +10,7 @@ const BROKEN: Record<string, number[]> = {
   "synchronous-two": [1, 52, 93],
   standby: [190, 206],
   switches: [42],
-  disturbances: [155, 158],
+  disturbances: [155, 158, 2425],
   "disturbed-coordinator": [20, 35, 53, 93, 137],
   sites: [3669],
   mariadb: [44002003],

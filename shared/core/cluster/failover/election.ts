@@ -7,7 +7,6 @@ import type { MemberName } from "../../../domain/names.ts";
 import { amountOf, coversPosition, wentThrough } from "../../../domain/position.ts";
 import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
-import { isTolerantLease } from "../../../domain/short-lease.ts";
 import { abort } from "./abort.ts";
 import { isCandidateAtWork, startingHolder } from "./at-work.ts";
 import { CONSEQUENCES } from "./causes.ts";
@@ -24,7 +23,6 @@ import {
 } from "./candidates.ts";
 import { countFailover, heldBackMs } from "./budget.ts";
 import { hearingForMs, isHeard, isStoppedByHost } from "../datasources.ts";
-import { recentMs } from "../replication.ts";
 import { heardAt } from "../silence.ts";
 import { markFailed } from "./old-primary.ts";
 import { startEpoch } from "./new-epoch.ts";
@@ -240,7 +238,7 @@ function awaitStopped(ctx: StepContext): boolean {
   const { plan, settings } = ctx.durable;
   if (plan?.kind !== "switch" || isHeard(ctx, plan.primary)) return false;
   const silentMs = Math.min(ctx.live.at - heardAt(ctx, plan.primary), hearingForMs(ctx));
-  if (silentMs >= (isTolerantLease(settings.ttlMs) ? expiryWaitMs(settings, settings) : recentMs(ctx))) return false;
+  if (silentMs >= expiryWaitMs(settings, settings)) return false;
   ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
   return true;
 }
