@@ -8,6 +8,7 @@ import { type Applied, type Gtid, gtidText, lastOf, parseGtids, positionOf, time
 import { reignOf } from "../binlog/replication/server-id.ts";
 import { GTID_COLUMNS, ownWriteOf } from "./own-write.ts";
 import { lastReceived, unloggedIn } from "./relay-log.ts";
+import { readMetadata } from "../binlog/server/metadata.ts";
 import { NewestFile } from "../binlog/log/newest-file.ts";
 import { type Row, textOf } from "../binlog/connection/connection.ts";
 import type { LogView, Answers, LogReader, DeadServer } from "../binlog/probe/log-reader.ts";
@@ -39,18 +40,16 @@ export class MariadbLogReader implements LogReader {
     this.#member = member;
   }
 
-  async look({ facts, isReadOnly, replica, systemId, dataDirectory, relayIndex, kept }: Answers): Promise<LogView> {
+  async look(answers: Answers): Promise<LogView> {
+    const { facts, isReadOnly, replica, systemId, dataDirectory, relayIndex } = answers;
     const written = parseGtids(textOf(facts["written"]));
     const applied = { written, replicated: parseGtids(textOf(facts["replicated"])) };
     const received =
       isReadOnly && replica ? await this.#received(replica, { ...applied, dataDirectory, relayIndex }) : [];
     const unlogged = isReadOnly ? unloggedIn(dataDirectory, applied) : null;
     const beyond = unlogged === null ? received : [unlogged, ...received];
-    const noted = kept.ownWrite;
     const isReigning = !isReadOnly && reignOf(Number(facts["server_id"])) !== null;
-    const own = isReigning
-      ? null
-      : ownWriteOf({ member: this.#member, facts, replica: isReadOnly ? replica : undefined, noted });
+    const own = isReigning ? null : await this.#ownWrite(answers);
     this.#own = own;
     // Sequence numbers of several domains cannot be compared: such a server is neither bootstrapped nor elected.
     const domains = [...new Set(written.map(({ domain }) => domain))];
@@ -63,6 +62,14 @@ export class MariadbLogReader implements LogReader {
       ...(unlogged && { passed: unlogged.sequence }),
       troubles,
     };
+  }
+
+  /** The answers may be from both sides of a `follow`. A former primary then seems to be a replica that has written all itself. */
+  async #ownWrite({ facts, isReadOnly, replica, kept, ask, dataDirectory }: Answers): Promise<Gtid | null> {
+    const server = { member: this.#member, facts, replica: isReadOnly ? replica : undefined, noted: kept.ownWrite };
+    if (ownWriteOf(server) === null) return null;
+    const [newer] = await ask("SELECT @@global.gtid_slave_pos AS replicated");
+    return ownWriteOf({ ...server, facts: { ...facts, ...newer }, noted: readMetadata(dataDirectory).ownWrite });
   }
 
   async readDead({ logIndex, dataDirectory, systemId, ownWrite }: DeadServer) {
