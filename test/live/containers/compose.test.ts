@@ -100,6 +100,24 @@ describe.each(["postgres", "mariadb"] as const)("compose.yaml with %s", (engine)
     expect(await podman.type(`podman exec ${containerOf("router")} ls /run/interrex-join`)).toBe("line");
   }, 600_000);
 
+  // Spec: CALM-1
+  test.each([["db1"], [...MEMBERS, "router", "coordinator"]].map((services) => ({ services })))(
+    "a pause of $services for 10 s is harmless",
+    async ({ services }) => {
+      const { primary, epoch } = status;
+      const pids: string[] = [];
+      for (const service of services)
+        pids.push(...((await podman.type(`podman top ${containerOf(service)} hpid`)).match(/\d+/g) ?? []));
+      expect(pids.length).toBeGreaterThan(services.length);
+      await writer.writes();
+      // `podman pause` would add its own start, which takes seconds on a busy host. A short-lived process may have ended.
+      await podman.attempt(`kill -STOP ${pids.join(" ")} || true; sleep 10; kill -CONT ${pids.join(" ")}`);
+      expect(await writer.writes()).toBeGreaterThan(9_000);
+      await expectWhole(`after a pause of ${services.join()}`, MEMBERS);
+      expect(status).toMatchObject({ primary, epoch });
+    },
+  );
+
   test("a stop of the primary's container is a switch", async () => {
     const [stop = "", ls = "", start = ""] = commandsBelow("Stop the primary");
     await project.type(stop);
