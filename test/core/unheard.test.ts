@@ -10,6 +10,8 @@ import {
   poll,
   ROUTER,
   runningCluster,
+  createdCluster,
+  MEMBERS,
   setDurable,
   subjectOf,
   tickOn,
@@ -62,6 +64,18 @@ test("a promotion does not time out while nobody is heard, or members promise to
   expect(kindOf(phaseOf(cluster))).toBe("reigning-opening");
   poll(cluster, "db4", { promises: [] });
   expect(kindOf(phaseOf(cluster))).not.toBe("reigning-opening");
+});
+
+// Spec: OPEN-8
+test("a promotion that could not be handed over has its whole time after an outage", () => {
+  const cluster = createdCluster();
+  for (const name of MEMBERS) poll(cluster, name);
+  expect([kindOf(phaseOf(cluster)), cluster.state.lease]).toEqual(["reigning-opening", null]);
+  tickOn(cluster, 2 * promoteMs);
+  live(cluster, promoteMs - 2_000, { silent: ["db1"] });
+  expect([kindOf(phaseOf(cluster)), epochOf(cluster)]).toEqual(["reigning-opening", 1]);
+  live(cluster, 4_000, { silent: ["db1"] });
+  expect(epochOf(cluster)).toBe(2);
 });
 
 // Spec: SWITCH-6

@@ -154,6 +154,15 @@ export const TOLERANCE_FAULTS: readonly Fault[] = [
     tests: UNHEARD,
   },
   {
+    id: "unsent-promotion-timed-out",
+    rule: "OPEN-8",
+    what: "a promotion times out while it cannot be handed over",
+    file: "shared/core/cluster/failover/phases.ts",
+    search: "ctx.live.at - hearingForMs(ctx)",
+    replace: "0",
+    tests: UNHEARD,
+  },
+  {
     id: "readers-cut-after-outage",
     rule: "READ-1",
     what: "replicas lose their readers for the coordinator's outage",

@@ -11,7 +11,7 @@ const BROKEN: Record<string, number[]> = {
   standby: [190, 206],
   switches: [42],
   disturbances: [155, 158, 2425],
-  "disturbed-coordinator": [20, 35, 53, 93, 137],
+  "disturbed-coordinator": [20, 35, 53, 93, 137, 3704],
   sites: [3669],
   mariadb: [44002003],
   mysql: [4961],

@@ -740,12 +740,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "step-takes-long": to("collecting-natural switch-undoing", [], "command-issued", "switch-rolled-back"),
     "operator-switch": to("collecting-natural switch-stopping", "operation-under-way"),
     "operator-failover": to("collecting-natural switch-stopping", "operation-under-way"),
-    "operator-failover-by-force": to(
-      "collecting-natural switch-undoing",
-      "operation-under-way",
-      "command-issued",
-      "switch-rolled-back",
-    ),
+    "operator-failover-by-force": to("collecting-natural switch-stopping", "operation-under-way", "command-issued"),
     "operator-fails-primary": to("collecting-natural switch-stopping", "operation-under-way"),
     "operator-recover": to("collecting-natural switch-stopping", "operation-under-way"),
     "operator-sets-maintenance": to(

@@ -16,7 +16,7 @@ import { heldBackMs } from "./budget.ts";
 import { hasToApply } from "./candidates.ts";
 import { collect, patienceMs } from "./election.ts";
 import { firewallClosesAt, inquiryMs } from "./inquiry.ts";
-import { hearsNobody, isHeard, isSilent, isStoppedByHost } from "../datasources.ts";
+import { hearingForMs, hearsNobody, isHeard, isSilent, isStoppedByHost } from "../datasources.ts";
 import { refusesAgent } from "../replication.ts";
 import { advanceDurability } from "../durability/change.ts";
 import { emitEmptyElectorate, isElectorateHeard, needsPromises, tendElectorate } from "../lease/electorate.ts";
@@ -155,6 +155,9 @@ function reign(ctx: StepContext, phase: PhaseOf<"reigning">): void {
     return;
   }
   if (mayBeOpenUnheard(ctx, phase)) return;
+  // While nobody is heard, the command cannot be handed over.
+  if (ctx.lease?.epoch !== phase.epoch)
+    ctx.live = { ...ctx.live, phaseAt: Math.max(ctx.live.phaseAt, ctx.live.at - hearingForMs(ctx)) };
   if (mayTimeOut && ctx.live.at - ctx.live.phaseAt >= ctx.durable.settings.promoteMs) {
     const { epoch, primary, op } = phase;
     const cause = "promotion-timed-out";
