@@ -24,7 +24,7 @@ const SHORT_LIVE = [
 const LONG_OTHERS = [
   "test/package/**/*.test.ts",
   "test/cli/rex.test.ts",
-  "test/sim/{seeds-251-*,seeds-501-*,seeds-751-*,mutants,worlds,attack,older-data,copies,living-servers,config}.test.ts",
+  "test/sim/{seeds-251-*,seeds-501-*,seeds-751-*,mutants,worlds,worlds-further,attack,older-data,copies,living-servers,config}.test.ts",
 ];
 
 /** What `.ci/run` runs after `npm test`. docs/internals/testing.md says which of them attacks which guarantee. */

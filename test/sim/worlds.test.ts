@@ -1,9 +1,10 @@
 /** In the worlds that have a name the whole machines hold: a fault that is caught there is caught for itself. */
 import { expect, test } from "vitest";
-import { runSeed } from "../../sim/run.ts";
 import { WORLDS } from "../../sim/worlds.ts";
+import { violationsIn } from "./violations.ts";
 
-const SEEDS = 12;
+/** worlds-further.test.ts has more. */
+const SEEDS = [1, 2, 3, 4];
 /** Once broken in these worlds. */
 const BROKEN: Record<string, number[]> = {
   "as-the-seed-says": [1004617, 1032549],
@@ -19,10 +20,5 @@ const BROKEN: Record<string, number[]> = {
 };
 
 test.each(Object.entries(WORLDS))("%s: nothing is broken", { timeout: 0 }, (world, scenario) => {
-  const seeds = new Set([...Array.from({ length: SEEDS }, (_, index) => index + 1), ...(BROKEN[world] ?? [])]);
-  const broken = [...seeds].flatMap((seed) => {
-    const { violation } = runSeed(seed, { scenario });
-    return violation ? [[seed, violation.rule, violation.what]] : [];
-  });
-  expect(broken).toEqual([]);
+  expect(violationsIn(scenario, [...SEEDS, ...(BROKEN[world] ?? [])])).toEqual([]);
 });
