@@ -1,5 +1,6 @@
 /** docs/install/cloudflare.md, from a fresh checkout to the removal: two members, `wrangler dev`, and nothing else. */
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import { MAX_EXTRA_MS } from "#shared/core/member/long-promises.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { whyNoHosts } from "../../harness/hosts/hosts.ts";
 import { blocksOf } from "../../harness/hosts/page.ts";
@@ -59,7 +60,7 @@ class TwoMembers extends Company {
   }
 
   override evidence(): Promise<string> {
-    return this.rex("-e 'ls; operations'").catch(String);
+    return this.rex("-e 'ls; operations' 2>&1").catch(String);
   }
 
   async untilPrimary(name: string): Promise<void> {
@@ -159,7 +160,7 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
     expect(await db1.type("pgrep -ox postgres")).toBe(pid);
 
     const repair = two.hosts.network.drop([db2], [db1]);
-    await two.shows(db1, `! kill -0 ${pid}`, /No such process/);
+    await two.shows(db1, `! kill -0 ${pid}`, /No such process/, MAX_EXTRA_MS + LOOK.deadlineMs);
     repair();
     await two.startCoordinator();
     await two.losesNothing("two members, coordinator back", () => two.untilPrimary("db1"));

@@ -46,8 +46,8 @@ export class Company extends Installation {
   }
 
   /** Waits until a command succeeds, and its output matches. */
-  async shows(host: Machine, line: string, pattern: RegExp): Promise<void> {
-    await until(`${host.name}: ${line}: ${pattern}`, LOOK, async () => {
+  async shows(host: Machine, line: string, pattern: RegExp, deadlineMs = LOOK.deadlineMs): Promise<void> {
+    await until(`${host.name}: ${line}: ${pattern}`, { ...LOOK, deadlineMs }, async () => {
       const { status, output } = await host.run(line);
       return status === 0 && pattern.test(output) ? { found: true } : { missing: output };
     });
