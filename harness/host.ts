@@ -166,11 +166,11 @@ export class RealHost {
    */
   async start(): Promise<string> {
     if (this.isAgentRunning && (!this.plan.server || this.servers.length > 0)) return `${this.name} is up already`;
-    const wasRunning = this.isAgentRunning;
+    const [wasRunning, hadServer] = [this.isAgentRunning, this.servers.length > 0];
     if (wasRunning) await this.#agent?.end(END_GRACE_MS);
     await this.startAgent();
     const done = `the agent of ${this.name} was ${wasRunning ? "started again" : "started"}`;
-    if (!this.plan.server) return done;
+    if (!this.plan.server || hadServer) return done;
     await this.#untilServerStarted();
     return `${done}, and has started the server, read-only`;
   }

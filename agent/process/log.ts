@@ -93,7 +93,7 @@ export function logEvent(
   const [level, sentence] = sentenceOf(reason);
   if (format === "text") log[level]({}, sentence);
   else if (kind === "promise-missing") log.warn(reason, sentence);
-  else if (kind === "lease-extended" || kind === "lease-door-failed") log[level](data, kind);
+  else if (["lease-extended", "lease-door-failed", "continued"].includes(kind)) log[level](data, kind);
   else log.info(data, kind);
 }
 

@@ -18,7 +18,7 @@ export const CONTINUE_HELP: Partial<CommandSpec> = {
   details: [
     "",
     "Run it on the primary's host, before or after its server has stopped writing. Without --without it names the members",
-    "that are missing. The order ends when they or the coordinator answer again.",
+    "that are missing, and lets the primary write if none is. The order ends when they or the coordinator answer again.",
     "",
     "You guarantee that no member which you name has been promoted, or can be: its host is down, or the coordinator is down",
     "for everybody. If only this host is cut off from them, the command causes a split brain.",
@@ -35,7 +35,7 @@ const USAGE = "agent continue [--without MEMBER,MEMBER] [--config FILE]";
 const REFUSALS: Record<ContinueRefusal, (members: string[]) => [detail: string, remedy: string]> = {
   "coordinator-answers": () => ["the coordinator answers this agent, and decides", "see `rex ls`"],
   "not-the-primary": () => [
-    "this host is not the last primary, or cannot prove that it has all its data",
+    "this host is a replica or a router, or a former primary that may lack data",
     "run it on the primary's host. Only a coordinator can promote another member",
   ],
   "in-maintenance": () => [
@@ -43,13 +43,13 @@ const REFUSALS: Record<ContinueRefusal, (members: string[]) => [detail: string, 
     "bring the coordinator back if the server is read-only",
   ],
   "server-not-ready": () => [
-    "the server is stopped or starting, or an earlier order is under way",
+    "an earlier order is under way, or the server is stopped or starting",
     "try again in a few seconds. If the server stays stopped, start its service",
   ],
   "too-many-epochs": () => ["the server was opened too often without a coordinator", "bring the coordinator back"],
   "unknown-member": (members) => [
-    "--without names a host whose promise is not needed",
-    members.length > 0 ? `name only those of ${members.join(", ")} that are down` : "leave it out",
+    `--without has a name that is misspelled, or not needed: the primary needs promises of ${members.join(", ") || "nobody"}`,
+    "run `rex agent continue` without it, to see who is missing",
   ],
   "promise-missing": (members) => [
     `there is no promise of ${members.join(", ")}`,
@@ -91,7 +91,7 @@ function linesOf({ epoch, without, isReopened, commitsWait }: ContinueAnswer & {
       ? `The server is the primary again, in epoch ${epoch}.`
       : `The server stays the primary of epoch ${epoch}.`,
     names === ""
-      ? "All other members have promised not to replace it."
+      ? "No promise is missing: all members that could replace it have given theirs."
       : `It needs no promise of ${names} for now. Do not let ${names} reach the coordinator while this host cannot.`,
     ...(commitsWait
       ? [`WARNING: commits wait for a synchronous replica. Bring ${names} or the coordinator back.`]

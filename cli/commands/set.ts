@@ -141,16 +141,27 @@ function parseSetting({ operands }: Call): Setting {
 }
 
 function timingHelp(name: TimingName): string {
+  return `  ${name.padEnd(11)}${priceOf(name)}`;
+}
+
+function priceOf(name: TimingName): string {
   const [tolerated, waited] = [toleranceMs, lostHostMs].map((msOf) => {
     const [async, sync] = DURABILITIES.map((durability) => secondsText(msOf(TIMINGS[name], durability)));
     return async === sync ? async : `${async} (sync: ${sync})`;
   });
-  return `  ${name.padEnd(11)}tolerates ${tolerated}, waits up to ${waited}`;
+  return `tolerates ${tolerated}, waits up to ${waited}`;
 }
 
 async function setTiming(session: Session, name: TimingName): Promise<void> {
   const asked = clientOf(session).settings(serviceOf(session));
-  return changeSettings(session, changeToTiming(name, await withProgress(session, "asking the coordinator", asked)));
+  await changeSettings(session, changeToTiming(name, await withProgress(session, "asking the coordinator", asked)));
+  if (session.json) return;
+  const lines = [
+    `The timing ${name} ${priceOf(name)} for a lost host.`,
+    `An asynchronous primary that is cut off can lose ${secondsText(TIMINGS[name].ttlMs)} of commits.`,
+    "`settings` compares the timing with the silences of these hosts.",
+  ];
+  session.screen.note(`${lines.join("\n")}\n`);
 }
 
 function settingHelp(name: string): typeof PARTS.policy | null {

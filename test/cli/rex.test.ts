@@ -567,7 +567,9 @@ describe("settings", () => {
   });
 
   it("sets a timing in one change, and names it", async () => {
-    expect((await run(["set", "timing", "FAST"])).out).toContain("ttl_ms is now 1800\n");
+    const { out, err } = await run(["set", "timing", "FAST"]);
+    expect(out).toContain("ttl_ms is now 1800\n");
+    expect(err).toMatch(/tolerates 0\.65 s[^]*can lose 1\.8 s of commits/);
     expect((await run(["settings"])).out).toContain("The timing is fast");
   });
 

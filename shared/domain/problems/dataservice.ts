@@ -274,7 +274,7 @@ export const RISKS = {
     isAfterTakeover: false,
   })({
     detail: ({ primary, members, forS, isAfterTakeover }) =>
-      `${isAfterTakeover ? "This coordinator took over" : `The agent of ${primary} did not reach the coordinator`} a moment ago: ${listed(members)} cannot replace ${primary} within the next ${forS} s.`,
+      `${isAfterTakeover ? "This coordinator took over" : `The agent of ${primary} did not reach the coordinator`} a moment ago: ${members.length > 0 ? `${listed(members)} cannot` : "no member can"} replace ${primary} within the next ${forS} s, unless that agent reports a failure.`,
     remedy: ({ primary, isAfterTakeover }) =>
       isAfterTakeover ? "" : `If this happens again, check the network between ${primary} and the coordinator.`,
     severity: "info",
