@@ -65,12 +65,12 @@ test("JSON is the same in the journal as anywhere", () => {
 
 test("promises that are renewed every second are logged once a minute, and at once when they change", () => {
   let second = 0;
-  const logged: number[] = [];
+  const seconds: number[] = [];
   const tell = withFewRenewals(
-    () => logged.push(second),
+    () => seconds.push(second),
     () => second * 1_000,
   );
   for (; second < 150; second += 1)
     tell({ kind: "promises-held", epoch: 1, by: second < 130 ? ["db2", "db3"] : ["db2"] });
-  expect(logged).toEqual([0, 60, 120, 130]);
+  expect(seconds).toEqual([0, 60, 120, 130]);
 });
