@@ -213,6 +213,21 @@ describe("a replica that gets nothing, though its agent is heard,", () => {
     expect(events).toHaveLength(1);
   });
 
+  test("is reported at once when commits of a new dataservice stop waiting for replicas", () => {
+    const cluster = createdCluster();
+    setDurable(cluster, { durability: "sync", syncPolicy: { k: 1, onLoss: "degrade" } });
+    const events = shortagesOf(cluster);
+    for (const host of REPLICAS) talk(cluster, host, { server: { receiver: { state: "streaming", upstream: null } } });
+    talk(cluster, "db1", { server: { phase: "observing", report: WRITABLE } });
+    talk(cluster, "db1", openPatch(1));
+    for (const host of REPLICAS) talk(cluster, host, { server: { receiver: { state: "streaming", upstream: "db1" } } });
+    round(cluster);
+    expect([cluster.state.durable.syncTold["db1"]?.k, events]).toEqual([1, []]);
+    for (const member of REPLICAS) ask(cluster, { kind: "datasource-shun", member }, { force: true });
+    expect(cluster.state.live.at).toBeLessThan(cluster.state.durable.settings.silentMs);
+    expect(events).toHaveLength(1);
+  });
+
   test("is named where writes wait", () => {
     const cluster = synchronous();
     round(cluster);

@@ -48,12 +48,23 @@ async function watchEvents() {
 
 const STREAMS = "FROM pg_stat_replication WHERE application_name IN ('db1', 'db2', 'db3')";
 
+/** Returns a function that restores the file, and does not reload it. */
+function rejectStreams(primary: RealMember): () => void {
+  const rules = join(primary.dataDirectory, "pg_hba.conf");
+  const before = readFileSync(rules, "utf8");
+  writeFileSync(rules, `host replication all all reject\n${before}`);
+  reload(primary);
+  return () => writeFileSync(rules, before);
+}
+
 // Spec: SYNC-3, SYNC-5
 test("with `degrade`, commits continue although the WAL senders hang", async () => {
   const primary = memberOf("db1");
   await eventually("two acknowledge", async () => (await cluster.untilSettled()).durability.members.length === 2);
   const events = await watchEvents();
   const senders = (await query(primary, `SELECT pid ${STREAMS}`)).map(({ pid }) => Number(pid));
+  // Otherwise the replicas get new senders, and acknowledge the commit, before `silent_ms` is over.
+  const restoreRules = rejectStreams(primary);
   for (const pid of senders) signal(pid, "SIGSTOP");
   try {
     await query(primary, "CREATE TABLE kept AS SELECT 1 AS n");
@@ -61,6 +72,8 @@ test("with `degrade`, commits continue although the WAL senders hang", async () 
     expect(degraded?.data).toMatchObject({ k: 1, available: 0, onLoss: "degrade" });
   } finally {
     for (const pid of senders) signal(pid, "SIGCONT");
+    restoreRules();
+    reload(primary);
   }
   await cluster.untilOnline();
   await rex("set", "durability", "async");
@@ -72,14 +85,11 @@ test("a primary that was shut down after its replicas' streams had ended comes b
   const { epoch } = await cluster.untilSettled();
   const events = await watchEvents();
   // As when all servers are shut down at once: nobody receives the shutdown checkpoint.
-  const rules = join(primary.dataDirectory, "pg_hba.conf");
-  const before = readFileSync(rules, "utf8");
-  writeFileSync(rules, `host replication all all reject\n${before}`);
-  reload(primary);
+  const restoreRules = rejectStreams(primary);
   await eventually("no stream", async () => {
     return (await query(primary, `SELECT pg_terminate_backend(pid) ${STREAMS}`)).length === 0;
   });
-  writeFileSync(rules, before);
+  restoreRules();
   await cluster.host("db1").stopServer("fast");
   await cluster.untilPrimary({ afterEpoch: epoch });
   await cluster.untilOnline();
