@@ -4,6 +4,7 @@ import { isAlone } from "#shared/core/member/promises.ts";
 import { type Lease, NOTHING_SAID } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import {
+  ask,
   begunPatch,
   clocksAt,
   type Cluster,
@@ -68,6 +69,20 @@ test("a coordinator that returns ends no reign on a router's poll, nor on one th
   expect(phaseOf(cluster).kind).toBe("reigning");
   poll(cluster, "db3");
   expect(phaseOf(cluster).kind).toBe("collecting");
+});
+
+// Spec: PROOF-7
+test("`shun` of a primary that may live on unreported promises succeeds only when it has stopped", () => {
+  const cluster = runningCluster();
+  ask(cluster, { kind: "datasource-shun", member: "db1" }, { force: true });
+  poll(cluster, ROUTER);
+  pass(cluster, 9_000);
+  poll(cluster, ROUTER);
+  expect(cluster.state.durable.operation).toMatchObject({ kind: "datasource-shun" });
+  for (const _ of [1, 2]) poll(cluster, "db1", { leaseRemainingMs: 3_000 });
+  expect(cluster.state.durable.operation).toMatchObject({ kind: "datasource-shun" });
+  poll(cluster, "db1", releasedPatch(1));
+  expect(cluster.state.durable.operation).toBeNull();
 });
 
 function settled(): Cluster {

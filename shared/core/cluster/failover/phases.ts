@@ -175,7 +175,7 @@ function mayBeOpenUnheard(ctx: StepContext, { primary, epoch }: PhaseOf<"reignin
 }
 
 /** Spec: PROOF-7 */
-function arePromisesKnown(ctx: StepContext, { primary }: PhaseOf<"reigning">): boolean {
+function arePromisesKnown(ctx: StepContext, { primary }: { primary: MemberName }): boolean {
   const { lease, live } = ctx;
   return !lease || hasRebooted(ctx, lease) || isElectorateHeard(ctx, primary, live.leaseAt + lease.ttlMs);
 }
@@ -336,8 +336,18 @@ function demote(ctx: StepContext, phase: PhaseOf<"deposing">): void {
   if (wasGranted && isExpired(ctx, phase.epoch)) emitEmptyElectorate(ctx, phase);
   const isTimedOut = !wasGranted || (isExpired(ctx, phase.epoch) && needsPromises(ctx, phase));
   // The original and its copy may both live on promises. Members stop promising when they are frozen.
-  const mayEnd = hasDuplicateAgent(ctx, phase.primary) || !awaitPromises(ctx, phase.epoch);
+  const mayEnd =
+    hasDuplicateAgent(ctx, phase.primary) || !(awaitPromises(ctx, phase.epoch) || mayHoldPromises(ctx, phase));
   if (isTimedOut && mayEnd) endReign(ctx, phase, "expired", phase.cause);
+}
+
+/** Whether a primary that is being fenced may still write by the promises of members that are not heard. Spec: PROOF-7 */
+function mayHoldPromises(ctx: StepContext, phase: PhaseOf<"deposing">): boolean {
+  if (ctx.lease?.epoch !== phase.epoch) return false;
+  const host = ctx.live.hosts[phase.primary];
+  const saysSo = host !== undefined && host.handledAt + (host.poll.leaseRemainingMs ?? 0) > ctx.live.at;
+  const hasWitness = ctx.durable.electorate.members.some((name) => name !== phase.primary && isHeard(ctx, name));
+  return (saysSo && !hasWitness) || !arePromisesKnown(ctx, phase);
 }
 
 /** When the phase must be looked at again without an event, in `at`; null when only events can change it. */
