@@ -46,6 +46,15 @@ export const TOLERANCE_FAULTS: readonly Fault[] = [
     tests: TOLERANCE,
   },
   {
+    id: "unadopted-primary-replaced",
+    rule: "ID-9",
+    what: "a restored coordinator promotes beside a first primary that was never adopted",
+    file: "shared/core/cluster/failover/election.ts",
+    search: "if (mayWriteUnadopted(ctx, phase))",
+    replace: "if (false)",
+    tests: ["test/core/failover/restored-coordinator.test.ts"],
+  },
+  {
     id: "waiting-poll-is-news",
     rule: "PROOF-7",
     what: "a poll that has waited for the coordinator counts as just sent",

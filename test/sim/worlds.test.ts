@@ -7,7 +7,7 @@ import { violationsIn } from "./violations.ts";
 const SEEDS = [1, 2, 3, 4];
 /** Once broken in these worlds. */
 const BROKEN: Record<string, number[]> = {
-  "as-the-seed-says": [217447, 1004617, 1032549],
+  "as-the-seed-says": [217447, 300292, 1004617, 1032549],
   "synchronous-two": [1, 52, 93],
   standby: [190, 206],
   switches: [42],

@@ -8,6 +8,7 @@ import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { voucherText } from "#shared/domain/voucher.ts";
 import {
   ask,
+  createdCluster,
   expiredCluster,
   frozenPatch,
   IN_RECOVERY,
@@ -23,6 +24,7 @@ import {
   setDurable,
   streamingPatch,
   WAIT_MS,
+  WRITABLE,
   type Cluster,
 } from "../builders.ts";
 
@@ -361,3 +363,26 @@ test("streaming again from the holder is what makes a replica of a former primar
   everybodyReports(cluster);
   expect(cluster.state.durable.members["db1"]).toMatchObject({ role: "replica", state: "online" });
 });
+
+// Spec: ID-9
+test.each([
+  [WRITABLE, { kind: "vacant", code: "upstream-writable" }],
+  [{ state: "unresponsive" }, { kind: "vacant", code: "upstream-writable" }],
+  [{ state: "stopped" }, { kind: "reigning", primary: "db2" }],
+] as const)(
+  "after an adoption that was lost with the storage, a failover from a server %j ends in %j",
+  (report, phase) => {
+    const cluster = createdCluster();
+    const past = cluster.state;
+    poll(cluster, "db1", { server: { phase: "observing", report: WRITABLE } });
+    for (const host of REPLICAS) poll(cluster, host);
+    expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", how: "adopt", opened: false });
+    restored(cluster, past);
+    for (const _ of [1, 2]) everybodyReports(cluster);
+    poll(cluster, "db1", { server: { report } });
+    expect(ask(cluster, { kind: "failover", to: "db2" }).answer).toMatchObject({ kind: "accepted" });
+    poll(cluster, "db2");
+    poll(cluster, "db2", frozenPatch(cluster));
+    expect(cluster.state.durable.phase).toMatchObject(phase);
+  },
+);

@@ -3,6 +3,7 @@
  * elected.
  */
 import { START_REFUSED } from "../../../domain/engines.ts";
+import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { amountOf, coversPosition, wentThrough } from "../../../domain/position.ts";
 import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
@@ -394,6 +395,7 @@ function noteLoss(ctx: StepContext, phase: PhaseOf<"collecting">, best: Candidat
 
 function succeed(ctx: StepContext, phase: PhaseOf<"collecting">, winner: MemberName): void {
   const { deposed } = phase;
+  if (mayWriteUnadopted(ctx, phase)) return abort(ctx, phase, "upstream-writable", [deposed]);
   if (winner !== deposed && member(ctx, deposed).state === "online") markFailed(ctx, deposed, phase);
   if (phase.cause !== "switch" && !isInActiveSite(ctx, winner)) ctx.durable = { ...ctx.durable, isSiteLost: true };
   startEpoch(ctx, {
@@ -404,6 +406,14 @@ function succeed(ctx: StepContext, phase: PhaseOf<"collecting">, winner: MemberN
     proof: phase.proof,
     isLossless: phase.cause === "switch" || keepsAcknowledged(ctx, phase),
   });
+}
+
+/** A restored coordinator takes an adoption that never reached its agent for released. That server was never stopped. Spec: ID-9 */
+function mayWriteUnadopted(ctx: StepContext, { epoch, deposed, proof }: PhaseOf<"collecting">): boolean {
+  const server = ctx.live.hosts[deposed]?.poll.server;
+  if (proof !== "released" || ctx.durable.reigns.some(({ opened }) => opened)) return false;
+  if (hasReleased(ctx, { epoch, primary: deposed })) return false;
+  return !server || (server.report.state !== "stopped" && !isInRecovery(server.report));
 }
 
 /** Whether sync sets ensure that the winner has every acknowledged commit. */
