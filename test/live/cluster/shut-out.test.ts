@@ -80,6 +80,8 @@ test("a primary outlives the rotation of its token, and is replaced by a member 
 
 // Spec: TOKEN-5
 test("a removed router leads nowhere", async () => {
+  await restartAgent(ROUTER, "agent.toml", (text) => text.replace(/hold_timeout_ms = \d+/, "hold_timeout_ms = 1000"));
+  await expect.poll(writesOn, { timeout: LOOK.deadlineMs }).toBe("db3");
   await cluster.client.removeRouter(DATASERVICE, ROUTER);
   const refusal = await until("a refusal", LOOK, () =>
     writesOn().then(
