@@ -5,6 +5,7 @@
 import { readdirSync, readFileSync, readlinkSync, realpathSync, statSync } from "node:fs";
 import { basename } from "node:path";
 import { ENGINES } from "#shared/domain/engines.ts";
+import { mayReach } from "./mounts.ts";
 
 /** One letter of `/proc/PID/stat`: Z is dead and not reaped, T is stopped. */
 export type ProcessState = string;
@@ -146,15 +147,15 @@ function isServerProcess(pid: number, directory: DirectoryIdentity): boolean {
 function hasStuckThread(pid: number, directory: DirectoryIdentity): boolean {
   try {
     const threads = readdirSync(`/proc/${pid}/task`).map(Number);
-    return threads.some((id) => id !== pid && processState(id) === "D" && isServerThread(id, directory));
+    return threads.some((id) => id !== pid && processState(id) === "D" && isServerThread(pid, id, directory));
   } catch (error) {
     if (isGone(error)) return false;
     throw error;
   }
 }
 
-function isServerThread(id: number, directory: DirectoryIdentity): boolean {
-  return worksIn(id, directory) === true && runsServerProgram(id);
+function isServerThread(pid: number, id: number, directory: DirectoryIdentity): boolean {
+  return worksIn(id, directory) === true && runsServerProgram(pid, id);
 }
 
 /** Null for a process that has no working directory any more. */
@@ -173,23 +174,36 @@ function worksIn(pid: number, directory: DirectoryIdentity): boolean | null {
   }
 }
 
-/** Judges by what every account may see: the owner of the process, and the name of its program. */
-function looksLikeServer(pid: number, { owner }: DirectoryIdentity): boolean {
+/**
+ * Judges by what every account may see: the owner of the process, the name of its program, and its mounts. Another
+ * namespace alone proves nothing: systemd's PrivateTmp makes one, and a container can have the directory as a volume.
+ */
+function looksLikeServer(pid: number, { owner, path }: DirectoryIdentity): boolean {
   try {
     if (owner !== null && statSync(`/proc/${pid}`).uid !== owner) return false;
-    return isAlive(pid) && SERVER_PROGRAM.test(readFileSync(`/proc/${pid}/comm`, "latin1").trim());
+    return isAlive(pid) && hasServerName(pid) && mayReach(pid, path);
+  } catch (error) {
+    // EINVAL: it is exiting, and has given up its working directory and its mounts.
+    return !isGone(error) && (error as NodeJS.ErrnoException).code !== "EINVAL";
+  }
+}
+
+function hasServerName(pid: number): boolean {
+  try {
+    return SERVER_PROGRAM.test(readFileSync(`/proc/${pid}/comm`, "latin1"));
   } catch (error) {
     return !isGone(error);
   }
 }
 
 /** An operator's shell may work in the data directory, too. A program that cannot be read counts as the server's. */
-function runsServerProgram(pid: number): boolean {
+function runsServerProgram(pid: number, thread = pid): boolean {
   try {
-    const program = basename(readlinkSync(`/proc/${pid}/exe`));
-    return SERVER_PROGRAM.test(program) || isBecomingServer(pid);
-  } catch {
-    return isAlive(pid);
+    const program = basename(readlinkSync(`/proc/${thread}/exe`));
+    return SERVER_PROGRAM.test(program) || isBecomingServer(thread);
+  } catch (error) {
+    // An exiting process loses its program before its name. A server still holds its port and its locks then.
+    return isAlive(thread) && (!isGone(error) || hasServerName(pid));
   }
 }
 

@@ -1,15 +1,25 @@
 /** Whose processes a server's are, and what is said where that cannot be told: real processes under a server's name. */
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import { copyFileSync, mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import {
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { fenceServer } from "../../../agent/engine/postgres/server/fence.ts";
 import { Probe } from "../../../agent/engine/postgres/probe/probe.ts";
-import { CannotSeeProcesses, isAlive, serverProcesses } from "../../../agent/os/processes.ts";
+import { CannotSeeProcesses, isAlive, isServerOf, serverProcesses } from "../../../agent/os/processes.ts";
 import { livingPostmaster, postmasterSeen, readLockFile } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { killAll } from "../../../agent/guardian/kill.ts";
+import { until } from "../../../harness/until.ts";
 
 const FENCE = { fastMs: 100, killMs: 200, deadlineMs: 20_000 };
 
@@ -110,3 +120,29 @@ test.each(["mariadbd", "mysqld"])(
     expect(isAlive(other.pid ?? 0)).toBe(false);
   },
 );
+
+// Spec: PROOF-2
+test.each([
+  ["dd", false],
+  ["mysqld", true],
+])("whether a %s that is exiting in the data directory is the server: %s", async (program, isServer) => {
+  copyFileSync("/bin/dd", join(directory, program));
+  const verdicts = await until(
+    "a look at it while it frees its memory",
+    { deadlineMs: 20_000, everyMs: 0 },
+    async () => {
+      const child = spawn(join(directory, program), ["if=/dev/zero", "bs=256M"], { cwd: dataDirectory });
+      await once(child.stdout, "readable");
+      const [id, seen] = [child.pid ?? 0, new Set<boolean>()];
+      child.kill("SIGKILL");
+      while (isAlive(id)) {
+        if (existsSync(`/proc/${id}/exe`)) continue;
+        const verdict = isServerOf(id, dataDirectory);
+        if (existsSync(`/proc/${id}/cwd`)) seen.add(verdict);
+      }
+      await once(child, "exit");
+      return seen.size > 0 ? { found: [...seen] } : { missing: "it has exited unseen" };
+    },
+  );
+  expect(verdicts).toEqual([isServer]);
+});

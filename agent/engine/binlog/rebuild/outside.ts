@@ -1,7 +1,8 @@
 /** Files and logs that a server keeps outside its data directory, which a rebuild must consider. */
-import { existsSync, readFileSync, realpathSync, statSync, constants } from "node:fs";
+import { existsSync, realpathSync, statSync, constants } from "node:fs";
 import { rm, chown, copyFile, link, readFile, stat, statfs, writeFile } from "node:fs/promises";
 import { dirname, join, resolve, basename, relative } from "node:path";
+import { mountsOf } from "../../../os/mounts.ts";
 import { type Requirement, warning, well } from "../../requirements.ts";
 import type { BinlogOptions } from "../options.ts";
 import { makeDirectory } from "../../../os/files.ts";
@@ -49,13 +50,8 @@ export function filesOutside(options: BinlogOptions, defaults: Defaults): { foun
 function isMountPoint(directory: string): boolean {
   if (!existsSync(directory)) return false;
   if (statSync(directory).dev !== statSync(dirname(directory)).dev) return true;
-  const listed = realpathSync(directory).replaceAll(
-    /[ \t\n\\]/g,
-    (blank) => `\\${blank.charCodeAt(0).toString(8).padStart(3, "0")}`,
-  );
-  return readFileSync("/proc/self/mountinfo", "utf8")
-    .split("\n")
-    .some((line) => line.split(" ")[4] === listed);
+  const path = realpathSync(directory);
+  return mountsOf("self").some(({ mountPoint }) => mountPoint === path);
 }
 
 /** `provision` needs no permission, so what prevents it is named on every host. */

@@ -2,9 +2,10 @@
  * The parts of a server that are outside its data directory, behind links: a log on a disk of its own, and tablespaces.
  * A copy gets directories of its own on the same disks, so that the old server stays whole.
  */
-import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
+import { existsSync, lstatSync, mkdirSync, readdirSync, realpathSync, statSync } from "node:fs";
 import { rm, rmdir, symlink } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
+import { mountsOf } from "../../../os/mounts.ts";
 import { syncDirectory } from "../../../os/files.ts";
 import { likeDirectory } from "./files.ts";
 
@@ -96,12 +97,7 @@ export async function linkPart(fresh: string, { link, next }: Part): Promise<voi
 /** The mount points at a directory and below it. */
 export function mountsFrom(directory: string): string[] {
   const top = realpathSync(directory);
-  return readFileSync("/proc/self/mountinfo", "utf8")
-    .split("\n")
-    .map((line) => (line.split(" ")[4] ?? "").replaceAll(/\\(\d{3})/g, (_, code: string) => fromOctal(code)))
+  return mountsOf("self")
+    .map(({ mountPoint }) => mountPoint)
     .filter((path) => path === top || path.startsWith(`${top}/`));
-}
-
-function fromOctal(code: string): string {
-  return String.fromCharCode(Number.parseInt(code, 8));
 }

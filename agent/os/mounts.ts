@@ -1,0 +1,40 @@
+/** The mounts of a process, which every account may read. */
+import { readFileSync } from "node:fs";
+import { join, relative } from "node:path";
+
+interface Mount {
+  /** Names the file system alike in all namespaces. */
+  device: string;
+  /** The directory of that file system which is mounted. */
+  root: string;
+  mountPoint: string;
+}
+
+export function mountsOf(pid: number | "self"): Mount[] {
+  const lines = readFileSync(`/proc/${pid}/mountinfo`, "utf8").split("\n").filter(Boolean);
+  return lines.map((line) => {
+    const [, , device = "", root = "", mountPoint = ""] = line.split(" ", 5).map(unescaped);
+    return { device, root: root.replace(/\/\/deleted$/, ""), mountPoint };
+  });
+}
+
+/** False only if no mount of the process contains the directory that has this real path here, under any name. */
+export function mayReach(pid: number, path: string): boolean {
+  const theirs = mountsOf(pid);
+  // One of these hides the others. Counting all of them errs on the safe side.
+  const ours = mountsOf("self").filter(({ mountPoint }) => contains(mountPoint, path));
+  // After chroot, the mount that contains the new root is not listed.
+  if (ours.length === 0 || !theirs.some(({ mountPoint }) => mountPoint === "/")) return true;
+  return ours.some(({ device, root, mountPoint }) => {
+    const inFileSystem = join(root, relative(mountPoint, path));
+    return theirs.some((mount) => mount.device === device && contains(mount.root, inFileSystem));
+  });
+}
+
+function contains(directory: string, path: string): boolean {
+  return directory === "/" || `${path}/`.startsWith(`${directory}/`);
+}
+
+function unescaped(field: string): string {
+  return field.replaceAll(/\\(\d{3})/g, (_, octal: string) => String.fromCharCode(Number.parseInt(octal, 8)));
+}
