@@ -24,6 +24,7 @@ const STORIES: [seed: number, story: string][] = [
   [2499, "an agent that dies after a rebuild and is told to rebuild again is not taken for a stranger"],
   [18028, "a cancelled switch names a primary that is lost before it has confirmed that"],
   [36891, "a cancelled recovery waits for a restart that an abandoned operation has begun"],
+  [313609, "a member whose promotion has failed stays stopped, and gives the end of its log to the next candidate"],
   [5001655, "a replica that receives nothing is not ONLINE because its primary was suspected in between"],
   [41025358, "a primary's poll that arrives after the first host has booted hides no loss of power"],
 ];

@@ -415,7 +415,7 @@ function finish(ctx: StepContext, event: Extract<MemberEvent, { kind: "finished"
   switch (phase.kind) {
     case "opening":
       if (outcome.ok) ctx.phase = { kind: "open", epoch: phase.epoch, running: null, sessionBlock: null };
-      else fence(ctx, { releases: phase.epoch, cause: "promotion-failed", restart: true, command: null });
+      else giveUpPromotion(ctx, phase.epoch);
       if (outcome.ok) noteOpened(ctx, phase.epoch);
       if (outcome.ok) ctx.events.push({ kind: "opened", epoch: phase.epoch });
       break;
@@ -442,6 +442,12 @@ function finish(ctx: StepContext, event: Extract<MemberEvent, { kind: "finished"
     answer(ctx, { ...running.command, outcome: outcome.ok ? "done" : "failed", code, ...found });
   }
   if (phase.kind === "closed" && phase.queued) perform(ctx, phase.queued.command, phase.queued.lease);
+}
+
+/** In AUTOMATIC the coordinator starts the server again: the next candidate may first need the end of its log. Spec: CHOOSE-10 */
+function giveUpPromotion(ctx: StepContext, epoch: number): void {
+  const restart = ctx.durable.policy !== "automatic";
+  fence(ctx, { releases: epoch, cause: "promotion-failed", restart, command: null });
 }
 
 /** Whether sessions are still blocked after a task: not if blocking them has failed, nor if the block was lifted. */
