@@ -3,7 +3,7 @@ import { Socket } from "node:net";
 import { Client, type ClientConfig } from "pg";
 
 /** How a client logs in. The superuser of such a server needs no password. */
-export type Login = Pick<ClientConfig, "user" | "password" | "database" | "ssl">;
+export type Login = Pick<ClientConfig, "user" | "password" | "database" | "ssl" | "enableChannelBinding">;
 
 const SUPERUSER: Login = { user: "postgres", database: "postgres" };
 

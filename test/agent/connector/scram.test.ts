@@ -8,7 +8,7 @@ import { NOTHING } from "../../../agent/connector/bytes.ts";
 import { Channel, type Link } from "../../../agent/connector/keep/channel.ts";
 import { int32, message } from "../../../agent/connector/keep/postgres/messages.ts";
 import { ASK, readAsk } from "../../../agent/connector/keep/postgres/requests.ts";
-import { beginScram, challengeClient, deriveKeys } from "../../../agent/connector/keep/postgres/scram.ts";
+import { beginScram, challengeClient, deriveKeys, offerScram } from "../../../agent/connector/keep/postgres/scram.ts";
 import { fc } from "../../fuzz/property.ts";
 import { GOOD } from "../certificates.ts";
 import { upstream } from "./peers.ts";
@@ -40,6 +40,7 @@ async function exchange(password: Buffer, edit: (body: Buffer, index: number) =>
     await challenge.answer(await deriveKeys(password, challenge, server));
   };
   logIn().catch(() => client.interrupt("the client has given up"));
+  await offerScram(client);
   return challengeClient(client, SALTING, await deriveKeys(PASSWORD, SALTING, client)).then(
     (last) => last !== null,
     (error: Error) => error.message,
@@ -79,5 +80,6 @@ test.each([
     },
     { certificate: new X509Certificate(GOOD.cert) },
   );
+  await offerScram(client);
   await expect(challengeClient(client, SALTING, await deriveKeys(PASSWORD, SALTING, client))).rejects.toThrow(why);
 });

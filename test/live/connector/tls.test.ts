@@ -40,7 +40,7 @@ const test = base.extend("server", { scope: "file" }, async ({ stage }) => {
     }
     appendFileSync(join(dataDirectory, "postgresql.conf"), "ssl = on\nssl_ca_file = 'ca.crt'\n");
   });
-  const roles = ["app", "listed", "plain", "rotated", "trusted", "certified", "clear"];
+  const roles = ["app", "listed", "plain", "rotated", "trusted", "certified", "clear", "binding"];
   await administer(
     server,
     roles.map((role) => `create role ${role} login replication password '${PASSWORD}'`).join(";"),
@@ -127,6 +127,34 @@ test("with prefer, a client without TLS gets the server's rules for such connect
   expect(await moving(rig, "user=clear sslmode=require")).toContain("pg_hba.conf rejects");
   const strict = await start(server, { client_tls: "terminate", server_tls: "require" });
   expect(await moving(strict, "user=clear sslmode=disable")).toContain("pg_hba.conf rejects");
+});
+
+// Spec: TLS-1
+test("a client without TLS logs in although it says that it could bind a channel, as Npgsql does", async ({
+  server,
+}) => {
+  const login = { user: "binding", enableChannelBinding: true };
+  const through = async (keys: Record<string, unknown>, line?: string, password = PASSWORD) => {
+    const rig = await start(server, keys, [line === undefined ? "*:*:*:listed:x" : `*:*:*:binding:${line}`]);
+    const client = await connect(rig, { ...login, password });
+    const { kind } = line === PASSWORD ? await rig.move() : { kind: "open" };
+    const { rows } = await client.query<{ ssl: boolean }>(IS_ENCRYPTED);
+    await client.end();
+    return `${kind} ${rows[0]?.ssl ? "encrypted" : "plain"}`;
+  };
+  const strict = { server_tls: "require" };
+  expect([await through({}), await through({}, "outdated")]).toEqual(["open plain", "open plain"]);
+  expect([await through({}, PASSWORD), await through(strict, PASSWORD)]).toEqual([
+    "moved encrypted",
+    "moved encrypted",
+  ]);
+  expect(await through({ client_tls: "terminate" })).toBe("open encrypted");
+  for (const line of [undefined, PASSWORD])
+    await expect(through({}, line, "wrong")).rejects.toThrow("password authentication failed");
+  await expect(through(strict)).rejects.toMatchObject({
+    code: "28000",
+    hint: expect.stringContaining("password_file"),
+  });
 });
 
 // Spec: TLS-2, TLS-3

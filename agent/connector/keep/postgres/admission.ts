@@ -4,16 +4,28 @@ import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Channel } from "../channel.ts";
 import { HeldSecrets } from "../held-secrets.ts";
 import { BeginAgain, type KeepingOptions } from "../keeper.ts";
-import { logIn, note, prove, type Welcome } from "./login.ts";
+import { type Credential, logIn, note, prove, type Welcome } from "./login.ts";
 import { errorIn, int32, message, type Message, readMessage } from "./messages.ts";
 import { LineVerdicts, type Typed } from "./passwords.ts";
 import { ASK, askIn, MAX_LOGIN_BYTES, mechanismsIn, readAnswer, refusal, ServerRefused } from "./requests.ts";
-import { beginScram, challengeClient, deriveKeys, SCRAM } from "./scram.ts";
+import {
+  beginScram,
+  type Challenge,
+  challengeClient,
+  deniesOffer,
+  deriveKeys,
+  offerScram,
+  recoverKeys,
+  SCRAM,
+  type ScramKeys,
+} from "./scram.ts";
 import { type Manner, type Startup, Startups } from "./startup.ts";
 
 const INVALID_AUTHORIZATION = "28000";
 /** A client whose line is still in doubt after so many is asked for its password. */
 const MAX_TRIALS = 3;
+/** What PgBouncer sends in place of a password of which it has only the hash. */
+const MD5_HASH = /^md5([\da-f]{32})$/;
 const CERTIFICATE_HINT =
   'TLS ends in the connector, which cannot pass a client certificate on. Use a connector with client_tls = "passthrough".';
 
@@ -31,6 +43,8 @@ export interface Admitted {
 /** What a client's earlier connections to a server have shown. */
 interface Progress extends Manner {
   trials: number;
+  /** The client has been asked for SCRAM, and its answer stays to be read. */
+  hasAnswered?: true;
 }
 
 /** A login in which the server has said how the client must prove itself. */
@@ -103,42 +117,78 @@ export class Admissions {
     // SCRAM cannot be relayed from one TLS connection to another: the server would take it for an attack.
     const mustComplete = isScram && client.isEncrypted;
     const isRelayed = !wantsPassword || !mayAsk || (!canMove && !mustComplete);
-    let password: Buffer | null = null;
-    if (isRelayed || (line !== undefined && method === ASK.md5)) server.unread(whole(request));
-    else if (line !== undefined && isScram) password = await this.#useLine(asked, line);
+    let password: Credential | null = null;
+    if (asked.progress.hasAnswered && !isScram && request.type !== "E") throw cannotRelay();
+    if (isRelayed && isScram) await this.#relayScram(asked, line);
+    else if (isRelayed || (line !== undefined && method === ASK.md5)) server.unread(whole(request));
+    else if (isScram) password = await this.#completeScram(asked, line);
     else {
-      password = await askPassword(asked);
+      const text = await askPassword(asked);
+      const md5 = method === ASK.md5 ? MD5_HASH.exec(text.toString("latin1"))?.[1] : undefined;
+      password = md5 === undefined ? text : { md5 };
       await prove(server, request, { user: startup.user, password });
     }
     await tellBefore(asked);
     const welcome = await relay(client, server);
     if (!welcome || !canMove) return "not-supported";
     if (wantsPassword && line === undefined && !password) return "no-password";
-    const typed = password && this.#typed.hold(`${startup.user}\0${startup.database}`, { password, line });
+    // A pooler's hash must not replace the password of other sessions, which outlasts a new salt or method.
+    const account = `${startup.user}\0${startup.database}\0${Buffer.isBuffer(password) ? "password" : "hash"}`;
+    const typed = password && this.#typed.hold(account, { password, line });
     // Its client may have insisted on SCRAM, so that no false server learns the password.
     const session = { startup, typed, isPlain: asked.progress.isPlain, isScramOnly: isScram && !typed };
     const logInAgain = (next: Channel): Promise<Welcome> => this.#logInAgain(next, session);
     return { startup, welcome, needsLine: wantsPassword && !typed, logInAgain, release: () => typed?.release() };
   }
 
-  /** Completes SCRAM on both sides. If the line is outdated, asks the client for its password instead, and resolves with that. */
-  async #useLine(asked: Asked, line: string): Promise<Buffer | null> {
+  /** Passes on the first answer of a client without TLS, unless a server with TLS would reject it, as it does Npgsql's. */
+  async #relayScram(asked: Asked, line: string | undefined): Promise<void> {
     const { client, server, request, progress } = asked;
-    const challenge = await beginScram(server, mechanismsIn(request));
-    const keys = await this.#verdicts.of(challenge, line);
-    if (keys === undefined && progress.trials < MAX_TRIALS)
-      this.#beginAgain(asked, { isTrial: true, trials: progress.trials + 1 });
-    if (!keys) {
-      const password = await askPassword(asked);
-      await challenge.answer(await deriveKeys(password, challenge, server));
-      return password;
-    }
     await tellBefore(asked);
-    const last = await challengeClient(client, challenge, keys);
-    // A wrong password is refused by the server, and is in its log.
-    await challenge.answer(last && keys);
-    if (last) await client.write(last);
-    return null;
+    if (!progress.hasAnswered) await offerScram(client);
+    const [answer, mechanisms] = [await readMessage(client, MAX_LOGIN_BYTES), mechanismsIn(request)];
+    if (!server.isEncrypted || !deniesOffer(answer.body, mechanisms)) return server.write(whole(answer));
+    client.unread(whole(answer));
+    progress.hasAnswered = true;
+    if (line !== undefined) {
+      const challenge = await beginScram(server, mechanisms);
+      const keys = await this.#keysOf(asked, challenge, line);
+      if (keys) return useKeys(client, challenge, keys);
+    }
+    if (!server.prefersTls) throw cannotRelay();
+    return this.#beginAgain(asked, { isPlain: true });
+  }
+
+  /** Uses the line on both sides. If there is none or it is outdated, asks the client for its password, and resolves with that. */
+  async #completeScram(asked: Asked, line: string | undefined): Promise<Credential | null> {
+    const { client, server, request } = asked;
+    const begin = () => beginScram(server, mechanismsIn(request));
+    let challenge: Challenge | undefined;
+    if (line !== undefined) {
+      challenge = await begin();
+      const keys = await this.#keysOf(asked, challenge, line);
+      if (keys) {
+        await tellBefore(asked);
+        await offerScram(client);
+        await useKeys(client, challenge, keys);
+        return null;
+      }
+    }
+    const password = await askPassword(asked);
+    const recovered = await recoverKeys(client, password);
+    challenge ??= await begin();
+    await challenge.answer(recovered?.keys ?? (await deriveKeys(password, challenge, server)));
+    if (!recovered) return password;
+    await client.write(recovered.last);
+    return { scram: recovered.keys };
+  }
+
+  /** Null if the line is outdated. Begins again, with a trial, if that is not known. */
+  async #keysOf(asked: Asked, challenge: Challenge, line: string): Promise<ScramKeys | null> {
+    const { trials } = asked.progress;
+    const keys = await this.#verdicts.of(challenge, line);
+    if (keys === undefined && trials < MAX_TRIALS) this.#beginAgain(asked, { isTrial: true, trials: trials + 1 });
+    return keys ?? null;
   }
 
   async #logInAgain(
@@ -158,6 +208,22 @@ export class Admissions {
   }
 }
 
+/** Completes SCRAM on both sides, with a client that has been asked for it. */
+async function useKeys(client: Channel, challenge: Challenge, keys: ScramKeys): Promise<void> {
+  const last = await challengeClient(client, challenge, keys);
+  // A wrong password is refused by the server, and is in its log.
+  await challenge.answer(last && keys);
+  if (last) await client.write(last);
+}
+
+function cannotRelay(): Error {
+  return refusal(
+    "the connector cannot relay this client's SCRAM login over TLS",
+    INVALID_AUTHORIZATION,
+    "Turn TLS on in the client. With keep_sessions, a line in the connector's password_file works too.",
+  );
+}
+
 /** As libpq's `prefer` does: `pg_hba.conf` may have other rules for connections without TLS. */
 function mayTryPlain({ client, server, request }: Asked): boolean {
   const isRejected = request.type === "E" && errorIn(request.body).sqlState === INVALID_AUTHORIZATION;
@@ -173,8 +239,8 @@ async function readRequest(server: Channel): Promise<Pick<Asked, "request" | "be
   }
 }
 
-async function tellBefore({ client, before }: Asked): Promise<void> {
-  if (before.length > 0) await client.write(Buffer.concat(before.splice(0)));
+async function tellBefore({ client, before, progress }: Asked): Promise<void> {
+  if (before.length > 0 && !progress.hasAnswered) await client.write(Buffer.concat(before.splice(0)));
 }
 
 async function askPassword(asked: Asked): Promise<Buffer> {
@@ -191,13 +257,12 @@ async function relay(client: Channel, server: Channel): Promise<Welcome | null> 
   for (;;) {
     const said = await readMessage(server, MAX_LOGIN_BYTES);
     if (said.type === "E") throw new ServerRefused(said.body);
-    const [method, isScram] = [askIn(said), mechanismsIn(said).includes(SCRAM)];
-    // libpq refuses a server that offers channel binding on a connection without TLS.
-    await client.write(isScram ? message("R", int32(ASK.sasl), `${SCRAM}\0\0`) : whole(said));
+    const method = askIn(said);
+    await client.write(whole(said));
     if (said.type === "Z") return welcome;
     note(welcome, said);
     if (method === null || method === ASK.ok || method === ASK.saslFinal) continue;
-    if (!isScram && method !== ASK.cleartext && method !== ASK.md5 && method !== ASK.saslContinue) return null;
+    if (method !== ASK.cleartext && method !== ASK.md5 && method !== ASK.saslContinue) return null;
     await server.write(whole(await readMessage(client, MAX_LOGIN_BYTES)));
   }
 }

@@ -4,8 +4,11 @@ import type { Channel } from "../channel.ts";
 import { CannotMove, ServerUnavailable } from "../keeper.ts";
 import { errorIn, message, type Message, readMessage } from "./messages.ts";
 import { ASK, askIn, MAX_LOGIN_BYTES, mechanismsIn, ServerRefused } from "./requests.ts";
-import { beginScram, deriveKeys, SCRAM } from "./scram.ts";
+import { beginScram, deriveKeys, SCRAM, type ScramKeys } from "./scram.ts";
 import type { Startup } from "./startup.ts";
+
+/** A password, or what a pooler has in its place for one method. */
+export type Credential = Buffer | { md5: string } | { scram: ScramKeys };
 
 /** What a server says between the authentication and its first ReadyForQuery. */
 export interface Welcome {
@@ -24,7 +27,7 @@ export function note(welcome: Welcome, { type, body }: Message): void {
 export async function logIn(
   server: Channel,
   { packet, user }: Startup,
-  { password, isScramOnly = false }: { password: Buffer | undefined; isScramOnly?: boolean },
+  { password, isScramOnly = false }: { password: Credential | undefined; isScramOnly?: boolean },
 ): Promise<Welcome> {
   await server.write(packet);
   const welcome: Welcome = { key: null, parameters: [] };
@@ -46,14 +49,18 @@ export async function logIn(
 export async function prove(
   server: Channel,
   asked: Message,
-  { user, password }: { user: string; password: Buffer },
+  { user, password }: { user: string; password: Credential },
 ): Promise<void> {
   const [method, mechanisms] = [askIn(asked), mechanismsIn(asked)];
-  if (method === ASK.cleartext) return server.write(message("p", password, "\0"));
-  if (method === ASK.md5) return server.write(message("p", `md5${md5(md5(password, user), asked.body.subarray(4))}\0`));
-  if (!mechanisms.includes(SCRAM)) throw new Error(`the server asks for authentication method ${method}`);
+  if (method === ASK.cleartext && Buffer.isBuffer(password)) return server.write(message("p", password, "\0"));
+  if (method === ASK.md5 && !("scram" in password)) {
+    const hash = "md5" in password ? password.md5 : md5(password, user);
+    return server.write(message("p", `md5${md5(hash, asked.body.subarray(4))}\0`));
+  }
+  if (!mechanisms.includes(SCRAM) || "md5" in password)
+    throw new Error(`the server asks for authentication method ${method}`);
   const challenge = await beginScram(server, mechanisms);
-  return challenge.answer(await deriveKeys(password, challenge, server));
+  return challenge.answer("scram" in password ? password.scram : await deriveKeys(password, challenge, server));
 }
 
 function md5(...parts: (Buffer | string)[]): string {

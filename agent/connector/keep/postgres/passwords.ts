@@ -1,6 +1,7 @@
 /** What the connector knows of accounts' passwords, in memory only. Spec: TLS-3 */
 import { createHash } from "node:crypto";
 import type { Channel } from "../channel.ts";
+import type { Credential } from "./login.ts";
 import { errorIn, message, readMessage } from "./messages.ts";
 import { MAX_LOGIN_BYTES, ServerRefused } from "./requests.ts";
 import { type Challenge, deriveKeys, type Salting, type ScramKeys } from "./scram.ts";
@@ -11,7 +12,7 @@ const MAX_VERDICTS = 4_096;
 
 /** A password that clients have sent, and the server has accepted. */
 export interface Typed {
-  password: Buffer;
+  password: Credential;
   /** What the file had at that time. */
   line: string | undefined;
 }

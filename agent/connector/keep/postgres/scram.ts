@@ -13,6 +13,8 @@ export const SCRAM = "SCRAM-SHA-256";
 const SCRAM_PLUS = "SCRAM-SHA-256-PLUS";
 const BOUND = "p=tls-server-end-point,,";
 const KEY_BYTES = 32;
+/** As in `pg_authid`: iterations, salt, StoredKey and ServerKey. */
+const SECRET = /^SCRAM-SHA-256\$([1-9]\d{0,9}):([\w+/=]+)\$([\w+/]{43}=):([\w+/]{43}=)$/;
 /** PostgreSQL's default is 4,096. */
 const MAX_ITERATIONS = 1_000_000;
 /** The identifiers of Ed25519 and Ed448, whose signatures have no hash to bind a channel with. */
@@ -88,13 +90,50 @@ export async function beginScram(server: Channel, mechanisms: string[]): Promise
   return { salt, iterations, answer };
 }
 
+/** Asks a client for SCRAM. libpq refuses an offer of channel binding on a connection without TLS. */
+export function offerScram(client: Channel): Promise<void> {
+  const bound = bindingOf(client.link.certificate) ? `${SCRAM_PLUS}\0` : "";
+  return client.write(message("R", int32(ASK.sasl), bound, `${SCRAM}\0\0`));
+}
+
 /**
- * Has a client prove that it knows the password of `keys`. Resolves with the exchange's last message, which is for the client once the
- * server has agreed; with null if the proof is wrong. Throws `LoginRefused`.
+ * Whether a server that has offered `mechanisms` would take this first answer of a client for an attack. With the flag
+ * "y" a client says that it was offered no channel binding. Its proof covers the flag, so that cannot be changed.
+ */
+export function deniesOffer(initial: Buffer, mechanisms: string[]): boolean {
+  return mechanisms.includes(SCRAM_PLUS) && initial.toString("latin1", SCRAM.length + 5).startsWith("y,");
+}
+
+/**
+ * Has a client prove that it knows the password of `keys`. Follows `offerScram`. Resolves with the exchange's last
+ * message, which is for the client once the server has agreed; with null if the proof is wrong. Throws `LoginRefused`.
  */
 export async function challengeClient(client: Channel, salting: Salting, keys: ScramKeys): Promise<Buffer | null> {
+  const { proof, signed } = await readProof(client, salting);
+  if (!timingSafeEqual(proof, proofOf(keys, signed))) return null;
+  return message("R", int32(ASK.saslFinal), signatureOf(keys, signed));
+}
+
+/**
+ * PgBouncer sends an account's SCRAM secret in place of a password that it does not know. It can still complete SCRAM,
+ * and its proof and the secret together give the keys. Only the server can tell whether they are right: `last` is for
+ * the client once it has agreed. Resolves with null if `password` is no secret.
+ */
+export async function recoverKeys(
+  client: Channel,
+  password: Buffer,
+): Promise<{ keys: ScramKeys; last: Buffer } | null> {
+  const [, count, salt = "", storedKey = "", serverKey = ""] = SECRET.exec(password.toString("latin1")) ?? [];
+  if (count === undefined) return null;
+  await offerScram(client);
+  const { proof, signed } = await readProof(client, { salt, iterations: Number(count) });
+  const signature = hmac(Buffer.from(storedKey, "base64"), signed);
+  const keys = { client: xor(proof, signature), server: Buffer.from(serverKey, "base64") };
+  return { keys, last: message("R", int32(ASK.saslFinal), signatureOf(keys, signed)) };
+}
+
+async function readProof(client: Channel, salting: Salting): Promise<{ proof: Buffer; signed: string }> {
   const offered = bindingOf(client.link.certificate);
-  await client.write(message("R", int32(ASK.sasl), offered ? `${SCRAM_PLUS}\0` : "", `${SCRAM}\0\0`));
   const initial = await readAnswer(client);
   const mechanism = textAt(initial, 0);
   const text = initial.toString("latin1", mechanism.length + 5);
@@ -113,9 +152,7 @@ export async function challengeClient(client: Channel, salting: Salting, keys: S
     /^(c=([^,]*),r=([^,]*)(?:,.*)?),p=([\d+/A-Za-z]{43}=)$/s.exec(last) ?? [];
   if (repeated !== nonce) throw refusal("malformed SCRAM message", "08P01");
   if (channel !== channelOf(header, binding)) throw refusal("SCRAM channel binding check failed");
-  const signed = `${first},${challenge},${final}`;
-  if (!timingSafeEqual(Buffer.from(proof, "base64"), proofOf(keys, signed))) return null;
-  return message("R", int32(ASK.saslFinal), signatureOf(keys, signed));
+  return { proof: Buffer.from(proof, "base64"), signed: `${first},${challenge},${final}` };
 }
 
 /** The data of `tls-server-end-point` (RFC 5929); null if there are none. */
@@ -136,8 +173,11 @@ function channelOf(header: string, binding: Buffer | null): string {
 }
 
 function proofOf({ client }: ScramKeys, signed: string): Buffer {
-  const signature = hmac(createHash("sha256").update(client).digest(), signed);
-  return Buffer.from(client.map((byte, index) => byte ^ signature.readUInt8(index)));
+  return xor(client, hmac(createHash("sha256").update(client).digest(), signed));
+}
+
+function xor(one: Buffer, other: Buffer): Buffer {
+  return Buffer.from(one.map((byte, index) => byte ^ other.readUInt8(index)));
 }
 
 function signatureOf({ server }: ScramKeys, signed: string): string {
