@@ -66,6 +66,7 @@ export const REMEDIES: Record<ErrorCode, string> = {
   "invalid-settings": "settings that depend on each other are changed together: `set NAME VALUE NAME VALUE`",
   unauthorized: "give a valid token: --token-file, REX_TOKEN, or token in the configuration file",
   "host-replaced": "run `rex agent remove --apply` on the old host",
+  "host-barred": "give the host a new token, or run `rex agent remove --apply` on it",
   forbidden: "use a token of a kind that may do this: viewer reads, operator commands, admin creates",
   "url-not-allowed":
     "give an https address that the internet can reach; on your own coordinator, REX_ALLOW_INSECURE_WEBHOOKS=true allows others",

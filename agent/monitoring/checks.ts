@@ -17,6 +17,8 @@ export interface HostView {
   state: MemberState;
   clocks: Clocks;
   coordinator: CoordinatorView;
+  /** Since its last reply the coordinator has said that this host was removed or replaced, or has no token. */
+  isBarred: boolean;
   hasServer: boolean;
   connector: ConnectorReport | null;
   /** How long ago a poll ended last, answered or not. */
@@ -40,7 +42,9 @@ const STUCK_MS = 10_000;
 
 const primary: Check = ({ state, clocks }) => checkPrimary(state, clocks);
 const replica: Check = (view, demands) =>
-  both(checkReplica(view.state, view.coordinator, demands.mostLag), checkDemands(view, demands));
+  view.isBarred
+    ? BARRED
+    : both(checkReplica(view.state, view.coordinator, demands.mostLag), checkDemands(view, demands));
 const synchronous: Check = (view, demands) =>
   both(replica(view, demands), checkAcknowledging(view.state, view.coordinator, true));
 const asynchronous: Check = (view, demands) =>
@@ -108,6 +112,11 @@ function checkAgent({ polledMsAgo, state }: HostView): Verdict {
   return { isOk, code: "stuck", detail: `no poll has ended for ${Math.round(polledMsAgo / 1_000)} s` };
 }
 
+const BARRED: Verdict = {
+  isOk: false,
+  code: "shunned",
+  detail: "this host was removed or replaced, or its last token was revoked",
+};
 const NO_STANDBY_LEADER: Verdict = {
   isOk: false,
   code: "no-standby-cluster",

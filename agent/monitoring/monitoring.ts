@@ -36,6 +36,7 @@ export class Monitoring {
   #server: MonitoringServer | null = null;
   #retry: NodeJS.Timeout | null = null;
   #isClosed = false;
+  #isBarred = false;
   #datasource: OwnDatasource | null = null;
   /** When the coordinator answered last, and when a poll ended last, on the clock that continues in a machine that sleeps. */
   #answeredBootMs: number | null = null;
@@ -50,7 +51,10 @@ export class Monitoring {
   recordPoll(outcome: PollOutcome): void {
     this.#polledBootMs = bootNowMs();
     this.#polls[outcome.kind] += 1;
+    // `unauthorized` does not count: a coordinator with a wrong secret says that to all hosts.
+    if (outcome.kind === "problem" && ["host-barred", "host-replaced"].includes(outcome.code)) this.#isBarred = true;
     if (outcome.kind !== "reply") return;
+    this.#isBarred = false;
     this.#answeredBootMs = this.#polledBootMs;
     this.#datasource = outcome.reply.datasource ?? null;
   }
@@ -117,6 +121,7 @@ export class Monitoring {
         datasource: this.#datasource,
         answeredMsAgo: this.#answeredBootMs === null ? null : clocks.bootMs - this.#answeredBootMs,
       },
+      isBarred: this.#isBarred,
       hasServer,
       connector: connectorReport(),
       polledMsAgo: clocks.bootMs - this.#polledBootMs,

@@ -11,6 +11,7 @@ export const ERRORS = {
   "invalid-settings": { status: 400, retryable: false, title: "The settings contradict each other" },
   unauthorized: { status: 401, retryable: false, title: "No valid token" },
   "host-replaced": { status: 401, retryable: false, title: "Another host has taken this one's name" },
+  "host-barred": { status: 401, retryable: false, title: "This host was removed, or its last token revoked" },
   forbidden: { status: 403, retryable: false, title: "This token may not do that" },
   "url-not-allowed": { status: 400, retryable: false, title: "Webhooks are not delivered to such an address" },
   "confirmation-missing": { status: 400, retryable: false, title: "An irreversible action must be confirmed by name" },

@@ -49,10 +49,24 @@ export function changeHosts(
   return done.ok ? { ok: true, value: token } : done;
 }
 
-/** Tells the agent of a replaced host why its token is dead, so that it ends its replication. Spec: HOSTS-3 */
+/** The first protocol version whose agents are refused with `host-barred`. */
+const KNOWS_OWN_BAR = 5;
+
+/**
+ * Tells an agent why its token is dead. It then turns readers away, and on a replaced host it ends its replication.
+ * Spec: HOSTS-3, CHECK-2
+ */
 export function explainRefusal(refused: Refused, state: ClusterState | undefined, poll: Poll): Refused {
-  if (refused.code !== "unauthorized" || !state || !isOfReplacedHost(state, poll)) return refused;
-  return refuse("host-replaced", `another host is '${poll.host}' now: run \`rex agent remove --apply\` on this one`);
+  if (refused.code !== "unauthorized" || !state) return refused;
+  if (isOfReplacedHost(state, poll))
+    return refuse("host-replaced", `another host is '${poll.host}' now: run \`rex agent remove --apply\` on this one`);
+  if (poll.protocol < KNOWS_OWN_BAR || !isBarred(state, poll.host)) return refused;
+  return refuse(
+    "host-barred",
+    Object.hasOwn(state.durable.identities, poll.host)
+      ? `${refused.detail}. '${poll.host}' is shut out until its agent has a valid token`
+      : `'${poll.host}' was removed: run \`rex agent remove --apply\` on it`,
+  );
 }
 
 /** Revokes the token `id` and bars its host, if it is the last of an agent; null for any other token. Spec: TOKEN-5 */

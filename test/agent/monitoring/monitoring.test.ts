@@ -72,6 +72,25 @@ test("the names that load balancers know are the same question", async () => {
   expect(await ask(`${url}/liveness`)).toMatchObject({ status: 200 });
 });
 
+// Spec: CHECK-2
+test.each([
+  ["host-barred", 503],
+  ["host-replaced", 503],
+  // A coordinator with a wrong secret says this to all.
+  ["unauthorized", 200],
+])("a replica that is refused with %s answers readers' checks with %i, until it is admitted", async (code, status) => {
+  const { url, monitoring } = await open();
+  const datasource = { state: "online", isReadable: true, isSync: false, primaryEnd: null };
+  const admitted = { kind: "reply", reply: { datasource } } as PollOutcome;
+  monitoring.recordPoll(admitted);
+  monitoring.recordPoll({ kind: "problem", status: 401, code, detail: "" });
+  monitoring.recordPoll({ kind: "unreachable" } as PollOutcome);
+  for (const path of ["/replica", "/read-only", "/async"]) expect(await ask(url + path)).toMatchObject({ status });
+  expect(await ask(`${url}/liveness`)).toMatchObject({ status: 200 });
+  monitoring.recordPoll(admitted);
+  expect(await ask(`${url}/replica`)).toMatchObject({ status: 200 });
+});
+
 test("a load balancer that was set up for Patroni finds the primary and the replicas that it asks for", async () => {
   const [primary, replica] = [memberPhases.open(), memberPhases["closed-idle"]()];
   give(primary, underPolicy(primary, "maintenance"));
