@@ -8,7 +8,7 @@ import { type Block, operatorsBlocks, ROOT } from "../../harness/hosts/page.ts";
 const FOLLOWED: Record<string, string> = {
   "install/ansible.md": "hosts/ansible.test.ts",
   "install/cloudflare.md": "hosts/cloudflare.test.ts",
-  "install/containers.md": "live/containers/compose.test.ts",
+  "install/containers.md": "live/containers/compose.ts",
   "install/mariadb.md": "hosts/story.ts",
   "install/postgresql.md": "hosts/story.ts",
   "install/watching.md": "hosts/patroni.test.ts",

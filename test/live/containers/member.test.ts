@@ -1,4 +1,4 @@
-/** A member's container in what `compose.test.ts` does not reach: first starts that go wrong, old volumes, and its own processes. */
+/** A member's container in what `compose.ts` does not reach: first starts that go wrong, old volumes, and its own processes. */
 import { execFile } from "node:child_process";
 import { cpSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

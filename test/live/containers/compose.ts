@@ -41,17 +41,19 @@ function untilAnswers(project: Project, line: string, wanted: RegExp): Promise<s
   });
 }
 
-test.each(["compose.yaml", ...["coordinator", "member", "router"].map((each) => `containers/production/${each}.yaml`)])(
-  "Docker Compose understands %s",
-  async (file) => {
+export function composeFiles(): void {
+  test.each([
+    "compose.yaml",
+    ...["coordinator", "member", "router"].map((each) => `containers/production/${each}.yaml`),
+  ])("Docker Compose understands %s", async (file) => {
     const checked = await podman.attempt(`${DOCKER_COMPOSE} --file ${file} config --quiet`, {
       env: { REX_ADDRESS: "10.77.0.11", REX_COORDINATOR: "10.77.0.10" },
     });
     expect(checked).toMatchObject({ status: 0, output: "" });
-  },
-);
+  });
+}
 
-describe.each(["postgres", "mariadb"] as const)("compose.yaml with %s", (engine) => {
+export function oneMachine(engine: keyof typeof READ_IDS): void {
   let project: Project;
   let observer: Observer;
   let writer: Writer;
@@ -213,58 +215,60 @@ describe.each(["postgres", "mariadb"] as const)("compose.yaml with %s", (engine)
 
   test("`down -v` deletes every volume", async () => {
     writer.stop();
-    // The container `create` went with the coordinator's volume, so its stop fails.
+    // The restore has removed the container `create`, so its stop fails.
     await project.type("podman-compose down -t 0 -v", { mayFail: true });
     expect(await podman.type("podman volume ls --quiet")).not.toContain("interrex_");
   });
-});
+}
 
-test("the production files make a dataservice of five machines' addresses", async () => {
-  const files = { mon1: "coordinator", db1: "member", db2: "member", db3: "member", app1: "router" };
-  const hosts = Object.keys(files);
-  const directoryOf = (host: string): string => join(podman.directory, host);
-  const on = (host: string) => new Project(podman, directoryOf(host));
-  const addressOfHost = (host: string): string => `10.77.0.1${hosts.indexOf(host)}`;
-  await new Project(podman, checkout).type(
-    "podman image exists localhost/interrex/postgres:17 || podman-compose build",
-  );
-  for (const [host, file] of Object.entries(files)) {
-    await podman.type(`ip address add ${addressOfHost(host)}/32 dev lo`);
-    mkdirSync(directoryOf(host));
-    cpSync(join(checkout, "containers/production", `${file}.yaml`), join(directoryOf(host), "compose.yaml"));
-    if (file === "member") writeFileSync(join(directoryOf(host), "password"), "secret\n");
-  }
+export function production(): void {
+  test("the production files make a dataservice of five machines' addresses", async () => {
+    const files = { mon1: "coordinator", db1: "member", db2: "member", db3: "member", app1: "router" };
+    const hosts = Object.keys(files);
+    const directoryOf = (host: string): string => join(podman.directory, host);
+    const on = (host: string) => new Project(podman, directoryOf(host));
+    const addressOfHost = (host: string): string => `10.77.0.1${hosts.indexOf(host)}`;
+    await new Project(podman, checkout).type(
+      "podman image exists localhost/interrex/postgres:17 || podman-compose build",
+    );
+    for (const [host, file] of Object.entries(files)) {
+      await podman.type(`ip address add ${addressOfHost(host)}/32 dev lo`);
+      mkdirSync(directoryOf(host));
+      cpSync(join(checkout, "containers/production", `${file}.yaml`), join(directoryOf(host), "compose.yaml"));
+      if (file === "member") writeFileSync(join(directoryOf(host), "password"), "secret\n");
+    }
 
-  const blocks = blocksBelow("Production");
-  const [setAutoRebuild = "", validate = ""] = blocks.pop()?.commands ?? [];
-  for (const { hosts: typists, commands } of blocks) {
-    for (const host of typists) {
-      for (const line of commands) {
-        if (line.includes("rex create")) await untilAnswers(on(host), "podman-compose logs", /Coordinator answers/);
-        const output = await on(host).type(line.replace("10.77.0.11", addressOfHost(host)));
-        for (const [, name = "", joinLine] of output.matchAll(/(\w+) (rex_join_[\w-]+)/g))
-          writeFileSync(join(directoryOf(name), "join"), `${joinLine}\n`);
+    const blocks = blocksBelow("Production");
+    const [setAutoRebuild = "", validate = ""] = blocks.pop()?.commands ?? [];
+    for (const { hosts: typists, commands } of blocks) {
+      for (const host of typists) {
+        for (const line of commands) {
+          if (line.includes("rex create")) await untilAnswers(on(host), "podman-compose logs", /Coordinator answers/);
+          const output = await on(host).type(line.replace("10.77.0.11", addressOfHost(host)));
+          for (const [, name = "", joinLine] of output.matchAll(/(\w+) (rex_join_[\w-]+)/g))
+            writeFileSync(join(directoryOf(name), "join"), `${joinLine}\n`);
+        }
       }
     }
-  }
-  await on("mon1").type(setAutoRebuild);
-  const exec = "podman exec mon1_coordinator_1";
-  const [ca, token] = [await podman.type(`${exec} ${CA}`), await podman.type(`${exec} rex token create viewer`)];
-  const observer = new Observer(podman, { url: "https://10.77.0.10:8787", ca, token });
-  await observer.settled();
-  const advice = await on("mon1").type(validate, { mayFail: true });
-  expect(advice).not.toMatch(/No other member can connect/);
-  expect(advice).toMatch(/backup/i);
+    await on("mon1").type(setAutoRebuild);
+    const exec = "podman exec mon1_coordinator_1";
+    const [ca, token] = [await podman.type(`${exec} ${CA}`), await podman.type(`${exec} rex token create viewer`)];
+    const observer = new Observer(podman, { url: "https://10.77.0.10:8787", ca, token });
+    await observer.settled();
+    const advice = await on("mon1").type(validate, { mayFail: true });
+    expect(advice).not.toMatch(/No other member can connect/);
+    expect(advice).toMatch(/backup/i);
 
-  const psql = "podman exec --env PGPASSWORD=secret db1_member_1 psql -h 127.0.0.1";
-  await podman.type(
-    `${psql} -U postgres -c "CREATE ROLE app LOGIN PASSWORD 'secret'" -c "CREATE DATABASE app OWNER app"`,
-  );
-  const writer = new Writer(podman, "postgres", "secret");
-  await writer.writes();
-  await on("db1").type("podman-compose down -t 120 && podman-compose up -d");
-  expect((await observer.settled()).primary).not.toBe("db1");
-  await writer.writes();
-  writer.stop();
-  await writer.untilAllIn(() => podman.type(`${psql} -U app app -Atc "SELECT id FROM t"`));
-}, 600_000);
+    const psql = "podman exec --env PGPASSWORD=secret db1_member_1 psql -h 127.0.0.1";
+    await podman.type(
+      `${psql} -U postgres -c "CREATE ROLE app LOGIN PASSWORD 'secret'" -c "CREATE DATABASE app OWNER app"`,
+    );
+    const writer = new Writer(podman, "postgres", "secret");
+    await writer.writes();
+    await on("db1").type("podman-compose down -t 120 && podman-compose up -d");
+    expect((await observer.settled()).primary).not.toBe("db1");
+    await writer.writes();
+    writer.stop();
+    await writer.untilAllIn(() => podman.type(`${psql} -U app app -Atc "SELECT id FROM t"`));
+  }, 600_000);
+}

@@ -1,0 +1,8 @@
+import { describe } from "vitest";
+import { composeFiles, oneMachine, production } from "./compose.ts";
+
+composeFiles();
+describe("compose.yaml with postgres", () => {
+  oneMachine("postgres");
+});
+production();
