@@ -1,5 +1,5 @@
 /** Copies of a dataservice. One object plays both coordinators, one after the other. */
-import { evictDurableObject, runInDurableObject } from "cloudflare:test";
+import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from "cloudflare:test";
 import { env } from "cloudflare:workers";
 import { describe, expect, vi } from "vitest";
 import { type Copy, DECIDING_HEADER, MAX_COPY_BYTES, zCopy } from "#shared/protocol/copies.ts";
@@ -14,13 +14,28 @@ import {
   killPrimary,
   pass,
   refusedWith,
+  rest,
   round,
   roundsUntil,
+  send,
+  type Service,
   status,
   stored,
   stub,
 } from "./service.ts";
-import { ALPHA, alarm, causeEvent, isEmpty, isTried, received, setAnswers, subscribe, until } from "./subscriber.ts";
+import {
+  ALPHA,
+  alarm,
+  causeEvent,
+  isEmpty,
+  isTried,
+  type Made,
+  received,
+  setAnswers,
+  subscribe,
+  until,
+  verified,
+} from "./subscriber.ts";
 
 const COPY = "/v1/copies/alpha";
 const PAIR = {
@@ -32,7 +47,7 @@ const PAIR = {
 
 const give = async (query = "") => zCopy.parse(await (await ask(COPY + query)).json());
 const take = (body: Copy, to = "follow") => ask(`${COPY}?to=${to}`, { method: "PUT", body });
-const pair = () => ask(`${COPY}/pair`, { method: "PUT", body: { pair: PAIR, other: null } });
+const pair = (other: object | null = null) => ask(`${COPY}/pair`, { method: "PUT", body: { pair: PAIR, other } });
 const forget = () => ask(`${ALPHA}?confirm=alpha&force=true`, { method: "DELETE" });
 
 async function copied() {
@@ -117,6 +132,111 @@ describe("a standby", () => {
   });
 });
 
+// Spec: PROBLEM-6
+describe("the alerts of a standby", { timeout: 120_000 }, () => {
+  /** The active coordinator, with a pager and a receiver of problems that have had all their messages. */
+  async function active() {
+    const service = await foundedService();
+    const pager = await subscribe({ routingKey: "0".repeat(32) });
+    const own = await subscribe({ events: ["problem-raised", "problem-resolved"] });
+    await until(isEmpty, pager);
+    const side = await (await pair()).json<object>();
+    return { service, pager, own, side, whole: await give() };
+  }
+
+  async function standby() {
+    const before = await active();
+    await forget();
+    await take(before.whole);
+    return before;
+  }
+
+  /** Only db1 turns to the standby. */
+  async function wait({ members }: Service, seconds: number): Promise<void> {
+    for (let second = 0; second < seconds; second += 1) {
+      pass(1_000);
+      const answer = await members.db1.speak((poll, token) => send({ ...poll, unansweredMs: 60_000 }, token));
+      await refusedWith(answer, "coordinator-standby");
+    }
+  }
+
+  /** What a receiver has answered is stored a moment later. */
+  async function untilTried(): Promise<void> {
+    const isTriedOnce = () =>
+      runInDurableObject(stub(), (_, { storage }) =>
+        storage.kv.get<{ pending: { tries: number }[] }>("standby-alerts")?.pending.every(({ tries }) => tries > 0),
+      );
+    while (!(await isTriedOnce())) await scheduler.wait(10);
+  }
+
+  async function expectOneIncident({ pager, own }: { pager: Made; own: Made }, code: string): Promise<void> {
+    const [, trigger, ...later] = (await received(pager, 3)).letters.map(
+      ({ body }) => JSON.parse(body) as { dedup_key: string },
+    );
+    expect(trigger).toMatchObject({ event_action: "trigger" });
+    expect(later).toMatchObject([{ event_action: "resolve", dedup_key: trigger?.dedup_key }]);
+    expect((await received(own, 2)).letters.map((letter) => verified(letter, own))).toMatchObject([
+      { type: "problem-raised", data: { code, severity: "critical" } },
+      { type: "problem-resolved", data: { code } },
+    ]);
+  }
+
+  it.for(["returns", "is given up"])("page once while it waits, until the other coordinator %s", async (end) => {
+    const scene = await standby();
+    await wait(scene.service, 25);
+    await received(scene.pager, 2);
+    await untilTried();
+    await evictDurableObject(stub());
+    await wait(scene.service, 20);
+    if (end === "returns") {
+      await pair(scene.side);
+      await take(scene.whole);
+    } else await ask(`${ALPHA}/commands`, { body: { command: "coordinator-takeover", force: true } });
+    await expectOneIncident(scene, "standby-waits");
+  });
+
+  it("are left to an active coordinator that it hears", async () => {
+    const { service, own, side } = await standby();
+    for (let exchange = 0; exchange < 10; exchange += 1) {
+      await pair(side);
+      await wait(service, 3);
+    }
+    expect((await status()).problems?.[0]?.code).toBe("standby-waits");
+    expect((await received(own, 0)).letters).toEqual([]);
+  });
+
+  it("are sent again if the receiver fails", async () => {
+    const { service, own } = await standby();
+    await setAnswers(own.box, 500, 204);
+    await wait(service, 17);
+    await received(own, 1);
+    await untilTried();
+    await wait(service, 15);
+    const [first, second] = (await received(own, 2)).letters;
+    expect(second?.headers["webhook-id"]).toBe(first?.headers["webhook-id"]);
+  });
+
+  it("resolve what it has raised while it was active, and its successor never knew", async () => {
+    const scene = await active();
+    await ask(`${ALPHA}/commands`, { body: { command: "coordinator-takeover", force: true } });
+    const [successor, successorsCopy] = [await (await pair()).json<object>(), await give()];
+    await runInDurableObject(stub(), (_, { storage }) => {
+      storage.sql.exec("UPDATE state SET body = ?", scene.whole.tables["state"]?.rows[0]?.[1]);
+    });
+    await evictDurableObject(stub());
+    await rest(scene.service, 1);
+    for (let review = 0; review < 4; review += 1) {
+      pass(10_000);
+      await runDurableObjectAlarm(stub());
+    }
+    await Promise.all([until(isEmpty, scene.pager), until(isEmpty, scene.own)]);
+    await received(scene.pager, 2);
+    await pair(successor);
+    expect((await take(successorsCopy)).status).toBe(200);
+    await expectOneIncident(scene, "no-member-heard");
+  });
+});
+
 // Spec: STORAGE-1
 describe("a backup", () => {
   it("is the administrator's alone", async () => {
@@ -144,8 +264,8 @@ describe("a backup", () => {
     await foundedService();
     await pair();
     const whole = await give();
-    const { answered_requests: _answers, deliveries: _deliveries, problems: _problems, ...rest } = whole.tables;
-    const { keyring: _keyring, silences: _silences, tokens: _tokens, ...tables } = rest;
+    const { answered_requests: _answers, deliveries: _deliveries, problems: _problems, ...others } = whole.tables;
+    const { keyring: _keyring, silences: _silences, tokens: _tokens, ...tables } = others;
     await forget();
     expect(await (await take({ ...whole, migration: 4, tables }, "restore")).json()).toMatchObject({
       role: "taking-over",
@@ -203,10 +323,10 @@ describe("a copy", () => {
     await forget();
     const reached = vi.spyOn(Object.getPrototypeOf(env.COORDINATOR) as typeof env.COORDINATOR, "getByName");
     const headers = { Authorization: `Bearer ${ADMIN}`, "Content-Type": "application/json" };
-    const send = (path: string, init = {}) =>
+    const request = (path: string, init = {}) =>
       worker.fetch(new Request(`http://coordinator${COPY}${path}`, { headers, ...init }), env);
-    expect((await send("/pair?location=oc")).status).toBe(404);
-    expect((await send("?to=restore&location=oc", { method: "PUT", body })).status).toBe(200);
+    expect((await request("/pair?location=oc")).status).toBe(404);
+    expect((await request("?to=restore&location=oc", { method: "PUT", body })).status).toBe(200);
     const asked = reached.mock.calls.filter(([name]) => name === "alpha");
     expect(asked.map(([, options]) => options?.locationHint)).toEqual(["oc", "oc"]);
     reached.mockRestore();

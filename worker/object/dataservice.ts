@@ -24,6 +24,7 @@ import { Alarm, dueAt, isAtRest } from "./alarm.ts";
 import { refusedEvent } from "./events.ts";
 import { ProblemWatch } from "./problem-watch.ts";
 import { Silences } from "./silences.ts";
+import { StandbyAlerts } from "./standby-alerts.ts";
 import { StaleInstance, type Instance, type Store } from "./store.ts";
 
 export interface DataserviceOptions {
@@ -49,6 +50,7 @@ export interface Confirmed<T> {
 export class Dataservice {
   readonly problems: ProblemWatch;
   readonly #silences: Silences;
+  readonly #standbyAlerts: StandbyAlerts;
   readonly #storage: DurableObjectStorage;
   readonly #store: Store;
   readonly #clock: Clock;
@@ -87,6 +89,14 @@ export class Dataservice {
       { clock, step, store: (before, next, { wallMs }) => store.save(before, next, wallMs) },
       { ...store.load(), generation: this.#instance.generation, place, random: Math.random() },
     );
+    this.#standbyAlerts = new StandbyAlerts({
+      kv: storage.kv,
+      store,
+      dataservice: this.name,
+      allowInsecure: allowInsecureWebhooks,
+      wallMs: () => clock.read().wallMs,
+      write: (change) => void attempt("alert", () => this.#transaction(change)),
+    });
   }
 
   get state(): ClusterState {
@@ -114,11 +124,16 @@ export class Dataservice {
 
   /** Continues on the copy that `write` stores. If that throws, nothing has changed. */
   replace(write: () => void): void {
-    this.#transaction(write);
-    this.#shell.continueOn(this.#store.load());
-    this.problems.reload();
-    this.#silences.reload();
-    this.#deliverer.reset();
+    const replace = (): void => {
+      this.#transaction(write);
+      this.#shell.continueOn(this.#store.load());
+      this.problems.reload();
+      this.#silences.reload();
+      this.#deliverer.reset();
+    };
+    const wasActive = this.referral !== null && this.state.durable.installation.standing !== "unconfirmed";
+    if (wasActive) this.#standbyAlerts.resolveErased(replace);
+    else replace();
   }
 
   /**
@@ -158,6 +173,7 @@ export class Dataservice {
     if (awaited) this.#wait = { awaited, version: state.durable.version };
     this.#review(() => this.#silences.afterStep(before, request, done.value));
     this.#review(() => this.problems.afterStep(done.value, this.#clock.last));
+    attempt("alert", () => this.#standbyAlerts.afterStep(request, state));
     this.#waits.check();
     if (hasAdvanced) this.startDue();
     return answer.kind === "refused" ? (this.referral ?? { ok: false, ...answer.refusal }) : done;

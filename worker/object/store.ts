@@ -151,6 +151,16 @@ export class Store {
     return (row && this.events(row.id - 1, 1).events[0]) ?? null;
   }
 
+  /** The newest `problem-raised` of this cause. */
+  lastRaising(cause: string): Omit<StoredEvent, "event"> | null {
+    const [row] = this.#sql.exec<{ id: number; wallMs: number }>(
+      `SELECT id, wall_ms AS wallMs FROM events
+        WHERE json_extract(body, '$.kind') = 'problem-raised' AND json_extract(body, '$.cause') = ? ORDER BY id DESC LIMIT 1`,
+      cause,
+    );
+    return row ?? null;
+  }
+
   lastEvent(): number {
     return this.#sql.exec<{ last: number }>("SELECT coalesce(max(id), 0) AS last FROM events").one().last;
   }

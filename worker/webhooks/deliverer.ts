@@ -5,7 +5,7 @@
  * delivery that fails delays no other webhook. Only this instance of the object knows what it is sending. The next one
  * finds that delivery pending, and sends it again.
  */
-import { backoffMs, type Failed, LONGEST_ASKED_MS, send, TRY_MS } from "./delivery.ts";
+import { type Failed, LONGEST_ASKED_MS, retryDelayMs, send, TRY_MS } from "./delivery.ts";
 import type { NextDelivery, Outbox } from "./outbox.ts";
 
 const MAX_AT_ONCE = 4;
@@ -99,10 +99,9 @@ export class Deliverer {
     const { outbox, disable } = this.#options;
     const wallMs = this.#options.wallMs();
     if (failed === null) return outbox.markDelivered(delivery, wallMs);
-    const { error, isGone, isRefused, retryAfterMs } = failed;
-    const isFinal = isGone || (isRefused && delivery.template !== "standard");
-    const backoff = isFinal ? null : backoffMs(delivery.tries + 1, Math.random());
-    const nextTryWallMs = backoff === null ? null : wallMs + Math.max(backoff, retryAfterMs);
+    const { error, isGone } = failed;
+    const delayMs = retryDelayMs(failed, delivery.template, delivery.tries + 1);
+    const nextTryWallMs = delayMs === null ? null : wallMs + delayMs;
     outbox.markFailed(delivery, { error, wallMs, nextTryWallMs });
     if (isGone) disable(delivery.webhook, error);
   }

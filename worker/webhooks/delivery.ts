@@ -2,6 +2,7 @@
 import { Webhook } from "standardwebhooks";
 import { connect } from "cloudflare:sockets";
 import { USER_AGENT } from "#shared/domain/version.ts";
+import type { WebhookTemplate } from "#shared/protocol/api.ts";
 import { refuseUrl } from "./url.ts";
 
 /** How long a receiver may take to answer. */
@@ -71,6 +72,17 @@ export async function send(
   } finally {
     clearTimeout(timer);
   }
+}
+
+/** How long to wait after so many tries, of which the last has failed like this; null if the message is given up. Spec: HOOK-4 */
+export function retryDelayMs(
+  { isGone, isRefused, retryAfterMs: askedMs }: Failed,
+  template: WebhookTemplate,
+  tries: number,
+): number | null {
+  const isFinal = isGone || (isRefused && template !== "standard");
+  const backoff = isFinal ? null : backoffMs(tries, Math.random());
+  return backoff === null ? null : Math.max(backoff, askedMs);
 }
 
 function failed(error: string): Failed {

@@ -186,6 +186,12 @@ export class Outbox {
     this.#trim(webhook, "dead", DEAD_KEPT);
   }
 
+  /** Whether the receiver has accepted this event, as far as deliveries are kept. */
+  hasDelivered(webhook: string, event: number): boolean {
+    const query = "SELECT 1 FROM deliveries WHERE webhook = ? AND state = 'delivered' AND event_id = ?";
+    return this.#sql.exec(query, webhook, event).toArray().length > 0;
+  }
+
   delivery(webhook: string, n: number): Delivery | null {
     const [row] = this.#sql
       .exec<DeliveryRow>("SELECT * FROM deliveries WHERE n = ? AND webhook = ?", n, webhook)

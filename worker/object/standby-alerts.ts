@@ -1,0 +1,146 @@
+/**
+ * What a standby itself tells the webhooks: that it cannot take over, and the end of problems that its successor never knew. Each copy
+ * replaces its events and its outbox, so these messages are stored beside the tables. They need no alarm: until they are delivered,
+ * either agents or the exchange of copies keep calling.
+ * Spec: PROBLEM-6
+ */
+import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
+import { installationProblem } from "#shared/core/cluster/problems/dataservice.ts";
+import type { ProblemEvent } from "#shared/core/cluster/problems/raised.ts";
+import type { ClusterRequest } from "#shared/core/cluster/shell.ts";
+import type { ClusterState } from "#shared/core/cluster/state.ts";
+import { type Message, retryDelayMs, send } from "../webhooks/delivery.ts";
+import { compose } from "../webhooks/templates.ts";
+import type { StoredWebhook } from "../webhooks/webhook-table.ts";
+import type { Store } from "./store.ts";
+
+const KEY = "standby-alerts";
+/** As for any critical problem. Members turn to the standby a few seconds apart. */
+const RAISE_AFTER_MS = 15_000;
+
+interface Pending extends Pick<Message, "id" | "body"> {
+  webhook: string;
+  tries: number;
+  nextTryWallMs: number;
+}
+
+interface Stored {
+  /** `standby-waits`, until it is resolved. */
+  raised: ProblemEvent | null;
+  /** Oldest first. */
+  pending: Pending[];
+}
+
+interface StandbyAlertsOptions {
+  kv: SyncKvStorage;
+  store: Store;
+  dataservice: string;
+  allowInsecure: boolean;
+  wallMs: () => number;
+  /** Makes a change in a transaction, unless this instance may no longer write. Never throws. */
+  write: (change: () => void) => void;
+}
+
+export class StandbyAlerts {
+  readonly #options: StandbyAlertsOptions;
+  /** The webhooks to which a message is under way. */
+  readonly #sending = new Set<string>();
+  #stored: Stored;
+  /** Since when it waits without news of the other coordinator, in `at`. */
+  #waitingSince: number | null = null;
+
+  constructor(options: StandbyAlertsOptions) {
+    this.#options = options;
+    this.#stored = options.kv.get<Stored>(KEY) ?? { raised: null, pending: [] };
+  }
+
+  afterStep(request: ClusterRequest, state: ClusterState): void {
+    // An active coordinator reports the hosts that it misses.
+    const isAnyActive = isDeciding(state) || (request.kind === "paired" && request.other?.role === "deciding");
+    const problem = isAnyActive ? null : installationProblem(state);
+    const { raised } = this.#stored;
+    if (raised && isAnyActive) this.#enqueue(resolutionOf(raised), this.#enabledWebhooks(), null);
+    if (raised || problem?.code !== "standby-waits") this.#waitingSince = null;
+    else if (state.live.at - (this.#waitingSince ??= state.live.at) >= RAISE_AFTER_MS) {
+      const { code, member, severity, detail, remedy } = problem;
+      const event = { kind: "problem-raised", code, member, severity, detail, cause: code, remedy } as const;
+      this.#enqueue(event, this.#enabledWebhooks(), event);
+    }
+    this.#sendDue();
+  }
+
+  /** Runs `replace`, which stores a copy, and resolves the problems whose events that has erased. */
+  resolveErased(replace: () => void): void {
+    const { store } = this.#options;
+    const open = Object.values(store.raised().entries).flatMap(({ raised }) => {
+      const last = raised && store.lastRaising(raised.cause);
+      if (!last) return [];
+      return {
+        last,
+        raised,
+        webhooks: this.#enabledWebhooks().filter(({ id }) => store.outbox.hasDelivered(id, last.id)),
+      };
+    });
+    replace();
+    for (const { last, raised, webhooks } of open) {
+      const isCopied = store.events(last.id - 1, 1).events[0]?.wallMs === last.wallMs;
+      const isRaisedAgain = store.raised().entries[raised.cause]?.raised?.code === raised.code;
+      if (!isCopied && !isRaisedAgain) this.#enqueue(resolutionOf(raised), webhooks, this.#stored.raised);
+    }
+    this.#sendDue();
+  }
+
+  #enabledWebhooks(): StoredWebhook[] {
+    return this.#options.store.webhooks.list().filter(({ disabledWallMs }) => disabledWallMs === null);
+  }
+
+  #enqueue(event: ProblemEvent, webhooks: StoredWebhook[], raised: Stored["raised"]): void {
+    const { store, dataservice, wallMs } = this.#options;
+    const added = webhooks.flatMap((webhook) => {
+      const { body } = compose(webhook, { id: store.lastEvent(), event, dataservice, wallMs: wallMs() });
+      return body === null
+        ? []
+        : { id: `msg_${crypto.randomUUID()}`, webhook: webhook.id, body, tries: 0, nextTryWallMs: 0 };
+    });
+    this.#save({ raised, pending: [...this.#stored.pending, ...added] });
+  }
+
+  #sendDue(): void {
+    const { pending } = this.#stored;
+    for (const message of pending) {
+      const isNext =
+        pending.find(({ webhook }) => webhook === message.webhook) === message && !this.#sending.has(message.webhook);
+      if (isNext && message.nextTryWallMs <= this.#options.wallMs())
+        void this.#try(
+          message,
+          this.#enabledWebhooks().find(({ id }) => id === message.webhook),
+        );
+    }
+  }
+
+  /** Drops the message if its webhook was deleted or disabled meanwhile. */
+  async #try(message: Pending, webhook: StoredWebhook | undefined): Promise<void> {
+    const { allowInsecure, wallMs } = this.#options;
+    this.#sending.add(message.webhook);
+    const options = { wallMs: wallMs(), allowInsecure, signal: new AbortController().signal };
+    const failed = webhook && (await send({ ...message, url: webhook.url, secret: webhook.secret }, options));
+    this.#sending.delete(message.webhook);
+    if (failed)
+      console.error(JSON.stringify({ message: "alert not delivered", webhook: message.webhook, error: failed.error }));
+    const tries = message.tries + 1;
+    const waitMs = webhook && failed ? retryDelayMs(failed, webhook.template, tries) : null;
+    const next = waitMs === null ? [] : [{ ...message, tries, nextTryWallMs: wallMs() + waitMs }];
+    this.#save({ ...this.#stored, pending: this.#stored.pending.flatMap((each) => (each === message ? next : each)) });
+  }
+
+  #save(stored: Stored): void {
+    this.#options.write(() => {
+      this.#options.kv.put(KEY, stored);
+      this.#stored = stored;
+    });
+  }
+}
+
+function resolutionOf({ code, member, severity, detail, cause }: Omit<ProblemEvent, "kind">): ProblemEvent {
+  return { kind: "problem-resolved", code, member, severity, detail, cause };
+}
