@@ -39,6 +39,7 @@ import type {
   zCreate,
   zOperatorCommand,
 } from "#shared/protocol/api.ts";
+import { ACCOUNT_LIMIT_REMEDY, accountLimitIn } from "#shared/domain/account-limit.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import {
   zConnectorOrder,
@@ -301,6 +302,16 @@ export function headersFor(token: string | null, request: Request): Record<strin
 export function refusal(status: number, text: string, url: URL): Failure {
   const problem = zProblem.safeParse(jsonOrNull(text));
   if (!problem.success) {
+    const limit = accountLimitIn(text);
+    if (limit !== null) {
+      const detail = `${addressOf(url)} is blocked: ${limit}`;
+      return new Failure({
+        code: "coordinator-unavailable",
+        detail,
+        remedy: `${ACCOUNT_LIMIT_REMEDY}. ${IN_AN_OUTAGE}`,
+        retryable: true,
+      });
+    }
     return new Failure({
       code: "unexpected-answer",
       detail: `${addressOf(url)} answered with status ${status} and no problem details`,

@@ -1,4 +1,5 @@
 /** Whether this host reaches the coordinator and its standby, and whether its token is accepted. */
+import { ACCOUNT_LIMIT_REMEDY, accountLimitIn } from "#shared/domain/account-limit.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
@@ -25,6 +26,8 @@ export interface CoordinatorAnswer {
 interface Answer {
   status: number;
   body: unknown;
+  /** The limit of a Cloudflare account that blocks the coordinator. */
+  limit: string | null;
   clocks: ClockReadings;
 }
 
@@ -50,8 +53,9 @@ export const COORDINATOR: Requirement<Contact>[] = [
         const { found, remedy } = reasonOf(health.reason);
         return failing(`${href}: ${found}`, remedy);
       }
-      const { status, body } = health.value;
+      const { status, body, limit } = health.value;
       const found = `${href} answers ${status}`;
+      if (limit !== null) return failing(`${found}: ${limit}`, ACCOUNT_LIMIT_REMEDY);
       return status === 200 ? well(found) : failing(found, problemOf(body)?.detail ?? UNREACHABLE.status.remedy);
     },
   },
@@ -147,8 +151,14 @@ async function ask(way: Way, path: string, headers: Record<string, string> = {})
   });
   const receivedMs = Date.now();
   const theirsMs = Date.parse(response.headers.get("date") ?? "");
+  const limit = response.ok
+    ? null
+    : await response
+        .clone()
+        .text()
+        .then(accountLimitIn, () => null);
   const body: unknown = await response.json().catch(() => null);
-  return { status: response.status, body, clocks: { sentMs, theirsMs, receivedMs } };
+  return { status: response.status, body, limit, clocks: { sentMs, theirsMs, receivedMs } };
 }
 
 function reasonOf(error: unknown): { found: string; remedy: string } {

@@ -9,6 +9,7 @@ import { request as httpsRequest } from "node:https";
 import type { LookupFunction } from "node:net";
 import { urlToHttpOptions } from "node:url";
 import { LATE_REPLY_TIMEOUT_MS } from "#shared/core/shell/ports.ts";
+import { accountLimitIn } from "#shared/domain/account-limit.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import type { Address } from "#shared/domain/standby.ts";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, USER_AGENT } from "#shared/domain/version.ts";
@@ -271,6 +272,8 @@ function refusalOf({ status, body, location }: Answer): PollOutcome {
   if (location !== undefined) {
     return { kind: "unreachable", cause: "redirected", detail: `HTTP ${status} to ${location}` };
   }
+  const limit = accountLimitIn(body);
+  if (limit !== null) return { kind: "unreachable", cause: "account-limit", detail: limit };
   return { kind: "unreachable", cause: "status", detail: `HTTP ${status}` };
 }
 

@@ -5,6 +5,7 @@
  * again. They are told apart only for people: each is logged once per outage, with what to look at.
  */
 import type { Logger } from "pino";
+import { ACCOUNT_LIMIT_REMEDY } from "#shared/domain/account-limit.ts";
 import { isUnknownIssuer } from "#shared/net/certificates.ts";
 import type { PollOutcome } from "./client.ts";
 
@@ -63,6 +64,10 @@ export const UNREACHABLE = {
   redirected: {
     means: "the answer is a redirect, and the agent sends its token to no other address",
     remedy: "put the redirect's target into `coordinator`",
+  },
+  "account-limit": {
+    means: "Cloudflare blocks it, because its account has reached a limit",
+    remedy: ACCOUNT_LIMIT_REMEDY,
   },
   status: {
     means: "something answered with an error that is not the coordinator's own",

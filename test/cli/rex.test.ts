@@ -144,6 +144,13 @@ describe("failures", () => {
     expect(firstError((await run(["ls", "--json"])).err)).toMatchObject({ code: "unexpected-answer", retryable: true });
   });
 
+  it("names the limit of a Cloudflare account", async () => {
+    api.override = () => ({ status: 429, body: "error code: 1027" });
+    const { err } = await run(["ls", "--json"]);
+    expect(firstError(err)).toMatchObject({ code: "coordinator-unavailable", retryable: true });
+    expect(err).toMatch(/free plan.*Workers Paid/s);
+  });
+
   it("warns that an unanswered command may have been carried out", async () => {
     api.override = () => null;
     const { err } = await run(["failover", "--yes", "--timeout", "0.2"]);

@@ -195,6 +195,21 @@ it("a dataservice is created near the place that was asked for", async () => {
   expect(await refusedWith(await create({ ...CREATE, location: "mars" }), "invalid-request")).toContain('"weur"');
 });
 
+it.each([
+  ["Exceeded the account's spending cap for Durable Objects", "reached a spending limit"],
+  ["Exceeded allowed volume of requests in Durable Objects free tier.", "free plan's allowance"],
+])("the platform's error '%s' is explained", async (message, explanation) => {
+  const reached = vi.spyOn(Object.getPrototypeOf(env.COORDINATOR) as typeof env.COORDINATOR, "getByName");
+  reached.mockImplementation(() => {
+    throw new Error(message);
+  });
+  const worker = (await import("../../worker/index.ts")).default;
+  const headers = { Authorization: `Bearer ${ADMIN}` };
+  const answer = await worker.fetch(new Request("http://coordinator/v1/dataservices/alpha", { headers }), env);
+  reached.mockRestore();
+  expect(await refusedWith(answer, "coordinator-unavailable")).toContain(explanation);
+});
+
 it("an address that knows other methods names them", async () => {
   await createService();
   const response = await ask(`${ALPHA}/commands`);

@@ -5,6 +5,7 @@
 import type { Context } from "hono";
 import { HTTPException } from "hono/http-exception";
 import type { ContentfulStatusCode } from "hono/utils/http-status";
+import { ACCOUNT_LIMIT_REMEDY, accountLimitIn } from "#shared/domain/account-limit.ts";
 import { problem, type ErrorCode, type Problem } from "#shared/protocol/errors.ts";
 import type { Answer } from "../answer.ts";
 import { RETRY_AFTER_S } from "../auth/request-rate.ts";
@@ -44,6 +45,8 @@ export function problemOf(error: Error, c: Context): Response {
   }
   // Any other error comes from the Durable Object or the way to it. What the request has done is then unknown.
   console.error(JSON.stringify({ message: "request failed", path: c.req.path, error: String(error) }));
+  const limit = accountLimitIn(error.message);
+  if (limit !== null) return problemResponse(c, "coordinator-unavailable", `${limit}: ${ACCOUNT_LIMIT_REMEDY}`);
   return problemResponse(c, "coordinator-unavailable", "the dataservice's object did not answer: try again");
 }
 

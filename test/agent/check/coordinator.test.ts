@@ -196,3 +196,11 @@ test("a standby that does not answer is a warning", async () => {
   new Addresses(config).learn(own!, { id: 1, addresses: [own!, other!] });
   expect(await checked("standby coordinator", config)).toMatchObject({ level: "warning" });
 });
+
+test("a spending limit of Cloudflare is named", async () => {
+  const blocked = createServer((_, response) => response.writeHead(429).end("error code: 1103")).listen(0, "127.0.0.1");
+  onTestFinished(() => blocked.close().closeAllConnections());
+  await once(blocked, "listening");
+  const check = await checked("coordinator", configured((blocked.address() as AddressInfo).port));
+  expect(check?.detail).toContain("spending limit (error 1103)");
+});

@@ -172,6 +172,14 @@ const CASES: Record<UnreachableCause, [string, () => Promise<Place>][]> = {
     `a redirect (${status})`,
     () => web(withStatus(status, { location: "http://127.0.0.1:1/" })),
   ]),
+  "account-limit": [
+    "error code: 1027",
+    '<span>Error</span>\n<span class="code">1027</span>',
+    '{"error_code":1103}',
+  ].map((page) => [
+    `Cloudflare's page ${JSON.stringify(page)}`,
+    () => web((_, response) => response.writeHead(429).end(page)),
+  ]),
   status: [
     ...STATUSES.map((status): [string, () => Promise<Place>] => [
       `HTTP ${status} with the end of the reign in its body`,
