@@ -73,12 +73,13 @@ export class Playground {
     const host = this.cluster.host(name);
     if (action === "thaw") return thaw(host);
     if (host.isFrozen) throw failure("usage", `${name} hangs`, `\`host ${name} thaw\` lets it continue`);
-    if (action === "start") return startOrFail(host, (await this.cluster.status().catch(() => null))?.policy);
+    // The coordinator may be down too.
+    const before = await this.cluster.status().catch(() => null);
+    if (action === "start") return startOrFail(host, before?.policy);
     if (action === "kill" && !host.plan.server) {
       throw failure("usage", `${name} carries no database server`, `\`host ${name} crash\` takes its agent down`);
     }
-    const before = await this.cluster.status();
-    if (before.primary === name) [this.#struckEpoch, this.#struckAtMs] = [before.epoch, performance.now()];
+    if (before?.primary === name) [this.#struckEpoch, this.#struckAtMs] = [before.epoch, performance.now()];
     if (action === "freeze") return `${await host.freeze()} processes of ${name} hang`;
     return this.#end(host, action);
   }
@@ -97,10 +98,11 @@ export class Playground {
     return victims.length > 0 ? `killed ${victims.join(" and ")}` : `${name} was down already`;
   }
 
-  /** A running agent reports this at once. After that, `ls` and `wait` show the real state. */
+  /** A running agent reports this at once, if the coordinator is up. After that, `ls` and `wait` show the real state. */
   async #untilNoticed(name: string): Promise<void> {
     await until(`the coordinator hears of ${name}`, { deadlineMs: NOTICED_MS, everyMs: POLL_EVERY_MS }, async () => {
-      const status = await this.cluster.status();
+      const status = await this.cluster.status().catch(() => null);
+      if (status === null) return { found: true };
       const datasource = status.datasources.find(({ member }) => member === name);
       const isNews = datasource?.state !== "online" || datasource.dataserver.state !== "online";
       return isNews ? { found: true } : { missing: "it still shows the server ONLINE" };
