@@ -154,8 +154,6 @@ export function tellArchiveStory({ database, engine, server, reader, unusual }: 
     const primary = await story.untilWhole();
     const [keeper = "", other = ""] = ["db1", "db2", "db3"].filter((name) => name !== primary);
     for (const name of [primary, other]) await purge(name);
-    // A failover could make the keeper the primary, which would replace the file at once.
-    await story.rex("set policy maintenance");
     story.cluster.host(primary).killAgent();
     await story.cluster.host(primary).startAgent();
     await story.untilWhole();
@@ -164,7 +162,6 @@ export function tellArchiveStory({ database, engine, server, reader, unusual }: 
     expect((await planned()).plan.gap).toContain("the archive lacks");
     await untilSo("that the primary finds it", () => existsSync(`${torn}.damaged`));
     await story.rex(`datasource ${keeper} provision`);
-    await story.rex("set policy automatic");
     await story.untilWhole();
     await write(1);
     await expectAllRows();
