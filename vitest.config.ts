@@ -41,11 +41,13 @@ export default defineConfig({
         test: {
           name: "live",
           include: LIVE,
-          // Real servers on two cores: one file at a time. `test/runner/main.ts` runs several such lanes.
+          // Real servers: one file at a time. `test/runner/main.ts` runs several such lanes.
           fileParallelism: false,
           globalSetup: ["test/runner/servers.ts"],
           runner: "test/runner/skipping.ts",
           setupFiles: ["test/live/support/tell-failures.ts", "test/live/support/pace.ts"],
+          // The end of a run has only a failure's first line, which should show why an outcome was not ok.
+          chaiConfig: { truncateThreshold: 400 },
           // Longer than any wait in a test, which says better what is missing.
           testTimeout: 300_000,
           hookTimeout: 300_000,

@@ -21,12 +21,12 @@ jobs:
     with:
       command: .ci/run
 
-  all:
+  rest:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     strategy:
       fail-fast: false
       matrix:
-        shard: [1, 2, 3, 4, 5, 6]
+        shard: [1, 2, 3, 4, 5, 6, 7, 8]
     uses: ./.github/workflows/on-debian.yml
     with:
-      command: .ci/install --all && INTERREX_SHARD=${{ matrix.shard }}/6 npm run test:all
+      command: .ci/install --all && INTERREX_SHARD=${{ matrix.shard }}/8 npm run test:rest

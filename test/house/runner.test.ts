@@ -1,70 +1,89 @@
 /** Which tests run when, how they are counted, and what a wait says that has run out. */
-import { mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { addWitness } from "../../harness/evidence.ts";
 import { makeTempdir } from "../../harness/tempdir.ts";
 import { until } from "../../harness/until.ts";
+import { type Job, JOB_PATTERNS, queueOf } from "../runner/jobs.ts";
+import { Journal } from "../runner/journal.ts";
 import { runInLanes } from "../runner/lanes.ts";
-import { ELSEWHERE, filesOf, forRoot, type Job, jobsOf, PATTERNS, shardOf, suites } from "../runner/suites.ts";
+import { shardNamed, SHARDS, shardsOf } from "../runner/shards.ts";
+import { filesOf, forRoot, ROOT, SUITE_PATTERNS, suites } from "../runner/suites.ts";
 import { failureOf, summaryOf } from "../runner/summary.ts";
+import { RECORDED_SECONDS } from "../runner/times.ts";
+
+const { short, gate, rest, all } = suites();
 
 describe("the suites", () => {
-  const { short, gate, rest, all } = suites();
-  const queues = [short, gate, all].map(jobsOf);
-
-  test("hold every test file once", () => {
-    const files = [...all.live, ...all.others, ...filesOf(ELSEWHERE)];
-    expect(files.toSorted()).toEqual(filesOf(["test/**/*.test.ts"]));
-  });
-
-  test("the gate and the rest are all, and only what needs root runs twice", () => {
-    const files = [short, gate, rest].flatMap(({ live, others }) => live.concat(others));
-    expect(files.toSorted()).toEqual([...all.live, ...all.others, ...forRoot()].toSorted());
+  test("hold every test file, and only what needs root runs twice", () => {
+    expect([...short, ...gate, ...rest].toSorted()).toEqual(
+      [...filesOf(["test/**/*.test.ts"]), ...forRoot()].toSorted(),
+    );
     expect(forRoot()).toContain("test/agent/state/lock.test.ts");
   });
 
-  test("the shards together hold every file once", () => {
-    const files = ["1/3", "2/3", "3/3"]
-      .map((text) => shardOf(all, text)!)
-      .flatMap(({ live, others }) => live.concat(others));
-    expect(files.toSorted()).toEqual([...all.live, ...all.others].toSorted());
-    expect(shardOf(all, "1/1")).toEqual(all);
-    expect(["0/3", "4/3", "3", "1/0", "a/b"].filter((text) => shardOf(all, text) !== null)).toEqual([]);
-  });
-
   test("name no file that is gone", () => {
-    expect(PATTERNS.filter((pattern) => filesOf([pattern]).length === 0)).toEqual([]);
+    const files = new Set(all);
+    expect([...SUITE_PATTERNS, ...JOB_PATTERNS].filter((pattern) => filesOf([pattern]).length === 0)).toEqual([]);
+    expect(Object.keys(RECORDED_SECONDS).filter((file) => !files.has(file))).toEqual([]);
+  });
+});
+
+describe("the shards", () => {
+  const shards = shardsOf(rest, SHARDS);
+
+  test("hold each remaining file once, and take about equally long, at most half an hour", () => {
+    expect(shards.flatMap(({ files }) => files).toSorted()).toEqual(rest);
+    const minutes = shards.map(({ seconds }) => seconds / 60);
+    expect(Math.max(...minutes)).toBeLessThanOrEqual(30);
+    expect(Math.max(...minutes) - Math.min(...minutes)).toBeLessThan(2);
   });
 
-  test.each([1, 5, 11])(
-    "run each file once, in two lanes and one for waiting, and keep apart what must be (durations %i)",
-    async (stride) => {
-      const running = new Set<Job>();
-      const moments: Job[][] = [];
-      const ended: string[] = [];
-      for (const queue of queues)
-        await runInLanes(queue, async (job) => {
-          const turns = (moments.push([...running.add(job)]) * stride) % 13;
-          for (let turn = 0; turn <= turns; turn += 1) await new Promise(setImmediate);
-          running.delete(job);
-          ended.push(...job.files);
-        });
-      expect(ended.toSorted()).toEqual(
-        [short, gate, all].flatMap(({ live, others }) => live.concat(others)).toSorted(),
-      );
-      const count = (jobs: Job[], name: RegExp) =>
-        jobs.filter(({ files }) => files.some((file) => name.test(file))).length;
-      const most = (name: RegExp) => Math.max(...moments.map((jobs) => count(jobs, name)));
-      const atOnce = (counts: (job: Job) => boolean) => Math.max(...moments.map((jobs) => jobs.filter(counts).length));
-      expect(atOnce(({ isComputing, isWaiting }) => !isComputing && !isWaiting)).toBe(2);
-      expect(atOnce(({ isComputing }) => !isComputing)).toBe(3);
-      expect(most(/./)).toBeGreaterThan(2);
-      expect(moments.filter((jobs) => count(jobs, /applications.drivers/) > 0)).toEqual([[expect.anything()]]);
-      expect(most(/live.(postgres.packaged|setup|stories.installed)/)).toBe(1);
-      expect(most(/^test.(hosts|package)|live.*-disk/)).toBe(1);
-    },
-  );
+  test("are chosen by name, and the nightly workflow runs each", () => {
+    expect(shardNamed(rest, `2/${SHARDS}`)).toEqual(shards[1]?.files);
+    expect(["0/3", "4/3", "3", "1/0", "a/b"].filter((text) => shardNamed(rest, text) !== null)).toEqual([]);
+    const workflow = readFileSync(join(ROOT, ".github/workflows/ci.yml"), "utf8");
+    expect(workflow).toContain(`shard: [${shards.map((_, index) => index + 1).join(", ")}]`);
+    expect(workflow).toContain(`/${SHARDS} npm run test:rest`);
+  });
+});
+
+describe("the queue", () => {
+  const queue = queueOf(all);
+
+  test.each([1, 2, 4])("runs each file once in %i lanes, and keeps apart what must be", async (lanes) => {
+    const running = new Set<Job>();
+    const moments: Job[][] = [];
+    const ended: string[] = [];
+    await runInLanes(queue, lanes, async (job) => {
+      const turns = (moments.push([...running.add(job)]) * 5) % 13;
+      for (let turn = 0; turn <= turns; turn += 1) await new Promise(setImmediate);
+      running.delete(job);
+      ended.push(...job.files);
+    });
+    expect(ended.toSorted()).toEqual(all);
+    const has = (name: RegExp) => (job: Job) => job.files.some((file) => name.test(file));
+    const most = (counts: (job: Job) => boolean) => Math.max(...moments.map((jobs) => jobs.filter(counts).length));
+    expect(most(({ kind }) => kind !== "computing")).toBe(lanes);
+    expect(most(has(/live.(postgres.packaged|setup|stories.installed)/))).toBe(1);
+    expect(most(has(/^test.(hosts|package)|live.*-disk/))).toBe(1);
+    const besideHosts = moments.filter((jobs) => jobs.some(has(/^test.hosts/))).map(({ length }) => length - 1);
+    expect(Math.max(...besideHosts)).toBeLessThanOrEqual(Math.max(0, lanes - 2));
+  });
+});
+
+test("the journal keeps the files that passed whole, until they run again", () => {
+  const directory = makeTempdir();
+  onTestFinished(() => rmSync(directory, { recursive: true }));
+  const journal = () => new Journal(join(directory, "passed.json"));
+  const passed = (file: string) => ({ file, ms: 1, passed: 1, failures: [], skipped: [] });
+  journal().record([passed("a.test.ts"), failureOf("b.test.ts", "no"), { ...passed("c.test.ts"), skipped: ["one"] }]);
+  journal().record([passed("d.test.ts"), failureOf("vitest", "an unhandled error")]);
+  journal().record([passed("e.test.ts")]);
+  expect(journal().passed).toEqual([passed("a.test.ts"), passed("e.test.ts")]);
+  journal().forget(["a.test.ts"]);
+  expect(journal().passed).toEqual([passed("e.test.ts")]);
 });
 
 describe("a run", () => {

@@ -1,26 +1,33 @@
-/** Runs jobs from one queue in two lanes, and beside them one that mostly waits and one that only computes. */
+/** Runs jobs from one queue, and no more at a time than the machine carries. */
+import { availableParallelism, totalmem } from "node:os";
 
-/** One for each core of CI. */
-const LANES = 2;
+/** Three servers of MySQL, with agents and coordinator. */
+const BYTES_PER_LANE = 2 * 2 ** 30;
+const MAX_LANES = 4;
 
-export interface Limits {
+export interface Needs {
+  /** A cluster needs one. A job with none has no deadline, and does with the processor time that the others leave. */
+  cores: number;
   /** What it shares with no other running job. */
   locks: string[];
-  /** It has no deadline, so it can do with the processor time that the lanes leave. */
-  isComputing: boolean;
-  /** It leaves the processors idle most of the time. */
-  isWaiting: boolean;
-  /** Nothing runs beside it. */
-  isAlone?: boolean;
+}
+
+/** One for each core that has the memory for a cluster. */
+export function lanesHere(): number {
+  return Math.max(1, Math.min(availableParallelism(), Math.floor(totalmem() / BYTES_PER_LANE), MAX_LANES));
 }
 
 /** Whenever a job ends, starts all that fit, in the order of the queue. */
-export async function runInLanes<Job extends Limits>(jobs: Job[], run: (job: Job) => Promise<void>): Promise<void> {
+export async function runInLanes<Job extends Needs>(
+  jobs: Job[],
+  lanes: number,
+  run: (job: Job) => Promise<void>,
+): Promise<void> {
   const waiting = new Set(jobs);
   const running = new Map<Job, Promise<Job>>();
   while (waiting.size + running.size > 0) {
     for (const job of waiting) {
-      if (!fits(job, [...running.keys()])) continue;
+      if (!fits(job, [...running.keys()], lanes)) continue;
       waiting.delete(job);
       running.set(
         job,
@@ -31,10 +38,11 @@ export async function runInLanes<Job extends Limits>(jobs: Job[], run: (job: Job
   }
 }
 
-function fits(job: Limits, running: Limits[]): boolean {
-  if ([job, ...running].some(({ isAlone }) => isAlone === true)) return running.length === 0;
-  const inLanes = running.filter(({ isComputing }) => !isComputing);
-  if (job.isComputing) return inLanes.length === running.length || running.length < LANES;
-  const lanes = [job, ...inLanes].some(({ isWaiting }) => isWaiting) ? LANES + 1 : LANES;
-  return inLanes.length < lanes && running.every(({ locks }) => !locks.some((lock) => job.locks.includes(lock)));
+function fits(job: Needs, running: Needs[], lanes: number): boolean {
+  if (running.length === 0) return true;
+  const used = running.reduce((sum, { cores }) => sum + cores, 0);
+  const computing = running.filter(({ cores }) => cores === 0).length;
+  // Clusters leave their cores idle while they wait, so one job more can compute. Not beside one that uses them all.
+  if (job.cores === 0) return used + computing < lanes || (computing === 0 && running.every(({ cores }) => cores < 2));
+  return used + job.cores <= lanes && running.every(({ locks }) => !locks.some((lock) => job.locks.includes(lock)));
 }

@@ -2,16 +2,20 @@
  * Runs the tests, and ends with one plain line of the real counts. Without arguments the short suite runs; `--gate`,
  * `--rest` and `--all` name the others. Other arguments go to vitest: `npm test -- test/core`, `npm test -- --project unit`.
  * After a suite's name they are parts of paths, and those of its files run side by side: `npm run test:all -- cluster/ firewall/`.
+ * With `--continue`, a suite leaves out the files that passed in their last run.
  */
 import { delimiter, dirname } from "node:path";
 import { BinariesError } from "../../harness/binaries.ts";
 import { FETCH_VARIABLE, provideAll } from "../../harness/provide.ts";
 import { BUNDLED_VARIABLE } from "../../harness/rex.ts";
+import { type Job, queueOf } from "./jobs.ts";
+import { Journal } from "./journal.ts";
 import { isOldNode, lackingTools } from "./lacking.ts";
-import { runInLanes } from "./lanes.ts";
+import { lanesHere, runInLanes } from "./lanes.ts";
 import { layOutRex } from "./packaged.ts";
-import { chosenOf, forRoot, type Job, jobsOf, leftByGate, leftOut, shardOf, type Suite, suites } from "./suites.ts";
-import { failureOf, type FileOutcome, skipOf, summaryOf } from "./summary.ts";
+import { shardNamed, SHARDS, shardsOf } from "./shards.ts";
+import { forRoot, suites, without } from "./suites.ts";
+import { countsOf, failureOf, type FileOutcome, resultOf, skipOf, summaryOf } from "./summary.ts";
 import { runNode, runVitest } from "./vitest.ts";
 
 /** Where `.ci/install` puts it. At the end of PATH, its other programs hide none of the distribution's. */
@@ -29,29 +33,55 @@ const COMPUTING = [
   "--hookTimeout=0",
 ];
 
-function runJob({ files, isLive, isComputing }: Job): Promise<FileOutcome[]> {
-  if (isLive) return runVitest(["--project=live", ...files], { isInLane: true });
-  if (isComputing) return runVitest([...COMPUTING, ...files], { isInLane: true, nice: 19 });
-  return runVitest([...NOT_LIVE, ...PATIENT, ...files], { isInLane: true, nice: 10 });
+/** Files that run from one queue. */
+interface Part {
+  title: string;
+  files: string[];
 }
 
-async function runSuite(title: string, { others, live }: Suite): Promise<FileOutcome[]> {
+async function runJob({ kind, files }: Job): Promise<FileOutcome[]> {
+  if (kind === "live") return runVitest(["--project=live", ...files], { isInLane: true });
+  if (isOldNode) return files.map(skipOf);
+  const [flags, nice] = kind === "computing" ? [COMPUTING, 19] : [[...NOT_LIVE, ...PATIENT], 10];
+  return runVitest([...flags, "--maxWorkers=1", ...files], { isInLane: true, nice });
+}
+
+async function runPart({ title, files }: Part): Promise<FileOutcome[]> {
   const beganAtMs = performance.now();
-  const outcomes: FileOutcome[] = isOldNode ? others.map(skipOf) : [];
-  await runInLanes(jobsOf({ live, others: isOldNode ? [] : others }), async (job) => {
-    for (const outcome of await runJob(job)) {
-      const progress = `${outcomes.push(outcome)}/${others.length + live.length}, ${minutesSince(beganAtMs)}`;
-      const result = outcome.failures.length > 0 ? "FAILED" : outcome.passed > 0 ? "ok" : "skipped";
-      console.log(`[${title}: ${progress}] ${result} ${(outcome.ms / 1_000).toFixed(0)} s ${outcome.file}`);
-    }
+  const minutes = () => `${((performance.now() - beganAtMs) / 60_000).toFixed(1)} min`;
+  const outcomes = journal.passed.filter(({ file }) => files.includes(file));
+  const notRun = () => files.filter((name) => !outcomes.some(({ file }) => file === name));
+  const earlier = outcomes.length > 0 ? `, of which ${outcomes.length} passed in an earlier run` : "";
+  console.log(`${title}: ${files.length} files${earlier}`);
+  await runInLanes(queueOf(notRun()), lanesHere(), async (job) => {
+    const ofJob = await runJob(job);
+    journal.record(ofJob);
+    outcomes.push(...ofJob);
+    console.log(`[${files.length - notRun().length}/${files.length}, ${minutes()}] ${resultOf(ofJob)}`);
   });
-  notes.push(`${title} took ${minutesSince(beganAtMs)}`);
-  const notRun = [...others, ...live].filter((name) => !outcomes.some(({ file }) => file === name));
-  return [...outcomes, ...notRun.map((file) => failureOf(file, "it was not run"))];
+  outcomes.push(...notRun().map((file) => failureOf(file, "it was not run")));
+  notes.push(`${title} took ${minutes()} for ${files.length} files${earlier}: ${countsOf(outcomes)}`);
+  return outcomes;
 }
 
-function minutesSince(atMs: number): string {
-  return `${((performance.now() - atMs) / 60_000).toFixed(1)} min`;
+/** Null if INTERREX_SHARD names no shard. */
+function partsToRun(shard: string): Part[] | null {
+  const { [suite ?? "short"]: whole, rest } = suites();
+  const title = suite === undefined ? "npm test" : `test:${suite}`;
+  const chosen = isChosen ? whole.filter((file) => words.some((word) => file.includes(word))) : whole;
+  if (shard !== "") {
+    const files = shardNamed(chosen, shard);
+    return files && [{ title: `shard ${shard} of ${title}`, files }];
+  }
+  if (suite === "gate") notes.push(`${rest.length} files are left to npm run test:rest`);
+  if (isChosen || suite === undefined || suite === "gate") return [{ title, files: chosen }];
+  return [
+    ...(suite === "all" ? [{ title: "npm test and test:gate", files: without(whole, rest) }] : []),
+    ...shardsOf(rest, SHARDS).map(({ files }, index) => ({
+      title: `shard ${index + 1}/${SHARDS} of test:rest`,
+      files,
+    })),
+  ];
 }
 
 async function run(): Promise<FileOutcome[]> {
@@ -61,9 +91,9 @@ async function run(): Promise<FileOutcome[]> {
   }
   process.env[BUNDLED_VARIABLE] = layOutRex();
   if (isChosen && suite === undefined) return runVitest(words);
-  const shard = process.env["INTERREX_SHARD"] || "1/1";
-  const files = shardOf(chosenOf(suites()[suite ?? "short"], words), shard);
-  if (files === null) return [failureOf("INTERREX_SHARD", `'${shard}' is no shard: write 2/6 for the second of six`)];
+  const shard = process.env["INTERREX_SHARD"] ?? "";
+  const parts = partsToRun(shard);
+  if (parts === null) return [failureOf("INTERREX_SHARD", `'${shard}' is no shard: write 2/8 for the second of eight`)];
   try {
     lacking.push(...provideAll(), ...lackingTools());
   } catch (error) {
@@ -72,15 +102,16 @@ async function run(): Promise<FileOutcome[]> {
   }
   // What could not be fetched now is not tried by every batch.
   process.env[FETCH_VARIABLE] = "no";
-  if (shard !== "1/1") notes.push(`only shard ${shard} has run`);
-  if (suite === undefined) return runSuite("npm test", files);
-  if (!isChosen) notes.push(...(suite === "gate" ? leftByGate() : []), ...leftOut());
-  return runSuite(`test:${suite}`, files);
+  if (!process.argv.includes("--continue")) journal.forget(parts.flatMap(({ files }) => files));
+  const outcomes: FileOutcome[] = [];
+  for (const part of parts) outcomes.push(...(await runPart(part)));
+  return outcomes;
 }
 
 const suite = (["gate", "rest", "all"] as const).find((name) => process.argv.includes(`--${name}`));
-const words = process.argv.slice(2).filter((word) => word !== `--${suite}`);
+const words = process.argv.slice(2).filter((word) => word !== `--${suite}` && word !== "--continue");
 const isChosen = words.length > 0;
+const journal = new Journal();
 const lacking: string[] = [];
 const notes: string[] = [];
 const leftToRoot = process.getuid?.() === 0 || suite !== undefined ? [] : forRoot();

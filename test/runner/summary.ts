@@ -1,7 +1,7 @@
 /** The last lines of a run. Of a long output often only the end is kept, so what failed stands there by name. */
 
 export const REPORT_VARIABLE = "INTERREX_REPORT";
-const SLOWEST = 25;
+const SLOWEST = 5;
 
 export interface FileOutcome {
   file: string;
@@ -31,11 +31,27 @@ export function skipOf(file: string): FileOutcome {
   return { file, ms: 0, passed: 0, failures: [], skipped: ["all of its tests"] };
 }
 
+/** One line for the files of a job. */
+export function resultOf(outcomes: FileOutcome[]): string {
+  const failed = outcomes.filter(({ failures }) => failures.length > 0).map(({ file }) => file);
+  if (failed.length > 0) return `FAILED ${failed.join(" ")}`;
+  const result = outcomes.some(({ passed }) => passed > 0) ? "ok" : "skipped";
+  const seconds = outcomes.reduce((sum, { ms }) => sum + ms, 0) / 1_000;
+  const more = outcomes.length > 1 ? ` and ${outcomes.length - 1} more` : "";
+  return `${result} ${seconds.toFixed(0)} s ${outcomes[0]?.file}${more}`;
+}
+
+export function countsOf(outcomes: FileOutcome[]): string {
+  const sum = (count: (outcome: FileOutcome) => number) => outcomes.reduce((total, each) => total + count(each), 0);
+  const skips = sum(({ skipped }) => skipped.length);
+  const counts = `${sum(({ passed }) => passed)} passed, ${sum(({ failures }) => failures.length)} failed`;
+  return skips > 0 ? `${counts}, ${skips} skipped` : counts;
+}
+
 export function summaryOf(
   outcomes: FileOutcome[],
   { isChosen, isCi, lacking, leftToRoot }: Circumstances,
 ): { lines: string[]; isGreen: boolean } {
-  const passed = outcomes.reduce((sum, outcome) => sum + outcome.passed, 0);
   const failures = outcomes.flatMap((outcome) => outcome.failures);
   const skipped = outcomes.flatMap(({ file, skipped: names }) => names.map((name) => `${file} > ${name}`));
   const isSkipRefused = isCi && outcomes.some((each) => each.skipped.length > 0 && !leftToRoot.includes(each.file));
@@ -49,8 +65,8 @@ export function summaryOf(
       ...(skipped.length > 0 ? lacking : []),
       ...(isSkipRefused ? ["with CI=true nothing may be skipped"] : []),
       ...failures.map((line) => `failed: ${line}`),
-      `${passed} passed, ${failures.length} failed${skipped.length > 0 ? `, ${skipped.length} skipped` : ""}`,
+      countsOf(outcomes),
     ],
-    isGreen: passed > 0 && failures.length === 0 && !isSkipRefused,
+    isGreen: outcomes.some(({ passed }) => passed > 0) && failures.length === 0 && !isSkipRefused,
   };
 }

@@ -9,9 +9,10 @@ import { ROOT } from "./suites.ts";
 import { failureOf, type FileOutcome, REPORT_VARIABLE } from "./summary.ts";
 
 const DEADLINE_MS = 45 * 60_000;
+const OUTPUT_TIMEOUT_MS = 1_000;
 
 interface Manner {
-  /** It shares the output with another, line by line. */
+  /** It runs beside others, and its output is printed only if it ends badly. */
   isInLane?: boolean;
   /** Beside another that wants the processor, it gets a tenth of it with 10, and a seventieth with 19. */
   nice?: number;
@@ -39,8 +40,9 @@ export function runNode(
     stdio: isInLane ? ["ignore", "pipe", "pipe"] : "inherit",
     detached: isInLane,
   });
+  const output: string[] = [];
   for (const input of [child.stdout, child.stderr])
-    if (input) createInterface({ input }).on("line", (line) => console.log(line));
+    if (input) createInterface({ input }).on("line", (line) => output.push(line));
   const { pid } = child;
   if (nice > 0 && pid) giveWay(pid, nice);
   const end = (): void => {
@@ -59,10 +61,19 @@ export function runNode(
     const ended = (how: string | null): void => {
       clearTimeout(timer);
       running.delete(end);
+      if (how !== null && output.length > 0) console.log(output.splice(0).join("\n"));
       resolve(how);
     };
     child.once("error", ({ message }) => ended(`does not start: ${message}`));
-    child.once("exit", (code, signal) => ended(code === 0 ? null : `ended with ${signal ?? `exit status ${code}`}`));
+    child.once("exit", (code, signal) => {
+      const how = code === 0 ? null : `ended with ${signal ?? `exit status ${code}`}`;
+      // A server that was left behind can keep the output open.
+      const late = setTimeout(ended, OUTPUT_TIMEOUT_MS, how);
+      child.once("close", () => {
+        clearTimeout(late);
+        ended(how);
+      });
+    });
   });
 }
 

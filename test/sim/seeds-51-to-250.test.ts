@@ -1,7 +1,7 @@
-/** A quarter of the thousand seeds: a file of its own, so that the quarters run side by side. */
+/** The seeds of the gate. */
 import { expect, test } from "vitest";
 import { faultsOf } from "./sound.ts";
 
-test("seeds 1 to 250 hold every rule, and each is one and the same story twice", { timeout: 0 }, () => {
-  expect(faultsOf(1, 250)).toEqual([]);
+test("seeds 51 to 250 hold every rule, and each is one and the same story twice", { timeout: 0 }, () => {
+  expect(faultsOf(51, 250)).toEqual([]);
 });

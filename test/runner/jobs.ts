@@ -1,0 +1,75 @@
+/** What each test file needs of the machine, and the queue of jobs that follows from it. */
+import type { Needs } from "./lanes.ts";
+import { filesOf, LIVE } from "./suites.ts";
+import { secondsOf } from "./times.ts";
+
+/** They read no clock, start no process and change no global, so they can share a process and be held up for any time. */
+const COMPUTING = ["test/{core,domain,trace}/**/*.test.ts", "test/sim/!(command).test.ts"];
+
+/** They boot several hosts, build the packages, make a fixed load of their own, or time the kernel to a second. */
+const TWO_CORES = [
+  "test/{hosts,package}/*.test.ts",
+  "test/live/{applications/drivers,containers/*,*/bulk-load,cluster/restarted-under-load}.test.ts",
+  "test/live/{firewall/rules,interfaces/status-page}.test.ts",
+];
+
+/** Files with the same lock never run at the same time. */
+const LOCKS = {
+  /** They build the packages in dist/. */
+  packages: ["test/{hosts,package}/*.test.ts", "test/live/containers/*.test.ts"],
+  /** Debian's clusters, accounts and directories. */
+  debian: ["test/live/{setup/*,postgres/packaged*,stories/installed,mariadb/tls}.test.ts"],
+  /** A table of nftables with a fixed name. */
+  nftables: ["test/live/firewall/*.test.ts"],
+  /** They unpack released versions. */
+  released: ["test/live/{released/*,cluster/upgrade}.test.ts"],
+  /** Loop devices. A frozen file system blocks every `sync` of the machine. */
+  disks: [
+    "test/{hosts,package}/*.test.ts",
+    "test/live/{*/disk,cluster/hanging-disk,cluster/harmless-disks,postgres/promoted-slots,postgres/slow-replica}.test.ts",
+  ],
+};
+
+export const JOB_PATTERNS = [...COMPUTING, ...TWO_CORES, ...Object.values(LOCKS).flat()];
+
+/** A start of vitest costs seconds, so short files share one for about this long. */
+const JOB_SECONDS = 60;
+
+/** One run of vitest. */
+export interface Job extends Needs {
+  kind: "live" | "worker" | "computing" | "other";
+  files: string[];
+  seconds: number;
+}
+
+/** A job for each file. */
+export function singleJobs(files: string[]): Job[] {
+  const [live, computing, twoCores] = [filesOf(LIVE), filesOf(COMPUTING), filesOf(TWO_CORES)];
+  const holders = Object.entries(LOCKS).map(([lock, patterns]) => ({ lock, held: filesOf(patterns) }));
+  const kindOf = (file: string): Job["kind"] => {
+    if (live.includes(file)) return "live";
+    if (computing.includes(file)) return "computing";
+    return file.startsWith("test/worker/") ? "worker" : "other";
+  };
+  return files.map((file) => {
+    const kind = kindOf(file);
+    const cores = kind === "computing" ? 0 : twoCores.includes(file) ? 2 : 1;
+    const locks = holders.filter(({ held }) => held.includes(file)).map(({ lock }) => lock);
+    return { kind, cores, locks, files: [file], seconds: secondsOf(file) };
+  });
+}
+
+/** The queue. What is hardest to place comes first: jobs for two cores, then those with a lock, then the longest. */
+export function queueOf(files: string[]): Job[] {
+  const jobs: Job[] = [];
+  for (const job of singleJobs(files)) {
+    const shared = jobs.find((other) => needsAlike(job, other) && other.seconds + job.seconds <= JOB_SECONDS);
+    if (shared === undefined) jobs.push(job);
+    else Object.assign(shared, { files: [...shared.files, ...job.files], seconds: shared.seconds + job.seconds });
+  }
+  return jobs.toSorted((a, b) => b.cores - a.cores || b.locks.length - a.locks.length || b.seconds - a.seconds);
+}
+
+function needsAlike(a: Job, b: Job): boolean {
+  return a.kind === b.kind && a.cores === b.cores && a.locks.join() === b.locks.join();
+}

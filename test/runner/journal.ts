@@ -1,0 +1,35 @@
+/** The test files that passed whole in their last run, so that a run can continue where it was stopped. */
+import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { ROOT } from "./suites.ts";
+import type { FileOutcome } from "./summary.ts";
+
+export class Journal {
+  readonly #path: string;
+
+  constructor(path = join(ROOT, ".tsbuild", "passed-tests.json")) {
+    this.#path = path;
+  }
+
+  get passed(): FileOutcome[] {
+    return existsSync(this.#path) ? (JSON.parse(readFileSync(this.#path, "utf8")) as FileOutcome[]) : [];
+  }
+
+  forget(files: string[]): void {
+    this.#store(this.passed.filter(({ file }) => !files.includes(file)));
+  }
+
+  /** Takes all outcomes of one job. A failure that belongs to no test file, such as an unhandled error, counts against each. */
+  record(outcomes: FileOutcome[]): void {
+    if (outcomes.some(({ file, failures }) => failures.length > 0 && !file.endsWith(".test.ts"))) return;
+    const whole = outcomes.filter(({ failures, skipped }) => failures.length + skipped.length === 0);
+    this.#store([...this.passed, ...whole]);
+  }
+
+  #store(outcomes: FileOutcome[]): void {
+    mkdirSync(dirname(this.#path), { recursive: true });
+    const draft = `${this.#path}.${process.pid}`;
+    writeFileSync(draft, JSON.stringify(outcomes));
+    renameSync(draft, this.#path);
+  }
+}
