@@ -62,7 +62,11 @@ export class ConfigError extends Error {
 
 /** Reads and checks a configuration file. Relative paths in it are relative to the file. */
 export function readConfig(path: string): AgentConfig {
-  const text = readText(path);
+  return parseConfig(path, readText(path));
+}
+
+/** The same for a text that has been read from `path`. */
+export function parseConfig(path: string, text: string): AgentConfig {
   const raw = readToml(path, text);
   const parsed = zConfig.safeParse(raw);
   if (!parsed.success) throw new ConfigError(parsed.error.issues.flatMap((issue) => complaints(path, issue, raw)));
@@ -210,7 +214,7 @@ function doubtfulNumbers(path: string, text: string): Fault[] {
   );
 }
 
-function readText(path: string): string {
+export function readText(path: string): string {
   try {
     return readFileSync(path, "utf8");
   } catch (error) {

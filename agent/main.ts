@@ -24,7 +24,7 @@ import { pause } from "./os/wait.ts";
 import { checkAgent } from "./check/check.ts";
 import { checkWork } from "./check/on-request.ts";
 import { bootNowMs, readBootId, readClocks, readStateLocation } from "./os/clocks.ts";
-import { ConfigError, readConfig, type AgentConfig, type ServerConfig } from "./config.ts";
+import { ConfigError, parseConfig, readText, type AgentConfig, type ServerConfig } from "./config.ts";
 import { Carrier } from "./connector/carrier/carrier.ts";
 import { endsTls } from "./connector/certificate/identity.ts";
 import { ConnectorCertificate } from "./connector/certificate/renewal.ts";
@@ -67,6 +67,7 @@ import { destinationOf } from "./peer/tunnel.ts";
 import type { TailRequest } from "./peer/tail.ts";
 import { tellOutcomes } from "./coordinator/failures.ts";
 import { staySmall } from "./process/memory.ts";
+import { noteLoaded } from "./state/loaded.ts";
 import { readMachine } from "./state/machine.ts";
 import { StateFile, StateFileError } from "./state/state-file.ts";
 import { makeDirectory } from "./os/files.ts";
@@ -86,15 +87,17 @@ const GUARDIAN_TIMEOUT_MS = 2_000;
 const CLOSE_TIMEOUT_MS = 500;
 const FLUSH_TIMEOUT_MS = 500;
 
+type ConfigSource = { path: string; text: string };
 type Waiting = Pick<PortOptions, "mayWait" | "ending"> & { log: Logger };
 
 /** Exit statuses: 0 ended by a signal, 1 cannot start, 70 a broken invariant (after fencing). */
 export async function agentMain(argv: { config: string; check: boolean; json: boolean }): Promise<number> {
   try {
-    const config = readConfig(argv.config);
+    const text = readText(argv.config);
+    const config = parseConfig(argv.config, text);
     if (argv.check) return await checkAgent(config, { json: argv.json });
     // Connections that are still open must not keep the process alive.
-    process.exit(await runAgent(config, resolvePath(argv.config)));
+    process.exit(await runAgent(config, { path: resolvePath(argv.config), text }));
   } catch (error) {
     if (!(error instanceof ConfigError) && !(error instanceof StateFileError)) throw error;
     process.stderr.write(`${error.message}\n`);
@@ -103,18 +106,19 @@ export async function agentMain(argv: { config: string; check: boolean; json: bo
 }
 
 /** Spec: LOG-1 */
-async function runAgent(config: AgentConfig, configPath: string): Promise<number> {
+async function runAgent(config: AgentConfig, source: ConfigSource): Promise<number> {
   const stream = new LogStream(stderrOut(), (lines) => log.warn({ lines }, "nobody read the log: lines were dropped"));
   const log: Logger = pino({ level: config.log_level, ...formatOptions(config.log_format, config.host) }, stream);
   watchStandstills();
-  const status = await runLogged(config, configPath, log);
+  const status = await runLogged(config, source, log);
   await stream.flush(FLUSH_TIMEOUT_MS);
   return status;
 }
 
-async function runLogged(config: AgentConfig, configPath: string, log: Logger): Promise<number> {
+async function runLogged(config: AgentConfig, { path: configPath, text }: ConfigSource, log: Logger): Promise<number> {
   makeStateDirectory(config.state_directory);
   if (!(await lockDirectories(config, log))) return 0;
+  noteLoaded(config, text);
   const tellKeepFailure = tellOfChange((message) => log.error(message));
   const onKeepFailure = ({ message }: StateFileError) => tellKeepFailure(message);
   const file = new StateFile(config.state_directory, onKeepFailure);

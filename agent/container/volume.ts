@@ -24,7 +24,8 @@ export function ownVolume(): Volume | null {
 export function inVolume(host: Host, volume = ownVolume()): Host {
   if (volume === null) return host;
   const { configuration, state } = volume;
-  return { ...host, configuration, state, isRoot: true, hasSystemd: false, container: {} };
+  const lockFile = join(configuration, "setup.lock");
+  return { ...host, configuration, state, lockFile, isRoot: true, hasSystemd: false, container: {} };
 }
 
 export class Volume {

@@ -51,6 +51,12 @@ export function failing(found: string, remedy?: string): Verdict {
   return { level: "fail", found, remedy };
 }
 
+/** For a server that has not answered in time. That says nothing about the account. */
+export const SERVER_TIMED_OUT = {
+  found: "the connection timed out",
+  remedy: "check again; if it stays so, see whether the server is overloaded, or hangs",
+} as const;
+
 /** For a program that has not answered in time. On a busy host that says nothing about the requirement. */
 export function timedOut(command: string): Verdict {
   return warning(`could not be checked: ${command} timed out`);

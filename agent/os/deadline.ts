@@ -32,6 +32,11 @@ export class OutOfTime extends Error {
   }
 }
 
+/** Also for a driver's or the system's own timeout. */
+export function isTimeout(error: unknown): boolean {
+  return error instanceof OutOfTime || (error as NodeJS.ErrnoException | null)?.code === "ETIMEDOUT";
+}
+
 /** Settles as `promise` does, or rejects with OutOfTime after `ms`. */
 export async function within<T>(promise: Promise<T>, ms: number, awaited: string): Promise<T> {
   let cancel!: () => void;

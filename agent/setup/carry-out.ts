@@ -4,6 +4,7 @@ import { inVolume } from "../container/volume.ts";
 import { StateFileError } from "../state/state-file.ts";
 import { indented, SetupError, taskLines, type Change, type Task } from "./changes.ts";
 import { thisHost, type Host } from "./host.ts";
+import { lockHost } from "./host-lock.ts";
 import type { Plan } from "./setup.ts";
 import { confirm } from "./terminal.ts";
 
@@ -22,9 +23,11 @@ export function ownHost(): Host {
 export async function carryOut(host: Host, given: How, makePlan: () => Promise<Plan>): Promise<number> {
   const done: string[] = [];
   const how = { ...given };
+  let unlock: (() => void) | undefined;
   try {
     if (!host.isRoot)
       throw new SetupError(["this command reads processes and files that only root may see: run it as root"]);
+    if (how.apply || how.mayAsk === true) unlock = await lockHost(host);
     let plan = await makePlan();
     if (!how.json) host.write(renderFound(plan));
     if (how.mayAsk === true && plan.changes.length > 0) {
@@ -52,6 +55,8 @@ export async function carryOut(host: Host, given: How, makePlan: () => Promise<P
         `${lines.join("\n")}\n${done.length > 0 ? "Completed steps are kept; run the same command again to continue.\n" : ""}`,
       );
     return 1;
+  } finally {
+    unlock?.();
   }
 }
 

@@ -47,6 +47,12 @@ export function unfitError(server: string, tasks: readonly Task[]): SetupError {
   return new SetupError([`${server} cannot be taken over as it is. Nothing was changed.`, ...taskLines(tasks)]);
 }
 
+export function timeoutError(server: string): SetupError {
+  return new SetupError([
+    `the server ${server} did not answer in time: see whether it is overloaded, or hangs, and run this command again`,
+  ]);
+}
+
 export function textOf(path: string): string | null {
   try {
     return readFileSync(path, "utf8");
@@ -66,9 +72,14 @@ interface FileContent {
 }
 
 /** No change if the file is already as it should be. */
-export function writeFile({ path, content, mode }: FileContent, what: string, details: string[] = []): Change[] {
-  if (textOf(path) === content && (statSync(path).mode & 0o777) === mode) return [];
-  return [{ what, details, apply: () => putFile({ path, content, mode }) }];
+export function writeFile(file: FileContent, what: string, details: string[] = []): Change[] {
+  if (textOf(file.path) === file.content && hasAccess(file)) return [];
+  return [{ what, details, apply: () => putFile(file) }];
+}
+
+function hasAccess({ path, mode, owner }: FileContent): boolean {
+  const found = statSync(path);
+  return (found.mode & 0o777) === mode && (!owner || (found.uid === owner.uid && found.gid === owner.gid));
 }
 
 /** Writes a file whole or not at all, even in a crash. */

@@ -14,6 +14,8 @@ export interface Host {
   /** Interrex's own configuration: `agent.toml`, the token, and the note of what was there before. */
   configuration: string;
   state: string;
+  /** Locked by a command that changes this host. */
+  lockFile: string;
   /** The directory for an administrator's units. */
   units: string;
   /** The directories of all other units, in the order in which systemd looks into them. */
@@ -48,6 +50,7 @@ export function thisHost(rex: string): Host {
     root: "",
     configuration: "/etc/interrex",
     state: "/var/lib/interrex",
+    lockFile: "/run/interrex-setup.lock",
     units: "/etc/systemd/system",
     packagedUnits: ["/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"],
     node: process.execPath,

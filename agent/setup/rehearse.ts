@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { rehearse, type Rehearsed } from "../engine/postgres/setup/rehearsal.ts";
-import { SetupError, taskLines } from "./changes.ts";
+import { SetupError, taskLines, timeoutError } from "./changes.ts";
 import { readConfigured } from "./config-files.ts";
 import type { Host } from "./host.ts";
 import type { SetupOptions } from "./server.ts";
@@ -47,6 +47,7 @@ async function tryUpgrade(host: Host, { to, ...words }: RehearsalOptions, signal
     throw new SetupError([
       `${title} is upgraded on a replica first, while the primary serves: that is its rehearsal. See docs/operate/upgrades.md`,
     ]);
+  if (facts.hasTimedOut) throw timeoutError(server.name);
   if (facts.role === "down" || facts.trouble !== null)
     throw new SetupError([
       `${title} ${server.name} must run and let ${facts.account.name} in: ${facts.trouble ?? "it is down"}`,

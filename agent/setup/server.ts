@@ -59,6 +59,8 @@ export interface ServerFacts {
   unfit: Task[];
   /** Why a running server could not be asked; null if it was asked, or is down. */
   trouble: string | null;
+  /** The trouble is that it did not answer in time. */
+  hasTimedOut?: boolean;
 }
 
 export interface Account {

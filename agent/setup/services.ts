@@ -13,6 +13,7 @@ import { socketAddresses, socketChanges } from "./socket-unit.ts";
 import * as units from "./units.ts";
 import { until } from "../os/wait.ts";
 import { Deadline } from "../os/deadline.ts";
+import { hasLoaded } from "../state/loaded.ts";
 import { routerAccount } from "./router-account.ts";
 
 export interface Services {
@@ -68,7 +69,9 @@ const SAME_MOMENT_MS = 1_000;
 function isOlder(host: Host, stateDirectory: string): boolean {
   const pid = agentPid(stateDirectory);
   if (pid === null) return false;
-  const files = [agentFile(host), tokenFile(host), join(host.units, units.AGENT_UNIT)];
+  const isLoaded = hasLoaded(stateDirectory, pid, agentFile(host));
+  if (isLoaded === false) return true;
+  const files = [join(host.units, units.AGENT_UNIT), ...(isLoaded ? [] : [agentFile(host), tokenFile(host)])];
   const changedMs = Math.max(...files.map((path) => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0));
   // A package keeps the time at which its files were built.
   const installedMs = statSync(host.rex, { throwIfNoEntry: false })?.ctimeMs ?? 0;

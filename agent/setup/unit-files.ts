@@ -1,7 +1,8 @@
 /** Reads the service units of this host, as packages and administrators have written them. */
-import { existsSync, readFileSync, realpathSync, statSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { basename, join } from "node:path";
 import { namesSeenIn } from "../os/files.ts";
+import { SetupError } from "./changes.ts";
 import { on, type Host } from "./host.ts";
 
 /** The names of all units. */
@@ -42,7 +43,13 @@ export function isOwnUnit(unit: string): boolean {
   return unit.startsWith("interrex-");
 }
 
-/** Whether a directory exists, and nothing is in it. */
+/** Whether a directory exists, and nothing is in it. Throws a SetupError if it cannot be read. */
 export function isEmptyDirectory(host: Host, path: string): boolean {
-  return existsSync(on(host, path)) && namesSeenIn(on(host, path)).length === 0;
+  try {
+    return readdirSync(on(host, path)).length === 0;
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException;
+    if (code === "ENOENT" || code === "ENOTDIR") return false;
+    throw new SetupError([`${path} cannot be read (${code}), so it may hold data: check its disk and its permissions`]);
+  }
 }

@@ -2,9 +2,9 @@
 import { existsSync, mkdirSync } from "node:fs";
 import type { EngineCheck } from "../engine/engine.ts";
 import { LOGIN } from "../engine/configuration.ts";
-import { foundBy } from "../engine/requirements.ts";
+import { foundBy, SERVER_TIMED_OUT } from "../engine/requirements.ts";
 import { lookForManager, TAKE_OVER } from "../watch/other-manager.ts";
-import { SetupError, type Change } from "./changes.ts";
+import { SetupError, type Change, timeoutError } from "./changes.ts";
 import { configFiles, readToken } from "./config-files.ts";
 import type { ConfigValues, Table } from "./config-text.ts";
 import { readState, trustTasks } from "./guards.ts";
@@ -77,6 +77,7 @@ const GRANTS = {
 function mustSee(host: Host, { found: { server } }: Watched, checks: readonly EngineCheck[]): void {
   const refusal = checks.find(({ code, ok }) => code === "server-answers" && !ok);
   if (server.mainProcess === null || refusal === undefined) return;
+  if (refusal.remedy === SERVER_TIMED_OUT.remedy) throw timeoutError(server.name);
   const place =
     server.engine === "postgres"
       ? "the .pgpass of the server's account: *:*:*:NAME:PASSWORD"

@@ -84,9 +84,21 @@ function lockFile(directory: string, role: Role): string {
   return join(directory, `${role}.lock`);
 }
 
-/** The process that holds the lock, as it has written into the file: `process 1234`. */
 function holderOf(directory: string): string {
-  const pid = readFileSync(lockFile(directory, "agent"), "utf8").trim();
+  return holderOfFile(lockFile(directory, "agent"));
+}
+
+/** Locks any file, and returns what frees it; null when another process has the lock. */
+export function lockUntilFreed(path: string): (() => void) | null {
+  const file = lock(path, FOR_STATE);
+  if (file === null) return null;
+  leaveName(file);
+  return () => closeSync(file);
+}
+
+/** The process that holds the lock, as it has written into the file: `process 1234`. */
+export function holderOfFile(path: string): string {
+  const pid = readFileSync(path, "utf8").trim();
   return /^[0-9]+$/.test(pid) ? `process ${pid}` : "another process";
 }
 

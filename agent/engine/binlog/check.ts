@@ -1,10 +1,20 @@
 /** The server's part of `rex agent --check`, as far as MariaDB and MySQL share it. Changes nothing. */
 import { join } from "node:path";
 import { NO_DATA, UNANSWERED } from "#shared/domain/host-check.ts";
-import { Deadline } from "../../os/deadline.ts";
+import { Deadline, isTimeout } from "../../os/deadline.ts";
 import { outputOf } from "../../os/programs.ts";
 import type { EngineCheck } from "../engine.ts";
-import { failing, judge, lineOf, messageOf, type Requirement, type Verdict, warning, well } from "../requirements.ts";
+import {
+  failing,
+  judge,
+  lineOf,
+  messageOf,
+  type Requirement,
+  type Verdict,
+  warning,
+  well,
+  SERVER_TIMED_OUT,
+} from "../requirements.ts";
 import type { Ask } from "./conditions/table.ts";
 import { checkConditions } from "./conditions/watch.ts";
 import { codeOf, type Row, ServerConnection, textOf } from "./connection/connection.ts";
@@ -185,7 +195,9 @@ export async function checkServer(
     return lines;
   } catch (error) {
     const found = `${options.user} cannot ask the server: ${messageOf(error)}`;
-    const remedy = "start the server, or correct server.user and server.password_file";
+    const remedy = isTimeout(error)
+      ? SERVER_TIMED_OUT.remedy
+      : "start the server, or correct server.user and server.password_file";
     return [...limits, first.find(({ ok }) => !ok) ?? lineOf(ANSWERS, failing(found, remedy))];
   } finally {
     connection.discard();

@@ -32,6 +32,7 @@ export function fileHost(answers: Record<string, string> = {}, more: Partial<Hos
     root,
     configuration: join(root, "etc/interrex"),
     state: join(root, "var/lib/interrex"),
+    lockFile: `${root}.lock`,
     units: join(root, "etc/systemd/system"),
     packagedUnits: ["/usr/local/lib/systemd/system", "/usr/lib/systemd/system"],
     // Any program that only root can change.
@@ -47,7 +48,10 @@ export function fileHost(answers: Record<string, string> = {}, more: Partial<Hos
     ran,
     said,
     put,
-    remove: () => rmSync(root, { recursive: true }),
+    remove: () => {
+      rmSync(root, { recursive: true });
+      rmSync(`${root}.lock`, { force: true });
+    },
     ...more,
   };
 }

@@ -19,6 +19,7 @@ import { freshDurable } from "#shared/core/member/state.ts";
 import { OTHER_MANAGER } from "../../../agent/engine/postgres/check/managers.ts";
 import { failing, lineOf } from "../../../agent/engine/requirements.ts";
 import { lockState } from "../../../agent/state/lock.ts";
+import { lockHost } from "../../../agent/setup/host-lock.ts";
 import { removeMain, setupMain } from "../../../agent/setup/main.ts";
 import { setupCoordinatorMain } from "../../../selfhost/main.ts";
 import { StateFile } from "../../../agent/state/state-file.ts";
@@ -472,6 +473,35 @@ describe("a coordinator's setup", () => {
     expect(await setupCoordinatorMain({ typed: WORDS, usual: USUAL }, APPLY, host)).toBe(1);
     expect(said()).toContain(`other accounts cannot read ${join(host.root, "private")}`);
   });
+});
+
+describe("while another command changes the host", () => {
+  test("setup waits for its end, and plans only then", async () => {
+    host.patienceMs = 30_000;
+    host.hasSystemd = false;
+    const statuses = await Promise.all([setupMain(words(), APPLY, host), setupMain(words(), APPLY, host)]);
+    expect(statuses).toEqual([0, 0]);
+    const text = said();
+    expect(text).toContain(`another setup or removal runs on this host (process ${process.pid}): waiting`);
+    expect(text.split(`write ${fileOf("agent.toml")}`)).toHaveLength(2);
+  });
+
+  test("setup and removal give up in time, and a plan is still shown", async () => {
+    const unlock = await lockHost(host);
+    expect([await setupMain(words(), APPLY, host), await removeMain(APPLY, host)]).toEqual([1, 1]);
+    expect(said()).toContain("Nothing was changed. Run this command again when that has ended.");
+    expect(existsSync(host.configuration)).toBe(false);
+    expect(await setupMain(words(), { ...APPLY, apply: false }, host)).toBe(0);
+    unlock();
+    expect(await setupMain(words(), APPLY, host)).toBe(0);
+  });
+});
+
+test("a data directory that cannot be read is not taken for an empty one", async () => {
+  // Root reads whatever the mode says, so the error comes from a link to itself.
+  symlinkSync("loop", join(host.root, "loop"));
+  expect(await setupMain(words({ dataDirectory: "/loop" }), APPLY, host)).toBe(1);
+  expect(said()).toContain("/loop cannot be read (ELOOP), so it may hold data");
 });
 
 test("only root may", async () => {

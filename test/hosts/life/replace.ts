@@ -21,7 +21,7 @@ export async function replaceLostPrimary(company: Company): Promise<void> {
   // The agent looks for the timer at its start, and then only every 30 s.
   await old.type(`sed -i '/^\\[server\\]/a ${KEYS[company.engine]}' /etc/interrex/agent.toml
     rex agent setup --monitoring-port 9187 --apply
-    systemctl enable --now interrex-backup.timer; systemctl restart interrex-agent; sync -f /`);
+    systemctl enable --now interrex-backup.timer; echo '# with backups' >> /etc/interrex/agent.toml; rex agent setup --apply; sync -f /`);
   expect((await mon1.run(REPLACE)).output).toContain("is the primary");
 
   const host = await company.hosts.replace("db1", "10.77.0.21");

@@ -1,5 +1,5 @@
 /** `rex config` on the hosts of MariaDB and MySQL. Spec: APPLY-1, APPLY-3 */
-import { appendFileSync, mkdirSync, readdirSync, readFileSync } from "node:fs";
+import { appendFileSync, mkdirSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -160,7 +160,11 @@ export function testConfig({ binDirectory, create, engineOf, bad, hasDirectory, 
   });
 
   test("what overrides a value is named, and a removal leaves plain options", slow, async () => {
-    const document = documentOf({ lock_wait_timeout: "93", wait_timeout: "600" });
+    const document = documentOf({ lock_wait_timeout: "93", wait_timeout: "600", init_connect: "SET @key = 'secret'" });
+    const included = join(dirname(member.dataDirectory), "conf.d");
+    const readableByAll = () => readdirSync(included).filter((name) => statSync(join(included, name)).mode & 0o004);
+    await applyOn(engine, documentOf({ lock_wait_timeout: "93" }));
+    expect(readableByAll()).toEqual(hasDirectory ? ["zzz-interrex-config.cnf"] : []);
     await applyOn(engine, document);
     if (canPersist) await runAsAgent(member, "SET PERSIST wait_timeout = 700");
     else appendFileSync(optionFileOf(member), "[mysqld]\nwait-timeout = 700\n");
@@ -168,8 +172,9 @@ export function testConfig({ binDirectory, create, engineOf, bad, hasDirectory, 
       canPersist ? "RESET PERSIST wait_timeout" : "a line that the server reads after",
     );
     expect(await applyOn(engine, document)).toEqual({ ...IN_FORCE, overridden: [{ name: "wait_timeout", by }] });
+    expect(readableByAll()).toEqual([]);
     for (const change of leaveManagedAsPlain({ root: "" }, optionFileOf(member))) await change.apply();
-    const included = join(dirname(member.dataDirectory), "conf.d");
+    expect(readableByAll()).toEqual([]);
     expect(readdirSync(included)).toEqual(hasDirectory ? ["zzz-settings.cnf"] : []);
     const text = readFileSync(hasDirectory ? join(included, "zzz-settings.cnf") : optionFileOf(member), "utf8");
     expect(text).toContain('[mysqld]\nlock_wait_timeout = "93"\n');

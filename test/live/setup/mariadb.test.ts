@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { createConnection, type Connection } from "mysql2/promise";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { thisHost, type Host } from "../../../agent/setup/host.ts";
 import { removeMain, serviceMain, setupMain } from "../../../agent/setup/main.ts";
@@ -81,6 +81,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     const say = (text: string) => void (site.said += text);
     const host: Host = {
       ...thisHost(REX),
+      lockFile: join(home, "setup.lock"),
       configuration: join(home, "etc"),
       state: join(home, "state"),
       units: join(home, "units"),
@@ -131,6 +132,21 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
         return `there is no primary: ${JSON.stringify(problems)}\n${sites.map(({ agent }) => agent.log).join("\n")}`;
       return others.length === 0 ? null : others.map(({ member, state }) => `${member} is ${state}`).join(", ");
     });
+
+  test("are not asked for a password when they hang", async () => {
+    const site = siteOf("db2");
+    const tokenFile = join(directory, "any.token");
+    writeFileSync(tokenFile, "rex_agent_shop_1_2\n");
+    const pid = site.server.pid ?? Number.NaN;
+    process.kill(pid, "SIGSTOP");
+    onTestFinished(() => void process.kill(pid, "SIGCONT"));
+    for (const serverKeys of [{}, { watch_only: true }]) {
+      const words = { ...wordsOf(site), tokenFile, serverKeys };
+      const { status, text } = await saying(site, () => setupMain(words, APPLY, site.host));
+      expect({ status, text }).toEqual({ status: 1, text: expect.stringContaining("did not answer in time") });
+      expect(text).not.toMatch(/password/i);
+    }
+  });
 
   test("are refused with every line that they need, and nothing is written", async () => {
     const { tokens } = await client.create({

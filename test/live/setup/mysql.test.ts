@@ -118,6 +118,7 @@ describe.skipIf(process.getuid?.() !== 0)(
       const say = (text: string) => void (site.said += text);
       const host: Host = {
         ...thisHost(REX),
+        lockFile: join(home, "setup.lock"),
         configuration: join(home, "etc"),
         state: join(home, "state"),
         units: join(home, "units"),

@@ -23,7 +23,14 @@ export class PlainPostgres {
     chownSync(home, ACCOUNT.uid, ACCOUNT.gid);
     const say = (text: string) => void (this.said += text);
     const places = { configuration: join(home, "rex"), state: join(home, "state"), units: join(home, "units") };
-    this.host = { ...thisHost(REX), ...places, hasSystemd: false, write: say, complain: say };
+    this.host = {
+      ...thisHost(REX),
+      ...places,
+      lockFile: join(home, "setup.lock"),
+      hasSystemd: false,
+      write: say,
+      complain: say,
+    };
   }
 
   async run(program: string, ...args: string[]): Promise<string> {

@@ -36,6 +36,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
     let said = "";
     const host: Host = {
       ...thisHost(REX),
+      lockFile: join(directory, "setup.lock"),
       configuration: join(directory, "etc"),
       state: join(directory, "state"),
       units: join(directory, "units"),
@@ -186,9 +187,11 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
 
     test("asks for a restart of its agent when somebody has changed the file", async () => {
       const path = join(host.configuration, "agent.toml");
-      writeFileSync(path, `log_level = "debug"\n${readFileSync(path, "utf8")}`);
-      const later = new Date(Date.now() + 10_000);
+      const [earlier, later] = [new Date(0), new Date(Date.now() + 10_000)];
       utimesSync(path, later, later);
+      expect((await saying(() => setupMain({}, APPLY, host))).text).not.toContain("Restart the agent");
+      writeFileSync(path, `log_level = "debug"\n${readFileSync(path, "utf8")}`);
+      utimesSync(path, earlier, earlier);
       expect((await saying(() => setupMain({}, APPLY, host))).text).toContain(
         `Restart the agent (process ${agent.pid})`,
       );

@@ -78,7 +78,7 @@ class Site {
     [this.name, this.server, this.agent] = [name, server, new AgentByHand(home)];
     const places = { configuration: join(home, "etc"), state: join(home, "state"), units: join(home, "units") };
     const own = { packagedUnits: [server.unitDirectory], hasSystemd: false, write: say, complain: say };
-    this.host = { ...thisHost(REX), ...places, ...own };
+    this.host = { ...thisHost(REX), ...places, lockFile: join(home, "setup.lock"), ...own };
     mkdirSync(places.configuration, { recursive: true });
   }
 

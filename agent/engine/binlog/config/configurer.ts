@@ -57,7 +57,8 @@ export class BinlogConfigurer implements Configurer {
   }
 
   read: Configurer["read"] = (like) => namedAs(like, readManaged(this.host.configFile));
-  changes: Configurer["changes"] = (content) => managedChanges(this.host.configFile, content);
+  changes: Configurer["changes"] = (content) =>
+    managedChanges(this.host.configFile, content, this.host.runAs?.gid ?? 0);
 
   /** MariaDB takes the beginning of a name for the name, and so `init_fil` would pass for a harmless setting. */
   async judge(task: ConfigTask): Promise<void> {

@@ -1,4 +1,5 @@
 /** The option file of `rex config`. Where the server reads no directory of them, it is a block at the end of its own. */
+import { canHoldSecret } from "#shared/domain/host-settings.ts";
 import type { ConfigContent } from "#shared/domain/server-config.ts";
 import type { Change } from "../../../setup/changes.ts";
 import { BLOCK_TITLE, FILE_HEAD } from "../../config/configurer.ts";
@@ -49,11 +50,21 @@ export function readManaged(configFile: string | null): ConfigContent {
   return { settings: Object.fromEntries(options.map(([name, value]) => [name, value ?? "1"])), hba: [] };
 }
 
-export function managedChanges(configFile: string | null, content: ConfigContent): Change[] {
+/**
+ * Only the server's `group` can read a file that may hold a password. Any other stays readable: MySQL's clients complain of a file
+ * that they cannot read.
+ */
+export function managedChanges(configFile: string | null, content: ConfigContent, group: number): Change[] {
   const file = managedFile(configFile);
   const lines = optionsOf(content).map(lineOf);
   if (lines.length === 0) return file.delete();
-  return file.put([FILE_HEAD, "[mysqld]", ...lines], { what: `write ${file.path}`, details: [] });
+  // MariaDB has the same list.
+  const hasSecret = Object.keys(content.settings).some((name) => canHoldSecret("mysql", name));
+  return file.put(
+    [FILE_HEAD, "[mysqld]", ...lines],
+    { what: `write ${file.path}`, details: [] },
+    hasSecret ? group : undefined,
+  );
 }
 
 /** For the removal of Interrex: the same options in the same order, as the operator's own. */

@@ -93,7 +93,7 @@ export async function adopt(
     const settings = Object.fromEntries(managed.map(([name, value]) => [name, value ?? "1"]));
     const changes = [
       ...(path === place.path ? [] : place.put([`!include ${path}`], { what: "", details: [] })),
-      ...managedChanges(configFile, { settings, hba: [] }),
+      ...managedChanges(configFile, { settings, hba: [] }, account.gid),
     ];
     for (const change of changes) await change.apply();
     mustBeInForce([...options, ...managed], valuesOf(read()), path);

@@ -2,7 +2,7 @@
 import { ENGINES } from "#shared/domain/engines.ts";
 import { streamNameOf } from "#shared/domain/successor.ts";
 import { putBlock } from "../../../setup/blocks.ts";
-import { restartOrAsk, SetupError, taskLines, type Change } from "../../../setup/changes.ts";
+import { restartOrAsk, SetupError, taskLines, type Change, timeoutError } from "../../../setup/changes.ts";
 import { passwordsFile, type Host } from "../../../setup/host.ts";
 import type { Arranged, Arrangement, FoundServer, ServerFacts } from "../../../setup/server.ts";
 import { isEmptyDirectory } from "../../../setup/unit-files.ts";
@@ -30,8 +30,9 @@ const USE_SQL = (accounts: string): string => `
 type Use = Record<"sessions" | "accounts" | "objects", number>;
 
 /** How many there are beside the package's own. Null if the server is down. */
-export async function useOf(dialect: SetupDialect, { facts }: FoundServer): Promise<Use | null> {
+export async function useOf(dialect: SetupDialect, { server, facts }: FoundServer): Promise<Use | null> {
   if (facts.role === "down") return null;
+  if (facts.hasTimedOut) throw timeoutError(server.name);
   if (facts.trouble !== null)
     throw new SetupError([
       `${ENGINES[dialect.engine].title} does not let root in: ${facts.trouble}`,

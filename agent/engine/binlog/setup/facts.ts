@@ -8,6 +8,7 @@ import { tlsIn } from "../connection/tls.ts";
 import { USUAL_SOCKET } from "../options.ts";
 import { commonAccountOf } from "../replication/acknowledgers.ts";
 import { replicaStatus } from "../replication/status.ts";
+import { isTimeout } from "../../../os/deadline.ts";
 import { accountOf, accountOfReplicas } from "../../../setup/accounts.ts";
 import { passwordsFile, type Host } from "../../../setup/host.ts";
 import type { LocalServer, ServerFacts, Stream } from "../../../setup/server.ts";
@@ -41,7 +42,12 @@ export async function factsOf(dialect: SetupDialect, host: Host, server: LocalSe
     return { ...inFiles, ...(await asked(dialect, host, inFiles)) };
   } catch (error) {
     // Whether it accepts writes is unknown, and the worse case counts.
-    return { ...inFiles, role: "primary", trouble: error instanceof Error ? error.message : String(error) };
+    return {
+      ...inFiles,
+      role: "primary",
+      trouble: error instanceof Error ? error.message : String(error),
+      hasTimedOut: isTimeout(error),
+    };
   }
 }
 

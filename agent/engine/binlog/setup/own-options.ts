@@ -2,7 +2,7 @@
  * The options that setup gives a server: a file in the last directory of option files that it reads. Where it reads none, as with
  * Oracle's rpm packages, they are a block at the end of its option file.
  */
-import { existsSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { blockIn, deleteBlock, dissolveBlock, putBlock } from "../../../setup/blocks.ts";
 import { deleteFile, textOf, writeFile, type Change } from "../../../setup/changes.ts";
@@ -34,9 +34,11 @@ export class OwnOptions {
     return (this.#isBlock ? blockIn(text, this.#title) : text.split("\n")).filter((line) => line.includes(" = "));
   }
 
-  put(lines: readonly string[], { what, details }: Pick<Change, "what" | "details">): Change[] {
+  /** `group`: the server's, for options that no other account may read. A block has the mode of its file. */
+  put(lines: readonly string[], { what, details }: Pick<Change, "what" | "details">, group?: number): Change[] {
     const { path } = this;
-    if (!this.#isBlock) return writeFile({ path, content: [...lines, ""].join("\n"), mode: 0o644 }, what, details);
+    const access = group === undefined ? { mode: 0o644 } : readableBy(group);
+    if (!this.#isBlock) return writeFile({ path, content: [...lines, ""].join("\n"), ...access }, what, details);
     return putBlock(path, { title: this.#title, lines, place: "last" }).map((change) =>
       Object.assign(change, { details }),
     );
@@ -49,8 +51,12 @@ export class OwnOptions {
     if (text === null) return dissolveBlock(this.#main, this.#title, lines);
     const path = join(dirname(this.path), name);
     const content = (textOf(path) ?? "") + text.replaceAll(/^#.*\n/gm, "");
+    const { mode, uid, gid } = statSync(this.path);
     return [
-      ...writeFile({ path, content, mode: 0o644 }, `keep the options of ${this.path} in ${path}`),
+      ...writeFile(
+        { path, content, mode: mode & 0o777, owner: { uid, gid } },
+        `keep the options of ${this.path} in ${path}`,
+      ),
       ...this.delete(),
     ];
   }
@@ -59,6 +65,11 @@ export class OwnOptions {
   delete(): Change[] {
     return [...deleteBlock(this.#main, this.#title), ...(this.#isBlock ? [] : deleteFile(this.path))];
   }
+}
+
+/** The server's account must not own the file: root reads it too. An agent without root has that account already. */
+function readableBy(gid: number): { mode: number; owner?: { uid: number; gid: number } } {
+  return process.getuid?.() === 0 ? { mode: 0o640, owner: { uid: 0, gid } } : { mode: 0o600 };
 }
 
 function lastDirectoryOf(host: Pick<Host, "root">, file: string): string | undefined {

@@ -7,7 +7,7 @@ import { loggingSettings, settingsOf } from "../settings.ts";
 import { linesOfReplica } from "../replication/tls-clause.ts";
 import { judgeVariables } from "../support.ts";
 import { isInner } from "../../../setup/address.ts";
-import { type Task, unfitError } from "../../../setup/changes.ts";
+import { type Task, unfitError, timeoutError } from "../../../setup/changes.ts";
 import { passwordsFile, type Host } from "../../../setup/host.ts";
 import type { FoundServer, ServerFacts } from "../../../setup/server.ts";
 import { isEmptyDirectory } from "../../../setup/unit-files.ts";
@@ -99,6 +99,7 @@ export function withoutTls(
 export function mustBeFit(dialect: SetupDialect, host: Host, found: FoundServer, checks: readonly EngineCheck[]): void {
   const { server, facts } = found;
   if (isEmptyDirectory(host, server.dataDirectory)) return;
+  if (facts.hasTimedOut) throw timeoutError(server.name);
   const tasks =
     facts.role === "down"
       ? [down(found)]

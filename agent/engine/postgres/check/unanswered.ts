@@ -3,7 +3,7 @@ import { dirname, join } from "node:path";
 import { UNANSWERED } from "#shared/domain/host-check.ts";
 import { OutOfTime } from "../../../os/deadline.ts";
 import type { EngineCheck } from "../../engine.ts";
-import { type Declared, failing, lineOf, messageOf } from "../../requirements.ts";
+import { type Declared, failing, lineOf, messageOf, SERVER_TIMED_OUT } from "../../requirements.ts";
 import { codeOf } from "../connection/connection.ts";
 import { packagedCluster } from "../files/packaging.ts";
 import { lockFileSocket, postmasterSeen } from "../host/postmaster.ts";
@@ -47,11 +47,7 @@ export async function unanswered(error: unknown, options: PostgresOptions): Prom
     if (real === null) return say("set server.port and server.socket_directory to those of the running server");
     return say(`set port = ${real.port} and socket_directory = "${real.socketDirectory}" in [server]`);
   }
-  if (error instanceof OutOfTime)
-    return say(
-      "check again; if it stays so, see whether the server is overloaded, or hangs",
-      "the connection timed out",
-    );
+  if (error instanceof OutOfTime) return say(SERVER_TIMED_OUT.remedy, SERVER_TIMED_OUT.found);
   // A missing password is an error of the driver, which has no code.
   const isLogin = code.startsWith("28") || (code === "" && /password/i.test(message));
   if (!isLogin) return say(REMEDIES[code] ?? "see the server's error log, and check again");

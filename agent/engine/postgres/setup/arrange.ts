@@ -6,7 +6,7 @@ import { hostAndPort } from "#shared/domain/names.ts";
 import type { AgentConfig } from "../../../config.ts";
 import { signal } from "../../../os/processes.ts";
 import { deleteBlock, putBlock } from "../../../setup/blocks.ts";
-import { restartOrAsk, SetupError, textOf, type Change } from "../../../setup/changes.ts";
+import { restartOrAsk, SetupError, textOf, type Change, timeoutError } from "../../../setup/changes.ts";
 import { on, type Host } from "../../../setup/host.ts";
 import type { Arranged, Arrangement, FoundServer } from "../../../setup/server.ts";
 import { isEmptyDirectory } from "../../../setup/unit-files.ts";
@@ -44,6 +44,7 @@ const STATE_SQL = `
 /** Null if the server is down. */
 async function stateOf({ server, facts }: FoundServer): Promise<Row | null> {
   if (facts.role === "down") return null;
+  if (facts.hasTimedOut) throw timeoutError(server.name);
   if (facts.trouble !== null)
     throw new SetupError([`PostgreSQL ${server.name} does not let ${facts.account.name} in: ${facts.trouble}`]);
   const [row = {}] = await connectionTo(facts).askOnce(STATE_SQL, QUESTION_MS);

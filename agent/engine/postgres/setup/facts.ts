@@ -6,6 +6,7 @@ import { parseConninfo } from "../connection/conninfo-params.ts";
 import { sessionOptions } from "../connection/session-settings.ts";
 import { livingPostmaster, lockFileSocket } from "../host/postmaster.ts";
 import { settingIn, settingsFiles, type SettingsFile } from "../files/setting-files.ts";
+import { isTimeout } from "../../../os/deadline.ts";
 import { accountOf, accountOfReplicas } from "../../../setup/accounts.ts";
 import { on, type Host } from "../../../setup/host.ts";
 import type { Account, LocalServer, ServerFacts, Stream } from "../../../setup/server.ts";
@@ -23,7 +24,13 @@ export async function factsOf(host: Host, server: LocalServer): Promise<ServerFa
     const [row = {}] = await connectionTo({ ...socket, account }).askOnce(FACTS_SQL, QUESTION_MS);
     return { ...inFiles, ...socket, ...factsIn(host, row, { server, account }) };
   } catch (error) {
-    return { ...inFiles, ...socket, role, trouble: error instanceof Error ? error.message : String(error) };
+    return {
+      ...inFiles,
+      ...socket,
+      role,
+      trouble: error instanceof Error ? error.message : String(error),
+      hasTimedOut: isTimeout(error),
+    };
   }
 }
 
