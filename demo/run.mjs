@@ -3,6 +3,7 @@
 import { spawnSync } from "node:child_process";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
+import { requireLinux } from "../scripts/linux.mjs";
 import { runSources } from "../scripts/node.mjs";
 
 const BUILD_TIMEOUT_MS = 120_000;
@@ -13,9 +14,7 @@ function refuse(message) {
   process.exit(1);
 }
 
-if (process.platform !== "linux") {
-  refuse(`The demo runs on Linux; this is ${process.platform}: use a Linux machine, a container or WSL 2.`);
-}
+requireLinux("The demo");
 await import("../scripts/ensure-packages.mjs");
 for (const [what, script] of [
   ["coordinator", "scripts/build/worker.mjs"],

@@ -4,6 +4,7 @@ import { execFileSync } from "node:child_process";
 import { existsSync, lstatSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
+import { requireLinux } from "./linux.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const major = Number(process.versions.node.split(".")[0]);
@@ -11,6 +12,8 @@ if (major < 20) {
   process.stderr.write(`Node ${process.versions.node} is too old: install Node 20 or newer.\n`);
   process.exit(1);
 }
+const forLinux = { pretest: "`npm test`", predemo: "The demo" }[process.env.npm_lifecycle_event];
+if (forLinux) requireLinux(forLinux);
 // npm would empty what a link leads to, and that may be the packages of another checkout.
 if (lstatSync(join(root, "node_modules"), { throwIfNoEntry: false })?.isSymbolicLink()) {
   process.stderr.write("node_modules is a symbolic link: remove it, and the packages are installed here.\n");
