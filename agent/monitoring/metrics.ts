@@ -7,6 +7,7 @@ import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
 import { type Metric, oneOf, type Sample } from "#shared/protocol/prometheus.ts";
 import type { ConnectorIdentity } from "../connector/certificate/identity.ts";
 import type { PollOutcome } from "../coordinator/client.ts";
+import { liveHeapBytes } from "../process/memory.ts";
 import type { HostView } from "./checks.ts";
 
 export interface MeasuredHost extends HostView {
@@ -89,6 +90,10 @@ export const METRICS: readonly Metric<MeasuredHost>[] = [
         ? [{ labels: { source: identity.source }, value: Date.parse(identity.certificate.validTo) / 1_000 }]
         : [],
   ),
+  own("gauge", "live_heap_bytes", "What the agent's objects took after the last collection of all garbage.", () => {
+    const value = liveHeapBytes();
+    return value === null ? [] : [{ value }];
+  }),
   {
     name: "process_start_time_seconds",
     type: "gauge",

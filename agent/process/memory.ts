@@ -1,5 +1,5 @@
 /** Keeps the agent small, to leave the host's memory to the database, and its garbage out of a failover's way. */
-import { setFlagsFromString } from "node:v8";
+import { getHeapStatistics, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { keepCompiled } from "./compile-cache.ts";
 
@@ -25,6 +25,13 @@ const COLLECT_EVERY_MS = 60_000;
 /** Alone, a connector has no failover to prepare for, and its sessions wait for each collection. Without any it grows for half an hour. */
 const CONNECTOR_COLLECTS_EVERY_MS = 300_000;
 
+let liveBytes: number | null = null;
+
+/** What the last collection of all garbage has left, buffers included; null before the first. */
+export function liveHeapBytes(): number | null {
+  return liveBytes;
+}
+
 /**
  * Keeps the process small from now on. To be called after the start, which it would slow down. Compiled code is only
  * found again under the flags under which it was stored, so it is stored first.
@@ -33,7 +40,12 @@ export function staySmall({ hasConnector, hasServer }: { hasConnector: boolean; 
   keepCompiled();
   for (const flag of hasConnector ? FLAGS : [...FLAGS, ...WITHOUT_CONNECTOR]) setFlagsFromString(flag);
   // The flag gives the function only to contexts that are made after it.
-  const collect = runInNewContext("gc") as () => void;
+  const gc = runInNewContext("gc") as () => void;
+  const collect = (): void => {
+    gc();
+    const heap = getHeapStatistics();
+    liveBytes = heap.used_heap_size + heap.external_memory;
+  };
   collect();
   setInterval(collect, hasServer ? COLLECT_EVERY_MS : CONNECTOR_COLLECTS_EVERY_MS).unref();
 }

@@ -5,6 +5,9 @@ import { STORAGE } from "../../harness/hosts/storage.ts";
 /** The shortest that there is. A longer run deletes backups and archive. */
 export const RETENTION_MS = 3_600_000;
 
+/** Of a member's agent, for its live heap. */
+export const METRICS_PORT = 9_187;
+
 const CHECKSUMS = `mkdir -p /etc/postgresql-common/createcluster.d
 echo "initdb_options = '--data-checksums'" > /etc/postgresql-common/createcluster.d/checksums.conf`;
 
@@ -29,5 +32,6 @@ export function backupLines(): string {
   const keys = `s/^backup_retention_ms = .*/backup_retention_ms = ${RETENTION_MS}\\nbackup_compression = "zstd"/`;
   return `rex agent setup --backups ${STORAGE} --apply
 grep -q ^backup_compression /etc/interrex/agent.toml || sed -i '${keys}' /etc/interrex/agent.toml
+grep -qxF '[monitoring]' /etc/interrex/agent.toml || printf '\\n[monitoring]\\nport = ${METRICS_PORT}\\n' >> /etc/interrex/agent.toml
 rex agent setup --apply; sync -f /`;
 }

@@ -14,7 +14,7 @@ import { administer, installMysql } from "../../harness/hosts/mysql.ts";
 import { outlastsRepair } from "../../harness/problems.ts";
 import { until } from "../../harness/until.ts";
 import { ALLOW_RECEIVER, makeFit } from "../../harness/hosts/production.ts";
-import { backupLines, preparation } from "./backups.ts";
+import { backupLines, METRICS_PORT, preparation } from "./backups.ts";
 import { APPLICATION, TUNING } from "./settings.ts";
 import { DATABASES, OUTSIDE } from "./database.ts";
 import type { Sample } from "./history.ts";
@@ -49,6 +49,16 @@ saved=$(cat ${state}/diverged/automatic-rebuilds.json 2>/dev/null | awk -F'"' '$
 kb=$(du -sk $(echo "$saved" | awk 'NF { print "--exclude=" $1 }') ${state}/ | cut -f1)
 rebuilds=$(echo "$saved" | awk 'NF && !seen[$2]++' | wc -l)
 echo $(systemctl show -P InvocationID ${unit}) $rss $fds $kb $rebuilds $(df --output=used / | tail -1)`;
+
+/** A host that has replaced another listens on its own address. */
+async function liveHeapOf(host: Machine): Promise<Pick<Sample, "heapKb">> {
+  const asks = ["127.0.0.1", host.address].map(
+    (at) => `curl -sf --noproxy '*' -m 2 http://${at}:${METRICS_PORT}/metrics`,
+  );
+  const { output } = await host.run(asks.join(" || "));
+  const bytes = /^interrex_agent_live_heap_bytes\S* (\d+)$/m.exec(output)?.[1];
+  return bytes === undefined ? {} : { heapKb: Math.round(Number(bytes) / 1_024) };
+}
 
 /** What this machine lacks for a run; null if nothing. */
 export function whyNoChaos(): string | null {
@@ -226,7 +236,8 @@ export class Dataservice extends Installation {
       const [rssKb = 0, descriptors = 0, stateKb = 0, savedRebuilds = 0, diskKb = 0] = figures.map(Number);
       // A coordinator that decides has the agents' connections, so its two roles are judged apart.
       const name = standbyUrl.includes(host.address) ? `${host.name} as standby` : host.name;
-      return [{ kind: "sample", atMs, host: name, life, rssKb, descriptors, stateKb, savedRebuilds, diskKb }];
+      const heap = this.coordinators.includes(host) ? {} : await liveHeapOf(host);
+      return [{ kind: "sample", atMs, host: name, life, rssKb, ...heap, descriptors, stateKb, savedRebuilds, diskKb }];
     };
     return (await Promise.all(this.hosts.all.map(sampleOf))).flat();
   }

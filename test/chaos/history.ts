@@ -55,6 +55,8 @@ export interface Sample {
   life: string;
   /** Without the pages of the programs' files, which the kernel loads and drops as it likes, and with what is swapped out. */
   rssKb: number;
+  /** The live heap of a member's agent alone, if its metrics have answered. */
+  heapKb?: number;
   descriptors: number;
   /** Without what automatic rebuilds have saved. */
   stateKb: number;
