@@ -61,7 +61,14 @@ async function archiveAll({ options, signal }: Archiving, survives: Survives): P
     const archive = left().length === 0 ? null : archiveOf(options);
     if (!archive) return true;
     // An archive that hangs would outlast the server's next restartpoint.
-    const keep = () => spool(options, left()).catch((error: unknown) => log.warn(String(error)));
+    const keep = async (): Promise<void> => {
+      try {
+        await spool(options, left());
+      } catch (error) {
+        // Also when the data directory has gone: a timer must not throw.
+        log.warn(String(error));
+      }
+    };
     const slow = setTimeout(() => void keep(), RETRY_MS).unref();
     const failure = await archiveEach(options, archive, left(), { signal, onStored: () => slow.refresh() }).finally(
       () => clearTimeout(slow),
