@@ -3,6 +3,7 @@
  * own. Tools such as pgBackRest and WAL-G also archive whatever else is marked as ready beside that file, which may be WAL
  * from beyond a fork, and `archive-push-queue-max` drops the file if too much is.
  */
+import { createHash } from "node:crypto";
 import { lchown, mkdir, mkdtemp, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { KEPT_RESTORE_COMMAND } from "../files/configuration.ts";
@@ -10,10 +11,11 @@ import { operatorValues } from "../files/operator-arguments.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { PostgresOptions } from "../options.ts";
 import { runProgram } from "../host/programs.ts";
-import { copyUnrecycled, headOf } from "./segment-file.ts";
+import { copyUnrecycled, headOf, withFile } from "./segment-file.ts";
 import { lastOutput } from "../../../os/programs.ts";
 import { until } from "../../../os/wait.ts";
 
+const BUFFER_BYTES = 256 * 1_024;
 const FILE_MS = 60_000;
 /** A file in the archive that has not changed for this long is no longer being copied. */
 const STEADY_MS = 1_000;
@@ -31,7 +33,9 @@ export type Stored = "same" | "piece" | "different" | "absent";
 export interface Archive {
   /** Returns why the command has failed, or null. */
   store: (path: string) => Promise<string | null>;
-  /** Both are null without a `restore_command`. An archive that does not answer seems to lack everything. */
+  /** These three are null without a `restore_command`. An archive that does not answer seems to lack everything. */
+  has: ((file: string) => Promise<boolean>) | null;
+  /** For a small file: it is read into memory. */
   fetch: ((file: string) => Promise<Buffer | null>) | null;
   find: ((path: string) => Promise<Stored>) | null;
 }
@@ -81,30 +85,31 @@ export function archiveOf(options: PostgresOptions, signal?: AbortSignal): Archi
       const ended = await run(command, place, file);
       return ended.ok ? null : lastOutput(ended);
     });
-  if (!restore) return { store, fetch: null, find: null };
-  const fetch = (file: string) =>
+  if (!restore) return { store, has: null, fetch: null, find: null };
+  const withFetched = <T>(file: string, use: (path: string) => Promise<T>) =>
     inWorkplace(dataDirectory, async (place) => {
       // A command may delete all segments older than `%r`. This value is the oldest of all, so nothing is deleted.
       const { ok } = await run(restore, place, file, { "%r": "0".repeat(24) });
       signal?.throwIfAborted();
       place.ending.throwIfAborted();
-      return ok ? bytesIfThere(join(place.directory, file)) : null;
+      return ok ? unlessMissing(use(join(place.directory, file))) : null;
     });
+  const has = async (file: string) => (await withFetched(file, (path) => stat(path))) !== null;
+  const fetch = (file: string) => withFetched(file, (path) => readFile(path));
   const find = (path: string): Promise<Stored> => {
     const deadline = new Deadline(FILE_MS);
-    let before: Buffer | null = null;
+    let before: string | null = null;
     return until<Stored>({ everyMs: STEADY_MS, ref: false }, async () => {
-      const stored = await fetch(basename(path));
+      const stored = await withFetched(basename(path), contentOf);
       if (stored === null) return "absent";
-      const here = (await bytesIfThere(path)) ?? stored;
-      if (stored.equals(here)) return "same";
-      if ((before !== null && stored.equals(before)) || deadline.isOver)
-        return stored.length < here.length ? "piece" : "different";
-      before = stored;
+      const here = (await unlessMissing(contentOf(path))) ?? stored;
+      if (stored.digest === here.digest) return "same";
+      if (stored.digest === before || deadline.isOver) return stored.bytes < here.bytes ? "piece" : "different";
+      before = stored.digest;
       return null;
     });
   };
-  return { store, fetch, find };
+  return { store, has, fetch, find };
 }
 
 interface Workplace {
@@ -161,9 +166,22 @@ async function giveToServer(dataDirectory: string, paths: string[]): Promise<voi
   for (const path of paths) await lchown(path, uid, gid);
 }
 
-async function bytesIfThere(path: string): Promise<Buffer | null> {
+/** Reads through one small buffer: a segment has up to 1 GB, and the agent would keep that memory. */
+function contentOf(path: string): Promise<{ bytes: number; digest: string }> {
+  return withFile(path, async (file) => {
+    const [hash, buffer] = [createHash("sha256"), Buffer.allocUnsafe(BUFFER_BYTES)];
+    for (let bytes = 0; ;) {
+      const { bytesRead } = await file.read(buffer, 0, buffer.length, bytes);
+      if (bytesRead === 0) return { bytes, digest: hash.digest("hex") };
+      hash.update(buffer.subarray(0, bytesRead));
+      bytes += bytesRead;
+    }
+  });
+}
+
+async function unlessMissing<T>(reading: Promise<T>): Promise<T | null> {
   try {
-    return await readFile(path);
+    return await reading;
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
     throw error;

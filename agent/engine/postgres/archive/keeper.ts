@@ -105,8 +105,8 @@ export class ArchiveKeeper {
       this.#foreign = later?.timeline ?? null;
       await this.#timelines.complete(archive, dataDirectory, position);
       await this.#unblock(archive);
-      if (archive.fetch && options.isArchiveListed !== true)
-        await this.#samples.look(archive.fetch, dataDirectory, { ...position, segmentBytes });
+      if (archive.has && options.isArchiveListed !== true)
+        await this.#samples.look(archive.has, dataDirectory, { ...position, segmentBytes });
     } else if (!isArchivingWhatIsLeft(dataDirectory) && readyFiles(dataDirectory).some(survives)) {
       archiveWhatIsLeft({ options, signal }, survives);
     }

@@ -18,7 +18,7 @@ const SAMPLE_EVERY_MS = 60_000;
 /** The agent does not learn of a backup that others make. Most make one a day. */
 const REPORT_MS = 26 * 3_600_000;
 
-type Fetch = NonNullable<Archive["fetch"]>;
+type Has = NonNullable<Archive["has"]>;
 
 export class ArchiveSamples {
   #timeline = 0;
@@ -32,31 +32,30 @@ export class ArchiveSamples {
     return problemReport("archive-lacks-wal", this.#missing.file, [String(this.#missing.wallMs)]);
   }
 
-  async look(fetch: Fetch, dataDirectory: string, line: Line & Pick<Position, "lsn">): Promise<void> {
-    if (this.#missing && (await fetch(this.#missing.file))) this.#missing = null;
+  async look(has: Has, dataDirectory: string, line: Line & Pick<Position, "lsn">): Promise<void> {
+    if (this.#missing && (await has(this.#missing.file))) this.#missing = null;
     if (this.#suspect) {
       const { file, patience } = this.#suspect;
-      const isFound = (await fetch(file)) !== null;
+      const isFound = await has(file);
       if (!isFound && patience.isOver) this.#missing = { file, wallMs: Date.now() };
       if (isFound || patience.isOver) this.#suspect = null;
     } else if (this.#timeline !== line.timeline) {
       // The archive is known to answer once it has the timeline's history.
-      if (line.timeline > 1 && !(await fetch(historyFile(line.timeline))))
-        return this.#sample(fetch, dataDirectory, line);
-      const file = await lostBeforeFork(fetch, dataDirectory, line);
+      if (line.timeline > 1 && !(await has(historyFile(line.timeline)))) return this.#sample(has, dataDirectory, line);
+      const file = await lostBeforeFork(has, dataDirectory, line);
       this.#timeline = line.timeline;
       if (file !== null) this.#suspect = { file, patience: new Deadline(PATIENCE_MS.fork) };
-    } else await this.#sample(fetch, dataDirectory, line);
+    } else await this.#sample(has, dataDirectory, line);
   }
 
-  async #sample(fetch: Fetch, dataDirectory: string, line: Line & Pick<Position, "lsn">): Promise<void> {
+  async #sample(has: Has, dataDirectory: string, line: Line & Pick<Position, "lsn">): Promise<void> {
     const due = lastDue(dataDirectory, line);
     const file = fileOn(line, Math.max(0, due));
     // What is before the fork may be from a time without archiving.
     const isOwn = due >= Math.max(1, numberAt(line.history.at(-1)?.endLsn ?? "0/0", line));
     if (!isOwn || file === this.#sampled || !this.#nextSample.isOver) return;
     [this.#sampled, this.#nextSample] = [file, new Deadline(SAMPLE_EVERY_MS)];
-    if (!(await fetch(file))) this.#suspect = { file, patience: new Deadline(PATIENCE_MS.newest) };
+    if (!(await has(file))) this.#suspect = { file, patience: new Deadline(PATIENCE_MS.newest) };
   }
 }
 
@@ -64,11 +63,11 @@ export class ArchiveSamples {
  * The new primary archives what it still has, and the old one has archived in order. So a gap ends where this server's own
  * WAL begins. If the archive has nothing before that either, archiving has only begun later.
  */
-async function lostBeforeFork(fetch: Fetch, dataDirectory: string, line: Line): Promise<string | null> {
+async function lostBeforeFork(has: Has, dataDirectory: string, line: Line): Promise<string | null> {
   let last = numberAt(line.history.at(-1)?.endLsn ?? "0/0", line) - 1;
   while (last > 0 && existsSync(inLog(dataDirectory, fileOn(line, last)))) last -= 1;
-  if (last <= 0 || (await fetch(fileOn(line, last)))) return null;
+  if (last <= 0 || (await has(fileOn(line, last)))) return null;
   for (let back = 1; back < last; back = Math.ceil(back * 1.5))
-    if (await fetch(fileOn(line, last - back))) return fileOn(line, last);
+    if (await has(fileOn(line, last - back))) return fileOn(line, last);
   return null;
 }

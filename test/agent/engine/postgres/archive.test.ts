@@ -160,9 +160,9 @@ describe("samples of an archive", () => {
     mkdirSync(join(dataDirectory, "pg_wal", "archive_status"), { recursive: true });
     for (const name of [...files(1, 8, 9), ...files(3, 10, 12)]) writeFileSync(join(dataDirectory, "pg_wal", name), "");
     const samples = new ArchiveSamples();
-    const fetch = async (name: string) => (archived.has(name) ? Buffer.alloc(1) : null);
+    const has = async (name: string) => archived.has(name);
     return async () => {
-      for (let look = 0; look < 4; look += 1) await samples.look(fetch, dataDirectory, { ...LINE, lsn: "0/C000100" });
+      for (let look = 0; look < 4; look += 1) await samples.look(has, dataDirectory, { ...LINE, lsn: "0/C000100" });
       return samples.trouble?.detail;
     };
   }
