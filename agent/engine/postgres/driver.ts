@@ -31,6 +31,7 @@ import type { Facts } from "./probe/facts.ts";
 import { neededOf } from "./probe/foreign-standbys.ts";
 import { despiteCleanup } from "./server/cleanup-command.ts";
 import { withoutCommands } from "./archive/command.ts";
+import { closeGapsBefore } from "./archive/old-log.ts";
 import { ArchiveKeeper } from "./archive/keeper.ts";
 import { saveWhatIsLeft } from "./archive/ready.ts";
 import { holdLog, archiveReceived } from "./archive/received.ts";
@@ -441,6 +442,7 @@ class PostgresDriver implements Driver {
       if (!fork || options.rebuild?.kind !== "rewind") return options.log.warn(`${found}: it stays in the old pg_wal`);
       throw new Refusal("log-not-kept", `${found}: repair the archive or make room, then recover the member again`);
     });
+    if (fork) await closeGapsBefore({ ...task, options }, fork);
     const control = { ...task, options, connection: this.#control, onExit: this.#onExit };
     const how = await withoutCommands(options.dataDirectory, () => work(control));
     this.#probe.forget();

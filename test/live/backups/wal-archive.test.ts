@@ -7,6 +7,7 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
+  statSync,
   writeFileSync,
 } from "node:fs";
 import { dirname, join } from "node:path";
@@ -221,6 +222,49 @@ test("WAL that pgBackRest has dropped, or that one repository has lost, is archi
   for (const name of ["db1", "db2"]) await untilGone(last, name);
   rmSync(storedAs(2, first) ?? "");
   await untilArchived(first);
+});
+
+// Spec: SLOT-2
+test("a segment whose file is empty is archived again", async () => {
+  await story.untilWhole();
+  for (const name of ["db1", "db2"]) await keepLog(name, "1GB");
+  const [file, last] = [await endSegment(), await endSegment()];
+  await untilArchived(last);
+  for (const repo of [1, 2]) writeFileSync(storedAs(repo, file) ?? "", "");
+  const sizeIn = (repo: number) => statSync(storedAs(repo, file) ?? "", { throwIfNoEntry: false })?.size ?? 0;
+  await untilSo(`${file} is whole`, () => sizeIn(1) > 0 && sizeIn(2) > 0);
+  expect(await restore("--archive-mode=off")).toEqual(story.acknowledged);
+  for (const name of ["db1", "db2"]) await keepLog(name, "0");
+});
+
+// Spec: SLOT-2
+test("a rebuild first closes a gap of which only the old data has the segment", async () => {
+  const former = await story.untilWhole();
+  const successor = otherThan(former);
+  await keepLog(former, "1GB");
+  await keepLog(successor, "0");
+  const [file, last] = [await endSegment(), await endSegment()];
+  await untilArchived(last);
+  await untilGone(last, successor);
+  const [sender] = await story.sql(`SELECT pid FROM pg_stat_replication WHERE application_name = '${successor}'`);
+  await untilSo(
+    "the replica has all rows",
+    async () => (await story.rows(story.member(successor).port)).length === story.acknowledged.length,
+  );
+  process.kill(Number(sender?.["pid"]), "SIGSTOP");
+  await story.sql("INSERT INTO orders VALUES (-2)");
+  const { epoch } = await story.cluster.status();
+  await story.cluster.host(former).crash();
+  await story.cluster.untilPrimary({ afterEpoch: epoch });
+  for (const repo of [1, 2]) rmSync(storedAs(repo, file) ?? "");
+  await story.cluster.host(former).start();
+  await untilSaid(`lacks ${file}`);
+  await story.rex("recover");
+  await story.untilWhole();
+  expect([1, 2].filter((repo) => storedAs(repo, file))).toEqual([1, 2]);
+  await untilArchived(await endSegment());
+  expect(await restore("--archive-mode=off")).toEqual(story.acknowledged);
+  for (const name of ["db1", "db2"]) await keepLog(name, "0");
 });
 
 test("a hole ends the window at the last commit before it, until a backup begins the next", async () => {

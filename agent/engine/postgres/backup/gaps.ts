@@ -20,13 +20,17 @@ export interface Closing {
   anywhere: readonly Run[];
   /** Calls `use` with a copy from there. */
   withFetched: <T>(file: string, use: (path: string) => Promise<T>) => Promise<T>;
+  /** Removes an empty file that has the segment's name in the repository. */
+  removeEmpty: (file: string) => Promise<void>;
   /** Lists the repository again. */
   refresh: () => Promise<void>;
+  maxStored?: number;
+  onStored?: () => void;
 }
 
 /** The holes in `range` that stay: nothing here fills them, or `archive_command` has not. Others are still being closed. */
 export async function closeGaps(listing: Listing, range: Run, closing: Closing): Promise<Run[]> {
-  const { options, line, lastWhole, anywhere, withFetched, refresh } = closing;
+  const { options, line, lastWhole, anywhere, withFetched, removeEmpty, refresh } = closing;
   const { dataDirectory, log } = options;
   const holes = () => holesIn(listing.held(line), range);
   const found = holes();
@@ -44,15 +48,18 @@ export async function closeGaps(listing: Listing, range: Run, closing: Closing):
   const here = clipped(await runsInLog(dataDirectory, line), { first: 0, last: lastWhole });
   const available = joined([...here, ...anywhere]);
   const wanted = holes().flatMap((hole) => clipped(available, hole));
-  const tried = firstOf(wanted, MAX_STORED);
+  const tried = firstOf(wanted, closing.maxStored ?? MAX_STORED);
   for (const number of tried) {
     const file = fileOn(line, number);
     const path = inLog(dataDirectory, file);
     const isHere = number <= lastWhole && existsSync(path);
-    const fault = await (isHere ? archive.store(path) : withFetched(file, archive.store)).catch(String);
-    if (fault === null) continue;
-    log.warn({ file, repo: listing.repo, said: fault }, "a gap in the archive was not closed");
-    break;
+    const store = () => (isHere ? archive.store(path) : withFetched(file, archive.store));
+    const fault = await removeEmpty(file).then(store).catch(String);
+    if (fault !== null) {
+      log.warn({ file, repo: listing.repo, said: fault }, "a gap in the archive was not closed");
+      break;
+    }
+    closing.onStored?.();
   }
   if (tried.length > 0) await refresh();
   const left = holes();

@@ -12,7 +12,10 @@ const HISTORY = /^[0-9A-F]{8}\.history$/;
 /** A segment has its checksum in its name, and the ending of its compression. */
 const SEGMENT = /^[0-9A-F]{24}-[0-9a-f]{40}(?:\.\w+)?$/;
 
-const zEntries = z.record(z.string(), z.object({ size: z.number().default(0), time: z.number().default(0) }));
+const zEntries = z.record(
+  z.string(),
+  z.object({ type: z.string().default("file"), size: z.number().default(0), time: z.number().default(0) }),
+);
 
 export interface Listed {
   /** From the top of the repository. */
@@ -100,6 +103,16 @@ export class Listing {
     return (await this.#segmentsIn(job, file.slice(0, 16))).find((segment) => segment.file === file);
   }
 
+  /** pgBackRest would take an empty file for the segment, by the checksum in its name, and store nothing. */
+  async removeEmpty(job: Job, file: string): Promise<void> {
+    const directory = file.slice(0, 16);
+    if (!this.#directories.has(directory)) return;
+    for (const { name, type, size, path } of await this.#list(job, `/${directory}`)) {
+      if (!SEGMENT.test(name) || !name.startsWith(file) || type !== "file" || size > 0) continue;
+      await runPgbackrest(job, this.#repository, [`--repo=${this.repo}`, "repo-rm", path]);
+    }
+  }
+
   /** In order. pgBackRest delivers none of two files for one segment. */
   async #segmentsIn(job: Job, directory: string): Promise<(Listed & { file: string })[]> {
     const entries = (await this.#list(job, `/${directory}`)).filter(({ name }) => SEGMENT.test(name));
@@ -108,7 +121,7 @@ export class Listing {
     return files.filter(({ file, size }, index) => size > 0 && !isTwin(index, file));
   }
 
-  async #list(job: Job, below: string): Promise<(Listed & { name: string; size: number })[]> {
+  async #list(job: Job, below: string): Promise<(Listed & { name: string; type: string; size: number })[]> {
     const path = `archive/${this.#repository.stanza}/${this.archiveId}${below}`;
     const output = await runPgbackrest(job, this.#repository, [
       `--repo=${this.repo}`,
@@ -117,7 +130,13 @@ export class Listing {
       path,
     ]);
     return Object.entries(zEntries.parse(JSON.parse(output)))
-      .map(([name, { size, time }]) => ({ name, size, path: `${path}/${name}`, archivedWallMs: time * 1_000 }))
+      .map(([name, { type, size, time }]) => ({
+        name,
+        type,
+        size,
+        path: `${path}/${name}`,
+        archivedWallMs: time * 1_000,
+      }))
       .toSorted((a, b) => (a.name < b.name ? -1 : 1));
   }
 }

@@ -4,7 +4,7 @@
  */
 import { join } from "node:path";
 import type { ArchiveReport } from "#shared/domain/archive.ts";
-import type { Position } from "#shared/domain/position.ts";
+import type { Lsn, Position } from "#shared/domain/position.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { repeat } from "../../../os/wait.ts";
 import type { ArchiveHost, ArchiveWatcher, Job } from "../../backup-driver.ts";
@@ -21,10 +21,11 @@ import {
 } from "./repository.ts";
 import type { PostgresOptions } from "../options.ts";
 import { segmentBytesOf } from "../wal/extent.ts";
-import { historyFile } from "../wal/history.ts";
+import { historyFile, TimelineHistories } from "../wal/history.ts";
 import { closeGaps } from "./gaps.ts";
 import { lastCommitIn } from "../archive/last-commit.ts";
 import { clipped, fileOn, joined, type Line, neededBy, numberAt, type Run } from "../archive/line.ts";
+import { closeGapsBy, type GapCloser } from "../archive/old-log.ts";
 import { Listing } from "./listing.ts";
 import { MAX_SEARCHED, reachesOn, windowsOf } from "./reach.ts";
 import { inTemporaryDirectory } from "./temporary.ts";
@@ -42,6 +43,25 @@ type Observed = Pick<ArchiveReport, "windows" | "gap">;
 interface Standing {
   position: Position;
   isPrimary: boolean;
+}
+
+/** The WAL of this server that has survived, and how far into it gaps are closed. */
+interface Source {
+  line: Line;
+  lsn: Lsn;
+  /** By default the last segment of each repository: what follows is still the primary's to archive. */
+  last?: number;
+  /** With it, all that can be stored is stored at once. */
+  onStored?: () => void;
+}
+
+interface Closed {
+  info: Info;
+  usable: StoredBackup[];
+  /** Those of them that the line continues. */
+  backups: StoredBackup[];
+  gaps: string[];
+  held: Run[];
 }
 
 export class RepositoryWatch implements ArchiveWatcher {
@@ -63,6 +83,7 @@ export class RepositoryWatch implements ArchiveWatcher {
     this.#host = host;
     this.#options = options;
     this.#repository = repository;
+    closeGapsBy(options.dataDirectory, this.#beforeRebuild);
     void repeat({ everyMs: TICK_MS, signal: this.#closing.signal, ref: false }, () => this.#tick());
   }
 
@@ -110,19 +131,44 @@ export class RepositoryWatch implements ArchiveWatcher {
   /** Null if no repository can be read: then nothing is known. */
   async #look({ position, isPrimary }: Standing, faults: string[]): Promise<Observed | null> {
     const { dataDirectory } = this.#options;
-    const [cluster, segmentBytes] = [clusterIn(dataDirectory), segmentBytesOf(dataDirectory, position.timeline)];
-    if (!cluster || segmentBytes === null) return null;
+    const segmentBytes = segmentBytesOf(dataDirectory, position.timeline);
+    if (segmentBytes === null) return null;
     const line = { ...position, segmentBytes };
     // Before the listing, which then has all up to there.
     const due = lastDue(dataDirectory, line);
-    const job = this.#job();
+    const job = this.#job(this.#closing.signal);
+    const found = await this.#closeGaps(job, { line, lsn: position.lsn, ...(isPrimary && { last: due }) }, faults);
+    if (!found) return null;
+    if (!isPrimary) return { windows: [], gap: null };
+    const { info, usable, backups, gaps, held } = found;
+    if (backups.length === 0 && info.backups.length > 0) gaps.push(unfitText(info, usable));
+    const windows = await this.#windows(job, line, backups, clipped(held, { first: 0, last: due }));
+    return { windows, gap: gaps.length === 0 ? null : { detail: gaps.join("; ") } };
+  }
+
+  /** A member that has diverged does not stream, and so makes no look. Its rebuild would remove the WAL before the fork. */
+  #beforeRebuild: GapCloser = async ({ timeline, lsn }, { signal, onStored }) => {
+    const { dataDirectory } = this.#options;
+    const segmentBytes = segmentBytesOf(dataDirectory, timeline);
+    if (segmentBytes === null) return;
+    const line = { timeline, history: new TimelineHistories(dataDirectory).before(timeline), segmentBytes };
+    const job = this.#job(AbortSignal.any([this.#closing.signal, signal]));
+    // An earlier listing does not show what has been deleted since.
+    this.#listings = new Map();
+    await this.#closeGaps(job, { line, lsn, last: numberAt(lsn, line) - 1, onStored }, []);
+  };
+
+  async #closeGaps(job: Job, { line, lsn, last, onStored }: Source, faults: string[]): Promise<Closed | null> {
+    const cluster = clusterIn(this.#options.dataDirectory);
+    if (!cluster) return null;
     const info = await readInfo(job, this.#repository);
     for (const state of info.repos) {
       const fault = faultOf(state, this.#repository, cluster);
       if (fault) faults.push(`repo${state.repo}: ${fault.found}: ${fault.remedy}`);
     }
     if (info.repos.every(({ fault }) => fault !== null)) return null;
-    const backups = usableBackups(info, cluster).filter((backup) => neededBy(backup, line) !== null);
+    const usable = usableBackups(info, cluster);
+    const backups = usable.filter((backup) => neededBy(backup, line) !== null);
     const firstNeededIn = ({ repo }: Listing) => {
       const newest = backups.findLast((backup) => backup.repo === repo);
       return (newest && neededBy(newest, line)?.first) ?? Infinity;
@@ -133,26 +179,23 @@ export class RepositoryWatch implements ArchiveWatcher {
     const held = () => joined(listings.flatMap((listing) => listing.held(line)));
     const gaps: string[] = [];
     for (const listing of listings) {
-      // What follows a repository's last segment is still the primary's to archive.
-      const last = isPrimary ? due : (listing.held(line).at(-1)?.last ?? -1);
       const [hole, ...more] = await closeGaps(
         listing,
-        { first: firstNeededIn(listing), last },
+        { first: firstNeededIn(listing), last: last ?? listing.held(line).at(-1)?.last ?? -1 },
         {
           options: this.#options,
           line,
-          lastWhole: numberAt(position.lsn, line) - 1,
+          lastWhole: numberAt(lsn, line) - 1,
           anywhere: held(),
           withFetched: (file, use) => this.#withFetched(job, file, use),
+          removeEmpty: (file) => listing.removeEmpty(job, file),
           refresh: () => refresh(listing),
+          ...(onStored && { maxStored: Infinity, onStored }),
         },
       );
       if (hole) gaps.push(gapText(listing, line, hole, more.length));
     }
-    if (!isPrimary) return { windows: [], gap: null };
-    if (backups.length === 0 && info.backups.length > 0) gaps.push(unfitText(info, usableBackups(info, cluster)));
-    const windows = await this.#windows(job, line, backups, clipped(held(), { first: 0, last: due }));
-    return { windows, gap: gaps.length === 0 ? null : { detail: gaps.join("; ") } };
+    return { info, usable, backups, gaps, held: held() };
   }
 
   /** A new backup may have expired others, and WAL with them. Then everything is listed again. */
@@ -195,8 +238,7 @@ export class RepositoryWatch implements ArchiveWatcher {
   }
 
   /** A first look at a large archive may take long, and no single call does. The check of the host shows warnings. */
-  #job(): Job {
-    const { signal } = this.#closing;
+  #job(signal: AbortSignal): Job {
     const run: Job["run"] = (...call) => {
       this.#callSinceMs = performance.now();
       const job = this.#host.job(AbortSignal.any([signal, AbortSignal.timeout(CALL_TIMEOUT_MS)]));
