@@ -91,9 +91,9 @@ export class RealHost {
     await this.startAgent();
   }
 
-  /** Restarts the agent with the code of this checkout, on its existing state. Its guardian stays. */
-  async upgradeAgent(): Promise<void> {
-    this.#rex = REX;
+  /** Restarts the agent on its existing state, by default with the code of this checkout. Its guardian stays. */
+  async upgradeAgent(rex = REX): Promise<void> {
+    this.#rex = rex;
     await this.#agent?.end(END_GRACE_MS);
     await this.startAgent();
   }

@@ -60,7 +60,7 @@ onHosts(
       await feed(company, "backup-account", "mariadb");
       for (const name of ["mariadb-backup", "compression"]) await configure(company, name);
       await db1.type("mariadb", SHOP);
-      await expect(company.rex("backup")).rejects.toThrow("orders");
+      expect(await company.rex("backup")).toContain("shop.orders (MEMORY)");
       await feed(company, "convert-tables", "mariadb");
       await company.rex("backup");
       expect(await db1.type("ls /mnt/backups/alpha/*/")).toContain("data.tar.zst");

@@ -8,7 +8,7 @@ import { type Row, type ServerConnection, withConnection } from "./connection/co
 import { describeServer } from "./describe.ts";
 import type { Dialect } from "./dialect.ts";
 import { type BinlogOptions, socketPathOf } from "./options.ts";
-import { TABLES_TIMEOUT_MS, whyNotWhole } from "./rebuild/tables.ts";
+import { emptiedTables, TABLES_TIMEOUT_MS, volatileText, whyNotWhole } from "./rebuild/tables.ts";
 import { until } from "../../os/wait.ts";
 import { localTarget } from "./connection/targets.ts";
 
@@ -34,13 +34,24 @@ function asking<T>(options: BinlogOptions, signal: AbortSignal, use: (ask: Ask) 
 }
 
 export function copyObstacle(options: BinlogOptions, engine: Dialect["engine"]): Promise<string | null> {
-  return withSession(options, (connection) => whyNotWhole((sql) => connection.ask(sql, TABLES_TIMEOUT_MS), engine));
+  return withSession(options, async (connection) =>
+    whyNotWhole(await emptiedTables((sql) => connection.ask(sql, TABLES_TIMEOUT_MS), engine, true)),
+  );
 }
 
-/** Throws a Refusal that names the tables whose rows the engine's own tool leaves out. Spec: PROVISION-3 */
-export async function assertCopiesAll(job: Job, options: BinlogOptions, engine: Dialect["engine"]): Promise<void> {
-  const why = await asking(options, job.signal, (ask) => whyNotWhole(ask, engine));
+/**
+ * Throws a Refusal that names the tables whose durable rows the engine's own tool leaves out. Returns a warning of the others, or
+ * null. Spec: PROVISION-3
+ */
+export async function assertCopiesAll(
+  job: Job,
+  options: BinlogOptions,
+  engine: Dialect["engine"],
+): Promise<string | null> {
+  const tables = await asking(options, job.signal, (ask) => emptiedTables(ask, engine, true));
+  const why = whyNotWhole(tables);
   if (why !== null) throw new Refusal("not-whole", why);
+  return volatileText(tables);
 }
 
 /** `isTools`: the condition on the process list that finds a statement of the tool. */

@@ -24,7 +24,7 @@ import type { CheckTargets, Dialect } from "./dialect.ts";
 import { ANSWER_MS, askLimits } from "./limits.ts";
 import type { BinlogOptions } from "./options.ts";
 import { DATA_FILES } from "./rebuild/outside.ts";
-import { emptiedTables, MAY_BE_EMPTY, named } from "./rebuild/tables.ts";
+import { emptiedTables, MAY_BE_EMPTY, named, tablesWith } from "./rebuild/tables.ts";
 import { checkConnections } from "./replication/named-connections.ts";
 import { replicaStatus } from "./replication/status.ts";
 import { linesOfReplica } from "./replication/tls-clause.ts";
@@ -250,7 +250,7 @@ async function checkTables({ ask: askWithin, engine }: Checked): Promise<Verdict
   if (rows.length === 0) return well("none");
   const names = rows.map((row) => String(row["name"]));
   const found = `after a crash, and MEMORY tables after each restart, they can differ on each member: ${names.join(", ")}`;
-  const emptied = await emptiedTables(ask, engine, true);
+  const emptied = tablesWith("lost", await emptiedTables(ask, engine, true));
   const refused = `. Backups and copies are refused, as they would lack the rows of ${named(emptied)}, unless a table's comment says '${MAY_BE_EMPTY}'`;
   return warning(emptied.length === 0 ? found : found + refused, "ALTER TABLE ... ENGINE=InnoDB");
 }

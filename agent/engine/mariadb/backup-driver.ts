@@ -28,7 +28,8 @@ export function mariadbBackups(options: BinlogOptions): BackupDriver {
         await assertCopiesAll(job, options, "mariadb");
         await copy(job, options, directory);
         // A table may have been created meanwhile.
-        await assertCopiesAll(job, options, "mariadb");
+        const volatile = await assertCopiesAll(job, options, "mariadb");
+        if (volatile !== null) job.warn(volatile);
         // Now, because that needs this version of the program, and proves that the copy can be recovered.
         await runTool(job, prepareCall(options, directory));
         await forgetSecrets(job, directory);

@@ -55,7 +55,8 @@ export function mysqlBackups(options: BinlogOptions): BackupDriver {
           await connection.ask(`${CLONE} DATA DIRECTORY = ${quoted(directory)}`, ENDLESS_MS);
           for (const row of await ask("SHOW WARNINGS")) job.warn(`CLONE: ${textOf(row["Message"])}`);
           // A table may have been created meanwhile.
-          await assertCopiesAll(job, options, "mysql");
+          const volatile = await assertCopiesAll(job, options, "mysql");
+          if (volatile !== null) job.warn(volatile);
           if ((await ask(ENCRYPTED_SQL)).length > 0)
             job.warn(`${NEEDS_KEYRING} of '${options.applicationName}': keep a copy of that`);
         }),

@@ -23,7 +23,7 @@ import { CLIENT, optionFileOf } from "../../../harness/mariadb.ts";
 import { runRex } from "../../../harness/rex.ts";
 import { Stage } from "../../../harness/stage.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
-import { connect, pathWith, untilArchived } from "./binlog.ts";
+import { checkpoint, connect, pathWith, untilArchived } from "./binlog.ts";
 import { typeAsOperator } from "./page.ts";
 import { Story, untilSo } from "./story.ts";
 
@@ -77,17 +77,6 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
   }
 
   const archived = () => untilArchived(database, backups());
-
-  /** A clone has the redo log since the last checkpoint, from which the server would rebuild a damaged page. */
-  async function checkpoint(): Promise<void> {
-    const lsnOf = async (label: string) => {
-      const [row] = await askPrimary("SHOW ENGINE INNODB STATUS");
-      return Number(new RegExp(`${label} +(\\d+)`).exec(String(row?.["Status"]))?.[1]);
-    };
-    const written = await lsnOf("Log sequence number");
-    await onPrimary("SET GLOBAL innodb_max_dirty_pages_pct_lwm = 0", "SET GLOBAL innodb_max_dirty_pages_pct = 0");
-    await untilSo("a checkpoint", async () => (await lsnOf("Last checkpoint at")) >= written);
-  }
 
   async function write(count: number): Promise<void> {
     for (let row = 0; row < count; row += 1) await story.write();
@@ -170,7 +159,8 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
     // On one machine both members would have the same DATA DIRECTORY.
     await story.cluster.host("db2").endAgent();
     await database.stop(story.member("db2"), "immediate");
-    if (!isMariadb) await checkpoint();
+    // A clone has the redo log since the last checkpoint, from which the server would rebuild a damaged page.
+    if (!isMariadb) await checkpoint(story.member("db1"));
     // MySQL allows only directories that it was started with.
     const outside = isMariadb
       ? join(story.storage, "outside")

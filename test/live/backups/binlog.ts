@@ -42,6 +42,24 @@ export async function hasSession(member: RealMember, condition: string): Promise
   return rows.length > 0;
 }
 
+/** Waits until the data files hold all that is in the redo log now. */
+export async function checkpoint(member: RealMember): Promise<void> {
+  const lsnOf = async (label: string) => {
+    const connection = await connect(member);
+    const [[row]] = await connection
+      .query<RowDataPacket[]>("SHOW ENGINE INNODB STATUS")
+      .finally(() => connection.destroy());
+    return Number(new RegExp(`${label} +(\\d+)`).exec(String(row?.["Status"]))?.[1]);
+  };
+  const written = await lsnOf("Log sequence number");
+  await runAsAgent(
+    member,
+    "SET GLOBAL innodb_max_dirty_pages_pct_lwm = 0",
+    "SET GLOBAL innodb_max_dirty_pages_pct = 0",
+  );
+  await untilSo("a checkpoint", async () => (await lsnOf("Last checkpoint at")) >= written);
+}
+
 /** Those of the new dataservice's member, without its agent. */
 export function backupsOf({ cluster }: Story, changed: Partial<ServerConfig> = {}): Promise<Backups> {
   const { server } = readConfig(cluster.host("db1").configPath);

@@ -20,15 +20,11 @@ import {
 } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { NotInstalled } from "../../../harness/binaries.ts";
 import { MARIADB, optionFileOf } from "../../../harness/mariadb.ts";
 import { asReleased, ROWS, sql, withCopies } from "./copies.ts";
+import { mariadbPlugins } from "./single.ts";
 
-const PLUGINS = ["/usr/lib/mysql/plugin", "/opt/interrex-mariadb-plugins"].find((path) =>
-  existsSync(join(path, "file_key_management.so")),
-);
-if (PLUGINS === undefined) throw new NotInstalled("MariaDB's plugins are not installed: `sudo .ci/install`");
-
+const PLUGINS = mariadbPlugins();
 const SECRET = "open-sesame";
 
 function writeKeys(path: string, digit: string): string {
@@ -135,18 +131,19 @@ test("a copy is prepared with this host's keys, and with other keys it is refuse
   expect(await copies.refusal(() => copies.provision())).toMatch(/--prepare.*encryption keys/);
 });
 
-test("a MEMORY table is refused by its name, until its comment allows it", async () => {
+test("a MEMORY table is named in a warning, until its comment allows it", async () => {
   await copies.fill("brief", "ENGINE = MEMORY");
-  await expect(copies.backUp()).rejects.toMatchObject({
-    code: "not-whole",
-    message: expect.stringContaining("app.brief (MEMORY)"),
-  });
-  expect(await copies.refusal(() => copies.provision())).toMatch(/'db1' is not copied.*app.brief \(MEMORY\)/);
-  await sql(copies.source, "ALTER TABLE app.brief COMMENT 'interrex: may be empty'");
+  const warnings = [expect.stringContaining("app.brief (MEMORY)")];
+  await copies.backUp();
+  expect(copies.warnings).toEqual(warnings);
   expect(await copies.provision()).toMatchObject({ ok: true });
+  expect(copies.warnings).toEqual(warnings);
+  await sql(copies.source, "ALTER TABLE app.brief COMMENT 'interrex: may be empty'");
+  await copies.backUp();
+  expect(copies.warnings).toEqual([]);
 });
 
-test("so is a table that an option of the tool leaves out", async () => {
+test("a table that an option of the tool leaves out is refused by its name", async () => {
   tellTool("tables-exclude = app[.]csv");
   await expect(copies.backUp()).rejects.toMatchObject({
     code: "not-whole",

@@ -5,13 +5,18 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
+import { restoreTo } from "../../../agent/backup/recovery/recover.ts";
+import { sourceOfMember } from "../../../agent/backup/recovery/source.ts";
+import { verifyBackup } from "../../../agent/backup/verify.ts";
 import { MYSQL } from "../../../harness/mysql.ts";
+import { STEP_MS } from "../binlog/pair.ts";
 import { asReleased, ROWS, sql, withCopies } from "./copies.ts";
+import { typeAsOperator } from "./page.ts";
 
 const copies = withCopies(MYSQL, "clone", (own) => [`innodb-directories = ${own.place("outside")}`]);
 
 const ENGINES = ["MyISAM", "CSV", "ARCHIVE", "MEMORY"];
-const NAMED = "app.of_archive (ARCHIVE), app.of_csv (CSV), app.of_memory (MEMORY), app.of_myisam (MyISAM):";
+const NAMED = "app.of_archive (ARCHIVE), app.of_csv (CSV), app.of_myisam (MyISAM):";
 const TABLES = ENGINES.map((engine) => `of_${engine.toLowerCase()}`);
 
 const lineOf = async (name: string) => (await copies.source.engine.check()).find((line) => line.name === name)?.detail;
@@ -26,9 +31,25 @@ test("tables of other engines are named by the check, and no backup or copy begi
   expect(await lineOf("tables without transactions")).toMatch(/Backups and copies are refused.*app.of_myisam/);
 });
 
-test("a backup of version 0.3 that lacks their rows is not restored", async () => {
+test("a backup of version 0.3 that lacks their rows makes no member and fails a verification, but is recovered", async () => {
   await asReleased(copies, (data) => sql(copies.source, `CLONE LOCAL DATA DIRECTORY = '${data}'`));
   expect(await copies.refusal(() => copies.restore())).toContain(NAMED);
+  const server = copies.source.config.server!;
+  const task = { signal: AbortSignal.timeout(STEP_MS), onProgress: () => {} };
+  await expect(verifyBackup(server, task)).rejects.toMatchObject({
+    code: "damaged",
+    message: expect.stringContaining(NAMED),
+  });
+  const directory = join(copies.place("recoveries"), "old");
+  const { warnings, advice } = await restoreTo({
+    ...task,
+    source: sourceOfMember(server),
+    neighbour: server,
+    target: "latest",
+    directory,
+  });
+  await typeAsOperator(advice.stop);
+  expect(warnings).toContain(`the backup lacks the rows of ${NAMED.slice(0, -1)}`);
 });
 
 test("a table that is created after the source has agreed is found in the copy", async () => {

@@ -27,7 +27,7 @@ import { isWithoutTables, readMetadata } from "../server/metadata.ts";
 import { type Program, startServer } from "../server/start.ts";
 import { putTablesAside, tablesOf } from "./linked-tables.ts";
 import { filesOutside, LogOutside } from "./outside.ts";
-import { emptiedTables, emptiedText, TABLES_TIMEOUT_MS, whyUnreadable } from "./tables.ts";
+import { emptiedTables, TABLES_TIMEOUT_MS, volatileText, whyNotWhole, whyUnreadable } from "./tables.ts";
 import { labelLike } from "../../../os/selinux.ts";
 import { repeat } from "../../../os/wait.ts";
 
@@ -163,10 +163,12 @@ async function assertWhole(control: Rebuilding, engine: Dialect["engine"], isClo
     return control.connection.ask(sql, TABLES_TIMEOUT_MS).finally(() => control.deadline.beginAgain());
   };
   const emptied = await emptiedTables(askCopy, engine, isClone);
-  const why = emptied.length > 0 ? emptiedText(emptied) : await whyUnreadable(askCopy);
+  const why = whyNotWhole(emptied) ?? (await whyUnreadable(askCopy));
   assertNotCancelled(control);
   if (why !== null)
     throw new Refusal(FAILED, control.restore ? `${why}. Then make a new backup, or use \`provision\`` : why);
+  const volatile = volatileText(emptied);
+  if (volatile !== null) control.warn?.(volatile);
 }
 
 /** Only a running server tells whose data it has. On a host that had none, the coordinator compares it. Spec: BACKUP-3 */

@@ -21,7 +21,8 @@ const NOT_ALLOWED = 1_142;
 
 /** With a LIMIT of its own the server's `sql_select_limit` does not apply. */
 function tablesWhere(condition: string): string {
-  return `SELECT table_schema AS db, table_name AS name, engine AS engine FROM information_schema.tables
+  return `SELECT table_schema AS db, table_name AS name, engine AS engine, table_comment AS comment
+    FROM information_schema.tables
     WHERE table_type NOT IN ('VIEW', 'SYSTEM VIEW', 'TEMPORARY')
       AND table_schema NOT IN ('information_schema', 'performance_schema')
       AND NOT (table_schema = 'mysql' AND table_name IN ('general_log', 'slow_log')) AND (${condition})
@@ -32,28 +33,45 @@ function isOf(engines: readonly string[]): string {
   return `UPPER(engine) IN (${engines.map((name) => `'${name.toUpperCase()}'`).join()})`;
 }
 
+export interface EmptiedTable {
+  /** `db.table` */
+  name: string;
+  engine: string;
+  /** `allowed`: by its comment. `volatile`: any restart empties it, too. `lost`: neither. */
+  rows: "allowed" | "volatile" | "lost";
+}
+
 /**
- * The tables whose rows the tool does not copy, as `db.table (ENGINE)`. A source and its copy give the same answer. No table is
- * opened: a server logs a write of its own when it first opens a MEMORY table.
+ * The tables whose rows the tool does not copy. A source and its copy give the same answer. No table is opened: a server logs a
+ * write of its own when it first opens a MEMORY table.
  */
-export async function emptiedTables(ask: Ask, engine: Dialect["engine"], isClone: boolean): Promise<string[]> {
-  const isWanted = `COALESCE(table_comment, '') NOT LIKE '%${MAY_BE_EMPTY}%'`;
+export async function emptiedTables(ask: Ask, engine: Dialect["engine"], isClone: boolean): Promise<EmptiedTable[]> {
   const copied = engine === "mysql" && isClone ? ["InnoDB"] : [...IN_FILES, "MRG_MYISAM"];
-  const condition = `NOT ${isOf([...copied, ...WITHOUT_ROWS])} AND (${isWanted} OR ${isOf(BROKEN_BY_CLONE)})`;
-  const rows = await ask(tablesWhere(condition));
-  return rows.map((row) => `${textOf(row["db"])}.${textOf(row["name"])} (${textOf(row["engine"])})`);
+  return (await ask(tablesWhere(`NOT ${isOf([...copied, ...WITHOUT_ROWS])}`))).map((row) => {
+    const table = { name: `${textOf(row["db"])}.${textOf(row["name"])}`, engine: textOf(row["engine"]) };
+    const kind = table.engine.toUpperCase();
+    const isAllowed = textOf(row["comment"]).toLowerCase().includes(MAY_BE_EMPTY) && !BROKEN_BY_CLONE.includes(kind);
+    return Object.assign(table, { rows: isAllowed ? "allowed" : kind === "MEMORY" ? "volatile" : "lost" } as const);
+  });
 }
 
-/** Why no copy of a server with these tables is whole, and what to type. */
-export function emptiedText(tables: readonly string[]): string {
+/** Each as `db.table (ENGINE)`. */
+export function tablesWith(rows: EmptiedTable["rows"], tables: readonly EmptiedTable[]): string[] {
+  return tables.filter((table) => table.rows === rows).map(({ name, engine }) => `${name} (${engine})`);
+}
+
+/** Null if there is nothing to warn of. */
+export function volatileText(tables: readonly EmptiedTable[]): string | null {
+  const names = tablesWith("volatile", tables);
+  if (names.length === 0) return null;
+  return `no backup or copy has the rows of ${named(names)}: a MEMORY table is empty after any restart`;
+}
+
+/** Why no copy of a server with these tables is whole, and what to type; null if it is. */
+export function whyNotWhole(tables: readonly EmptiedTable[]): string | null {
+  const names = tablesWith("lost", tables);
   const remedy = `on the primary run ALTER TABLE ... ENGINE=InnoDB for each, or ALTER TABLE ... COMMENT '${MAY_BE_EMPTY}' if its rows may be lost`;
-  return `a copy lacks the rows of ${named(tables)}: ${remedy}`;
-}
-
-/** The same for a server that is to be copied by its engine's own tool; null if the copy would be whole. */
-export async function whyNotWhole(ask: Ask, engine: Dialect["engine"]): Promise<string | null> {
-  const tables = await emptiedTables(ask, engine, true);
-  return tables.length === 0 ? null : emptiedText(tables);
+  return names.length === 0 ? null : `a copy lacks the rows of ${named(names)}: ${remedy}`;
 }
 
 /** Reads a row of each table, and names those that lack a file, a key or their engine's plugin. Null if there is none. */

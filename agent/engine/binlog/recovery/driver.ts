@@ -13,7 +13,7 @@ import {
 } from "../../recovery-driver.ts";
 import { Archive } from "../archive/read.ts";
 import { textOf } from "../connection/connection.ts";
-import { emptiedTables, named, whyUnreadable } from "../rebuild/tables.ts";
+import { type EmptiedTable, emptiedTables, named, tablesWith, volatileText, whyUnreadable } from "../rebuild/tables.ts";
 import { adviceOf } from "./advice.ts";
 import { checkTables } from "./check.ts";
 import type { RecoveryDialect } from "./dialect.ts";
@@ -102,8 +102,9 @@ async function recover(recovery: Recovery, work: RecoveryWork): Promise<Recovere
   });
   // A replica's clone has its source, with the password.
   for (const sql of ["RESET REPLICA ALL", ...dialect.becomeReplica(gtids)]) await server.ask(sql);
-  await assertWhole(server, recovery, isClone);
-  const end = await replayTo(recovery, server);
+  const emptied = await emptiedTables((sql) => server.ask(sql), dialect.engine, isClone);
+  await judgeTables(server, recovery, emptied);
+  const end = await replayTo(recovery, server, emptied);
   const prepared = await server.ask("XA RECOVER");
   return {
     lastTransaction: end.last,
@@ -124,19 +125,32 @@ async function recover(recovery: Recovery, work: RecoveryWork): Promise<Recovere
   };
 }
 
-/** Version 0.3 has called a backup good that lacks the rows of some tables. */
-async function assertWhole(server: RecoveryServer, { software, backup }: Recovery, isClone: boolean): Promise<void> {
-  const ignored = software.overrides.filter(([name]) => name === "replicate-ignore-table").map(([, table]) => table);
-  if (ignored.length > 0)
-    server.work.job.warn(`${named(ignored)} got no changes after the backup, as ${OWN_GROUP} says`);
-  const emptied = await emptiedTables((sql) => server.ask(sql), server.dialect.engine, isClone);
-  const lacking = emptied.filter((table) => !ignored.some((name) => table.startsWith(`${name} (`)));
-  if (lacking.length > 0)
-    throw new RecoveryFailure("damaged", `the backup lacks the rows of ${named(lacking)}`, DO_WITHOUT);
+/** Version 0.3 has called a backup good that lacks the rows of some tables. It fails a verification, but its other tables are recovered. */
+async function judgeTables(
+  server: RecoveryServer,
+  { software, backup }: Recovery,
+  emptied: EmptiedTable[],
+): Promise<void> {
+  const { job, isScratch } = server.work;
+  const ignored = ignoredTables(software);
+  if (ignored.length > 0) job.warn(`${named(ignored)} got no changes after the backup, as ${OWN_GROUP} says`);
+  const wanted = emptied.filter(({ name }) => !ignored.includes(name));
+  const lost = tablesWith("lost", wanted);
+  if (lost.length > 0) {
+    const found = `the backup lacks the rows of ${named(lost)}`;
+    if (isScratch) throw new RecoveryFailure("damaged", found, DO_WITHOUT);
+    job.warn(found);
+  }
+  const volatile = volatileText(wanted);
+  if (volatile !== null) job.warn(volatile);
   if (server.dialect.engine !== "mysql" || backup.manifest?.keyPlugins.length === 0) return;
   // The server starts without a key that its redo log does not need.
   const failure = lackOfKeyring(backup, (await whyUnreadable((sql) => server.ask(sql), ignored)) ?? "");
   if (failure) throw failure;
+}
+
+function ignoredTables({ overrides }: Software): string[] {
+  return overrides.filter(([name]) => name === "replicate-ignore-table").map(([, table]) => table);
 }
 
 /** Each MySQL server has master keys of its own. That another host lacks them is no fault of the backup. */
@@ -151,7 +165,11 @@ function lackOfKeyring({ path }: StoredBackup, said: string): RecoveryFailure | 
 }
 
 /** The archive is asked once more, because the server knows best where the backup stands, and whose it is. */
-async function replayTo({ dialect, backup, archive, target }: Recovery, server: RecoveryServer) {
+async function replayTo(
+  { dialect, backup, archive, target }: Recovery,
+  server: RecoveryServer,
+  emptied: EmptiedTable[],
+) {
   const { job } = server.work;
   const gtids = await server.position();
   const [service] = await server.ask("SELECT CAST(id AS CHAR) AS id FROM interrex.service");
@@ -163,7 +181,7 @@ async function replayTo({ dialect, backup, archive, target }: Recovery, server: 
   if (target === "latest") {
     if (endWallMs === null) job.warn(`nothing after the backup is recovered: ${log.gap}`);
     else if (Date.now() - endWallMs > FRESH_MS) job.warn(`the archive has nothing after ${momentText(endWallMs)}`);
-    return replay(server, { archive, files: log.files, gtids, untilWallMs: undefined });
+    return replay(server, { archive, files: log.files, gtids, untilWallMs: undefined, emptied });
   }
   const untilWallMs = dialect.precisionMs === 0 ? target : target - (target % dialect.precisionMs);
   if (untilWallMs < target)
@@ -171,5 +189,5 @@ async function replayTo({ dialect, backup, archive, target }: Recovery, server: 
   // What is in later files was committed later, whatever time it carries.
   const needed = log.files.findIndex(({ completeToWallMs }) => completeToWallMs >= target);
   const files = needed === -1 ? log.files : log.files.slice(0, needed + 1);
-  return replay(server, { archive, files, gtids, untilWallMs });
+  return replay(server, { archive, files, gtids, untilWallMs, emptied });
 }

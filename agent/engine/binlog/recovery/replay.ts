@@ -9,7 +9,7 @@ import { until } from "../../../os/wait.ts";
 import { RecoveryFailure } from "../../recovery-driver.ts";
 import type { Archive, ArchivedFile, Fetched } from "../archive/read.ts";
 import { quoted, type Row, textOf } from "../connection/connection.ts";
-import { MAY_BE_EMPTY } from "../rebuild/tables.ts";
+import type { EmptiedTable } from "../rebuild/tables.ts";
 import { replicaStatus } from "../replication/status.ts";
 import { DO_WITHOUT } from "./options.ts";
 import type { RecoveryServer } from "./server.ts";
@@ -26,14 +26,16 @@ export interface Course {
   gtids: string;
   /** Nothing from this time on is applied. */
   untilWallMs: number | undefined;
+  /** The tables whose rows the backup lacks. */
+  emptied: readonly EmptiedTable[];
 }
 
 /** Fails with `ended-early` unless the server's position is that of the last transaction to apply. Spec: BACKUP-6 */
 export async function replay(
   server: RecoveryServer,
-  { archive, files, gtids: start, untilWallMs }: Course,
+  { archive, files, gtids: start, untilWallMs, emptied }: Course,
 ): Promise<{ gtids: string; last: LastTransaction | null }> {
-  const applier = new Applier(server);
+  const applier = new Applier(server, emptied);
   const totalBytes = files.reduce((sum, file) => sum + file.bytes, 0);
   let [gtids, bytes] = [start, 0];
   let last: Fetched["last"] = null;
@@ -72,10 +74,12 @@ class Applier {
   /** Where the next file is to be put. */
   readonly next: string;
   readonly #server: RecoveryServer;
+  readonly #emptied: Course["emptied"];
   readonly #ignored: string[] = [];
 
-  constructor(server: RecoveryServer) {
+  constructor(server: RecoveryServer, emptied: Course["emptied"]) {
     this.#server = server;
+    this.#emptied = emptied;
     this.next = join(server.files.relay, "next");
   }
 
@@ -130,12 +134,14 @@ class Applier {
     const server = this.#server;
     const table = / event on table (.+?); /s.exec(textOf(status["Last_SQL_Error"]))?.[1];
     if (!table || this.#ignored.includes(table)) return false;
+    // It may have been created or renamed since the backup. One that was converted to another engine still lacks its rows.
+    const engines = ["MEMORY", ...new Set(this.#emptied.map(({ engine }) => engine))];
     const [found] = await server.ask(
       `SELECT 1 FROM information_schema.tables
-        WHERE (engine = 'MEMORY' OR engine <> 'InnoDB' AND table_comment LIKE '%${MAY_BE_EMPTY}%')
+        WHERE engine IN (${engines.map((engine) => quoted(engine)).join()})
           AND CAST(CONCAT(table_schema, '.', table_name) AS BINARY) = CAST(${quoted(table)} AS BINARY)`,
     );
-    if (!found) return false;
+    if (!found && !this.#emptied.some(({ name }) => name === table)) return false;
     if (this.#ignored.length === 0)
       this.#ignored.push(...textOf(status["Replicate_Ignore_Table"]).split(",").filter(Boolean));
     this.#ignored.push(table);

@@ -1,0 +1,3 @@
+import { testBackupsOf } from "./backups.ts";
+
+testBackupsOf("pgbackrest");
