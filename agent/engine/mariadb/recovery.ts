@@ -83,6 +83,7 @@ export const mariadbRecovery = binlogRecovery({
   ],
   applyFrom: (file) => `CHANGE MASTER TO master_use_gtid = no, relay_log_file = ${file}, relay_log_pos = 4`,
   ignore: (tables) => `SET GLOBAL replicate_ignore_table = ${quoted(tables.join())}`,
-  dumpOptions: "--single-transaction --hex-blob --max-allowed-packet=1G",
+  // Otherwise a table with system versioning would lose its history.
+  dumpOptions: "--dump-history --single-transaction --hex-blob --max-allowed-packet=1G",
   newIdentity: "SET GLOBAL gtid_slave_pos = ''; UPDATE interrex.service SET id = UUID_SHORT(), timeline = 1",
 });

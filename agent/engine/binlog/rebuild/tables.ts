@@ -11,7 +11,7 @@ export const TABLES_TIMEOUT_MS = 300_000;
 /** Their rows are in files that `mariadb-backup` copies. */
 const IN_FILES = ["InnoDB", "Aria", "MyISAM", "CSV", "ARCHIVE", "ROCKSDB"];
 /** They have no rows on this server. */
-const WITHOUT_ROWS = ["BLACKHOLE", "FEDERATED", "SPIDER", "SPHINX", "OQGRAPH", "S3", "PERFORMANCE_SCHEMA"];
+export const WITHOUT_ROWS = ["BLACKHOLE", "FEDERATED", "SPIDER", "SPHINX", "OQGRAPH", "S3", "PERFORMANCE_SCHEMA"];
 /** A clone cannot even open them, whatever their comment says. */
 const BROKEN_BY_CLONE = ["ARCHIVE", "MRG_MYISAM"];
 
@@ -29,7 +29,7 @@ function tablesWhere(condition: string): string {
     ORDER BY 1, 2 LIMIT 10000000`;
 }
 
-function isOf(engines: readonly string[]): string {
+export function isOf(engines: readonly string[]): string {
   return `UPPER(engine) IN (${engines.map((name) => `'${name.toUpperCase()}'`).join()})`;
 }
 

@@ -14,7 +14,7 @@ import {
 import { Archive } from "../archive/read.ts";
 import { textOf } from "../connection/connection.ts";
 import { type EmptiedTable, emptiedTables, named, tablesWith, volatileText, whyUnreadable } from "../rebuild/tables.ts";
-import { adviceOf } from "./advice.ts";
+import { adviceOf, type Lacking } from "./advice.ts";
 import { checkTables } from "./check.ts";
 import type { RecoveryDialect } from "./dialect.ts";
 import { DO_WITHOUT, findSoftware, OWN_GROUP, type Software } from "./options.ts";
@@ -110,6 +110,7 @@ async function recover(recovery: Recovery, work: RecoveryWork): Promise<Recovere
     lastTransaction: end.last,
     check: () => checkTables(server),
     keep: async () => {
+      const lacking = await lackingIn(server, software, emptied, isClone);
       await server.leave();
       const position = await server.position().finally(() => server.close());
       if (!dialect.isSame(position, end.gtids)) {
@@ -120,7 +121,7 @@ async function recover(recovery: Recovery, work: RecoveryWork): Promise<Recovere
         job.warn(
           `XA transactions were prepared and not committed at that time (${prepared.length}). They hold their locks: XA RECOVER lists them`,
         );
-      return { socket: server.files.socket, advice: adviceOf(server, source.runAs) };
+      return { socket: server.files.socket, advice: await adviceOf(server, source.runAs, lacking) };
     },
   };
 }
@@ -147,6 +148,22 @@ async function judgeTables(
   // The server starts without a key that its redo log does not need.
   const failure = lackOfKeyring(backup, (await whyUnreadable((sql) => server.ask(sql), ignored)) ?? "");
   if (failure) throw failure;
+}
+
+/** A table that has got another engine since the backup still lacks its rows. */
+async function lackingIn(
+  server: RecoveryServer,
+  software: Software,
+  emptied: EmptiedTable[],
+  isClone: boolean,
+): Promise<Lacking> {
+  const now = emptied.length === 0 ? [] : await emptiedTables((sql) => server.ask(sql), server.dialect.engine, isClone);
+  const unchanged = new Set(now.map(({ name }) => name));
+  const converted = emptied.map(({ name }) => name).filter((name) => !unchanged.has(name));
+  return {
+    engines: [...new Set(emptied.map(({ engine }) => engine))],
+    tables: [...converted, ...ignoredTables(software)],
+  };
 }
 
 function ignoredTables({ overrides }: Software): string[] {

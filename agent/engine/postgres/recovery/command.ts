@@ -11,6 +11,7 @@ import {
   RecoveryFailure,
   type RecoveryRequest,
   type RecoverySource,
+  type RecoveryWork,
 } from "../../recovery-driver.ts";
 import { KEPT_RESTORE_COMMAND } from "../files/configuration.ts";
 import { operatorSetting } from "../files/operator-arguments.ts";
@@ -44,6 +45,18 @@ export const planWithCommand: RecoveryDriver = async (source, job, request) => {
     if (command === undefined) job.warn("there is no restore_command, so only the backup itself was recovered");
     return { target, command: command ?? "false", timeline, lastSegment: null };
   };
+  const copyFor = async (work: RecoveryWork) => {
+    const { dataDirectory } = work.place;
+    const variables = { PATH: [binDirectory, process.env["PATH"] ?? "/usr/bin:/bin"].filter(Boolean).join(":") };
+    if (backup) await directory.unpack(work.job, backup, dataDirectory, { script, variables, isScratch });
+    else
+      await runRestoreCommand(work.job, script ?? "", [], { ...variables, INTERREX_TARGET_DIRECTORY: dataDirectory });
+    const version = await work.job.run(["cat", join(dataDirectory, "PG_VERSION")]).catch(() => {
+      const remedy = "set server.backup_restore_command, or give --unpack-command";
+      throw new RecoveryFailure("invalid-configuration", "the restored backup is no data directory", remedy);
+    });
+    return findPrograms(work.job, Number.parseInt(version, 10), binDirectory);
+  };
   return {
     backup: {
       label: backup?.path ?? "of backup_restore_command",
@@ -52,19 +65,7 @@ export const planWithCommand: RecoveryDriver = async (source, job, request) => {
     },
     diskBytes: (backup?.bytes ?? 0) + WAL_BYTES,
     memoryBytes: memoryFor(isScratch),
-    recover: async (work) => {
-      const { dataDirectory } = work.place;
-      const variables = { PATH: [binDirectory, process.env["PATH"] ?? "/usr/bin:/bin"].filter(Boolean).join(":") };
-      if (backup) await directory.unpack(work.job, backup, dataDirectory, { script, variables, isScratch });
-      else
-        await runRestoreCommand(work.job, script ?? "", [], { ...variables, INTERREX_TARGET_DIRECTORY: dataDirectory });
-      const version = await work.job.run(["cat", join(dataDirectory, "PG_VERSION")]).catch(() => {
-        const remedy = "set server.backup_restore_command, or give --unpack-command";
-        throw new RecoveryFailure("invalid-configuration", "the restored backup is no data directory", remedy);
-      });
-      const programs = await findPrograms(work.job, Number.parseInt(version, 10), binDirectory);
-      return recoverCopy(source, work, { programs, routeOf });
-    },
+    recover: (work) => recoverCopy(source, work, { copy: () => copyFor(work), routeOf }),
     ...(backup && { markProved: (by: Job) => directory.markProved(by, backup) }),
   };
 };

@@ -67,10 +67,13 @@ export const planWithPgbackrest: RecoveryDriver = async (source, job, request) =
         "--log-level-file=off",
         ...apart,
       ];
-      await restoreStored(work.job, repository, { backup, directory: dataDirectory, words });
+      const copy = async () => {
+        await restoreStored(work.job, repository, { backup, directory: dataDirectory, words });
+        return programs;
+      };
       const get = [...programOf(repository), `--pg1-path=${dataDirectory}`, "--reset-pg1-host", "--no-archive-async"];
       const command = `${get.map(shellWord).join(" ").replaceAll("%", "%%")} --log-level-console=warn archive-get %f %p`;
-      return recoverCopy(source, work, { programs, routeOf: () => ({ target, command, timeline, lastSegment }) });
+      return recoverCopy(source, work, { copy, routeOf: () => ({ target, command, timeline, lastSegment }) });
     },
   };
 };

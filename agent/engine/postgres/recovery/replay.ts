@@ -23,6 +23,17 @@ const PROBED = Array.from({ length: 80 }, (_, index) =>
 /** In how many of the last segments a transaction or a time is looked for. */
 const SEARCHED_SEGMENTS = 16;
 const COMMIT = /tx: *(\d+),.*? desc: COMMIT(?:_PREPARED (\d+):)? (\S+) (\S+) UTC/;
+/** Of the lines of pg_waldump, it prints the last commit, and after that the steps of a DROP DATABASE: a change of pg_database in place, and the deletion. */
+const TAIL = String.raw`/^rmgr: Transaction .* desc: COMMIT/ { kept = substr($0, 1, 300) }
+  /^rmgr: (Heap .* desc: INPLACE .* rel 1664\/0\/|Database .* desc: DROP )/ { kept = kept "\n" substr($0, 1, 300) }
+  END { print kept }`;
+
+/** What the last records of a replay were. */
+interface Tail {
+  lastTransaction: LastTransaction | null;
+  /** After the last commit. VACUUM changes pg_database in the same way, so `beginLsn` alone proves no DROP DATABASE. */
+  unfinishedDrop: { beginLsn: string | null; hasDeleted: boolean };
+}
 
 export interface Route {
   target: RecoveryTarget;
@@ -48,15 +59,25 @@ export class Replay {
     this.#tablespaces = new NewTablespaces(server, this.#fetcher, geometry);
   }
 
-  /** Leaves the server stopped, on a timeline of its own. `settings`: those of the server that was backed up. */
-  async run(settings: Map<string, string>): Promise<LastTransaction | null> {
+  /**
+   * Leaves the server stopped, on a timeline of its own. `settings`: those of the server that was backed up. `beforeLsn`: a record
+   * that an earlier replay has found between its last commit and the target.
+   */
+  async run(settings: Map<string, string>, beforeLsn: string | null): Promise<Tail> {
     const { target, command, lastSegment } = this.#route;
     await this.#fetcher.install(command, this.#geometry.segmentBytes);
     if (lastSegment !== null) await this.#fetcher.endAt(this.#numberOf(lastSegment));
-    const hasStopped = target !== "latest" && (await this.#open(target, settings));
+    const stop = stopAt(target, beforeLsn);
+    const hasStopped = stop !== null && (await this.#open(stop, settings));
     if (!hasStopped) {
+      if (beforeLsn !== null)
+        throw new RecoveryFailure(
+          "ended-early",
+          `the second replay has ended before ${beforeLsn}`,
+          "check the archive's storage",
+        );
       if (target !== "latest") await this.#assertQuietUntil(target);
-      await this.#open("latest", settings);
+      await this.#open(null, settings);
     }
     await this.#server.stop();
     const end = await this.#end();
@@ -71,21 +92,21 @@ export class Replay {
       );
     }
     if (!hasStopped) await this.#assertWhole(asked, line, end);
-    const last = await this.#lastTransaction(asked, end);
+    const tail = await this.#tail(asked, end);
     await this.#tablespaces.settle();
     await this.#fetcher.remove();
-    return last;
+    return tail;
   }
 
-  /** False if the archive has ended before a commit at or after `target`. */
-  async #open(target: RecoveryTarget, settings: Map<string, string>): Promise<boolean> {
+  /** False if the archive has ended before the record that the settings `stop` name. */
+  async #open(stop: Record<string, string> | null, settings: Map<string, string>): Promise<boolean> {
     const { job, onProgress } = this.#server.work;
     const { timeline = "latest", lastSegment } = this.#route;
     const recovery = {
       restore_command: this.#fetcher.command,
       recovery_target_timeline: String(timeline),
-      ...(target !== "latest" && {
-        recovery_target_time: momentText(target).replace(" UTC", "+00"),
+      ...(stop && {
+        ...stop,
         recovery_target_inclusive: "off",
         recovery_target_action: "promote",
       }),
@@ -102,7 +123,7 @@ export class Replay {
       if (ended === null) return true;
       if (await this.#tablespaces.redirect()) continue;
       const fatal = (await this.#server.logged("FATAL: |PANIC: ")).replace(/^.*?(?:FATAL|PANIC): +/, "").trim();
-      if (target !== "latest" && fatal.startsWith("recovery ended before configured recovery target")) return false;
+      if (stop && fatal.startsWith("recovery ended before configured recovery target")) return false;
       const library = /^could not (?:access file|load library) "([^"]+)"/.exec(fatal)?.[1];
       if (library === undefined || !dropLibrary(settings, library)) throw await this.#failureOf(fatal, ended);
       job.warn(
@@ -199,11 +220,12 @@ export class Replay {
     return parseHistory(await runScript(job, 'test ! -f "$1" || cat "$1"', [path]));
   }
 
-  async #lastTransaction(asked: Asked[], end: TimelineEnd): Promise<LastTransaction | null> {
+  async #tail(asked: Asked[], end: TimelineEnd): Promise<Tail> {
     const { job, place } = this.#server.work;
     const { segmentBytes } = this.#geometry;
-    const script = `"$@" 2>/dev/null | grep -a 'desc: COMMIT' | tail -n 1 | cut -c 1-300`;
-    const dump = [this.#server.program("pg_waldump"), "-p", join(place.dataDirectory, "pg_wal"), "-r", "Transaction"];
+    const script = `"$@" 2>/dev/null | awk "$TAIL"`;
+    const unfinishedDrop: Tail["unfinishedDrop"] = { beginLsn: null, hasDeleted: false };
+    const dump = [this.#server.program("pg_waldump"), "-p", join(place.dataDirectory, "pg_wal")];
     for (const file of this.#replayed(asked)) {
       const start = this.#numberOf(file) * segmentBytes;
       // A record may end in the next segment.
@@ -217,12 +239,22 @@ export class Replay {
         "-e",
         lsnOf(BigInt(stop)),
       ];
-      const [, own, prepared, day, time = ""] =
-        COMMIT.exec(await runScript(job, script, [...dump, ...range], { TZ: "UTC0" })) ?? [];
-      if (own !== undefined) return { id: prepared ?? own, committedWallMs: wallMsOf(`${day} ${time}+00`) };
+      const records = await runScript(job, script, [...dump, ...range], { TZ: "UTC0", TAIL });
+      unfinishedDrop.beginLsn =
+        /^rmgr: (?:Heap|Database) .*? lsn: ([^,]+)/m.exec(records)?.[1] ?? unfinishedDrop.beginLsn;
+      unfinishedDrop.hasDeleted ||= /^rmgr: Database /m.test(records);
+      const [, own, prepared, day, time = ""] = COMMIT.exec(records) ?? [];
+      if (own === undefined) continue;
+      return {
+        lastTransaction: { id: prepared ?? own, committedWallMs: wallMsOf(`${day} ${time}+00`) },
+        unfinishedDrop,
+      };
     }
     const logged = /log time (.*)/.exec(await this.#server.logged("last completed transaction was at log time"))?.[1];
-    return logged === undefined ? null : { id: null, committedWallMs: wallMsOf(logged) };
+    return {
+      lastTransaction: logged === undefined ? null : { id: null, committedWallMs: wallMsOf(logged) },
+      unfinishedDrop,
+    };
   }
 
   /** The last segments that the server has got, newest first. */
@@ -240,6 +272,12 @@ export class Replay {
   #numberOf(file: string): number {
     return numberOf(file, this.#geometry);
   }
+}
+
+/** The setting that ends a replay; null for the end of the archive. */
+function stopAt(target: RecoveryTarget, beforeLsn: string | null): Record<string, string> | null {
+  if (beforeLsn !== null) return { recovery_target_lsn: beforeLsn };
+  return target === "latest" ? null : { recovery_target_time: momentText(target).replace(" UTC", "+00") };
 }
 
 /** False if the setting does not name it. */

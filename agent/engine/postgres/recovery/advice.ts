@@ -1,0 +1,56 @@
+/** The lines for a shell that a recovery ends with. */
+import { join } from "node:path";
+import type { Advice } from "#shared/domain/recovery.ts";
+import { writePrivately } from "../../../backup/job.ts";
+import type { RunAs } from "../../../os/account.ts";
+import { shellWord } from "../../../os/shell-words.ts";
+import { PRIVATE_FILES } from "./prepare.ts";
+import { type Login, PORT, type PrivateServer } from "./server.ts";
+
+/** For the table, its partitions and its children: an option of pg_dump, or why a dump would lack rows. */
+const TABLES_SQL = `WITH RECURSIVE tree (id, is_named) AS (
+  SELECT :'name'::regclass::oid, true UNION SELECT inhrelid, false FROM pg_inherits JOIN tree ON inhparent = id)
+SELECT CASE
+  WHEN relkind = 'r' AND relpersistence = 'u' THEN format('%s is unlogged, so no backup has its rows', id::regclass)
+  WHEN is_named AND relkind NOT IN ('r', 'p', 'S')
+    THEN format('%s has no rows of its own: copy the tables that it reads, and create it again', id::regclass)
+  WHEN EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = id AND deptype = 'e')
+    THEN format('%s belongs to an extension, so pg_dump leaves it out: use COPY', id::regclass)
+  ELSE format('--table=%I.%I', nspname, relname) END
+FROM tree JOIN pg_class c ON c.oid = id JOIN pg_namespace n ON n.oid = relnamespace`;
+
+/** Also writes the script that dumps a table. The server's account can change that, so root does not run it. */
+export async function adviceFor(
+  server: PrivateServer,
+  { user, database }: Login,
+  runAs: RunAs | null,
+): Promise<Advice> {
+  const { directory, dataDirectory, socketDirectory, logFile } = server.work.place;
+  const line = (...words: string[]) => words.map(shellWord).join(" ");
+  const client = (name: string) => line(server.program(name), "-h", socketDirectory, "-p", String(PORT), "-U", user);
+  const account = runAs ? ["runuser", "-u", runAs.name ?? String(runAs.uid), "--"] : [];
+  const control = (...words: string[]) => line(...account, server.program("pg_ctl"), "-D", dataDirectory, ...words);
+  const [script, dump] = [join(directory, "dump-table"), shellWord(join(directory, "table.dump"))];
+  const text = `# sh dump-table DATABASE TABLE: writes table.dump with all rows of the table, or fails.
+set -ef; cd /; rm -f ${dump}; export PGDATABASE="$1"
+tables=$(${client("psql")} -XAtq -v ON_ERROR_STOP=1 -v name="$2" <<'END'
+${TABLES_SQL}
+END
+)
+if printf '%s\\n' "$tables" | grep -av '^--table=' >&2; then exit 1; fi
+IFS='\n'
+${client("pg_dump")} --strict-names $tables -Fc -f ${dump}
+`;
+  await writePrivately(server.work.job, script, text);
+  return {
+    connect: [`${client("psql")} -d ${shellWord(database)}`],
+    copyTable: [
+      `DATABASE=${shellWord(database)} TABLE=public.orders LIVE=${shellWord(`port=5432 user=${user}`)}`,
+      `${line(...account, "sh", script)} "$DATABASE" "$TABLE" &&`,
+      `  PGDATABASE="$DATABASE" ${line(...account, server.program("pg_restore"))} --single-transaction -d "$LIVE" <${dump}`,
+    ],
+    stop: [control("stop")],
+    start: [control("-l", logFile, "start")],
+    newDataservice: [control("stop"), line("rm", ...PRIVATE_FILES.map((name) => join(dataDirectory, name)))],
+  };
+}

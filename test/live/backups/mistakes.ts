@@ -1,0 +1,233 @@
+/**
+ * The mistake is undone. Each destructive statement hits every kind of table. A recovery to just before it has all rows, and the
+ * printed lines copy each table back whole, or fail. `MISTAKE_SEED` draws the rows, the order of the statements, and the table that
+ * each hits first.
+ * Spec: BACKUP-6
+ */
+import { expect, test } from "vitest";
+import type { Restored } from "#shared/domain/recovery.ts";
+import { shellWord } from "../../../agent/os/shell-words.ts";
+import { seededRandom } from "../../../sim/random.ts";
+import { type Tool, withSingle } from "./single.ts";
+
+const SEED = Number(process.env["MISTAKE_SEED"] ?? 1);
+const ROUND_MS = 300_000;
+
+const ON_TABLES = {
+  "DROP TABLE": (table: string) => `DROP TABLE ${table}`,
+  TRUNCATE: (table: string) => `TRUNCATE ${table}`,
+  DELETE: (table: string) => `DELETE FROM ${table}`,
+  UPDATE: (table: string) => `UPDATE ${table} SET body = 'wrong'`,
+  "DROP COLUMN": (table: string) => `ALTER TABLE ${table} DROP COLUMN body`,
+};
+type Mistake = keyof typeof ON_TABLES | "DROP DATABASE";
+
+interface Kind {
+  /** As in SQL. */
+  name: string;
+  create: string;
+  /** What it needs, and a copy of it does not bring. */
+  needs?: string;
+  /** What its checksum is taken of, if that is more than the table shows. */
+  rows?: string;
+  /** Further tables that get its rows. */
+  through?: string;
+  /** The server refuses these. */
+  resists?: Mistake[];
+  /** The printed lines fail with this. */
+  refusal?: RegExp;
+  /** They succeed, and print this. */
+  notice?: RegExp;
+  /** No recovery has all its rows. */
+  isLost?: true;
+}
+
+const COLUMNS = "id int NOT NULL, body varchar(100) NOT NULL";
+const KEYED = `${COLUMNS}, PRIMARY KEY (id)`;
+const table = (name: string, options = "", columns = KEYED): Kind => ({
+  name,
+  create: `CREATE TABLE ${name} (${columns}) ${options}`,
+});
+const VIEW: Kind = {
+  name: "seen",
+  needs: table("unseen").create,
+  create: "CREATE VIEW seen AS SELECT * FROM unseen",
+  resists: ["DROP TABLE", "TRUNCATE", "DROP COLUMN"],
+  refusal: /no rows of its own/,
+};
+
+const POSTGRES: Kind[] = [
+  table("plain"),
+  table(`"Köln's ""*"" Orders"`),
+  table(
+    "computed",
+    "",
+    `${KEYED}, n bigint GENERATED ALWAYS AS IDENTITY, twice bigint GENERATED ALWAYS AS (2 * id) STORED`,
+  ),
+  table("toasted", "", `${KEYED}, long text DEFAULT repeat(md5(random()::text), 20000)`),
+  table("guarded", "; ALTER TABLE guarded ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY"),
+  {
+    needs: "CREATE SCHEMA other",
+    ...table(
+      "parted",
+      `PARTITION BY HASH (id);
+      CREATE TABLE other."Part *" PARTITION OF parted FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+      CREATE TABLE part_1 PARTITION OF parted FOR VALUES WITH (MODULUS 2, REMAINDER 1) PARTITION BY RANGE (id);
+      CREATE TABLE part_1_rest PARTITION OF part_1 DEFAULT`,
+    ),
+  },
+  {
+    name: "leaf",
+    needs: table("tree", "PARTITION BY RANGE (id)", COLUMNS).create,
+    create: "CREATE TABLE leaf PARTITION OF tree DEFAULT",
+    resists: ["DROP COLUMN"],
+  },
+  { ...table("ancestor", "; CREATE TABLE heir (extra int DEFAULT 7) INHERITS (ancestor)"), through: "heir" },
+  { name: "unlogged", create: `CREATE UNLOGGED TABLE unlogged (${KEYED})`, refusal: /is unlogged/, isLost: true },
+  {
+    ...table("half", "PARTITION BY RANGE (id); CREATE UNLOGGED TABLE half_0 PARTITION OF half DEFAULT"),
+    refusal: /half_0 is unlogged/,
+    isLost: true,
+  },
+  VIEW,
+];
+
+const BINLOG: Kind[] = [
+  table("plain"),
+  table("`Köln's * Orders`"),
+  table("computed", "", `${KEYED}, twice bigint AS (2 * id) STORED, thrice bigint AS (3 * id) VIRTUAL`),
+  table("typed", "", `${KEYED}, bytes blob DEFAULT (unhex('00ff275c0a')), at timestamp(6) DEFAULT now(6)`),
+  {
+    ...table("hidden", "", `${KEYED}, at timestamp(6) DEFAULT now(6) INVISIBLE`),
+    rows: "(SELECT id, body, at FROM hidden)",
+  },
+  table("parted", "PARTITION BY HASH (id) PARTITIONS 2"),
+  { ...table("in_memory", "ENGINE = MEMORY"), refusal: /lacks the rows/, isLost: true },
+  VIEW,
+];
+
+const mariadb = (outside: string): Kind[] => [
+  ...BINLOG,
+  table("secret", "ENCRYPTED = YES"),
+  { ...table("elsewhere", `DATA DIRECTORY = '${outside}'`), notice: /had a DATA DIRECTORY/ },
+  table("of_myisam", "ENGINE = MyISAM"),
+  table("of_aria", "ENGINE = Aria"),
+  table("of_csv", "ENGINE = CSV", COLUMNS),
+  { ...table("of_archive", "ENGINE = ARCHIVE", COLUMNS), resists: ["TRUNCATE", "DELETE", "UPDATE"] },
+  {
+    ...table("merged", "ENGINE = MERGE UNION = (merged_0) INSERT_METHOD = LAST"),
+    needs: table("merged_0", "ENGINE = MyISAM").create,
+    resists: ["DROP COLUMN"],
+    refusal: /no rows of its own/,
+  },
+  {
+    ...table(
+      "versioned",
+      "WITH SYSTEM VERSIONING; INSERT INTO versioned VALUES (-1, 'history'); DELETE FROM versioned",
+    ),
+    rows: "(SELECT id, body, row_start, row_end FROM versioned FOR SYSTEM_TIME ALL)",
+    resists: ["TRUNCATE", "DROP COLUMN"],
+  },
+];
+
+const MYSQL: Kind[] = [
+  ...BINLOG,
+  table("secret", "ENCRYPTION = 'Y'"),
+  table("in_system", "TABLESPACE innodb_system"),
+  {
+    ...table("of_myisam", "ENGINE = MyISAM COMMENT 'interrex: may be empty'"),
+    refusal: /lacks the rows/,
+    isLost: true,
+  },
+];
+
+export function testMistakes(tool: Tool): void {
+  const single = withSingle(tool);
+  const random = seededRandom(SEED);
+  const mistakes = random.shuffled([...Object.keys(ON_TABLES), "DROP DATABASE"] as Mistake[]);
+  const databaseOf = (mistake: Mistake) => `shop_${mistake.toLowerCase().replace(" ", "_")}`;
+  const kinds = () => ({ postgres: POSTGRES, mariadb: mariadb(single.place("outside")), mysql: MYSQL })[single.engine];
+  const isPostgres = () => single.engine === "postgres";
+  const run = (database: string, statements: string[]) => single.ask(database, `${statements.join(";\n")};`);
+  const administer = (statement: string) => run(isPostgres() ? "postgres" : "app", [statement]);
+  let id = 0;
+
+  async function createDatabase(database: string): Promise<void> {
+    await administer(`CREATE DATABASE ${database}`);
+    await run(
+      database,
+      kinds().flatMap(({ needs }) => needs ?? []),
+    );
+  }
+
+  function fill(database: string): Promise<unknown> {
+    const body = () => random.pick(["plain", "", "it''s", "Grüße", 'a, "b"', "x DATA DIRECTORY=''/y''"]);
+    const rows = () => Array.from({ length: random.pick([2, 7, 40]) }, () => `(${(id += 1)}, '${body()}')`).join();
+    const names = kinds().flatMap(({ name, through }) => [name, through ?? []].flat());
+    return run(
+      database,
+      names.map((name) => `INSERT INTO ${name} (id, body) VALUES ${rows()}`),
+    );
+  }
+
+  function checksums(database: string, of: Kind[], client?: string): Promise<Record<string, string>> {
+    return single.checksums(
+      database,
+      of.map(({ name, rows }) => rows ?? name),
+      client,
+    );
+  }
+
+  /** Without `set -e`, as an operator's shell is. */
+  function copyBack({ advice }: Restored, database: string, { name }: Kind): Promise<string> {
+    const { socketDirectory, port } = single.member("db1");
+    const login = isPostgres()
+      ? `LIVE='host=${socketDirectory} port=${port} user=postgres' TABLE=${shellWord(name)}`
+      : `INTO='${single.connect().replace(/^\w+ /, "")}' TABLE=${shellWord(name.replaceAll("`", ""))}`;
+    return single.type(["set +e", `DATABASE=${database} ${login}`, ...advice.copyTable.slice(1)]);
+  }
+
+  test.beforeAll(async () => {
+    for (const database of mistakes.map(databaseOf)) {
+      await createDatabase(database);
+      await run(
+        database,
+        kinds().map(({ create }) => create),
+      );
+      await fill(database);
+    }
+    await single.rex("backup");
+  }, ROUND_MS);
+
+  test.each(mistakes)(`%s is undone (seed ${SEED})`, { timeout: ROUND_MS }, async (mistake) => {
+    const database = databaseOf(mistake);
+    await fill(database);
+    const [kept, copied] = [kinds().filter(({ isLost }) => !isLost), kinds().filter(({ refusal }) => !refusal)];
+    const [before, time] = [await checksums(database, kept), await single.moment()];
+    if (mistake === "DROP DATABASE") await administer(`DROP DATABASE ${database}`);
+    else {
+      const victims = random.shuffled(kinds()).filter(({ resists }) => !resists?.includes(mistake));
+      const cascade = isPostgres() && mistake === "DROP TABLE" ? " CASCADE" : "";
+      await run(
+        database,
+        victims.map(({ name }) => ON_TABLES[mistake](name) + cascade),
+      );
+    }
+    await single.untilArchived();
+
+    await single.restore(["--to", time], async (restored) => {
+      expect(await checksums(database, kept, restored.advice.connect[0])).toEqual(before);
+      await administer(`DROP DATABASE IF EXISTS ${database}`);
+      await createDatabase(database);
+      for (const kind of kinds()) {
+        if (kind.refusal) await expect(copyBack(restored, database, kind), kind.name).rejects.toThrow(kind.refusal);
+        else expect(await copyBack(restored, database, kind), kind.name).toMatch(kind.notice ?? /^$/);
+      }
+      await expect(copyBack(restored, database, table("absent"))).rejects.toThrow("absent");
+    });
+    // The recovery's directory is gone by now.
+    if (!isPostgres()) await administer("FLUSH LOCAL TABLES");
+    const after = await checksums(database, copied);
+    expect(after).toEqual(Object.fromEntries(Object.keys(after).map((source) => [source, before[source]])));
+  });
+}
