@@ -1,3 +1,4 @@
 import { testMistakes } from "./mistakes.ts";
 
-testMistakes("pgbackrest");
+// Only this one depends on the tool, which restores its backup twice.
+testMistakes("pgbackrest", ["DROP DATABASE"]);

@@ -21,6 +21,7 @@ const ON_TABLES = {
   "DROP COLUMN": (table: string) => `ALTER TABLE ${table} DROP COLUMN body`,
 };
 type Mistake = keyof typeof ON_TABLES | "DROP DATABASE";
+const MISTAKES = [...Object.keys(ON_TABLES), "DROP DATABASE"] as Mistake[];
 
 interface Kind {
   /** As in SQL. */
@@ -30,7 +31,7 @@ interface Kind {
   needs?: string;
   /** What its checksum is taken of, if that is more than the table shows. */
   rows?: string;
-  /** Further tables that get its rows. */
+  /** A child table, which gets rows too. */
   through?: string;
   /** The server refuses these. */
   resists?: Mistake[];
@@ -141,10 +142,10 @@ const MYSQL: Kind[] = [
   },
 ];
 
-export function testMistakes(tool: Tool): void {
+export function testMistakes(tool: Tool, wanted = MISTAKES): void {
   const single = withSingle(tool);
   const random = seededRandom(SEED);
-  const mistakes = random.shuffled([...Object.keys(ON_TABLES), "DROP DATABASE"] as Mistake[]);
+  const mistakes = random.shuffled(wanted);
   const databaseOf = (mistake: Mistake) => `shop_${mistake.toLowerCase().replace(" ", "_")}`;
   const kinds = () => ({ postgres: POSTGRES, mariadb: mariadb(single.place("outside")), mysql: MYSQL })[single.engine];
   const isPostgres = () => single.engine === "postgres";
@@ -220,8 +221,13 @@ export function testMistakes(tool: Tool): void {
       await administer(`DROP DATABASE IF EXISTS ${database}`);
       await createDatabase(database);
       for (const kind of kinds()) {
-        if (kind.refusal) await expect(copyBack(restored, database, kind), kind.name).rejects.toThrow(kind.refusal);
-        else expect(await copyBack(restored, database, kind), kind.name).toMatch(kind.notice ?? /^$/);
+        const outcome = await copyBack(restored, database, kind).then(
+          (text) => ({ hasFailed: false, text }),
+          (error: Error) => ({ hasFailed: true, text: error.message }),
+        );
+        const { name, refusal, notice = /^$/ } = kind;
+        const text = expect.stringMatching(refusal ?? notice);
+        expect({ name, ...outcome }).toEqual({ name, hasFailed: refusal !== undefined, text });
       }
       await expect(copyBack(restored, database, table("absent"))).rejects.toThrow("absent");
     });

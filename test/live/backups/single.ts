@@ -52,7 +52,10 @@ export const SETUPS = {
       const file = join(single.storage, "pgbackrest.conf");
       const places = ["repo1", "lock", "spool"].map((name) => `${name}-path=${single.place(name)}`);
       const how = ["log-level-file=off", "compress-type=lz4", "repo1-bundle=y", "archive-timeout=180"];
-      writeFileSync(file, ["[global]", ...places, ...how, "[alpha]", `pg1-path=${member.dataDirectory}`, ""].join("\n"));
+      writeFileSync(
+        file,
+        ["[global]", ...places, ...how, "[alpha]", `pg1-path=${member.dataDirectory}`, ""].join("\n"),
+      );
       const program = `pgbackrest --config=${file} --stanza=alpha`;
       archiveWith(member, `${program} archive-push %p`, `${program} archive-get %f %p`);
       await type([`${program} --no-online stanza-create`]);
@@ -162,7 +165,11 @@ export class Single extends Story {
   async restore(flags: string[], use: (restored: Restored) => Promise<void>): Promise<void> {
     const directory = join(this.storage, "recovered");
     const restored = await this.#recover<Restored>(["restore", "--into", directory, ...flags]);
-    await use(restored).finally(() => this.type([...restored.advice.stop, `rm -r ${directory}`]));
+    try {
+      await use(restored);
+    } finally {
+      await this.type([...restored.advice.stop, `rm -r ${directory}`]);
+    }
   }
 
   verify(flags: string[]): Promise<Verified> {

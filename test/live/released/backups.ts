@@ -27,7 +27,8 @@ const VERSIONS = RELEASED.filter((version) => Number(version) >= FIRST_WITH_BACK
 const STEP_MS = 240_000;
 
 export function testBackupsOf(tool: Tool): void {
-  const rexOf = (version: string) => checkOutAgent(commitOf(version), join(single.stage.tempdir, `released-${version}`));
+  const rexOf = (version: string) =>
+    checkOutAgent(commitOf(version), join(single.stage.tempdir, `released-${version}`));
   const single = withSingle(tool, () => rexOf(VERSIONS[0]!));
   const isPostgres = () => single.engine === "postgres";
   let id = 0;
@@ -86,7 +87,11 @@ export function testBackupsOf(tool: Tool): void {
     onTestFinished(() => engine.fence(KILL).then(() => engine.close()));
     const backups = await backupsOf(single);
     const warnings: string[] = [];
-    const copying = { ...UNWATCHED, warn: (text: string) => warnings.push(text), restore: backups.restore.bind(backups) };
+    const copying = {
+      ...UNWATCHED,
+      warn: (text: string) => warnings.push(text),
+      restore: backups.restore.bind(backups),
+    };
     await assertOk(engine.provision(primary, STEP_MS, copying));
     await assertOk(engine.start(STEP_MS));
     return [await checksums(single.connect(member)), warnings];
@@ -116,7 +121,8 @@ export function testBackupsOf(tool: Tool): void {
     });
     expect((await single.verify([])).warnings).toEqual(expect.arrayContaining(warnings));
     // On one machine a PostgreSQL replica would take the primary's tablespace.
-    if (!isPostgres()) expect(await restoreReplica(`of-${version}`)).toEqual([inBackup, warnings]);
+    if (isPostgres()) return;
+    expect(await restoreReplica(`of-${version}`)).toEqual([inBackup, warnings]);
   });
 
   test("backups continue after the upgrade", async () => {

@@ -13,7 +13,7 @@ const IN_FILES = ["InnoDB", "Aria", "MyISAM", "CSV", "ARCHIVE", "ROCKSDB"];
 /** They have no rows on this server. */
 export const WITHOUT_ROWS = ["BLACKHOLE", "FEDERATED", "SPIDER", "SPHINX", "OQGRAPH", "S3", "PERFORMANCE_SCHEMA"];
 /** A clone cannot even open them, whatever their comment says. */
-const BROKEN_BY_CLONE = ["ARCHIVE", "MRG_MYISAM"];
+const BROKEN_BY_CLONE = new Set(["ARCHIVE", "MRG_MYISAM"]);
 
 const MAX_NAMED = 10;
 /** ER_TABLEACCESS_DENIED_ERROR: on MariaDB the agent's account need not be allowed to read. */
@@ -50,7 +50,7 @@ export async function emptiedTables(ask: Ask, engine: Dialect["engine"], isClone
   return (await ask(tablesWhere(`NOT ${isOf([...copied, ...WITHOUT_ROWS])}`))).map((row) => {
     const table = { name: `${textOf(row["db"])}.${textOf(row["name"])}`, engine: textOf(row["engine"]) };
     const kind = table.engine.toUpperCase();
-    const isAllowed = textOf(row["comment"]).toLowerCase().includes(MAY_BE_EMPTY) && !BROKEN_BY_CLONE.includes(kind);
+    const isAllowed = textOf(row["comment"]).toLowerCase().includes(MAY_BE_EMPTY) && !BROKEN_BY_CLONE.has(kind);
     return Object.assign(table, { rows: isAllowed ? "allowed" : kind === "MEMORY" ? "volatile" : "lost" } as const);
   });
 }

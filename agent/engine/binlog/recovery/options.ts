@@ -66,7 +66,8 @@ export async function findSoftware(
       "install the server, or name its directory with --bin-directory",
     );
   const program = join(binDirectory, server);
-  const file = source.serverConfig === undefined ? [] : [`--defaults-file=${source.serverConfig}`];
+  const optionFile = source.serverConfig ?? source.member?.config_file;
+  const file = optionFile === undefined ? [] : [`--defaults-file=${optionFile}`];
   const read = (...more: string[]) =>
     job.run([program, ...file, ...more, "--print-defaults"]).then(optionsIn, (error: Error) => {
       job.signal.throwIfAborted();
