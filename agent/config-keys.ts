@@ -178,7 +178,9 @@ export const zServer = z.strictObject({
     .describe("`primary` if the tool cannot back up a `replica`; by default so for pgBackRest and on MariaDB"),
   backup_verify_directory: zText
     .optional()
-    .describe("where `backup verify` makes its scratch directory; by default beside the data directory"),
+    .describe(
+      "where `backup verify` makes its scratch directory; by default beside the data directory, or under AppArmor in `/var/tmp`",
+    ),
   backup_timeout_ms: duration(1_000, 14 * 86_400_000)
     .default(86_400_000)
     .describe("how long a backup may take"),

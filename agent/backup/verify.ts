@@ -2,11 +2,14 @@
 import { basename, dirname, join } from "node:path";
 import type { RecoveryTask, Verified } from "#shared/domain/recovery.ts";
 import type { ServerConfig } from "../config.ts";
+import { confinementOf, confinesMysql } from "../os/apparmor.ts";
 import { Deadline } from "../os/deadline.ts";
 import { timeGuard } from "./guards.ts";
 import { Place } from "./recovery/place.ts";
 import { verifyIn } from "./recovery/recover.ts";
 import { sourceOfMember } from "./recovery/source.ts";
+
+const TEMPORARY = "/var/tmp";
 
 /**
  * Rejects with a Refusal, which after an abort is the signal's reason. Programs and server are killed at once then; it
@@ -31,7 +34,13 @@ export async function discardVerification(server: ServerConfig): Promise<void> {
 
 /** Always the same for one server, so that each verification removes what a killed one has left. */
 export function scratchOf(server: ServerConfig | null, parent = server?.backup_verify_directory): string {
-  if (!server) return join(parent ?? "/var/tmp", "interrex-verify");
+  if (!server) return join(parent ?? TEMPORARY, "interrex-verify");
   const { data_directory: data, port } = server;
-  return join(parent ?? dirname(data), `interrex-verify-${basename(data)}-${port}`);
+  const confinement = server.engine === "mysql" ? confinementOf(data) : "";
+  return join(parent ?? usualParent(data, confinement), `interrex-verify-${basename(data)}-${port}`);
+}
+
+/** AppArmor's profile of MySQL forbids a new directory beside the data, and allows the server's own files in /var/tmp. */
+export function usualParent(dataDirectory: string, confinement: string): string {
+  return confinesMysql(confinement) ? TEMPORARY : dirname(dataDirectory);
 }

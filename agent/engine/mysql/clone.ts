@@ -1,7 +1,8 @@
 /** Copies another server with MySQL's CLONE plugin. A running server fetches the copy: the own one, if there is one. */
 import { chmod, copyFile, chown, readdir, rename, rm } from "node:fs/promises";
-import { existsSync, readFileSync, statSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { join } from "node:path";
+import { confinementOf, confinesMysql } from "../../os/apparmor.ts";
 import { serverProcesses } from "../../os/processes.ts";
 import { assertNotCancelled, Refusal } from "../refusal.ts";
 import { codeOf, quoted, ServerConnection } from "../binlog/connection/connection.ts";
@@ -70,26 +71,13 @@ async function finish({ options: { dataDirectory } }: Rebuilding, directory: str
   return { directory, complete: async () => {} };
 }
 
-/** The AppArmor profile of the running server, or without one all profiles, as the kernel names them; empty if that is not known. */
-function confinementOf(dataDirectory: string): string {
-  try {
-    const [pid] = serverProcesses(dataDirectory);
-    return readFileSync(
-      pid === undefined ? "/sys/kernel/security/apparmor/profiles" : `/proc/${pid}/attr/current`,
-      "utf8",
-    );
-  } catch {
-    return "";
-  }
-}
-
 /**
  * Where a server under AppArmor writes the copy, which the agent then moves; null for any other. The packages' profile forbids a new directory
  * beside `/var/lib/mysql`, and allows `/var/lib/mysql-files`. Accounts with the FILE privilege can read there, so no other server uses it.
  */
 export function detourOf(dataDirectory: string, confinement: string): string | null {
   const allowed = `${dataDirectory}-files`;
-  if (!/mysqld.* \(enforce\)/.test(confinement) || !existsSync(allowed)) return null;
+  if (!confinesMysql(confinement) || !existsSync(allowed)) return null;
   if (statSync(allowed).dev === statSync(dataDirectory).dev) return join(allowed, "interrex.clone");
   const remedy = `put ${allowed} on the file system of ${dataDirectory}`;
   throw new Refusal(FAILED, `AppArmor lets the server write its copy only to ${allowed}, on another disk: ${remedy}`);

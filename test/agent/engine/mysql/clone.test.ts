@@ -3,6 +3,7 @@ import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
+import { usualParent } from "../../../../agent/backup/verify.ts";
 import { detourOf } from "../../../../agent/engine/mysql/clone.ts";
 
 // Spec: PROVISION-1
@@ -17,4 +18,9 @@ test("only a server that AppArmor confines writes it to the directory that its p
   expect(detourOf(data, confined)).toBe(join(directory, "mysql-files", "interrex.clone"));
   for (const label of ["unconfined\n", "/usr/sbin/mysqld (complain)\n", "docker-default (enforce)\n", ""])
     expect(detourOf(data, label)).toBeNull();
+});
+
+test("and only its backups are verified in /var/tmp", () => {
+  expect(usualParent("/var/lib/mysql", "/usr/sbin/mysqld (enforce)\n")).toBe("/var/tmp");
+  expect(usualParent("/var/lib/mysql", "unconfined\n")).toBe("/var/lib");
 });
