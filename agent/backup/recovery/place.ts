@@ -6,6 +6,7 @@ import { RecoveryFailure, type RecoveryPlace } from "../../engine/recovery-drive
 import { killAll } from "../../guardian/kill.ts";
 import type { RunAs } from "../../os/account.ts";
 import { Deadline } from "../../os/deadline.ts";
+import { serverProcesses, signal as sendSignal } from "../../os/processes.ts";
 import { jobOf, runScript } from "../job.ts";
 
 const MARKER = "UNFINISHED";
@@ -135,8 +136,12 @@ export class Place {
   async #empty(job: Job): Promise<void> {
     const deadline = new Deadline(KILL_TIMEOUT_MS);
     // Behind a link there would be somebody else's server.
-    if (isPlainDirectory(this.#data) && (await killAll(this.#data, () => !deadline.isOver)) === null)
-      throw new Error(`the server in ${this.#data} does not end`);
+    if (isPlainDirectory(this.#data)) {
+      // Each child of a postmaster leads a process group, in which it runs programs such as the restore command.
+      for (const pid of serverProcesses(this.#data)) sendSignal(-pid, "SIGKILL");
+      if ((await killAll(this.#data, () => !deadline.isOver)) === null)
+        throw new Error(`the server in ${this.#data} does not end`);
+    }
     await runScript(job, EMPTY, [this.directory]);
   }
 
