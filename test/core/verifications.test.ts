@@ -2,6 +2,8 @@
 import { expect, test } from "vitest";
 import { lastGood, listOf } from "#shared/core/cluster/jobs/records.ts";
 import { backupSummary, backupWarnings } from "#shared/core/cluster/problems/backups.ts";
+import { productionOf } from "#shared/core/cluster/production.ts";
+import type { RecoveryWindow } from "#shared/domain/archive.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import { type JobRecord, type JobRequest, type JobRun, type ListedKind, newRun } from "#shared/domain/jobs.ts";
 import { ask, type Cluster, MEMBERS, poll, runningCluster, send } from "./builders.ts";
@@ -81,6 +83,24 @@ test("a replica proves a restore, and a restarted coordinator knows when, of wha
   expect(listed(cluster)).toEqual(["db2 done"]);
 });
 
+// Spec: VALIDATE-3
+test("a verified backup is not enough for production while the archive has no window", () => {
+  const cluster = equipped();
+  carryOut(cluster, "backup", "first");
+  carryOut(cluster, "verify", "first");
+  schedule(cluster, 7 * 86_400_000);
+  const lackWith = (windows: RecoveryWindow[]) => {
+    const archive = { windows, failing: null, gap: null, ageMs: 0, epoch: cluster.state.durable.epoch };
+    say(cluster, "db1", { backup: { ...cluster.polls["db1"]!.backup!, archive } });
+    live(cluster, 100);
+    const items = productionOf(cluster.state, { isSelfHosted: false, webhooks: [], backup: null });
+    return items.find(({ topic }) => topic === "backups")?.lacks;
+  };
+  expect(lackWith([])).toBe("no-window");
+  expect(lackWith([{ fromWallMs: 100, toWallMs: 100 }])).toBe("no-window");
+  expect(lackWith([{ fromWallMs: 100, toWallMs: 200 }])).toBeNull();
+});
+
 test("the replica that has made the backup verifies it, because it has the keys", () => {
   const cluster = equipped();
   for (const member of ["db2", "db3", "db1"]) {
@@ -117,7 +137,7 @@ test("a backup that fails is not good and restores no replica, until it passes",
   expect(good(cluster)).toContain("1F_2D");
 });
 
-test.each(["no-space", "no-memory", "interrupted"])(
+test.each(["no-space", "no-memory", "interrupted", "tool-failed"])(
   "%s says nothing about the backup, and another host is next",
   (code) => {
     const cluster = equipped();

@@ -88,7 +88,7 @@ function backups(state: ClusterState): Verdict {
     const detail = `No backup tool is named on ${listed(others)}. DIRECTORY is storage that all members mount.`;
     return lacking("no-backup-tool", detail, ...schedule, ...setupOn(others, "--backups DIRECTORY"));
   }
-  const { ageMs = null, runningOn = null, verification } = backupSummary(state)?.backups ?? {};
+  const { ageMs = null, runningOn = null, verification, archive } = backupSummary(state)?.backups ?? {};
   const busy = runningOn ?? verification?.runningOn;
   const proved = verification?.proved;
   if (busy && !proved)
@@ -109,6 +109,10 @@ function backups(state: ClusterState): Verdict {
       "No backup has been verified by a restore.",
       ...(everyMs === 0 ? schedule : [rex("backup verify")]),
     );
+  if (archive && !archive.windows.some(({ fromWallMs, toWallMs }) => fromWallMs < toWallMs)) {
+    const detail = "No point in time can be recovered yet: wait until a commit after the backup is archived.";
+    return lacking("no-window", detail, ...schedule);
+  }
   const detail = `The last backup is ${timeText(ageMs)} old. A restore was verified ${timeText(proved.ageMs)} ago`;
   return everyMs === 0
     ? lacking("unscheduled", `${detail}, but no further one is scheduled.`, ...schedule)

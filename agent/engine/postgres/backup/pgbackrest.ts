@@ -1,6 +1,7 @@
 /** Backs up to every repository of pgBackRest, and restores from any. They and their retention are in its own configuration. */
 import { realpathSync } from "node:fs";
 import { join } from "node:path";
+import { pause } from "../../../os/wait.ts";
 import type { Job, MadeBackup, RestorePlace, Tool } from "../../backup-driver.ts";
 import { Refusal } from "../../refusal.ts";
 import type { ServerConnection } from "../connection/connection.ts";
@@ -20,6 +21,8 @@ import {
   type StoredBackup,
   usableBackups,
 } from "./repository.ts";
+
+const COMMIT_TIMEOUT_MS = 5_000;
 
 interface Context {
   job: Job;
@@ -62,9 +65,21 @@ async function backUp(context: Context): Promise<MadeBackup> {
       failures.push(`repo${state.repo} has got no backup: ${(error as Error).message}`);
     }
   }
+  if (made.length > 0) await commitAfter(context, made);
   const label = made.map((backup) => nameOf(backup, info)).join(", ");
   if (failures.length === 0) return { label, bytes: made[0]?.copiedBytes ?? null };
   throw new Error([...(label === "" ? [] : [`only ${label} was made`]), ...failures].join("; "));
+}
+
+/** A recovery window ends at a commit, so an idle server would have none. pgBackRest names only the second of a backup's end. */
+async function commitAfter({ job, server }: Context, made: readonly StoredBackup[]): Promise<void> {
+  const waitMs = Math.max(...made.map(({ stopWallMs }) => stopWallMs)) + 1_001 - Date.now();
+  await pause(Math.min(Math.max(waitMs, 0), 1_001), { signal: job.signal });
+  // A replica refuses it.
+  await server
+    .another()
+    .askOnce("SELECT pg_current_xact_id()", COMMIT_TIMEOUT_MS)
+    .catch(() => {});
 }
 
 async function backUpTo(context: Context, repo: number, before: Info): Promise<StoredBackup> {

@@ -11,13 +11,8 @@ import { begin, bestMember, lastGood, type Listed, recordsOf, replace, running, 
 
 /** The pause after a verification that came to no verdict. It is four times as long after each further one. */
 const RETRY_MS = 30_000;
-/** Any other failure, such as a lack of disk or memory, says nothing about the backup. */
-const VERDICTS: readonly string[] = [
-  "damaged",
-  "ended-early",
-  "not-recoverable",
-  "tool-failed",
-] satisfies RecoveryCode[];
+/** Any other failure, such as a lack of disk or memory or an unknown error, says nothing about the backup. */
+const VERDICTS: readonly string[] = ["damaged", "ended-early", "not-recoverable"] satisfies RecoveryCode[];
 
 export const VERIFICATIONS: Listed = {
   kind: "verify",
