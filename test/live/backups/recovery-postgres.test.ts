@@ -21,7 +21,7 @@ import { BackupDirectory } from "../../../agent/backup/directory.ts";
 import { jobOf } from "../../../agent/backup/job.ts";
 import { discardVerification, scratchOf, verifyBackup } from "../../../agent/backup/verify.ts";
 import { readServerConfig } from "../../../agent/config.ts";
-import { serverProcesses, titleOf } from "../../../agent/os/processes.ts";
+import { isAlive, serverProcesses, titleOf } from "../../../agent/os/processes.ts";
 import { isOnPath } from "../../../harness/binaries.ts";
 import { POSTGRES, withClient } from "../../../harness/database.ts";
 import { fixedPorts } from "../../../harness/ports.ts";
@@ -258,6 +258,25 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
     renameSync(at("aside"), path);
   });
 
+  test("beside the primary, neither is a last segment that was archived and is gone", async () => {
+    await sql("CREATE TABLE newest AS SELECT 1 AS n");
+    const file = await archive();
+    const path = at(globSync(`{repo1,wal}/**/${file}*`, { cwd: at() })[0]!);
+    renameSync(path, at("aside"));
+    const refused = await refusal("restore", "--to", "latest", "--into", at("refused"), ...beside);
+    renameSync(at("aside"), path);
+    expect(refused.detail).toContain(file);
+    expect(refused.code).toMatch(/ended-early|not-recoverable/);
+  });
+
+  test.each(isListed ? ["bundle/1"] : [])("a backup whose file %s has changed is damaged", async (name) => {
+    const path = at(globSync(`repo1/backup/alpha/*F/${name}`, { cwd: at() })[0]!);
+    await shell(`cp ${path} ${at("sound")}; printf damaged | dd of=${path} bs=1 seek=60 conv=notrunc`);
+    const refused = await refusal("verify", "--here", ...beside);
+    renameSync(at("sound"), path);
+    expect(refused.code).toBe("damaged");
+  });
+
   test.each(isListed ? [] : [100])("nor is a gap of %i segments, in an archive that cannot be listed", async (gap) => {
     const last = await archive();
     const later = Array.from({ length: 30 }, (_, index) => {
@@ -272,10 +291,10 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
 
   // The tool makes no difference.
   test.each(isListed ? [] : (["SIGINT", "SIGKILL"] as const))(
-    "after %s neither server nor files stay",
+    "after %s neither server, restore command nor files stay",
     async (signal) => {
       const scratch = scratchOf(config());
-      const hanging = ["--restore-command", `touch ${at(signal)}; while test -d ${scratch}; do sleep 0.1; done`];
+      const hanging = ["--restore-command", `echo $$ >${at("pid")}; mv ${at("pid")} ${at(signal)}; exec sleep 600`];
       const child = spawn(process.execPath, [QUICK_REX, "backup", "verify", "--here", ...beside, ...hanging], {
         stdio: "ignore",
       });
@@ -292,6 +311,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
       expect(existsSync(join(scratch, "UNFINISHED"))).toBe(signal === "SIGKILL");
       await discardVerification(config());
       expect([existsSync(scratch), titles()]).toEqual([false, []]);
+      await untilSo("the end of the restore command", () => !isAlive(Number(readFileSync(at(signal), "utf8"))));
       expect(await sql("SELECT max(n) FROM orders")).toBe("6");
     },
   );

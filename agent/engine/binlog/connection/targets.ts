@@ -5,7 +5,10 @@ import type { ConnectionTarget } from "./connection.ts";
 import { literalPasswordOf, optionsOf, passwordOf } from "./option-file.ts";
 import { tlsIn } from "./tls.ts";
 
-export function localTarget(options: BinlogOptions, takesKey: boolean): ConnectionTarget {
+export function localTarget(
+  options: Pick<BinlogOptions, "user" | "passwordFile" | "socketDirectory" | "socketName">,
+  takesKey: boolean,
+): ConnectionTarget {
   const { user, passwordFile } = options;
   return {
     at: { socketPath: socketPathOf(options) },

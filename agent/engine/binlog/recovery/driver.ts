@@ -19,6 +19,7 @@ import { checkTables } from "./check.ts";
 import type { RecoveryDialect } from "./dialect.ts";
 import { DO_WITHOUT, findSoftware, OWN_GROUP, type Software } from "./options.ts";
 import { choose, recoverable, whyNot } from "./plan.ts";
+import { untilArchivedNow } from "./primary.ts";
 import { oneLine, replay } from "./replay.ts";
 import { RecoveryServer, type Sizes } from "./server.ts";
 
@@ -54,6 +55,8 @@ export function binlogRecovery(dialect: RecoveryDialect): RecoveryDriver {
     const { backup, log } = await choose(all, archive, request);
     request.onBackup?.(backup.path);
     directory.hold(job, backup);
+    const isOwnLatest = request.target === "latest" && !request.isScratch && backup.systemId === all.at(-1)?.systemId;
+    if (source.member && isOwnLatest) await untilArchivedNow(source.member, job, archive, backup);
     const software = await findSoftware(dialect, source, job, backup.manifest?.serverOptions ?? []);
     assertVersion(backup, software);
     const sizes = sizesOf(backup, request.isScratch);

@@ -16,7 +16,7 @@ import {
 import { KEPT_RESTORE_COMMAND } from "../files/configuration.ts";
 import { operatorSetting } from "../files/operator-arguments.ts";
 import { WAL_BYTES } from "./pgbackrest.ts";
-import { archiveNow } from "./primary.ts";
+import { archiveNow, lastOfPrimary } from "./primary.ts";
 import { memoryFor, recoverCopy } from "./recovered.ts";
 import { findPrograms } from "./server.ts";
 
@@ -35,7 +35,8 @@ export const planWithCommand: RecoveryDriver = async (source, job, request) => {
   }
   const backup = directory && (await choose(directory, job, request));
   if (backup) directory.hold(job, backup);
-  await archiveNow(source, job, request);
+  if (target !== "latest") await archiveNow(source, job, request);
+  const primarySegment = target === "latest" ? await lastOfPrimary(source, job, request) : null;
   const routeOf = (settings: ReadonlyMap<string, string>) => {
     const command = source.restoreCommand ?? commandOfMember(source) ?? commandIn((name) => settings.get(name));
     if (command === undefined && !isScratch) {
@@ -43,7 +44,7 @@ export const planWithCommand: RecoveryDriver = async (source, job, request) => {
       throw new RecoveryFailure("invalid-configuration", "no restore_command says where the archived WAL is", remedy);
     }
     if (command === undefined) job.warn("there is no restore_command, so only the backup itself was recovered");
-    return { target, command: command ?? "false", timeline, lastSegment: null };
+    return { target, command: command ?? "false", timeline, lastSegment: null, primarySegment };
   };
   const copyFor = async (work: RecoveryWork) => {
     const { dataDirectory } = work.place;

@@ -26,7 +26,7 @@ import {
 } from "../backup/repository.ts";
 import { WORKSHOP } from "./fetch.ts";
 import { TABLESPACES } from "./prepare.ts";
-import { archiveNow } from "./primary.ts";
+import { archiveNow, lastOfPrimary } from "./primary.ts";
 import { memoryFor, recoverCopy } from "./recovered.ts";
 import { ARCHIVE_NOW } from "./replay.ts";
 import { findPrograms } from "./server.ts";
@@ -34,6 +34,8 @@ import { findPrograms } from "./server.ts";
 /** The WAL that is kept after it was replayed. More is needed between distant checkpoints: the disk is watched meanwhile. */
 export const WAL_BYTES = 256 * 1_024 * 1_024;
 const MAX_NAMED_WINDOWS = 5;
+/** pgBackRest's codes for a wrong checksum, a wrong format and a missing file. */
+const BAD_FILE = /ERROR: \[0(?:26|29|55)\]/;
 
 export const planWithPgbackrest: RecoveryDriver = async (source, job, request) => {
   const { target } = request;
@@ -41,15 +43,15 @@ export const planWithPgbackrest: RecoveryDriver = async (source, job, request) =
   await runScript(job, "command -v pgbackrest", []).catch(() => {
     throw new RecoveryFailure("not-installed", "pgbackrest is not installed", "install the package of that name");
   });
-  if (target === "latest") await archiveNow(source, job, request);
+  const primarySegment = target === "latest" ? await lastOfPrimary(source, job, request) : null;
   const ownTimeline = await timelineOf(source);
   const find = () => choose(job, repository, request, ownTimeline);
   const { reach, timeline } = await find().catch(async (error: unknown) => {
     if (!(error instanceof NotArchivedYet)) throw error;
     const outcome = await archiveNow(source, job, request);
-    if (outcome === "archived") return find();
+    if (outcome?.isArchived) return find();
     const remedy = "this host's server has the rest, and cannot archive it: `rex ls` and its error log say why";
-    throw outcome === "stuck" ? new RecoveryFailure("not-recoverable", error.found, remedy) : error;
+    throw outcome ? new RecoveryFailure("not-recoverable", error.found, remedy) : error;
   });
   const { backup, lastSegment } = reach;
   const programs = await findPrograms(job, Number.parseInt(backup.cluster.version, 10), source.binDirectory);
@@ -68,12 +70,22 @@ export const planWithPgbackrest: RecoveryDriver = async (source, job, request) =
         ...apart,
       ];
       const copy = async () => {
-        await restoreStored(work.job, repository, { backup, directory: dataDirectory, words });
+        await restoreStored(work.job, repository, { backup, directory: dataDirectory, words }).catch((error: Error) => {
+          if (!BAD_FILE.test(error.message)) throw error;
+          throw new RecoveryFailure(
+            "damaged",
+            `backup ${backup.label} has a damaged file (${error.message})`,
+            "make a new backup, or name an older one by --backup",
+          );
+        });
         return programs;
       };
       const get = [...programOf(repository), `--pg1-path=${dataDirectory}`, "--reset-pg1-host", "--no-archive-async"];
       const command = `${get.map(shellWord).join(" ").replaceAll("%", "%%")} --log-level-console=warn archive-get %f %p`;
-      return recoverCopy(source, work, { copy, routeOf: () => ({ target, command, timeline, lastSegment }) });
+      return recoverCopy(source, work, {
+        copy,
+        routeOf: () => ({ target, command, timeline, lastSegment, primarySegment }),
+      });
     },
   };
 };

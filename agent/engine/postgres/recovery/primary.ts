@@ -3,16 +3,33 @@ import { join } from "node:path";
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
 import type { Job } from "../../backup-driver.ts";
-import type { RecoveryRequest, RecoverySource } from "../../recovery-driver.ts";
+import { RecoveryFailure, type RecoveryRequest, type RecoverySource } from "../../recovery-driver.ts";
 
 const ARCHIVE_TIMEOUT_MS = 60_000;
 
-/** Has this host's server archive all its WAL. `stuck` if it does not; null if it is no primary. It writes no more than `pgbackrest check` does. */
+/** For `latest`: the segment with the last commit of this host's primary, which the replay must reach. Null if that is not known. */
+export async function lastOfPrimary(
+  source: RecoverySource,
+  job: Job,
+  request: RecoveryRequest,
+): Promise<string | null> {
+  const outcome = await archiveNow(source, job, request);
+  // These may lead elsewhere on purpose.
+  if (outcome === null || (request.backup ?? request.timeline ?? source.restoreCommand) !== undefined) return null;
+  if (outcome.isArchived) return outcome.file;
+  throw new RecoveryFailure(
+    "not-recoverable",
+    `this host's server has not archived ${outcome.file} within a minute, so the archive lacks its newest commits`,
+    "`rex ls` and its error log say why; or give a time",
+  );
+}
+
+/** Has this host's server archive all its WAL, up to `file`. Null if it is no primary. It writes no more than `pgbackrest check` does. */
 export async function archiveNow(
   { member }: RecoverySource,
   job: Job,
   { target, isScratch }: RecoveryRequest,
-): Promise<"archived" | "stuck" | null> {
+): Promise<{ file: string; isArchived: boolean } | null> {
   if (!member || isScratch) return null;
   const ask = async (...statements: string[]): Promise<string> => {
     const commands = statements.flatMap((text) => ["-c", text]);
@@ -35,10 +52,11 @@ export async function archiveNow(
   if (!/^\w{24}$/.test(file)) return null;
   const isWaiting = `SELECT EXISTS (SELECT FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready' AND name <= '${file}.ready')`;
   const patience = { everyMs: 200, deadline: new Deadline(ARCHIVE_TIMEOUT_MS), signal: job.signal };
-  if (await until(patience, async () => (await ask(isWaiting).catch(() => "")) === "f")) return "archived";
+  if (await until(patience, async () => (await ask(isWaiting).catch(() => "")) === "f"))
+    return { file, isArchived: true };
   job.signal.throwIfAborted();
   job.warn(
     `this host's server has not archived ${file} within a minute, so its newest commits are missing: see its log`,
   );
-  return "stuck";
+  return { file, isArchived: false };
 }

@@ -42,6 +42,8 @@ export interface Route {
   timeline: number | undefined;
   /** The last segment that the archive is known to lead to; null if it cannot be listed. */
   lastSegment: string | null;
+  /** The last segment that this host's primary has reported as archived; null if that is not known. */
+  primarySegment: string | null;
 }
 
 export class Replay {
@@ -174,7 +176,7 @@ export class Replay {
 
   /** For a replay that has run to the end of what it was given. */
   async #assertWhole(asked: Asked[], line: Line, end: TimelineEnd): Promise<void> {
-    const { lastSegment, target } = this.#route;
+    const { lastSegment, primarySegment, target } = this.#route;
     const early = (found: string) =>
       new RecoveryFailure(
         "ended-early",
@@ -187,6 +189,10 @@ export class Replay {
     const isArchived = asked.some(({ outcome, file }) => outcome === "archive" && file === last);
     if (isArchived && !asked.some(({ file }) => this.#numberOf(file) === next)) throw early(`${last} is damaged`);
     if (target !== "latest") return;
+    if (primarySegment !== null && next <= this.#numberOf(primarySegment))
+      throw early(
+        `${fileOn(line, next)} cannot be fetched, although this host's server has archived up to ${primarySegment}`,
+      );
     if (lastSegment !== null) {
       if (next <= this.#numberOf(lastSegment)) throw early(`${fileOn(line, next)} cannot be fetched`);
       return;
