@@ -103,7 +103,7 @@ export function mariadbPlugins(): string {
   return found;
 }
 
-export class Single extends Story {
+class Single extends Story {
   /** Everybody may write there. */
   place(name: string): string {
     const path = join(this.storage, name);

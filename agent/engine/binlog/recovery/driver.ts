@@ -55,8 +55,8 @@ export function binlogRecovery(dialect: RecoveryDialect): RecoveryDriver {
     const { backup, log } = await choose(all, archive, request);
     request.onBackup?.(backup.path);
     directory.hold(job, backup);
-    const isOwnLatest = request.target === "latest" && !request.isScratch && backup.systemId === all.at(-1)?.systemId;
-    if (source.member && isOwnLatest) await untilArchivedNow(source.member, job, archive, backup);
+    if (source.member && request.target === "latest" && !request.isScratch)
+      await untilArchivedNow(source.member, job, archive, backup);
     const software = await findSoftware(dialect, source, job, backup.manifest?.serverOptions ?? []);
     assertVersion(backup, software);
     const sizes = sizesOf(backup, request.isScratch);

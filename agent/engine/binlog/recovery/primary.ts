@@ -4,7 +4,7 @@ import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
 import type { Job } from "../../backup-driver.ts";
 import { RecoveryFailure } from "../../recovery-driver.ts";
-import { isEnabled, withConnection } from "../connection/connection.ts";
+import { isEnabled, textOf, withConnection } from "../connection/connection.ts";
 import { localTarget } from "../connection/targets.ts";
 import type { Archive } from "../archive/read.ts";
 import { recoverable } from "./plan.ts";
@@ -14,7 +14,7 @@ const ARCHIVE_TIMEOUT_MS = 60_000;
 const ANSWER_TIMEOUT_MS = 5_000;
 const POLL_EVERY_MS = 1_000;
 
-/** Fails with `not-recoverable` if the member's server accepts writes, and the archive stays behind it. Spec: BACKUP-6 */
+/** Fails with `not-recoverable` if the member's server is the primary of the backup's dataservice, and the archive stays behind it. Spec: BACKUP-6 */
 export async function untilArchivedNow(
   member: ServerConfig,
   job: Job,
@@ -25,7 +25,7 @@ export async function untilArchivedNow(
   const { gtids } = backup;
   // Version 0.3 wrote no manifest, and kept no archive.
   if (member.backup_archive === false || backup.manifest === null || gtids === null) return;
-  if (!(await acceptsWrites(member))) return;
+  if (!(await isPrimaryOf(member, backup.systemId))) return;
   let endWallMs = 0;
   const timing = { everyMs: POLL_EVERY_MS, deadline: new Deadline(ARCHIVE_TIMEOUT_MS), signal: job.signal };
   const isArchived = await until(timing, async () => {
@@ -41,7 +41,7 @@ export async function untilArchivedNow(
   );
 }
 
-function acceptsWrites(member: ServerConfig): Promise<boolean> {
+function isPrimaryOf(member: ServerConfig, systemId: string | null): Promise<boolean> {
   const {
     user,
     password_file: passwordFile = null,
@@ -49,7 +49,8 @@ function acceptsWrites(member: ServerConfig): Promise<boolean> {
     socket_name: socketName,
   } = member;
   return withConnection(localTarget({ user, passwordFile, socketDirectory, socketName }, true), async (connection) => {
-    const row = await connection.askOne("SELECT @@global.read_only AS read_only", ANSWER_TIMEOUT_MS);
-    return !isEnabled(row["read_only"]);
+    const sql = "SELECT @@global.read_only AS read_only, CAST(id AS CHAR) AS id FROM interrex.service";
+    const row = await connection.askOne(sql, ANSWER_TIMEOUT_MS);
+    return !isEnabled(row["read_only"]) && textOf(row["id"]) === systemId;
   }).catch(() => false);
 }
