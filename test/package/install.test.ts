@@ -126,6 +126,19 @@ test("the package holds what runs, and installed from git it is the same", () =>
   expect(filesIn(fromGit)).toEqual(filesIn(packed));
 });
 
+test(
+  "packed from git and installed globally, as the manual has it, it runs",
+  async () => {
+    const prefix = join(scratch, "global");
+    mkdirSync(prefix);
+    await run("npm", ["pack", "--prefer-offline", `git+file://${join(scratch, "repository")}`], { cwd: prefix });
+    const words = ["install", "-g", "--prefer-offline", "--prefix", prefix, `./interrex-${manifest.version}.tgz`];
+    await run("npm", words, { cwd: prefix });
+    expect(await run(join(prefix, "bin", "rex"), ["--version"], { cwd: prefix })).toBe(`${manifest.version}\n`);
+  },
+  2 * INSTALL_MS,
+);
+
 describe.skipIf(NODES.size === 0).each(MAJORS)("on Node %i, under an account that may not write there,", (major) => {
   /** Of that account, and its processes. */
   let home: string;
