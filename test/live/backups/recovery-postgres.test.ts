@@ -303,8 +303,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
       await expect(
         verifyBackup(config(), { signal: AbortSignal.timeout(STEP_MS), onProgress: () => {} }),
       ).rejects.toThrow("is in use by process");
-      // The scan also counts any program that is just exiting there, as those of `hanging` do. These have no title.
-      const titles = () => serverProcesses(join(scratch, "data")).map(titleOf).filter(Boolean);
+      const titles = () => serverProcesses(join(scratch, "data")).map(titleOf);
       expect(titles()).toContainEqual(expect.stringContaining("startup"));
       child.kill(signal);
       expect(await ended).toEqual(signal === "SIGINT" ? [1, null] : [null, signal]);
