@@ -4,8 +4,8 @@ import { divergenceOf } from "#shared/core/cluster/errant.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { Errant } from "#shared/domain/errant.ts";
 import { type MemberServerReport, NOTHING_SAID } from "#shared/domain/messages.ts";
-import { type Cluster, MEMBERS, runningCluster, setDurable } from "./builders.ts";
-import { live, say, serverOf } from "./living.ts";
+import { ask, type Cluster, MEMBERS, runningCluster, setDurable } from "./builders.ts";
+import { killServer, live, say, serverOf } from "./living.ts";
 
 const FLUSHED: Errant = {
   count: 1,
@@ -70,4 +70,21 @@ test("no problem of a member that can be repaired asks for a copy", () => {
   const remedies = (errant: Errant) => problemsOf(withErrant(errant).state).map(({ remedy }) => remedy);
   expect(remedies(FLUSHED).join()).not.toMatch(/provision|rebuild/);
   expect(remedies({ ...FLUSHED, isHarmless: false }).join()).toMatch(/needs a clone.*rebuilds its server/);
+});
+
+test("a write on a replica is reported while there is no primary, too", () => {
+  const cluster = runningCluster();
+  for (const host of MEMBERS) say(cluster, host, { protocol: 3, server: { engine: "mariadb" } });
+  ask(cluster, { kind: "set-policy", policy: "manual" });
+  live(cluster, 3_000);
+  killServer(cluster, "db1");
+  live(cluster, 8_000);
+  const { position } = serverOf(cluster, "db2");
+  say(cluster, "db2", {
+    server: { position: position && { ...position, own: "0-2-11" }, receiver: { state: "none" } },
+  });
+  live(cluster, 2_000);
+  expect(problemsOf(cluster.state).filter(({ code }) => code === "diverged")).toMatchObject([
+    { member: "db2", detail: expect.stringContaining("cannot take over"), commands: [] },
+  ]);
 });

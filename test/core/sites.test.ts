@@ -65,6 +65,19 @@ describe("the primary stays in its site", () => {
     }
   });
 
+  test("when that is lost just as another returns, and `ls` names that one", () => {
+    const cluster = inSites();
+    run(cluster, 20_000, { silent: WEST });
+    run(cluster, 12_000, NO_EAST);
+    expect(statusOf(cluster.state, "").problems[0]).toMatchObject({
+      code: "primary-silent",
+      commands: ["failover to site west --force"],
+    });
+    ask(cluster, { ...TO_WEST, acceptLoss: true }, { force: true });
+    run(cluster, 5_000, NO_EAST);
+    expect(primaryOf(cluster)).toBe("db3");
+  });
+
   test("when that is lost, and continues when a member of it returns", () => {
     const cluster = inSites();
     run(cluster, 12_000, NO_EAST);

@@ -159,8 +159,13 @@ export const STATES = {
   }),
   diverged: state({
     detail: ({ member, primary }) =>
-      `${member} has writes that ${primary ?? "the primary"} does not have, so it cannot replicate from there.`,
-    remedy: rebuild,
+      primary === null
+        ? `${member} has writes that the last primary does not have, so it cannot take over.`
+        : `${member} has writes that ${primary} does not have, so it cannot replicate from there.`,
+    remedy: (facts) =>
+      facts.primary === null && facts.autoRebuild === undefined
+        ? `Once there is a primary, run \`datasource ${facts.member} recover\`.`
+        : rebuild(facts),
     severity: "warning",
     note: "The rebuild saves those writes in a directory first.",
   }),

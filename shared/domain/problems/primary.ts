@@ -92,8 +92,8 @@ function outage({ detail, remedy, note }: Required<Omit<Row<Outage>, "example" |
   });
 }
 
-/** Set if no member of the active site reports, and another site could take over. */
-export type LostSite = Partial<Pick<Outage, "site" | "otherSites"> & { isSiteSilent: true }>;
+/** Set if no member of the active site reports, and another site could take over. `needsForce`: none of them is in the electorate. */
+export type LostSite = Partial<Pick<Outage, "site" | "otherSites"> & { isSiteSilent: true; needsForce: true }>;
 
 /** For a row whose remedy is a `failover` without a target, which would stay in the active site. */
 function orLeaveSite<F extends Facts>(row: Row<F>): Row<F & LostSite> {
@@ -119,11 +119,14 @@ const NOT_THE_TARGET = outageInSite({
   note: "Without a name, `failover` chooses the member with the most data.",
 });
 
-function leaveSite({ site, otherSites = [] }: LostSite) {
-  const [first, ...more] = otherSites.map((other) => rex(`failover to site ${other}`));
+function leaveSite({ site, otherSites = [], needsForce }: LostSite) {
+  const [first, ...more] = otherSites.map((other) => rex(`failover to site ${other}${needsForce ? " --force" : ""}`));
   const back = `To stay in site ${site}, bring one of its members back.`;
+  const leave = needsForce
+    ? `The members in ${listed(otherSites)} were away when the primary last reported, so they cannot be elected. If site ${site} is down for certain`
+    : "To leave it";
   return first
-    ? say`${back} To leave it, run ${more.reduce((all, next) => say`${all} or ${next}`, first)}: it asks for confirmation if writes may be lost.`
+    ? say`${back} ${leave}, run ${more.reduce((all, next) => say`${all} or ${next}`, first)}: it asks for confirmation if writes may be lost.`
     : back;
 }
 

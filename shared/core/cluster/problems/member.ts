@@ -23,6 +23,7 @@ const STARTS_IN_VAIN = 2;
 
 /** The problem of a member that is not ONLINE; null if there is none, or one of the whole dataservice covers it. */
 export function stateProblem(state: ClusterState, record: MemberRecord): Problem | null {
+  if (isErrantUnmarked(state, record)) return problemOf(STATES, "diverged", memberFacts(state, record));
   if (record.state === "online") return null;
   const { name, reason } = record;
   const { plan, policy } = state.durable;
@@ -36,6 +37,12 @@ export function stateProblem(state: ClusterState, record: MemberRecord): Problem
   const problem = problemOf(STATES, reason.kind === "none" ? "offline" : reason.kind, facts);
   const isRecovered = plan?.kind === "recover" && (plan.member === name || plan.waiting.includes(name));
   return isRecovered ? { ...problem, remedy: "It is being recovered now.", commands: [] } : problem;
+}
+
+/** Without a primary, no replica is marked for what somebody has written on it. It cannot be elected all the same. */
+function isErrantUnmarked(state: ClusterState, { name, role, reason }: MemberRecord): boolean {
+  if (state.durable.phase.kind !== "vacant" || role !== "replica" || reason.kind !== "none") return false;
+  return state.live.hosts[name]?.poll.server?.position?.own !== undefined && hasDiverged(state, name);
 }
 
 function memberFacts(state: ClusterState, record: MemberRecord): MemberFacts {

@@ -37,7 +37,12 @@ function lostSiteFacts(state: ClusterState): LostSite {
   const names = Object.keys(state.durable.members);
   if (names.some((name) => isInActiveSite(state, name) && isHeard(state, name))) return {};
   const sites = siteFacts(state);
-  return sites.otherSites.length === 0 ? {} : { ...sites, isSiteSilent: true };
+  if (sites.otherSites.length > 0) return { ...sites, isSiteSilent: true };
+  // Those that returned after the primary was last heard are not in its electorate, and only an operator can choose them.
+  const asserted = { epoch: state.durable.epoch, proof: "asserted" } as const;
+  const returned = names.filter((name) => isHeard(state, name) && ineligible(state, asserted, name) === null);
+  const otherSites = sites.site === null ? [] : sitesOf(state, returned);
+  return otherSites.length === 0 ? {} : { ...sites, otherSites, isSiteSilent: true, needsForce: true };
 }
 
 function siteFacts(state: ClusterState): { site: string | null; otherSites: string[] } {
