@@ -13,6 +13,7 @@ import {
   emit,
   endPlan,
   noteUnconfirmed,
+  setHost,
   setPhase,
   setPlan,
   setState,
@@ -327,7 +328,7 @@ function stop(ctx: StepContext, plan: SwitchPlan): void {
 function awaitPrior(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const { op, primary, target } = plan;
   const isBack = streamsFrom(ctx, primary, target);
-  if (isBack) setState(ctx, primary, "online", { kind: "none" });
+  if (isBack) welcomeBack(ctx, primary);
   else if (!isStoppedByHost(ctx, primary)) {
     if (waited < RETURN_MS) return;
     emit(ctx, { kind: "prior-primary-not-back", op, member: primary }, op);
@@ -339,6 +340,13 @@ function awaitPrior(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   if (!isServing) return endPlan(ctx, "target-not-serving");
   emit(ctx, { kind: "switch-completed", op, member: target }, op);
   endPlan(ctx, "");
+}
+
+/** The time that its server took to start does not count as a replica's standstill. */
+function welcomeBack(ctx: StepContext, name: MemberName): void {
+  const replay = ctx.live.hosts[name]?.replay;
+  if (replay) setHost(ctx, name, { replay: { ...replay, stillMs: 0 } });
+  setState(ctx, name, "online", { kind: "none" });
 }
 
 /**
