@@ -93,7 +93,7 @@ export async function assertWithinLimits(
     if (amount < (required.get(name) ?? Number.NEGATIVE_INFINITY))
       throw new Refusal(
         "limit-not-lowered",
-        `${name} cannot fall from ${required.get(name)} to ${value}: every server starts as a standby, which needs as much as the primary before it had`,
+        `${name} cannot fall from ${required.get(name)} to ${value}: every server starts as a standby, which needs as much as the primary before it had. To lower it, start the primary once in single-user mode: see "Lower a limit" in the manual`,
       );
     const isShort = name in task.content.settings && amount > 0 && amount < (TIMEOUTS.get(name) ?? 0);
     const harm = isShort
