@@ -1,7 +1,7 @@
 /** Finds the other managers of a server on this host. Two managers of one server undo each other's decisions. */
 import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { isAbsolute, join } from "node:path";
-import { namesIn } from "./files.ts";
+import { namesIn, namesSeenIn } from "./files.ts";
 import { titleOf, unitOf } from "./processes.ts";
 
 export interface Manager {
@@ -106,6 +106,33 @@ export function patronisConfiguration(dataDirectory: string): Record<string, unk
   }
 }
 
+/** Where packages and manuals put the configuration of Patroni and repmgr, below /etc. */
+const USUAL_FILES = /^(?:patroni|repmgr)/;
+const CONFIGURATION = /\.(ya?ml|json|conf)$/;
+
+/** The managers' configuration files that name this data directory: of those that run, and in the usual places below `etc`. */
+export function configurationsOf(dataDirectory: string, etc: string): { path: string; text: string }[] {
+  const running = programsRunning();
+  const given = MANAGERS.flatMap(({ program }) => processesOf(program, running))
+    .flatMap(({ title }) => title.split(/[ =]/))
+    .filter((word) => isAbsolute(word) && (CONFIGURATION.test(word) || namesSeenIn(word).length > 0));
+  const usual = namesSeenIn(etc).flatMap((name) => (USUAL_FILES.test(name) ? join(etc, name) : []));
+  return [...new Set([...given, ...usual])].flatMap((path) => {
+    const files = filesAt(path, 2).filter((file) => CONFIGURATION.test(file));
+    const named = files.map((file) => namesDirectory([file], dataDirectory));
+    // Patroni can merge the files of a directory. Debian's has one file for each server.
+    const isMerged = given.includes(path) && named.includes(true);
+    return files
+      .filter((_, index) => named[index] ?? isMerged)
+      .map((file) => ({ path: file, text: textIn(file) ?? "" }));
+  });
+}
+
+function filesAt(path: string, depth: number): string[] {
+  const names = depth === 0 ? [] : namesSeenIn(path).toSorted();
+  return names.length === 0 ? [path] : names.flatMap((name) => filesAt(join(path, name), depth - 1));
+}
+
 /** Only Patroni shows that on its host. */
 export function isPaused({ manager }: Presence, dataDirectory: string): boolean {
   return manager === PATRONI && patronisConfiguration(dataDirectory)["pause"] === true;
@@ -142,7 +169,7 @@ export function processesOf(program: string, running: readonly Running[]): Runni
 
 /** Whether the configuration file among a program's arguments names this data directory; null if none names any. */
 function namesDirectory(words: readonly string[], dataDirectory: string): boolean | null {
-  const texts = words.filter((word) => isAbsolute(word) && /\.(ya?ml|json|conf)$/.test(word)).map(textIn);
+  const texts = words.filter((word) => isAbsolute(word) && CONFIGURATION.test(word)).map(textIn);
   const named = /^(?:[^#\n]*[\s"])?data_dir(?:ectory)?"?\s*[:=]\s*["']?(\/[^\s"',]+)/m.exec(texts.join("\n"))?.[1];
   return named === undefined ? null : pathOf(named) === pathOf(dataDirectory);
 }

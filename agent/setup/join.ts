@@ -170,6 +170,7 @@ async function planMember(host: Host, joining: Joining, view: HostView): Promise
     allow: words.allow,
   };
   const arranged = await software.arrange(host, found, arrangement);
+  const role = isCopied ? undefined : await software.inheritRole?.(host, found, view);
   const more = { ...words, hasFirewall: false, ...arranged.words, ...(words.rebuild && { rebuild: words.rebuild }) };
   const values = () => valuesFor(host, more, { found, configured: null });
   // An address that must be asked for is asked for before anything is changed.
@@ -186,10 +187,11 @@ async function planMember(host: Host, joining: Joining, view: HostView): Promise
     ...files(),
     ...(adopted?.hasRules ? [] : await software.closeSocket(host, found, closes)),
     ...arranged.changes,
+    ...(role?.changes ?? []),
     ...stanza,
     ...(adopted ? [copyPrimary(host, { found, values, token, view, adopted })] : []),
   ];
-  const tasks = [...arranged.tasks, ...(adopted?.tasks ?? [])].filter(
+  const tasks = [...arranged.tasks, ...(role?.tasks ?? []), ...(adopted?.tasks ?? [])].filter(
     ({ requirement }) => requirement !== "stanza" || stanza.length === 0,
   );
   return beforeSetup(host, { found: seen, changes, tasks, mayBegin }, async () => {

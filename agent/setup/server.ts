@@ -1,6 +1,7 @@
 /** A database server of this host, and what setup asks of each software. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Legacy } from "#shared/domain/successor.ts";
+import type { HostView } from "#shared/protocol/hosts.ts";
 import type { AgentConfig } from "../config.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { EngineCheck } from "../engine/engine.ts";
@@ -121,7 +122,9 @@ export interface Software {
   /** Whether nobody has stored anything in the server, and nobody is connected. */
   isUnused: (host: Host, found: FoundServer) => Promise<boolean>;
   /** What the server needs without its former manager. Throws a SetupError if a person must decide first. */
-  inherit?: (host: Host, found: FoundServer, isSynchronous: boolean) => Promise<Inheritance>;
+  inherit?: (host: Host, found: FoundServer, view: HostView) => Promise<Inheritance>;
+  /** The part of that for a manager that was stopped before setup: its slots, and whether it would promote this server. */
+  inheritRole?: (host: Host, found: FoundServer, view: HostView) => Promise<Omit<Inheritance, "passwordFile">>;
   /** Settings, rules and the login, so that any member can replicate from any other. */
   arrange: (host: Host, found: FoundServer, wanted: Arrangement) => Promise<Arranged>;
   /** What becomes of the primary's configuration on this host, which is about to be copied. */

@@ -36,8 +36,7 @@ export async function planTakeOver(host: Host, words: SetupOptions): Promise<Pla
     ]);
   }
   // A server that does not let setup in is refused below, with what to do.
-  const inherited =
-    seen.facts.trouble === null ? await software.inherit?.(host, seen, view.durability === "sync") : null;
+  const inherited = seen.facts.trouble === null ? await software.inherit?.(host, seen, view) : null;
   const found = { server, facts: { ...seen.facts, ...(inherited && { passwordFile: inherited.passwordFile }) } };
   const arranged = await software.arrange(host, found, {
     member: view.host,

@@ -66,6 +66,8 @@ export const zHostView = z.object({
   host: zName,
   /** Whether the host has a database server; one that carries only a connector has none. */
   isMember: z.boolean(),
+  /** Whether this member is never made the primary. Absent for a router, and from an earlier coordinator. */
+  isNeverPrimary: z.boolean().optional(),
   /** The coordinator's wall clock. */
   wallMs: z.number(),
   durability: z.enum(["async", "sync"]),

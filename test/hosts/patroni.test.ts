@@ -78,6 +78,17 @@ async function patroniFailsOver(): Promise<void> {
   expect(await db1.run("rex agent setup --take-over --apply")).toMatchObject(refusal);
 }
 
+/** Patroni reads its file again only when it is told to. */
+async function refusedForTag(): Promise<void> {
+  const { db2 } = company.at;
+  const file = "/etc/patroni/17-main.yml";
+  await db2.type(`${PATRONICTL} pause --wait; echo 'tags: {nofailover: true}' >> ${file}`);
+  const refusal = { status: 1, output: expect.stringContaining("rex member set db2 never-primary on") };
+  expect(await db2.run("rex agent setup --take-over --apply")).toMatchObject(refusal);
+  await db2.type(`sed -i '$d' ${file}; ${PATRONICTL} resume --wait`);
+  await company.shows(db2, `${PATRONICTL} list`, /db2 .*Sync Standby/);
+}
+
 async function takeOver(): Promise<void> {
   const { mon1, db1, db2 } = company.at;
   await db1.type(`${PATRONICTL} edit-config --force -q -s synchronous_mode=true`);
@@ -86,6 +97,7 @@ async function takeOver(): Promise<void> {
   expect(advice).toContain("rex set durability sync 1");
   expect(advice).not.toContain("SET synchronous_standby_names");
   await company.rex("set durability sync 1");
+  await refusedForTag();
   const session = await company.session();
   expect(await company.follow(PAGE, "2.", { oneByOne: true })).toContain("SUCCESSFUL");
   expect((await company.settled()).primary).toBe(db1);

@@ -124,6 +124,7 @@ export function hostViewOf(
     ...(engine && { engine }),
     ...(legacy && startCount === 0 && { legacy }),
     ...(isMember && {
+      isNeverPrimary: durable.members[host]?.neverPrimary,
       streamTag,
       replicationPassword: macs.replicationPassword(durable.dataservice, seedOf(keyring, "replication")),
     }),

@@ -2,8 +2,8 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
+import { standbysAwaited } from "#shared/domain/standby-names.ts";
 import { zAgentKeys } from "#shared/protocol/wire.ts";
-import { standbysAwaited } from "../../../agent/engine/postgres/setup/plain.ts";
 import { keysToPassOn } from "../../../agent/legacy.ts";
 import { thisHost } from "../../../agent/setup/host.ts";
 import { inherit } from "../../../agent/setup/inherit.ts";

@@ -1,5 +1,6 @@
 /** What a PostgreSQL server needs beside its settings to run without its agent, and the look whether it does. Spec: FOUND-12 */
 import { join } from "node:path";
+import { standbysAwaited } from "#shared/domain/standby-names.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { hasLeftFiles, PATRONI } from "../../../os/managers.ts";
 import { until } from "../../../os/wait.ts";
@@ -55,11 +56,6 @@ export async function leavePlain(host: Host, found: FoundServer, member: string)
   };
   const what = `${isStreaming ? "see that it streams without" : "give up"} the slot ${slotOf(member)}, and drop that on the primary`;
   return [slots, { what, details: [], apply }];
-}
-
-/** How many standbys a value of `synchronous_standby_names` waits for. */
-export function standbysAwaited(names: string): number {
-  return names.trim() === "" ? 0 : Number(/^\s*(?:any|first)?\s*(\d+)\s*\(/i.exec(names)?.[1] ?? 1);
 }
 
 /** The operator's own value is in force again. Replicas have had their members' names since. */

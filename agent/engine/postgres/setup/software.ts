@@ -14,7 +14,7 @@ import { adopt } from "./adopt.ts";
 import { admit, arrange, closeSocket, holdLog, isUnused, openSocket } from "./arrange.ts";
 import { createCluster, packagedServers, serverAt } from "./find.ts";
 import { leaveManagedAsPlain } from "../config/files.ts";
-import { inherit } from "./patroni.ts";
+import { inherit, inheritRole } from "./inherit.ts";
 import { leavePlain } from "./plain.ts";
 import { giveServerBack } from "./remove.ts";
 import { replicationTasks } from "./requirements.ts";
@@ -70,6 +70,7 @@ export const POSTGRES: Software = {
   create: createCluster,
   isUnused,
   inherit,
+  inheritRole,
   arrange,
   adopt,
   passwordFor: ({ facts: { passwordFile } }, { user, given, server }) =>
