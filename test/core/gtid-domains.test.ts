@@ -42,3 +42,13 @@ describe.each([
     }
   });
 });
+
+test("a switch passes over a replica with a domain of its own, and is refused if it names that one", () => {
+  const cluster = runningCluster();
+  const trouble = { code: "gtid-domain-id", detail: "gtid_domain_id is 2", remedy: "Set it to 0." };
+  say(cluster, "db2", { server: { health: { ...NOTHING_SAID, troubles: [trouble] } } });
+  live(cluster, 2_000);
+  expect(JSON.stringify(ask(cluster, { kind: "switch", to: "db2" }).answer)).toContain("is 2. Set it to 0.");
+  ask(cluster, { kind: "switch", to: null });
+  expect(cluster.state.durable.plan).toMatchObject({ target: "db3" });
+});

@@ -24,7 +24,7 @@ const ONE_DOMAIN: Seldom = {
     if (logged === undefined || others.length > 0 || logged.domain === own) return null;
     return {
       found: `gtid_domain_id is ${own}, and its binary log has domain ${logged.domain}`,
-      remedy: `Run \`SET GLOBAL gtid_domain_id = ${logged.domain}\` there.`,
+      remedy: `Run \`SET GLOBAL gtid_domain_id = ${logged.domain}\` there, and correct its option file.`,
     };
   },
 };

@@ -17,7 +17,7 @@ import { ALREADY_PRIMARY, stopReceiving } from "../binlog/replication/receiver.t
  * Opens a replica under the server id of `timeline`. Its first write, the number of the timeline, marks where the reign
  * begins.
  *
- * A session keeps the server id that it was born with, so all older ones are ended. `connect` opens the session that
+ * A session keeps the server id and the GTID domain that it was born with, so all older ones are ended. `connect` opens the session that
  * does the rest, after the id has changed. Fails with `not-in-recovery`, `not-applied`, `not-in-time`, `called-off`,
  * and as `mayOpen` does.
  * Spec: OPEN-4, OPEN-9
@@ -25,8 +25,11 @@ import { ALREADY_PRIMARY, stopReceiving } from "../binlog/replication/receiver.t
 export async function promote(control: Control, { timeline, mayOpen, connect }: Opening): Promise<void> {
   await mustBeReadOnly(control, ALREADY_PRIMARY);
   await stopReceiving(control);
-  const [before] = await ask(control, "SELECT @@global.server_id AS value");
-  await ask(control, `SET GLOBAL server_id = ${serverIdOf(timeline)}`);
+  const [before] = await ask(control, "SELECT @@global.server_id AS value, @@global.gtid_binlog_pos AS written");
+  // With a `gtid_domain_id` of its own it would begin a second domain, and no further failover would be possible.
+  const [logged, ...others] = parseGtids(textOf(before?.["written"]));
+  const domain = logged && others.length === 0 ? `, GLOBAL gtid_domain_id = ${logged.domain}` : "";
+  await ask(control, `SET GLOBAL server_id = ${serverIdOf(timeline)}${domain}`);
   const opener = connect();
   try {
     // A lock of a reader's can hold up what is still to be applied.

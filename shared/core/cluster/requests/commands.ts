@@ -45,7 +45,7 @@ import {
   siteFieldsOf,
 } from "./site-failover.ts";
 import { setAndConfirm } from "../confirmations.ts";
-import { hasSeveralDomains } from "../gtid-domains.ts";
+import { hasSeveralDomains, ownDomainOf } from "../gtid-domains.ts";
 import { unloggedOf } from "../unlogged.ts";
 import { cancelConfig, changeConfig, refuseDuringConfig } from "../config/requests.ts";
 import { mostAlike } from "../operations/alike-target.ts";
@@ -315,12 +315,9 @@ function beginSwitch(
   const others = site === undefined ? Object.keys(members).filter((name) => name !== primary) : membersIn(ctx, site);
   const names = to === null ? others : [to];
   const streaming = names.filter((name) => canSwitchTo(ctx, name, primary));
-  const able = streaming.filter((name) => unloggedOf(ctx, name) === 0);
-  if (able.length === 0 && streaming.length > 0) {
-    const [first] = streaming;
-    const detail = `'${first}@${dataservice}' lacks transactions that '${primary}' has not logged: \`datasource ${first} provision\` first`;
-    return refused("target-not-eligible", detail);
-  }
+  const flaws = streaming.map((name) => flawOf(ctx, name, primary));
+  const able = streaming.filter((_, index) => flaws[index] === null);
+  if (able.length === 0 && flaws[0]) return refused("target-not-eligible", flaws[0]);
   const isNamed = to !== null || site !== undefined;
   const fit = isNamed ? able : nearestTargets(ctx, able);
   if (fit.length === 0 && able.length > 0) {
@@ -342,6 +339,16 @@ function beginSwitch(
   const choices = { ...(force && { isForced: force }), ...(to === null && { isAnyTarget: true as const }) };
   beginSwitchTo(ctx, { op, primary, target: choice.winner.member, ...choices, ...(noKill && { noKill }) });
   return { kind: "accepted", op };
+}
+
+/** Why a replica that streams is no target of a switch; null if it is one. */
+function flawOf(ctx: StepContext, name: MemberName, primary: MemberName): string | null {
+  const target = `'${name}@${ctx.durable.dataservice}'`;
+  if (unloggedOf(ctx, name) > 0)
+    return `${target} lacks transactions that '${primary}' has not logged: \`datasource ${name} provision\` first`;
+  const domain = ownDomainOf(ctx, name);
+  if (!domain) return null;
+  return `${target} is set to write in a second GTID domain, in which no failover is possible: ${domain.detail}. ${domain.remedy ?? ""}`.trim();
 }
 
 function whyNoTarget(ctx: StepContext, to: MemberName, primary: MemberName): string {
