@@ -57,3 +57,17 @@ it("a backup of the coordinator counts until a token is made, and not if a stand
   });
   expect(await lacks("coordinator-backup")).toBe("no-backup");
 });
+
+it("plain `validate` warns of a coordinator backup that would lock an agent out", async () => {
+  await foundedService();
+  const isWarned = async () => (await (await ask(`${ALPHA}/readiness`)).text()).includes("coordinator-backup-outdated");
+  const backUp = () => ask("/v1/copies/alpha/backups", { body: {} });
+  await ask(`${ALPHA}/routers`, { body: { name: "app8" } });
+  expect(await isWarned()).toBe(false);
+  await backUp();
+  expect(await isWarned()).toBe(false);
+  await ask(`${ALPHA}/routers`, { body: { name: "app9" } });
+  expect(await isWarned()).toBe(true);
+  await backUp();
+  expect(await isWarned()).toBe(false);
+});

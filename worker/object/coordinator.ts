@@ -90,7 +90,7 @@ import { isSetUp, migrate, MIGRATIONS } from "./migrations.ts";
 import { standbyOf } from "#shared/core/cluster/identity/standby.ts";
 import { productionOf } from "#shared/core/cluster/production.ts";
 import type { ProductionItem } from "#shared/domain/production.ts";
-import { surroundingsOf } from "./production.ts";
+import { coordinatorBackupWarnings, surroundingsOf } from "./production.ts";
 import type { Deletion } from "./registry.ts";
 import { Samples } from "./samples.ts";
 import { Store } from "./store.ts";
@@ -373,7 +373,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const { state } = done.value;
     const { coordinatorSite } = found.value.problems;
     const readiness = readinessOf(state, failedRecoveries(this.#store, state), coordinatorSite);
-    return { ok: true, value: { ...readiness, tolerance: found.value.tolerance } };
+    const warnings = [...readiness.warnings, ...coordinatorBackupWarnings(this.#store)];
+    return { ok: true, value: { ...readiness, warnings, tolerance: found.value.tolerance } };
   }
 
   production(caller: Caller): Answer<ProductionItem[]> {

@@ -1,26 +1,40 @@
-/** What `validate --production` needs from the tables beside the state machine. */
+/** What `validate` needs from the tables beside the state machine. */
 import type { Surroundings } from "#shared/core/cluster/production.ts";
+import { type Problem, problemOf } from "#shared/domain/problems/declare.ts";
+import { BACKUP_WARNINGS } from "#shared/domain/problems/disasters.ts";
 import type { LoggedEvent } from "./events.ts";
 import type { Store } from "./store.ts";
 
-/** What a restored coordinator does not learn from the members. */
-const OUTDATING: LoggedEvent["kind"][] = [
-  "config-ended",
-  "durability-changed",
+/** After these, agents hold tokens that an earlier backup lacks. An agent exchanges the token of its join line. */
+const LOCKING_OUT: LoggedEvent["kind"][] = [
   "host-replaced",
   "member-added",
-  "member-changed",
-  "member-removed",
   "rotation",
   "router-added",
+  "token-created",
+];
+
+/** What a restored coordinator does not learn from the members. */
+const OUTDATING: LoggedEvent["kind"][] = [
+  ...LOCKING_OUT,
+  "config-ended",
+  "durability-changed",
+  "member-changed",
+  "member-removed",
   "router-removed",
   "setting-changed",
   "site-changed",
-  "token-created",
   "token-revoked",
   "webhook-created",
   "webhook-deleted",
 ];
+
+/** For plain `validate`. */
+export function coordinatorBackupWarnings(store: Store): Problem[] {
+  const last = store.newestEvent(["coordinator-backed-up"]);
+  if (!last || (store.newestEvent(LOCKING_OUT)?.id ?? 0) <= last.id) return [];
+  return [problemOf(BACKUP_WARNINGS, "coordinator-backup-outdated", {})];
+}
 
 export function surroundingsOf(store: Store, isSelfHosted: boolean): Surroundings {
   const webhooks = store.webhooks

@@ -126,6 +126,13 @@ export const BACKUP_WARNINGS = {
     severity: "warning",
     note: "A warning, until a backup succeeds.",
   }),
+  "coordinator-backup-outdated": rowsWith({})({
+    detail: () =>
+      "Hosts or tokens have changed since the last coordinator backup. A coordinator that is restored from it refuses every agent that has joined, or got a new token, since then.",
+    remedy: () => "Run `rex coordinator backup FILE`.",
+    severity: "warning",
+    note: "A warning, once a coordinator backup was taken.",
+  }),
   "verification-failed": rowsWith<{ member: string; said: string; backup: string | null }>({
     member: "db2",
     said: "table shop.orders is damaged",
