@@ -82,15 +82,16 @@ const MET_BY_TAKEOVER = new Set([
 ]);
 
 /** In place of remedies that would undo the other manager's work. */
-const REMEDIES: Record<string, string | undefined> = {
-  "own-standby-names":
-    "leave it to the manager that sets it. To keep commits synchronous after the takeover: rex set durability sync 1",
-};
+function remedyBesideManager({ code, remedy }: EngineCheck): string | undefined {
+  if (code !== "own-standby-names" && code !== "own-semi-sync") return undefined;
+  const command = /rex set durability sync \d+/.exec(remedy ?? "")?.[0] ?? "rex set durability sync 1";
+  return `leave it to the manager that sets it. To keep commits synchronous after the takeover: ${command}`;
+}
 
 /** What an agent that only watches says in place of a line of its check. */
 export function whileWatched(check: EngineCheck): EngineCheck {
   const { code, level, setup, detail } = check;
-  const remedy = level === "ok" ? undefined : REMEDIES[code];
+  const remedy = level === "ok" ? undefined : remedyBesideManager(check);
   if (remedy !== undefined) return { ...check, remedy, detail: `${foundBy(check)}: ${remedy}` };
   // The primary has no password until it gets the login `interrex`.
   const isMet =

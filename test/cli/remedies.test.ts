@@ -618,6 +618,11 @@ const CASES: Case[] = [
     provoke: ({ cluster }) => trouble(cluster, "db1", "own-standby-names", "replica1"),
   },
   {
+    code: "own-semi-sync",
+    typed: ["set durability sync 1"],
+    provoke: ({ cluster }) => trouble(cluster, "db1", "own-semi-sync"),
+  },
+  {
     code: "archive-foreign-timeline",
     typed: ["switch"],
     provoke: ({ cluster }) => trouble(cluster, "db1", "archive-foreign-timeline", "2"),

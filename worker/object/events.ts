@@ -89,7 +89,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "watched-loss-over": ["watch", lossText],
   "durability-planned": [
     "durability",
-    (e) => `After the adoption the durability is ${e.k === 0 ? "async" : `sync ${e.k}`}.`,
+    (e) => `After the adoption or bootstrap the durability is ${e.k === 0 ? "async" : `sync ${e.k}`}.`,
   ],
   "adoption-begun": ["operators", (e) => `The adoption of ${e.member} as the primary began.`],
   "adoption-withdrawn": [

@@ -15,6 +15,7 @@ import {
   well,
   SERVER_TIMED_OUT,
 } from "../requirements.ts";
+import { ownSemiSyncTrouble } from "./conditions/semi-sync.ts";
 import type { Ask } from "./conditions/table.ts";
 import { checkConditions } from "./conditions/watch.ts";
 import { codeOf, type Row, ServerConnection, textOf } from "./connection/connection.ts";
@@ -29,7 +30,7 @@ import { checkConnections } from "./replication/named-connections.ts";
 import { replicaStatus } from "./replication/status.ts";
 import { linesOfReplica } from "./replication/tls-clause.ts";
 import { readDefaults } from "./server/defaults.ts";
-import { isWithoutTables } from "./server/metadata.ts";
+import { isWithoutTables, readMetadata } from "./server/metadata.ts";
 import { judgeServer, judgeVersion, type Needs, type Variables } from "./support.ts";
 
 /** With many tables the server takes long to say what they are like, and the whole check must not time out for that. */
@@ -146,6 +147,12 @@ export const RUNNING: readonly Requirement<Checked>[] = [
     judge: ({ ask, engine }) => checkConnections(ask, engine),
   },
   {
+    code: "own-semi-sync",
+    line: "semi-synchronous replication",
+    must: "Commits do not wait for replicas in an asynchronous dataservice.",
+    judge: checkSemiSync,
+  },
+  {
     code: "tls-between-the-servers",
     line: "TLS between the servers",
     must: "If the server replicates with TLS, `server.password_file` says so.",
@@ -253,6 +260,17 @@ async function checkTables({ ask: askWithin, engine }: Checked): Promise<Verdict
   const emptied = tablesWith("lost", await emptiedTables(ask, engine, true));
   const refused = `. Backups and copies are refused, as they would lack the rows of ${named(emptied)}, unless a table's comment says '${MAY_BE_EMPTY}'`;
   return warning(emptied.length === 0 ? found : found + refused, "ALTER TABLE ... ENGINE=InnoDB");
+}
+
+/** Members acknowledge only in a synchronous dataservice. */
+async function checkSemiSync({ ask, options, targets }: Checked): Promise<Verdict> {
+  const trouble = readMetadata(options.dataDirectory).awaited > 0 ? null : await ownSemiSyncTrouble(ask);
+  if (trouble === null || (await targets.among)?.durability !== "async") return well("as the dataservice says");
+  const [variable, k] = trouble.names ?? [];
+  return failing(
+    `${trouble.detail}, but the dataservice is asynchronous: its replicas do not acknowledge commits`,
+    `to keep commits synchronous: rex set durability sync ${k}. Otherwise: SET GLOBAL ${variable} = 0`,
+  );
 }
 
 /** A primary forgets how it logged in as a replica, so the file must say that. */

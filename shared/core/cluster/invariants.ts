@@ -123,8 +123,8 @@ const clusterInvariants: Record<string, Rule> = {
     durabilityChange === null || operation?.op === durabilityChange.op,
   "synchronous durability is promised only when a set of this reign is in force": ({ durable: a }, { durable: b }) => {
     if (a.durability === "sync" || b.durability === "async" || isRebuiltFromMembers(a, b)) return true;
-    // A watched dataservice promises nothing yet.
-    if (b.watch) return true;
+    // A dataservice that is watched, or not bootstrapped, promises nothing yet.
+    if (b.watch || (a.phase.kind === "founding" && a.epoch === 0)) return true;
     const { phase, syncSets } = b;
     const isReigning = phase.kind === "reigning" && phase.opened && syncSets[0] !== undefined;
     return isReigning && syncSets[0]?.from !== null && syncSets.every(({ epoch, k }) => epoch === phase.epoch && k > 0);

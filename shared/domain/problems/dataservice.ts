@@ -2,16 +2,50 @@
 import { typedName } from "../settings.ts";
 import { listed, rex, rowsWith, say, type Severity } from "./declare.ts";
 
-const BOOTSTRAP = { dataservice: "alpha", primary: "db1", members: ["db2"] as readonly string[] };
-type Bootstrap = typeof BOOTSTRAP;
+export type Bootstrap = {
+  dataservice: string;
+  primary: string;
+  members: readonly string[];
+  /** The servers' own setting by which commits wait, and for how many replicas. */
+  setting?: string;
+  k?: number;
+  /** Those of `members` whose agents report, and whose servers have no position, and why each has none. */
+  unplaced?: readonly string[];
+  causes?: readonly string[];
+};
+const BOOTSTRAP: Bootstrap = { dataservice: "alpha", primary: "db1", members: ["db2"] };
+const STANDBY_NAMES = "synchronous_standby_names";
+
+function unreported({ members, unplaced = [] }: Bootstrap): string[] {
+  return members.filter((member) => !unplaced.includes(member));
+}
+
+function awaitedText(facts: Bootstrap): string {
+  const { unplaced = [], causes = [] } = facts;
+  const silent = unreported(facts).join(", ");
+  const parts = [
+    ...(silent === "" ? [] : [`waiting for reports of ${silent}`]),
+    ...unplaced.map((member, index) => `the server of ${member} has no position (${causes[index]})`),
+  ];
+  if (parts.length === 0) return "it is being bootstrapped";
+  return `${parts.join("; ")}${unplaced.length > 0 ? ". `ls` has the remedy" : ""}`;
+}
+
+function ownDurabilityText(members: string, { setting = STANDBY_NAMES, k = 1 }: Bootstrap): string {
+  const off =
+    setting === STANDBY_NAMES
+      ? `ALTER SYSTEM SET ${setting} = ''; SELECT pg_reload_conf()`
+      : `SET GLOBAL ${setting} = 0`;
+  return `${setting} of ${members} makes commits wait for replicas, and the dataservice is asynchronous, so they would hang or lose that protection. To keep it, run \`set durability sync ${k}\`. To give it up, run \`${off}\` there`;
+}
 
 /** `obstacle` is also `founding.detail` of the status. */
 function bootstrap(
-  obstacle: (members: string, primary: string) => string,
+  obstacle: (members: string, primary: string, facts: Bootstrap) => string,
   note: string,
   severity: Severity = "warning",
 ) {
-  const why = ({ members, primary }: Bootstrap) => obstacle(members.join(", "), primary);
+  const why = (facts: Bootstrap) => obstacle(facts.members.join(", "), facts.primary, facts);
   const detail = (facts: Bootstrap) => `${facts.dataservice} is not bootstrapped yet: ${why(facts)}.`;
   return { ...rowsWith(BOOTSTRAP)({ detail, severity, note }), why };
 }
@@ -19,12 +53,14 @@ function bootstrap(
 export const BOOTSTRAP_PROBLEMS = {
   "not-founded": {
     ...bootstrap(
-      (members) => (members === "" ? "it is being bootstrapped" : `waiting for reports of ${members}`),
+      (_members, _primary, facts) => awaitedText(facts),
       "`rex agent --check` there says why it does not report.",
       "info",
     ),
-    remedy: ({ members }: Bootstrap) =>
-      members.length === 0 ? "" : `Start the agent of ${listed(members)}; its log says why it does not report.`,
+    remedy: (facts: Bootstrap) =>
+      unreported(facts).length === 0
+        ? ""
+        : `Start the agent of ${listed(unreported(facts))}; its log says why it does not report.`,
   },
   "several-systems": bootstrap(
     () =>
@@ -55,9 +91,8 @@ export const BOOTSTRAP_PROBLEMS = {
     "A first primary that does not accept writes yet must have all that the others have.",
   ),
   "commits-would-wait": bootstrap(
-    (members) =>
-      `synchronous_standby_names of ${members} contains no member's name, so every commit would hang. Empty it there, and reload the server; for synchronous commits create the dataservice with \`--sync 1\``,
-    "Members stream under their own names.",
+    (members, _, facts) => ownDurabilityText(members, facts),
+    "Also for the semi-synchronous replication of MariaDB and MySQL.",
   ),
   "server-id-reset": bootstrap(
     (_, primary) =>

@@ -1,6 +1,7 @@
 /** Problems that an agent reports about its server. The conditions of `agent/engine/conditions.ts` bring their own words. */
 import { NOT_LOWER_ON_STANDBYS } from "../engines.ts";
 import { errantText } from "../errant.ts";
+import { standbysAwaited } from "../standby-names.ts";
 import { listed, rex, rowsWith, say, sentence, type Severity } from "./declare.ts";
 
 const SERVER = {
@@ -150,12 +151,24 @@ export const SERVER_PROBLEMS = {
   /** `names`: the standbys in that setting. */
   "own-standby-names": server({
     detail: ({ member, said }) =>
-      `Commits on ${member} hang whenever it is the primary: its synchronous_standby_names is ${said}, and no member has such a name`,
-    remedy: () =>
-      say`Run \`ALTER SYSTEM SET synchronous_standby_names = ''; SELECT pg_reload_conf()\` there. For synchronous commits run ${rex("set durability sync 1")} instead.`,
+      `Commits on ${member} hang whenever it is the primary: its synchronous_standby_names is ${said}, and no other member has such a name.`,
+    remedy: ({ said }) =>
+      say`Run \`ALTER SYSTEM SET synchronous_standby_names = ''; SELECT pg_reload_conf()\` there. For synchronous commits run ${rex(`set durability sync ${standbysAwaited(said) || 1}`)} instead.`,
     severity: ofPrimary,
     note: "Writers hang, now or after the next failover.",
   }),
+  /** `names`: the variable, and for how many replicas a commit waits. */
+  "own-semi-sync": server(
+    {
+      detail: ({ member, said }) =>
+        `Commits on ${member} hang or time out whenever it is the primary: ${said}, and the replicas of an asynchronous dataservice acknowledge nothing.`,
+      remedy: ({ names: [variable = "", k = "1"] }) =>
+        say`Run \`SET GLOBAL ${variable} = 0\` there. For synchronous commits run ${rex(`set durability sync ${k}`)} instead.`,
+      severity: ofPrimary,
+      note: "MariaDB and MySQL. After its timeout the server commits without a replica.",
+    },
+    { ...MARIADB, said: "rpl_semi_sync_master_enabled is 1", names: ["rpl_semi_sync_master_enabled", "1"] },
+  ),
   "slot-let-go": server({
     detail: ({ member, said }) =>
       `${member} has dropped the replication slot of a member that is away or far behind: ${said}`,

@@ -27,6 +27,12 @@ function withNames(detail: string): ServerHealth {
   return { ...NOTHING_SAID, troubles: [{ code: "own-standby-names", detail }] };
 }
 
+const VARIABLE = "rpl_semi_sync_source_enabled";
+const SEMI_SYNC = {
+  ...NOTHING_SAID,
+  troubles: [{ code: "own-semi-sync", detail: `${VARIABLE} is 1`, names: [VARIABLE, "2"] }],
+};
+
 /** Everybody reports, in good order but for what is patched; the first primary serves. */
 function reported(patches: Record<string, PollPatch> = {}): Cluster {
   const cluster = createdCluster();
@@ -40,6 +46,27 @@ test("standbys that are members, or anybody, are no obstacle", () => {
     const cluster = reported({ db2: { server: { health: withNames(names) } } });
     expect(phaseOf(cluster).kind).toBe("reigning");
   }
+});
+
+// Spec: FOUND-10
+test("the servers' own durability is named, and the dataservice can be given it", () => {
+  const cluster = reported({ db1: { server: { ...SERVING.server, health: SEMI_SYNC } } });
+  expect(statusOf(cluster.state, "").founding?.detail).toMatch(
+    /`set durability sync 2`.*`SET GLOBAL rpl_semi_sync_source_enabled = 0`/,
+  );
+  ask(cluster, { kind: "set-durability", sync: { k: 2, onLoss: "block" } });
+  poll(cluster, "db1");
+  expect(cluster.state.durable).toMatchObject({
+    phase: { kind: "reigning" },
+    durability: "sync",
+    syncPolicy: { k: 2 },
+  });
+});
+
+test("a member that reports without a position is not called silent", () => {
+  const health = { ...NOTHING_SAID, troubles: [{ code: "several-domains", detail: "it has GTID domains 0 and 7" }] };
+  const [problem] = statusOf(reported({ db2: { server: { position: null, health } } }).state, "").problems;
+  expect(problem).toMatchObject({ detail: expect.stringContaining("db2 has no position (it has GTID"), remedy: "" });
 });
 
 test("where nothing does, the first epoch starts for the named primary", () => {
@@ -79,6 +106,16 @@ describe("a dataservice is not bootstrapped", () => {
       "while a server waits for standbys that no member will be",
       { db2: { server: { health: withNames('FIRST 1 ("replica1", replica2)') } } },
       { why: "commits-would-wait", members: ["db2"] },
+    ],
+    [
+      "while a server waits only for itself",
+      { db2: { server: { health: withNames("db2") } } },
+      { why: "commits-would-wait", members: ["db2"] },
+    ],
+    [
+      "while a server waits for semi-synchronous replicas",
+      { db3: { server: { health: SEMI_SYNC } } },
+      { why: "commits-would-wait", members: ["db3"] },
     ],
     [
       "by promoting one who lacks what another member holds",

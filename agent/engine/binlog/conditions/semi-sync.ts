@@ -1,4 +1,7 @@
 /** What a primary says about its semi-synchronous replication. */
+import type { ProblemReport } from "#shared/domain/messages.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { problemReport } from "../../engine.ts";
 import { followerIdOf } from "../replication/server-id.ts";
 import { type Row, textOf } from "../connection/connection.ts";
 import { isAcknowledgerSql } from "../replication/acknowledgers.ts";
@@ -18,6 +21,27 @@ export async function lookAtSemiSync(
   const syncVariables = isSet ? await readVariables(ask) : {};
   const isWaiting = !isReadOnly && syncVariables.enabled?.value === "1";
   return { syncVariables, semiSync: isWaiting ? await readStatus(ask) : null };
+}
+
+/** The trouble of a server whose commits wait for replicas, although its agent has not asked for that. Spec: FOUND-10 */
+export async function ownSemiSyncTrouble(ask: Ask): Promise<ProblemReport | null> {
+  const { enabled, wait_for_slave_count: count } = await readVariables(ask);
+  if (enabled?.value !== "1") return null;
+  return problemReport("own-semi-sync", `${enabled.name} is 1`, [enabled.name, count?.value ?? "1"]);
+}
+
+const OWN_SEMI_SYNC_EVERY_MS = 5_000;
+
+/** Looks at the first probe, on which a bootstrap may rest. While nothing is found it looks seldom: MySQL's status is costly. */
+export class OwnSemiSync {
+  #pause = new Deadline(0);
+
+  async troubles(ask: Ask): Promise<ProblemReport[]> {
+    if (!this.#pause.isOver) return [];
+    const trouble = await ownSemiSyncTrouble(ask);
+    if (trouble === null) this.#pause = new Deadline(OWN_SEMI_SYNC_EVERY_MS);
+    return trouble === null ? [] : [trouble];
+  }
 }
 
 /** For how long fewer replicas have offered acknowledgements than a commit needs. */

@@ -11,7 +11,7 @@ import { StartProgress } from "../../start-progress.ts";
 import { isLogClosed, LogStart, stateOfLog } from "../log/files.ts";
 import type { Place } from "../log/newest-file.ts";
 import type { Look } from "../conditions/table.ts";
-import { lookAtSemiSync, TooFew, Unacknowledged } from "../conditions/semi-sync.ts";
+import { lookAtSemiSync, OwnSemiSync, TooFew, Unacknowledged } from "../conditions/semi-sync.ts";
 import type { AcceptWatch } from "../../watches.ts";
 import { watchListener, CommitWatch, StoppedApplier } from "./watches.ts";
 import {
@@ -83,6 +83,7 @@ export class Probe {
   readonly #start = new StartProgress(() => this.#startBytes());
   readonly #applier = new StoppedApplier();
   readonly #tooFew = new TooFew();
+  readonly #ownSemiSync = new OwnSemiSync();
   readonly unacknowledged = new Unacknowledged();
   /** What the last probe read for the conditions; null if a task ran meanwhile. */
   look: Look | null = null;
@@ -235,6 +236,7 @@ export class Probe {
     // An operator's own semi-synchronous replication is no promise of the dataservice.
     const isSet = this.acknowledgesAlone || readMetadata(dataDirectory).awaited > 0;
     const sync = await lookAtSemiSync((sql) => this.ask(sql), { isSet, isReadOnly });
+    if (!isSet) missing.push(...(await this.#ownSemiSync.troubles((sql) => this.ask(sql))));
     const { semiSync } = sync;
     const tooFewMs = this.#tooFew.after(sync);
     this.waiting =

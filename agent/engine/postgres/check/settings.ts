@@ -1,4 +1,5 @@
 /** The settings of a running server that a failover depends on. */
+import { standbysAwaited } from "#shared/domain/standby-names.ts";
 import { failing, isBelow, type Limit, limitRow, type Requirement, warning, well } from "../../requirements.ts";
 import { isInterruptible } from "../archive/restore-command.ts";
 import type { Server } from "./facts.ts";
@@ -106,7 +107,7 @@ export const SETTINGS: Requirement<Server>[] = [
     judge({ settings: { synchronous_standby_names: value = "" }, among }) {
       if (value === "") return well("empty: the dataservice says who acknowledges a commit");
       if (among === null || among.durability === "sync") return well(value);
-      const remedy = `${setting("synchronous_standby_names", "")} For synchronous commits: rex set durability sync 1`;
+      const remedy = `${setting("synchronous_standby_names", "")} For synchronous commits: rex set durability sync ${standbysAwaited(value)}`;
       const found = `${value}, but the dataservice is asynchronous: commits wait for these standbys, and a failover may still choose another`;
       if (value.includes("*") || among.others.some(({ name }) => value.includes(name))) return warning(found, remedy);
       return failing(`${value}: no member streams under such a name, and every commit would wait for ever`, remedy);

@@ -5,8 +5,10 @@
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition } from "../../../domain/position.ts";
-import { maxAcknowledgementsOf, withNames } from "../engines.ts";
+import type { Bootstrap } from "../../../domain/problems/dataservice.ts";
+import { maxAcknowledgementsOf } from "../engines.ts";
 import type { BootstrapObstacle } from "../events.ts";
+import { ownDurabilityOf, waitsForNobody } from "../own-durability.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 
 export type BootstrapVerdict =
@@ -49,8 +51,11 @@ export function judgeBootstrap(state: ClusterState, { primary, isForced }: Phase
     ({ name, server }) => name !== primary && server?.report.state !== "running" && server?.report.state !== "stopped",
   );
   if (unclear.length > 0) return { kind: "blocked", why: "another-member-is-unclear", members: unclear };
-  // The next primary's commits would wait for these standbys forever. Synchronous durability sets the names itself.
-  const waiting = namesOf(({ name }) => state.durable.durability === "async" && waitsForNobody(state, name));
+  // Commits would hang, or lose their protection. Synchronous durability takes the place of these settings.
+  const isLost = (name: MemberName) =>
+    // The former manager would have moved the names with the primary.
+    !!state.durable.watch && name === primary && state.durable.durability === "async" && !!ownDurabilityOf(state, name);
+  const waiting = namesOf(({ name }) => waitsForNobody(state, name) || isLost(name));
   if (waiting.length > 0) return { kind: "blocked", why: "commits-would-wait", members: waiting };
   const { durability, syncPolicy } = state.durable;
   const unable = namesOf(({ name }) => durability === "sync" && syncPolicy.k > maxAcknowledgementsOf(state, name));
@@ -68,13 +73,35 @@ export function judgeBootstrap(state: ClusterState, { primary, isForced }: Phase
   return { kind: "ready", how: "promote" };
 }
 
-/** Whether the operator's own `synchronous_standby_names` on a member's server name no member. */
-export function waitsForNobody({ durable, live }: ClusterState, name: MemberName): boolean {
-  const troubles = live.hosts[name]?.poll.server?.health.troubles ?? [];
-  const trouble = troubles.find(({ code }) => code === "own-standby-names");
-  const names = trouble ? withNames(trouble).names : [];
-  return names.length > 0 && !names.some((each) => each === "*" || Object.hasOwn(durable.members, each));
+/** What the sentences about a verdict are made of. */
+export function bootstrapFacts(state: ClusterState, primary: MemberName, members: readonly MemberName[]): Bootstrap {
+  const own = members.flatMap((name) => ownDurabilityOf(state, name) ?? []);
+  const unplaced = members.flatMap((member) => {
+    const server = state.live.hosts[member]?.poll.server;
+    if (!server || server.position || !isFresh(state, member)) return [];
+    const cause = server.health.troubles.find(({ code }) => WITHOUT_POSITION.has(code));
+    return cause ? { member, said: cause.detail } : [];
+  });
+  return {
+    dataservice: state.durable.dataservice,
+    primary,
+    members,
+    ...(own[0] && { setting: own[0].setting, k: Math.max(...own.map(({ k }) => k)) }),
+    ...(unplaced.length > 0 && {
+      unplaced: unplaced.map(({ member }) => member),
+      causes: unplaced.map(({ said }) => said),
+    }),
+  };
 }
+
+/** With these troubles an agent reports, and its server has no position. */
+const WITHOUT_POSITION: ReadonlySet<string> = new Set([
+  "several-domains",
+  "log-incomplete",
+  "log-stopped",
+  "named-connection",
+  "no-service-table",
+]);
 
 /** An old report does not show which server is writable now. Spec: FOUND-2 */
 function isFresh(state: ClusterState, name: MemberName): boolean {

@@ -10,6 +10,7 @@ import { awaitedByStandby, standbyOf, unansweredHosts } from "../identity/standb
 import { refusedNow } from "../identity/refused-polls.ts";
 import { standsStill } from "../replication.ts";
 import { bootstrapOf } from "../requests/bootstrap-commands.ts";
+import { bootstrapFacts } from "../failover/bootstrap.ts";
 import { hasSeveralDomains } from "../gtid-domains.ts";
 import type { ClusterState } from "../state.ts";
 import { isHanging } from "./server.ts";
@@ -53,10 +54,10 @@ export function standbyProblem(state: ClusterState): Problem | null {
 }
 
 export function bootstrapProblem(state: ClusterState): Problem | null {
-  const { phase, dataservice, restoration, watch } = state.durable;
+  const { phase, restoration, watch } = state.durable;
   if (phase.kind !== "founding" || restoration !== null || watch) return null;
   const { waitsFor, obstacle, members } = bootstrapOf(state, phase);
-  const facts = { dataservice, primary: phase.primary, members: obstacle === null ? waitsFor : members };
+  const facts = bootstrapFacts(state, phase.primary, obstacle === null ? waitsFor : members);
   return problemOf(BOOTSTRAP_PROBLEMS, obstacle ?? "not-founded", facts);
 }
 

@@ -10,9 +10,9 @@ import { isOnlyOfDurability } from "../durability/observed.ts";
 import { askedFor } from "../durability/sync-sets.ts";
 import { factsOfEngine, withNames } from "../engines.ts";
 import { errantOf } from "../errant.ts";
-import { waitsForNobody } from "../failover/bootstrap.ts";
 import { hasSeveralDomains } from "../gtid-domains.ts";
 import { lastGood } from "../jobs/records.ts";
+import { isOwnDurability, waitsForNobody } from "../own-durability.ts";
 import type { ClusterState } from "../state.ts";
 import { membersLackingUnlogged, unloggedOf } from "../unlogged.ts";
 import { isRebuildDue } from "./member.ts";
@@ -75,7 +75,7 @@ function errantProblems(state: ClusterState, member: MemberName): Problem[] {
 function matters(state: ClusterState, member: MemberName, trouble: ProblemReport): boolean {
   const { code } = trouble;
   if (isOnlyOfDurability(trouble)) return askedFor(state.durable) !== null;
-  if (code === "own-standby-names") return state.durable.durability === "async" && waitsForNobody(state, member);
+  if (isOwnDurability(trouble)) return waitsForNobody(state, member);
   if (code === "archive-lacks-wal") return !hasBackupSince(state, Number(trouble.names?.[0]));
   // MariaDB stops replicating at an errant transaction, which has its own remedy.
   if (code === "replay-failed") return errantOf(state, member)?.isRepairable !== true;

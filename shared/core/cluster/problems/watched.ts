@@ -14,6 +14,7 @@ import { behindProblem } from "./streams.ts";
 /** The other manager names its own synchronous standbys, and `observedProblems` has the rest. */
 const LEFT_OUT: ReadonlySet<string> = new Set([
   "own-standby-names",
+  "own-semi-sync",
   "server-id-reset",
   "not-streaming",
   "server-stopping",

@@ -3,14 +3,17 @@ import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Answer, type CommandOptions, refused, setAtOnce } from "../responses.ts";
 import { forgetReports, hasDuplicateAgent, refusedAsDuplicate, settleDuplicate } from "../identity/duplicate-agents.ts";
-import { judgeBootstrap } from "../failover/bootstrap.ts";
+import { bootstrapFacts, judgeBootstrap } from "../failover/bootstrap.ts";
 import type { BootstrapObstacle } from "../events.ts";
 import type { ClusterState, OperatorRequest, PhaseOf } from "../state.ts";
 import { type StepContext, emit, setIdentity, setMember, setPhase, setState } from "../context.ts";
+import { ownDurabilityOf } from "../own-durability.ts";
+import { planDurability } from "../watch/adoption.ts";
 import { BOOTSTRAP_PROBLEMS } from "../../../domain/problems/dataservice.ts";
 
 /**
- * Before the bootstrap an operator can name another first primary, and readmit an agent that has lost its state.
+ * Before the bootstrap an operator can name another first primary, readmit an agent that has lost its state, and keep the
+ * durability that the servers have.
  * Spec: FOUND-8
  */
 export function beforeBootstrap(
@@ -20,7 +23,9 @@ export function beforeBootstrap(
   how: CommandOptions,
 ): Answer {
   if (request.kind === "failover" && request.to !== null) return nameFirst(ctx, phase, { primary: request.to, how });
-  const { dataservice } = ctx.durable;
+  const { dataservice, members } = ctx.durable;
+  if (request.kind === "set-durability" && Object.keys(members).some((name) => ownDurabilityOf(ctx, name) !== null))
+    return planDurability(ctx, request.sync, how.tell);
   if (request.kind === "datasource-recover") {
     const { member } = request;
     if (how.force) return forgetAgent(ctx, member, how);
@@ -86,6 +91,6 @@ export function bootstrapOf(state: ClusterState, phase: PhaseOf<"founding">): Bo
   const verdict = judgeBootstrap(state, phase);
   const waitsFor = verdict.kind === "waiting" ? verdict.missing : [];
   const { why: obstacle, members } = verdict.kind === "blocked" ? verdict : { why: null, members: [] };
-  const facts = { dataservice: state.durable.dataservice, primary: phase.primary, members: [...waitsFor, ...members] };
+  const facts = bootstrapFacts(state, phase.primary, [...waitsFor, ...members]);
   return { waitsFor, obstacle, members, detail: BOOTSTRAP_PROBLEMS[obstacle ?? "not-founded"].why(facts) };
 }

@@ -51,7 +51,7 @@ export function adopt(ctx: StepContext, { force, tell }: CommandOptions): Answer
   return { kind: "accepted", op };
 }
 
-/** Sets the durability that the adoption will bring, as `create --sync` does. */
+/** Sets the durability that the adoption or the bootstrap will bring, as `create --sync` does. */
 export function planDurability(ctx: StepContext, sync: SyncPolicy | null, tell: () => void): Answer {
   const { members, operation, syncPolicy } = ctx.durable;
   if (operation !== null) return underWay(ctx);

@@ -4,7 +4,7 @@ import { BOOTSTRAP_PROBLEMS } from "../../../domain/problems/dataservice.ts";
 import { type Problem, problemOf, sentence } from "../../../domain/problems/declare.ts";
 import { ADOPTION_PROBLEMS, WATCH_PROBLEMS } from "../../../domain/problems/watch.ts";
 import { hasReported, isHeard } from "../datasources.ts";
-import { judgeBootstrap } from "../failover/bootstrap.ts";
+import { bootstrapFacts, judgeBootstrap } from "../failover/bootstrap.ts";
 import { recentMs } from "../replication.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
 import { asIfManaged, observedPrimary, sourceOf, writableMembers } from "./observed.ts";
@@ -92,6 +92,6 @@ function bootstrapObstacles(state: ClusterState, primary: MemberName): Problem[]
   if (verdict.kind === "ready" && verdict.how === "adopt") return [];
   const members = verdict.kind === "ready" ? [primary] : verdict.kind === "waiting" ? verdict.missing : verdict.members;
   const { why } = BOOTSTRAP_PROBLEMS[verdict.kind === "blocked" ? verdict.why : "not-founded"];
-  const said = why({ dataservice: state.durable.dataservice, primary, members });
+  const said = why(bootstrapFacts(state, primary, members));
   return [problemOf(ADOPTION_PROBLEMS, "adoption-blocked", { said })];
 }

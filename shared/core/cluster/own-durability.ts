@@ -1,0 +1,32 @@
+/** Servers whose commits wait for replicas by their owner's settings, and not by the dataservice's durability. Spec: FOUND-10 */
+import type { ProblemReport } from "../../domain/messages.ts";
+import type { MemberName } from "../../domain/names.ts";
+import { standbysAwaited } from "../../domain/standby-names.ts";
+import { withNames } from "./engines.ts";
+import type { ClusterState } from "./state.ts";
+
+export function isOwnDurability({ code }: ProblemReport): boolean {
+  return code === "own-standby-names" || code === "own-semi-sync";
+}
+
+/** The setting, and for how many replicas it waits; null if the member's server has none. */
+export function ownDurabilityOf(
+  { live }: ClusterState,
+  name: MemberName,
+): { setting: string; k: number; standbys: string[] | null } | null {
+  const trouble = live.hosts[name]?.poll.server?.health.troubles.find(isOwnDurability);
+  if (!trouble) return null;
+  const { code, detail, names } = withNames(trouble);
+  return code === "own-semi-sync"
+    ? { setting: names[0] ?? "", k: Number(names[1]) || 1, standbys: null }
+    : { setting: "synchronous_standby_names", k: standbysAwaited(detail), standbys: names };
+}
+
+/** Whether no other member would acknowledge the commits of this one. On PostgreSQL they do so if the setting names them. */
+export function waitsForNobody(state: ClusterState, name: MemberName): boolean {
+  const { durability, durabilityChange, members } = state.durable;
+  const own = durability === "async" && durabilityChange === null ? ownDurabilityOf(state, name) : null;
+  if (own === null) return false;
+  const isOther = (standby: string) => standby === "*" || (standby !== name && Object.hasOwn(members, standby));
+  return own.standbys === null || (own.standbys.length > 0 && !own.standbys.some(isOther));
+}
