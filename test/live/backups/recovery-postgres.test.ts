@@ -189,7 +189,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
       "off\n",
     );
     expect(await ask(restored, "SHOW shared_preload_libraries")).toBe("pg_stat_statements\n");
-    const [postmaster] = serverProcesses(restored.dataDirectory);
+    const postmaster = livingPostmaster(restored.dataDirectory)?.pid;
     expect(readFileSync(`/proc/${postmaster}/oom_score_adj`, "latin1")).toBe("1000\n");
 
     const { copyTable, stop, start } = restored.advice;
