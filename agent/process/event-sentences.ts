@@ -1,6 +1,5 @@
 /** The events of the member's machine, in words. */
 import type { MemberLogEvent } from "#shared/core/member/state.ts";
-import { continueCommand } from "#shared/domain/continuing.ts";
 import type { ReleaseCause } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
 
@@ -94,5 +93,5 @@ function at({ timeline, lsn }: Position): string {
 function missingPromise({ of, leftMs }: Extract<MemberLogEvent, { kind: "promise-missing" }>): string {
   const [who, agents] = of.length === 1 ? ["has", "its agent"] : ["have", "their agents"];
   const when = `the right to write ends in ${Math.ceil(leftMs / 1_000)} s, and the server is then closed until the coordinator answers`;
-  return `${when}: ${of.join(", ")} ${who} not promised; start ${agents} in time, or bring the coordinator back. If you know that no other member is being promoted, run \`${continueCommand(of)}\` on this host, now or later`;
+  return `${when}: ${of.join(", ")} ${who} not promised; start ${agents} in time, or bring the coordinator back. To write without both, run \`rex agent continue\` on this host, now or later: it says who is still missing`;
 }

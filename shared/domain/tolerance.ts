@@ -100,7 +100,9 @@ function adviceOf(
     commands: names.map((name) => `set timing ${name}`),
   });
   if (affordable === null)
-    return offer(`No tested timing is sure to outlast that: find out what held up ${longest?.host}.`);
+    return offer(
+      `No tested timing is sure to outlast that, as the pause may have begun a poll earlier: find out what held up ${longest?.host}.`,
+    );
   if (!isEnough && affordable !== timing) return offer("These hosts need a more tolerant timing.", affordable);
   // A dataservice of an earlier version hears of the default here.
   const usual: TimingName[] = ownMs < toleranceMs(TIMINGS.default, durability) ? ["default"] : [];

@@ -49,7 +49,7 @@ test.for([POSTGRES, MARIADB, MYSQL])(
       const text = readFileSync(join(host.plan.directory, "agent.log"), "utf8");
       return /"released".*"task":"start".*"task":"sync"/s.test(text) ? { found: text } : { missing: "not yet" };
     });
-    expect(log).toContain(`rex agent continue --without ${gone}`);
+    expect(log).toMatch(new RegExp(`${gone}\\b.* not promised.*rex agent continue`));
     expect((await cluster.rex(["ls"])).stderr).toContain("rex agent continue");
     expect((await order(left, "--without", gone)).stderr).toContain("not-the-primary");
     expect((await order(host.name)).stderr).toContain(`--without ${gone}`);
