@@ -21,6 +21,7 @@ import { BackupDirectory } from "../../../agent/backup/directory.ts";
 import { jobOf } from "../../../agent/backup/job.ts";
 import { discardVerification, scratchOf, verifyBackup } from "../../../agent/backup/verify.ts";
 import { readServerConfig } from "../../../agent/config.ts";
+import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { isAlive, serverProcesses, titleOf } from "../../../agent/os/processes.ts";
 import { isOnPath } from "../../../harness/binaries.ts";
 import { POSTGRES, withClient } from "../../../harness/database.ts";
