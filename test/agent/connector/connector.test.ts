@@ -137,9 +137,10 @@ describe("a proof", () => {
   // Spec: DOOR-5
   test("that stays away for the hold time ends the session", async () => {
     const { server, port: serverPort } = await stage.server();
-    const { connector, port } = await stage.connector({ holdTimeoutMs: 150, now: () => performance.now() });
-    connector.setRoute(route(1, serverPort, 50), performance.now());
+    const { connector, port } = await stage.connector({ holdTimeoutMs: 150 });
+    connector.setRoute(route(1, serverPort, 50), 1_000);
     const { client, backend } = await session(port, server);
+    stage.runClock();
     await inTime(client.ended, "the cut of the session");
     await inTime(backend.closed, "the cut of the session at the server");
     expect(stage.logged).toContain("no proof came: the sessions that waited for it are cut");

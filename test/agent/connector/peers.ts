@@ -118,6 +118,12 @@ export class Stage {
   readonly #closing: (() => Promise<unknown> | void)[] = [];
   #trouble = Promise.withResolvers<void>();
   #echo: Promise<Peer> | null = null;
+  #runningSinceMs = Infinity;
+
+  /** Until this call the connectors' clock stands, so that no proof ends while a test is being set up. */
+  runClock(): void {
+    this.#runningSinceMs = performance.now();
+  }
 
   /** The next call of `onTrouble`. */
   get trouble(): Promise<void> {
@@ -146,7 +152,7 @@ export class Stage {
       listenPort: 0,
       holdTimeoutMs: 2_000,
       dialTimeoutMs: 500,
-      now: () => this.nowMs,
+      now: () => this.nowMs + Math.max(0, performance.now() - this.#runningSinceMs),
       onTrouble: () => {
         this.troubles += 1;
         this.#trouble.resolve();

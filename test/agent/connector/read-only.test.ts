@@ -176,9 +176,10 @@ describe("a session of a reader", () => {
 
   test("ends when its proof stays away for the hold time", async () => {
     const { server, port: serverPort } = await stage.server();
-    const { connector, port } = await stage.readOnlyConnector({ holdTimeoutMs: 150, now: () => performance.now() });
-    connector.setRoute(readers(1, { db2: serverPort }, 50), performance.now());
+    const { connector, port } = await stage.readOnlyConnector({ holdTimeoutMs: 150 });
+    connector.setRoute(readers(1, { db2: serverPort }, 50), 1_000);
     const { client } = await stage.session(port, server);
+    stage.runClock();
     await inTime(client.ended, "the cut of the session");
     expect(stage.logged).toContain("no proof came: the sessions that waited for it are cut");
   });
