@@ -20,7 +20,7 @@ import { runNode, runVitest } from "./vitest.ts";
 
 /** Where `.ci/install` puts it. At the end of PATH, its other programs hide none of the distribution's. */
 const NEWEST_POSTGRES = "/opt/interrex-postgresql-18/bin";
-/** What gives way to the tests of real servers may take its time. */
+/** Beside a cluster a test may take its time. */
 const PATIENT = ["--testTimeout=120000", "--hookTimeout=120000"];
 const NOT_LIVE = ["unit", "worker", "package"].map((project) => `--project=${project}`);
 /** Node imports the modules itself, once. Through vitest's loader each call between them takes a detour, which costs the machines half as much again. */
@@ -42,7 +42,7 @@ interface Part {
 async function runJob({ kind, files }: Job): Promise<FileOutcome[]> {
   if (kind === "live") return runVitest(["--project=live", ...files], { isInLane: true });
   if (isOldNode) return files.map(skipOf);
-  const [flags, nice] = kind === "computing" ? [COMPUTING, 19] : [[...NOT_LIVE, ...PATIENT], 10];
+  const [flags, nice] = kind === "computing" ? [COMPUTING, 19] : [[...NOT_LIVE, ...PATIENT], 0];
   return runVitest([...flags, "--maxWorkers=1", ...files], { isInLane: true, nice });
 }
 

@@ -14,7 +14,7 @@ const OUTPUT_TIMEOUT_MS = 1_000;
 interface Manner {
   /** It runs beside others, and its output is printed only if it ends badly. */
   isInLane?: boolean;
-  /** Beside another that wants the processor, it gets a tenth of it with 10, and a seventieth with 19. */
+  /** Beside another that wants the processor, it gets a seventieth of it with 19. */
   nice?: number;
   environment?: Record<string, string>;
 }
