@@ -16,9 +16,13 @@ const SHORT_LIVE = ["test/live/cluster/kill-primary.test.ts"];
 
 /** Tests without servers that take too long for `npm test`, and run in the gate. */
 const SLOW = [
-  "test/sim/{commands,durability,promises,seeds-51-*,settings,worlds}.test.ts",
-  "test/core/{problem-list,failover/limits,failover/policies,operations/recovery,operations/switchover}.test.ts",
-  "test/{agent/guardian/guardian,cli/remedies}.test.ts",
+  "test/sim/{commands,durability,promises,seeds-51-*,settings,tail,takeover,worlds}.test.ts",
+  "test/core/{problem-list,properties,requests/renewal,tables/plan-table,tables/reachability}.test.ts",
+  "test/core/{failover/limits,failover/policies,operations/recovery,operations/switchover}.test.ts",
+  "test/agent/{connector/carrier,coordinator/network,guardian/guardian,peer/loop}.test.ts",
+  "test/agent/engine/binlog/{archive/faults,archive/histories,slow-stop}.test.ts",
+  "test/{cli/remedies,fuzz/*,house/spec,monitoring/problems,sim/command}.test.ts",
+  "test/worker/{api-conduct,fuzz-*,hostile-agent,rotation,webhooks}.test.ts",
 ];
 
 /** Those that take too long for the gate too. */
