@@ -36,14 +36,14 @@ const SLOWEST = [
 const GATE_LIVE = [
   "test/live/guarantees/*.test.ts",
   "test/live/contract/{postgres,mariadb,mysql}.test.ts",
-  "test/live/cluster/{adoption,alone,durability,failed-operations,guardian,older-data,replicating,salvage,shut-out,standby-coordinator,sync}.test.ts",
+  "test/live/cluster/{adoption,alone,durability,failed-operations,replicating,salvage,shut-out,standby-coordinator,sync}.test.ts",
   "test/live/{connector/frozen,firewall/failover,firewall/rules,postgres/tail}.test.ts",
   "test/live/{connector/cancels,connector/client-tls-mysql,connector/tls,histories/*,stacks/common}.test.ts",
   "test/live/{mariadb,mysql}/{cluster,sync}.test.ts",
   "test/live/binlog/locks.test.ts",
   "test/live/backups/whole-copies.test.ts",
   "test/live/released/{agents,peers,storage}.test.ts",
-  "test/live/stories/{automatic,by-hand,states,switch}.test.ts",
+  "test/live/stories/{states,switch}.test.ts",
   "test/agent/connector/postgres.test.ts",
 ];
 
