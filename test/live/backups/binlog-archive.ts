@@ -3,16 +3,7 @@
  * Spec: BINLOG-1, BINLOG-2, BINLOG-3
  */
 import { execFileSync } from "node:child_process";
-import {
-  chmodSync,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  truncateSync,
-  writeFileSync,
-} from "node:fs";
+import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { BackupDirectory } from "../../../agent/backup/directory.ts";
@@ -160,7 +151,6 @@ export function tellArchiveStory({ database, engine, server, reader, unusual }: 
     const torn = files().findLast((path) => path.includes("/000002-")) ?? "";
     truncateSync(torn, 100);
     expect((await planned()).plan.gap).toContain("the archive lacks");
-    await untilSo("that the primary finds it", () => existsSync(`${torn}.damaged`));
     await story.rex(`datasource ${keeper} provision`);
     await story.untilWhole();
     await write(1);

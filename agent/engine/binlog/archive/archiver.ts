@@ -97,19 +97,19 @@ export class Archiver {
     await attempt(async () => {
       await this.#store.create();
       await access(this.#store.path, constants.W_OK);
-      let segments = await this.#list();
+      let segments = await this.#list(round);
       if (round.role.kind === "primary") {
         await attempt(async () => (result.warnings = await this.#scrub.round(segments)));
-        if (result.warnings.length > 0) segments = await this.#list();
+        if (result.warnings.length > 0) segments = await this.#list(round);
       }
       await attempt(() => this.#extend(round, segments, result));
       const names = (await readdir(this.#backupDirectory)).filter((name) => !name.startsWith("."));
       const bases = this.#basesOf(round, names);
-      let history = await this.#store.history(round.role.kind === "primary" ? await this.#list() : segments);
+      let history = await this.#store.history(round.role.kind === "primary" ? await this.#list(round) : segments);
       await attempt(async () => {
         if (!(await this.#fill(round, history, history.holes(bases)))) return;
         result.hasMore = true;
-        history = await this.#store.history(await this.#list());
+        history = await this.#store.history(await this.#list(round));
       });
       result.seen = { ...surveyOf(history, bases), backupNames: digestOf(names.join("/")) };
     });
@@ -120,8 +120,9 @@ export class Archiver {
     await Promise.all([this.#tip.close(), this.#filler.close()]);
   }
 
-  async #list(): Promise<Segment[]> {
-    const segments = await this.#store.list();
+  /** A member that is about to give its log up cannot wait for the primary to find a truncated file. */
+  async #list({ role }: Round): Promise<Segment[]> {
+    const segments = await (role.kind === "other" && role.isUrgent ? this.#store.listBySizes(0) : this.#store.list());
     for (const copier of [this.#tip, this.#filler]) await copier.notice(segments);
     return segments;
   }
@@ -145,7 +146,7 @@ export class Archiver {
       if (this.#end.position !== after) this.#end = { position: after, sinceMs: performance.now() };
       // Members that took turns would make a file each time.
       const isLeft = isOwn || role.isUrgent || performance.now() - this.#end.sinceMs >= HOLE_MS.patience;
-      if (!isPresent || !isLeft || sound.length === 0) return this.#tip.close();
+      if (!isPresent || !isLeft || segments.length === 0) return this.#tip.close();
       if (role.trustedTo <= after) return;
       const want = { after, last: role.trustedTo, timelineAt, digest: end?.lastDigest ?? UNKNOWN_DIGEST };
       result.hasMore = (await this.#tip.copy(await this.#sourceOf(round), want)) === "more";

@@ -37,11 +37,7 @@ export class Recovery {
     const store = this.#storeOf(systemId);
     const state = this.#format.parse(start.gtids, systemId);
     const base = baseOf(state);
-    const segments = [];
-    for (const segment of await store.list()) {
-      const size = segment.last < base.position ? null : (await store.stat(segment))?.size;
-      segments.push((size ?? Infinity) < segment.bytes ? { ...segment, isDamaged: true } : segment);
-    }
+    const segments = await store.listBySizes(base.position);
     const history = await store.history(segments);
     const files = (await piecesFor(state, history, store)).map(({ segment, last, completeToWallMs }) => ({
       name: nameOf(segment),

@@ -163,6 +163,17 @@ export class Store {
     return stat(this.pathOf(segment)).catch((error: unknown) => (isMissing(error) ? null : Promise.reject(error)));
   }
 
+  /** The listing, in which a truncated file that reaches position `from` counts as damaged, although its name does not say so yet. */
+  async listBySizes(from: number): Promise<Segment[]> {
+    const segments: Segment[] = [];
+    for (const segment of await this.list()) {
+      const size = segment.last < from ? null : (await this.stat(segment))?.size;
+      this.reading.onProgress();
+      segments.push((size ?? Infinity) < segment.bytes ? { ...segment, isDamaged: true } : segment);
+    }
+    return segments;
+  }
+
   remove(segment: Segment): Promise<void> {
     return rm(this.pathOf(segment), { force: true });
   }

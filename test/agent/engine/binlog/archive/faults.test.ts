@@ -66,6 +66,19 @@ describe.each(["mariadb", "mysql"] as const)("%s", (engine) => {
     await expectWhole();
   });
 
+  test("a member that is about to be rebuilt replaces a short file which the primary has not found yet", async () => {
+    const { world, a, b, expectWhole } = await begin(engine);
+    world.follow(b, a);
+    a.rotate();
+    a.purge();
+    truncateSync(world.paths[0]!, 300);
+    await b.settle("other");
+    await expectWhole();
+    world.write(a);
+    await a.settle("primary");
+    await expectWhole();
+  });
+
   test("a gap that no log can close is reported until there is a new backup", async () => {
     const { world, a } = await begin(engine);
     world.write(a, 2);
