@@ -68,6 +68,8 @@ describe.each([
       // In force already, and overridden by the agent's start.
       "skip_name_resolve = ON",
       "sync-binlog = 0",
+      // A start ignores it too.
+      "loose-option-of-a-later-version = 0",
     ];
     writeFileSync(join(included(), "more.cnf"), `${lines.join("\n")}\n`);
     writeFileSync(optionFileOf(member), readFileSync(optionFileOf(member), "utf8").replace("back-log = 70\n", ""));

@@ -27,6 +27,7 @@ export interface ConnectionTarget {
 
 /** ER_CON_COUNT_ERROR */
 export const TOO_MANY_CONNECTIONS = 1_040;
+export const UNKNOWN_VARIABLE = 1_193;
 const ACCESS_DENIED = 1_045;
 /** "Could not initialize master info structure" */
 export const UPSTREAM_UNREADABLE = 1_201;

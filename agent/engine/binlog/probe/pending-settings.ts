@@ -11,7 +11,7 @@ import { Deadline } from "../../../os/deadline.ts";
 import { readIfThere, writeDurably } from "../../../os/files.ts";
 import { problemReport } from "../../engine.ts";
 import type { Ask } from "../conditions/table.ts";
-import { isServerRefusal } from "../connection/connection.ts";
+import { codeOf, isServerRefusal, UNKNOWN_VARIABLE } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
 import { type BinlogOptions, socketPathOf } from "../options.ts";
 import { isList, optionsInFiles, seriesOf } from "../server/option-files.ts";
@@ -95,9 +95,19 @@ export class PendingSettings {
       (name) => before[name] !== digests[name] && !this.#isOverridden(name),
     );
     const names: string[] = [];
-    for (const name of changed.toSorted())
-      if (names.length < MAX_NAMED && !(await isInForce(ask, name, settings[name]))) names.push(name);
+    for (const name of changed.toSorted()) {
+      if (names.length === MAX_NAMED) break;
+      const isSettled = (await isInForce(ask, name, settings[name])) ?? this.#isLoose(name, version);
+      if (!isSettled) names.push(name);
+    }
     this.#names = names;
+  }
+
+  /** A server ignores a `loose` option that it does not know. Those for plugins and switches take effect without being variables. */
+  #isLoose(name: string, version: string): boolean {
+    return optionsInFiles(this.#dialect.engine, seriesOf(version), this.#options.configFile).every(
+      ([option]) => variableOf(option) !== name || /^loose[-_](?!plugin|skip|enable|disable)/i.test(option),
+    );
   }
 
   /** What the next start would read. */
@@ -143,14 +153,14 @@ function readStart(file: string): Start | null {
   }
 }
 
-/** As after `SET GLOBAL`. It is not known of a line that was removed, nor of an option that is no variable. */
-async function isInForce(ask: Ask, name: string, value: string | undefined): Promise<boolean> {
+/** As after `SET GLOBAL`. It is not known of a line that was removed. Null if the server has no such variable. */
+async function isInForce(ask: Ask, name: string, value: string | undefined): Promise<boolean | null> {
   if (value === undefined || !/^\w+(?:\.\w+)?$/.test(name)) return false;
   try {
     const [row] = await ask(`SELECT CAST(@@global.${name} AS CHAR) AS value`);
     return plain(typeof row?.["value"] === "string" ? row["value"] : "") === plain(value);
   } catch (error) {
-    if (isServerRefusal(error)) return false;
+    if (isServerRefusal(error)) return codeOf(error) === UNKNOWN_VARIABLE ? null : false;
     throw error;
   }
 }

@@ -1,9 +1,7 @@
 /** The variables and the status of semi-synchronous replication, whatever a server calls them, and what differs by engine. */
-import { codeOf, type Row, textOf } from "../connection/connection.ts";
+import { codeOf, type Row, textOf, UNKNOWN_VARIABLE } from "../connection/connection.ts";
 import type { Ask } from "../conditions/table.ts";
 import type { Control } from "../control.ts";
-
-const UNKNOWN_VARIABLE = 1_193;
 
 export interface SemiSync {
   /** Whether a commit waits before or after other sessions can read it. */
