@@ -9,7 +9,7 @@ import { readConfig } from "../config.ts";
 import { readJson } from "../os/json.ts";
 import { connectIn, listenIn } from "../os/private-socket.ts";
 
-const NAME = "agent.sock";
+export const AGENT_SOCKET = "agent.sock";
 /** Longer than asking the members and a promotion. */
 const ANSWER_TIMEOUT_MS = 40_000;
 
@@ -24,7 +24,7 @@ export function listenToOperator(stateDirectory: string, shell: AgentShell, log:
   const warn = (error: unknown): void =>
     log.warn({ error: String(error) }, "`rex agent continue` cannot reach this agent");
   try {
-    listenIn(server.on("error", warn).unref(), stateDirectory, NAME);
+    listenIn(server.on("error", warn).unref(), stateDirectory, AGENT_SOCKET);
   } catch (error) {
     warn(error);
   }
@@ -34,7 +34,7 @@ export function listenToOperator(stateDirectory: string, shell: AgentShell, log:
 export async function continueMain(configPath: string, without: string[]): Promise<ContinueAnswer> {
   const { server, state_directory: stateDirectory } = readConfig(configPath);
   if (!server || server.watch_only) return { ok: false, code: "not-the-primary", members: [] };
-  const answer = await readAll(connectIn(stateDirectory, NAME).end(JSON.stringify(without)));
+  const answer = await readAll(connectIn(stateDirectory, AGENT_SOCKET).end(JSON.stringify(without)));
   if (answer === "") throw new Error("it has closed the connection");
   return JSON.parse(answer) as ContinueAnswer;
 }

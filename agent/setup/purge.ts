@@ -5,6 +5,7 @@ import type { MemberDurable } from "#shared/core/member/state.ts";
 import { JOB_KINDS } from "#shared/domain/jobs.ts";
 import { askCoordinator } from "../check/coordinator.ts";
 import { ConfigError, readConfig } from "../config.ts";
+import { AGENT_SOCKET } from "../service/continue.ts";
 import { LOADED_FILE } from "../state/loaded.ts";
 import { deleteFile, SetupError, type Change } from "./changes.ts";
 import { agentFile, type Host } from "./host.ts";
@@ -18,6 +19,7 @@ const AGENTS_OWN = new Set([
   ...["state", "lease", "coordinators", "server-options", ...JOB_KINDS].map((name) => `${name}.json`),
   ...["lock", "log", "pid", "sock"].map((ending) => `guardian.${ending}`),
   "agent.lock",
+  AGENT_SOCKET,
   LOADED_FILE,
   "firewall",
   "service",

@@ -8,7 +8,15 @@ import { deleteState, keptIn } from "../../../agent/setup/purge.ts";
 test("a purge deletes the agent's files, half-written ones too, and nothing else in their directory", async () => {
   const directory = mkdtempSync(join(tmpdir(), "interrex-purge-"));
   onTestFinished(() => rmSync(directory, { recursive: true }));
-  const own = ["state.json", "check.json", "secrets.json.interrex", "connector.pem", "agent.lock", "reserve.0"];
+  const own = [
+    "state.json",
+    "check.json",
+    "secrets.json.interrex",
+    "connector.pem",
+    "agent.lock",
+    "agent.sock",
+    "reserve.0",
+  ];
   const others = ["guardian-notes.txt", "mysqld.pid", "postgres.log", "server-key.pem", "settings.json"];
   for (const name of [...own, ...others]) writeFileSync(join(directory, name), "");
   mkdirSync(join(directory, "diverged"));
