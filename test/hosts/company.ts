@@ -41,7 +41,7 @@ export class Company extends Installation {
       this.isInstalled ||= isWell;
       return isWell
         ? { found: { primary: hostOf("primary"), replica: hostOf("replica") } }
-        : { missing: await this.evidence() };
+        : { missing: JSON.stringify({ states: datasources.map(({ state }) => state), problems, operation }) };
     });
   }
 
