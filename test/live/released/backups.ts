@@ -104,8 +104,11 @@ export function testBackupsOf(tool: Tool): void {
     else await upgrade(rexOf(version));
     await write("writes", "changes", "atRest");
     await commentMemoryTable(version === NEEDS_COMMENT ? "interrex: may be empty" : "");
-    // Version 3 cannot apply the redo log of an encrypted table.
-    if (single.engine === "mariadb" && version === "3") await checkpoint(single.member("db1"));
+    // Version 3 cannot apply the redo log of an encrypted table, to which InnoDB's purge writes too.
+    if (single.engine === "mariadb" && version === "3") {
+      await single.ask("app", "SET GLOBAL innodb_max_purge_lag_wait = 0");
+      await checkpoint(single.member("db1"));
+    }
     await single.rex("backup");
     const inBackup = await checksums();
     const hasArchive = isPostgres() || Number(version) >= FIRST_WITH_ARCHIVE;
