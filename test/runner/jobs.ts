@@ -1,15 +1,17 @@
 /** What each test file needs of the machine, and the queue of jobs that follows from it. */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
 import type { Needs } from "./lanes.ts";
-import { filesOf, LIVE } from "./suites.ts";
+import { filesOf, LIVE, ROOT } from "./suites.ts";
 import { secondsOf } from "./times.ts";
 
 /** They read no clock, start no process and change no global, so they can share a process and be held up for any time. */
 const COMPUTING = ["test/{core,domain,trace}/**/*.test.ts", "test/sim/!(command).test.ts"];
 
-/** They boot several hosts, build the packages, make a fixed load of their own, or time the kernel to a second. */
+/** They make a fixed load of their own, or time the kernel to a second. */
 const TWO_CORES = [
-  "test/{hosts,package}/*.test.ts",
-  "test/live/{applications/drivers,containers/*,*/bulk-load,cluster/restarted-under-load}.test.ts",
+  "test/hosts/chaos.test.ts",
+  "test/live/{applications/drivers,*/bulk-load,cluster/restarted-under-load}.test.ts",
   "test/live/{firewall/rules,interfaces/status-page}.test.ts",
 ];
 
@@ -32,12 +34,15 @@ const LOCKS = {
 
 export const JOB_PATTERNS = [...COMPUTING, ...TWO_CORES, ...Object.values(LOCKS).flat()];
 
+/** A file that does this gets a process of its own: a module may keep what it has read of the environment or the clock. */
+const CHANGES_GLOBALS = /\bvi\.(?:stub|spyOn|useFakeTimers|mock)|\bprocess\.(?:env|chdir|umask)/;
+
 /** A start of vitest costs seconds, so short files share one for about this long. */
-const JOB_SECONDS = 60;
+const JOB_SECONDS = 120;
 
 /** One run of vitest. */
 export interface Job extends Needs {
-  kind: "live" | "worker" | "computing" | "other";
+  kind: "live" | "worker" | "computing" | "isolated" | "other";
   files: string[];
   seconds: number;
 }
@@ -49,7 +54,8 @@ export function singleJobs(files: string[]): Job[] {
   const kindOf = (file: string): Job["kind"] => {
     if (live.includes(file)) return "live";
     if (computing.includes(file)) return "computing";
-    return file.startsWith("test/worker/") ? "worker" : "other";
+    if (file.startsWith("test/worker/")) return "worker";
+    return CHANGES_GLOBALS.test(readFileSync(join(ROOT, file), "utf8")) ? "isolated" : "other";
   };
   return files.map((file) => {
     const kind = kindOf(file);

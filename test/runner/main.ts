@@ -42,7 +42,8 @@ interface Part {
 async function runJob({ kind, files }: Job): Promise<FileOutcome[]> {
   if (kind === "live") return runVitest(["--project=live", ...files], { isInLane: true });
   if (isOldNode) return files.map(skipOf);
-  const [flags, nice] = kind === "computing" ? [COMPUTING, 19] : [[...NOT_LIVE, ...PATIENT], 0];
+  const shared = kind === "other" ? ["--no-isolate"] : [];
+  const [flags, nice] = kind === "computing" ? [COMPUTING, 19] : [[...NOT_LIVE, ...PATIENT, ...shared], 0];
   return runVitest([...flags, "--maxWorkers=1", ...files], { isInLane: true, nice });
 }
 

@@ -49,14 +49,18 @@ const GATE_LIVE = [
 
 export const SUITE_PATTERNS = [...SHORT_LIVE, ...SLOW, ...SLOWEST, ...GATE_LIVE];
 
+const TEST_FILES = readdirSync(join(ROOT, "test"), { recursive: true, encoding: "utf8" })
+  .filter((name) => name.endsWith(".test.ts"))
+  .map((name) => `test/${name}`);
+
 /** By pattern. `matchesGlob` compiles its pattern again for each file. */
 const matches = new Map<string, string[]>();
 
 export function filesOf(patterns: string[]): string[] {
-  const files = readdirSync(join(ROOT, "test"), { recursive: true, encoding: "utf8" })
-    .filter((name) => name.endsWith(".test.ts"))
-    .map((name) => `test/${name}`);
-  const matching = (pattern: string) => files.filter((file) => matchesGlob(file, pattern));
+  const matching = (pattern: string) => {
+    const [folder = ""] = pattern.split(/[*{!]/);
+    return TEST_FILES.filter((file) => file.startsWith(folder) && matchesGlob(file, pattern));
+  };
   for (const pattern of patterns) if (!matches.has(pattern)) matches.set(pattern, matching(pattern));
   return [...new Set(patterns.flatMap((pattern) => matches.get(pattern) ?? []))].toSorted();
 }

@@ -25,6 +25,8 @@ export default defineConfig({
     // It starts real processes, which no Worker can.
     exclude: ["test/worker/selfhost.test.ts"],
     globalSetup: [`${ROOT}test/worker/receiver-setup.ts`],
+    // Loading the Worker takes longer than most files' tests. The fixtures empty the storage after each test.
+    isolate: false,
     testTimeout: 30_000,
   },
 });
