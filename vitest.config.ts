@@ -25,6 +25,7 @@ export default defineConfig({
           name: "unit",
           include: UNIT_ROOMS.map((room) => `test/${room}/**/*.test.ts`),
           exclude: LIVE,
+          setupFiles: ["test/runner/processor-time.ts"],
           testTimeout: 30_000,
         },
       },

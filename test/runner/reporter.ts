@@ -29,7 +29,7 @@ function outcomeOf(module: TestModule): FileOutcome {
   const { collectDuration, setupDuration, duration } = module.diagnostic();
   return {
     file,
-    ms: collectDuration + setupDuration + duration,
+    ms: module.meta().processorMs ?? collectDuration + setupDuration + duration,
     passed: inState("passed").length,
     failures: failed.map(({ name, errors }) => `${name}: ${firstLine(errors[0]?.message ?? "")}`),
     skipped: inState("skipped", "pending").map(({ fullName }) => fullName),

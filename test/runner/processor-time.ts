@@ -1,0 +1,16 @@
+/** Runs before each unit test file. At the lowest priority, the time on the clock says only how busy the machine was. */
+import { constants, getPriority } from "node:os";
+import { afterAll } from "vitest";
+
+declare module "vitest" {
+  interface TaskMeta {
+    processorMs?: number;
+  }
+}
+
+const before = process.cpuUsage();
+
+afterAll(({}, file) => {
+  const { user, system } = process.cpuUsage(before);
+  if (getPriority() === constants.priority.PRIORITY_LOW) file.meta.processorMs = (user + system) / 1_000;
+});
