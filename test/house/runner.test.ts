@@ -33,11 +33,20 @@ describe("the suites", () => {
 describe("the shards", () => {
   const shards = shardsOf(rest, SHARDS);
 
-  test("hold each remaining file once, and take about equally long, at most half an hour", () => {
+  test("hold each remaining file once, and take at most half an hour", () => {
     expect(shards.flatMap(({ files }) => files).toSorted()).toEqual(rest);
-    const minutes = shards.map(({ seconds }) => seconds / 60);
-    expect(Math.max(...minutes)).toBeLessThanOrEqual(30);
+    expect(Math.max(...shards.map(({ seconds }) => seconds / 60))).toBeLessThanOrEqual(30);
+  });
+
+  test("take about equally long when they are dealt anew", () => {
+    const minutes = shardsOf(rest, SHARDS, []).map(({ seconds }) => seconds / 60);
     expect(Math.max(...minutes) - Math.min(...minutes)).toBeLessThan(2);
+  });
+
+  test("keep their files when another comes or goes", () => {
+    const recorded = shardsOf(rest.slice(1), 3).map(({ files }) => files.toSorted());
+    const now = shardsOf(rest, 3, recorded).map(({ files }) => files.filter((file) => file !== rest[0]).toSorted());
+    expect(now).toEqual(recorded);
   });
 
   test("are chosen by name, and the nightly workflow runs each", () => {
@@ -68,8 +77,8 @@ describe("the queue", () => {
     expect(most(({ kind }) => kind !== "computing")).toBe(lanes);
     expect(most(has(/live.(postgres.packaged|setup|stories.installed)/))).toBe(1);
     expect(most(has(/^test.(hosts|package)|live.*-disk/))).toBe(1);
-    const besideHosts = moments.filter((jobs) => jobs.some(has(/^test.hosts/))).map(({ length }) => length - 1);
-    expect(Math.max(...besideHosts)).toBeLessThanOrEqual(Math.max(0, lanes - 2));
+    const besideLoad = moments.filter((jobs) => jobs.some(has(/under-load/))).map(({ length }) => length - 1);
+    expect(Math.max(...besideLoad)).toBeLessThanOrEqual(Math.max(0, lanes - 2));
   });
 });
 
