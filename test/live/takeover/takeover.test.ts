@@ -196,6 +196,8 @@ async function takeOver(engine: EngineName, seed: number): Promise<void> {
   expect(await commit(db1)).toBe(k);
   expect(operator.typedK).toBe(drawn.waiting.length > 0 ? k : null);
   if (drawn.engine === "postgres") await checkSlots(operator, servers, drawn);
+  else
+    await operator.until("no restart", ({ problems = [] }) => problems.every(({ code }) => code !== "restart-pending"));
   const { members } = JSON.parse(await operator.type("--json member ls")) as Hosts;
   expect(members.filter(({ neverPrimary }) => neverPrimary).map(({ name }) => name)).toEqual(
     drawn.isBarred ? ["db3"] : [],
