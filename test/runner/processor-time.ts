@@ -10,6 +10,7 @@ declare module "vitest" {
 
 const before = process.cpuUsage();
 
+// oxlint-disable-next-line no-empty-pattern -- vitest reads the fixtures of a hook from this pattern
 afterAll(({}, file) => {
   const { user, system } = process.cpuUsage(before);
   if (getPriority() === constants.priority.PRIORITY_LOW) file.meta.processorMs = (user + system) / 1_000;
