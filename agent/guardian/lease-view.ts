@@ -54,7 +54,7 @@ function patienceMs({ attendance, fenceMs }: { attendance: Attendance; fenceMs: 
   }
 }
 
-/** Merges two views: the higher number counts, and of two leases of this boot the later one. Spec: GUARD-2 */
+/** Merges news `b` into `a`: the higher number counts, and `b`'s lease if it began or ends later. Spec: GUARD-2 */
 export function newest(a: LeaseView, b: LeaseView, bootId: string): LeaseView {
   const policyOf = b.policyVersion > a.policyVersion ? b : a;
   return {
@@ -70,5 +70,7 @@ function laterLease(a: HeldLease | null, b: HeldLease | null, bootId: string): H
   if (b === null || b.bootId !== bootId) return a;
   if (a === null || a.bootId !== bootId) return b;
   if (a.epoch !== b.epoch) return a.epoch > b.epoch ? a : b;
+  // A late reply can bring a longer lease, which began before the one that promises have given meanwhile.
+  if (b.base.bootMs + b.ttlMs > a.base.bootMs + a.ttlMs) return b;
   return a.base.bootMs >= b.base.bootMs ? a : b;
 }

@@ -7,7 +7,7 @@ import type { Clocks } from "#shared/domain/clocks.ts";
 import type { LeaseView } from "./lease-view.ts";
 
 /** Must grow with every change of what the guardian does or says: a running guardian of a lower version is replaced. */
-export const GUARDIAN_VERSION = 3;
+export const GUARDIAN_VERSION = 4;
 
 const MAX_LINE_BYTES = 65_536;
 

@@ -831,6 +831,15 @@ export const AGENT_FAULTS: readonly Fault[] = [
     ...BY_LEASE_VIEW,
   },
   {
+    id: "guardian-ignores-a-longer-lease",
+    rule: "GUARD-2",
+    what: "a longer lease does not count if it began earlier",
+    file: LEASE_VIEW,
+    search: "if (b.base.bootMs + b.ttlMs > a.base.bootMs + a.ttlMs) return b;",
+    replace: "",
+    ...BY_LEASE_VIEW,
+  },
+  {
     id: "guardian-forgets-released",
     rule: "GUARD-3",
     what: "what is released according to one source only is not",

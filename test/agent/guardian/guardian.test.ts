@@ -153,6 +153,15 @@ test("an agent that had no time to tell what it kept: the file counts", async ()
   expect(await deathAfter(renewed)).toSatisfy(between(-10, LATENESS_MS));
 });
 
+// Spec: GUARD-2
+test("a longer lease counts although it began before the one that it replaces", async () => {
+  const link = await meet();
+  const long = renewable();
+  link.tell({ durable: opened(), phase: OPEN });
+  link.tell({ durable: long, phase: OPEN });
+  expect(await deathAfter(long)).toSatisfy(between(-10, LATENESS_MS));
+});
+
 test("a silent agent is woken at the lease's end, and given no more time than that takes", async () => {
   const link = await meet();
   const durable = opened();

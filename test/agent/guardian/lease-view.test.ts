@@ -77,6 +77,12 @@ describe("what is known from two sources", () => {
     expect(newest(held(), held({ lease: null }), BOOT).lease).toEqual(held().lease);
   });
 
+  test("news of a lease counts if that ends later, and also if it only began later", () => {
+    const long = { ...later, base: BASE, ttlMs: 30_000 };
+    expect(newest(held({ lease: later }), held({ lease: long }), BOOT).lease).toEqual(long);
+    expect(newest(held({ lease: long }), held({ lease: later }), BOOT).lease).toEqual(later);
+  });
+
   test("the newer policy counts, and numbers only grow", () => {
     const count = fc.nat({ max: 5 });
     const arbitrary = fc.record({ attempted: count, released: count, policyVersion: count });
