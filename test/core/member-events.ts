@@ -356,7 +356,8 @@ export function askedToPromise(member: Member, epoch: number): MemberEvent {
 /** db2 has promised, in answer to a request that was sent `ago` milliseconds before. */
 export function promised(member: Member, { ago = 0, by = "db2" } = {}): MemberEvent {
   const { atMs, state } = member;
-  return { kind: "promised", clocks: clocksAt(atMs), sent: clocksAt(atMs - ago), by, epoch: state.durable.attempted };
+  const { attempted: epoch, promiseBindsMs: bindsMs } = state.durable;
+  return { kind: "promised", clocks: clocksAt(atMs), sent: clocksAt(atMs - ago), by, epoch, bindsMs };
 }
 
 function told(kind: Command["kind"]) {

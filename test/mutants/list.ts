@@ -1525,6 +1525,15 @@ export const FAULTS: readonly Fault[] = [
     replace: "isHeld ? lease.promiseBindsMs : lease.promiseBindsMs",
   },
   {
+    id: "short-promise-extends-long-lease",
+    rule: "ALONE-4",
+    what: "a promise for a shorter lease extends the longer one that has come meanwhile",
+    file: MEMBER_PROMISES,
+    search: "if (bindsMs < ctx.durable.promiseBindsMs) return;",
+    replace: "",
+    tests: ["test/core/lease/lengthened.test.ts"],
+  },
+  {
     id: "refusal-is-an-answer",
     rule: "UPSTREAM-1",
     what: "who refuses the question to the upstream counts as having looked",

@@ -123,10 +123,12 @@ export function missedPromises({ phase, durable, live }: MemberState): MemberNam
 /** Handles a member's promise. */
 export function recordPromise(
   ctx: StepContext,
-  { sent, by, epoch, extraMs = 0 }: Extract<MemberEvent, { kind: "promised" }>,
+  { sent, by, epoch, bindsMs, extraMs = 0 }: Extract<MemberEvent, { kind: "promised" }>,
 ): void {
   const { phase, live, clocks } = ctx;
   if (phase.kind !== "open" || phase.epoch !== epoch || !othersOf(ctx).includes(by)) return;
+  // The lease has become longer since the request.
+  if (bindsMs < ctx.durable.promiseBindsMs) return;
   const known: Promised = live.promised.epoch === epoch ? live.promised : { epoch, by: {} };
   const before = known.by[by];
   // Of several answers of one member, the one to the newest request binds it longest.

@@ -326,8 +326,16 @@ export type MemberEvent =
   | { kind: "replied"; clocks: Clocks; sent: Clocks; reply: Reply }
   /** A peer asks for a promise. The same step answers. */
   | { kind: "asked-to-promise"; clocks: Clocks; request: PromiseRequest }
-  /** A member has promised, in answer to a request that was sent at `sent`, and for `extraMs` longer than it was asked. */
-  | { kind: "promised"; clocks: Clocks; sent: Clocks; by: MemberName; epoch: Epoch; extraMs?: number | undefined }
+  /** A member has promised, in answer to a request that was sent at `sent`, for the `bindsMs` that it was asked and `extraMs` more. */
+  | {
+      kind: "promised";
+      clocks: Clocks;
+      sent: Clocks;
+      by: MemberName;
+      epoch: Epoch;
+      bindsMs: number;
+      extraMs?: number | undefined;
+    }
   | { kind: "not-promised"; clocks: Clocks; by: MemberName; epoch: Epoch; refusal: string }
   /** An operator vouches that these members are not promoted while the coordinator is away. A later step answers. */
   | { kind: "told-to-continue"; clocks: Clocks; without: MemberName[] }

@@ -360,7 +360,7 @@ function rememberElectorate(ctx: StepContext, { lease }: Reply, isHeld: boolean)
   if (promiseBindsMs !== ctx.durable.promiseBindsMs) {
     setDurable(ctx, { promiseBindsMs });
     // They were given for another lease.
-    forgetLongPromises(ctx, () => true);
+    ctx.live = { ...ctx.live, promised: { epoch: lease.epoch, by: {} } };
   }
   if (electorateVersion > ctx.durable.electorate.version) {
     setDurable(ctx, { electorate: { version: electorateVersion, members: electorate } });

@@ -181,11 +181,11 @@ export class AgentShell implements Member {
   #askPromises({ of, request }: Extract<MemberEffect, { kind: "ask-promises" }>): void {
     const { clocks, askPromises } = this.#ports;
     const sent = clocks();
-    const { epoch } = request;
+    const { epoch, bindsMs } = request;
     askPromises(
       of,
       request,
-      (by, extraMs) => this.handle({ kind: "promised", clocks: clocks(), sent, by, epoch, extraMs }),
+      (by, extraMs) => this.handle({ kind: "promised", clocks: clocks(), sent, by, epoch, bindsMs, extraMs }),
       (by, refusal) => this.handle({ kind: "not-promised", clocks: clocks(), by, epoch, refusal }),
     );
   }

@@ -152,7 +152,7 @@ describe("a member's lease firewall", () => {
     expect(tick.effects).toContainEqual(expect.objectContaining({ kind: "ask-promises", of: ["db2"] }));
     const clocks = clocksAt(member.atMs + 20);
     const sent = clocksAt(member.atMs);
-    const promised = give(member, { kind: "promised", clocks, sent, by: "db2", epoch: SEEN.epoch + 1 });
+    const promised = give(member, { kind: "promised", clocks, sent, by: "db2", epoch: SEEN.epoch + 1, bindsMs: 7_000 });
     expect(ruleOf(promised)).toMatchObject({ kind: "lease", lease: { base: sent, hasLeaseDoor: true } });
   });
 

@@ -84,6 +84,7 @@ function promiseLong(member: Member, sentMs = member.atMs): Member {
     sent: clocksAt(sentMs),
     by: "db2",
     epoch: 4,
+    bindsMs: 7_000,
     extraMs: 60_000,
   });
   return member;
