@@ -127,9 +127,11 @@ export class Company extends Installation {
     return (await this.at.mon1.run("rex ls | sed -n '/PROBLEMS/,$p'; rex operations | head")).output;
   }
 
-  /** The ends of the hosts' journals. */
+  /** The ends of the hosts' logs, and why a server was stopped, however long ago. */
   async journals(): Promise<string> {
-    const line = "journalctl --no-pager -n 30 -u 'interrex-*' -u 'postgresql*' -u mariadb";
+    const line = `journalctl --no-pager -n 30 -u 'interrex-*' -u 'postgresql*' -u mariadb
+      journalctl --no-pager -u interrex-agent | grep -B 8 'fencing the server' | tail -n 30
+      tail -n 10 /var/lib/interrex/guardian.log /var/log/postgresql/*.log 2>/dev/null`;
     return (await Promise.all(this.hosts.all.map(async (host) => (await host.run(line)).output))).join("\n");
   }
 
