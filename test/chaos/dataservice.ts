@@ -153,7 +153,7 @@ export class Dataservice extends Installation {
   /** Installs the packages of a database host. */
   async equip(host: Machine): Promise<void> {
     await host.type(
-      `${preparation(this.engine)}\napt-get install ./interrex_*.deb nftables zstd ${PACKAGES[this.engine]}`,
+      `${preparation(this.engine)}\napt-get install ./interrex_*.deb nftables zstd curl ${PACKAGES[this.engine]}`,
     );
     makeClockShiftable(host);
   }
