@@ -1,4 +1,5 @@
 /** What can happen to a host. Each fault returns its repair, if it needs one. */
+import { basename } from "node:path";
 import { makeClockShiftable } from "../../harness/hosts/disturbances/kinds.ts";
 import type { Machine } from "../../harness/hosts/machine.ts";
 import { STORAGE } from "../../harness/hosts/storage.ts";
@@ -30,14 +31,24 @@ async function powerOff(hosts: Machine[]): Promise<Repair> {
   return () => Promise.all(hosts.map((each) => each.powerOn()));
 }
 
-/** The archive's newest whole file. A member still has what was in it. */
+/** The archive's newest whole file. */
 const NEWEST = `find ${STORAGE}/alpha/archive -type f -regextype egrep -regex '.*(binlog.zst|-[0-9a-f]{40}.gz)' -printf '%f %p\\n' |
   sort | tail -n 1 | cut -d ' ' -f 2`;
 
-/** The file may get another name meanwhile. The repair only makes the fault last: the agents must do it. */
-async function spoil(host: Machine, how: string): Promise<Repair> {
-  await host.type(`for try in 1 2 3 4; do file=$(${NEWEST}); ${how} && exit; done; exit 1`);
-  return () => {};
+/**
+ * The agents must repair this. But PostgreSQL may recycle a segment once it is archived: if no member has it, the run puts the file
+ * back, because the checker expects every time to be recoverable.
+ */
+async function spoil(host: Machine, { engine, members }: Dataservice, how: string): Promise<Repair> {
+  // The file may get another name meanwhile.
+  const attempt = `file=$(${NEWEST}); cp -p "$file" spoiled && ${how} && echo "$file" && exit`;
+  const file = (await host.type(`for try in 1 2 3 4; do ${attempt}; done 2>/dev/null; exit 1`)).trim();
+  return async () => {
+    if (engine !== "postgres") return;
+    const look = `cd /var/lib/postgresql/*/main/pg_wal; find . -name ${basename(file).split("-")[0]}`;
+    const copies = await Promise.all(members.map((member) => member.type(look)));
+    if (copies.join("") === "") await host.type(`[ -s ${file} ] || cp -p spoiled ${file}`);
+  };
 }
 
 export const FAULTS = {
@@ -116,10 +127,14 @@ export const FAULTS = {
     await host.type(`mount -t tmpfs -o ro empty ${STORAGE}`);
     return () => host.type(`umount --lazy ${STORAGE}`);
   },
-  "delete-archived": (host) => spoil(host, 'rm "$file"'),
+  "delete-archived": (host, { service }) => spoil(host, service, 'rm "$file"'),
   /** pgBackRest's listing shows only that a file is empty. */
-  "cut-archived": (host, { service: { engine } }) =>
-    spoil(host, `dd if=/dev/null of="$file" conv=nocreat bs=1 seek=${engine === "postgres" ? 0 : 100}`),
+  "cut-archived": (host, { service }) =>
+    spoil(
+      host,
+      service,
+      `dd if=/dev/null of="$file" conv=nocreat bs=1 seek=${service.engine === "postgres" ? 0 : 100}`,
+    ),
   "cut-sites": (_, { service }) => cut(service, service.sites.east, service.sites.west),
   "isolate-site": (host, { service }) => {
     const { inside, other } = service.siteOf(host);
