@@ -3,7 +3,7 @@
  * no guide, because the children of a dead PostgreSQL postmaster belong to init and may still acknowledge writes.
  */
 import { readdirSync, readFileSync, readlinkSync, realpathSync, statSync } from "node:fs";
-import { basename } from "node:path";
+import { basename, dirname } from "node:path";
 import { ENGINES } from "#shared/domain/engines.ts";
 import { mayReach } from "./mounts.ts";
 
@@ -98,7 +98,7 @@ const SERVER_PROGRAM = new RegExp(`^(${PROGRAMS.join("|")})\\b`);
 export const ENVIRONMENT = "INTERREX_ENVIRONMENT";
 
 interface DirectoryIdentity {
-  /** The uid of the directory's owner; null when the directory is gone. */
+  /** The uid of the directory's owner; null when that is not known. */
   owner: number | null;
   path: string;
   /** `device:inode`, which a rename or a bind mount does not change; null when the directory is gone. */
@@ -110,11 +110,22 @@ function identify(directory: string): DirectoryIdentity {
     const { dev, ino, uid } = statSync(directory);
     return { path: realpathSync(directory), node: `${dev}:${ino}`, owner: uid };
   } catch (error) {
-    if (isGone(error)) return { path: directory, node: null, owner: null };
+    if (isGone(error)) return { path: directory, node: null, owner: ownerOfMissing(directory) };
     const { code } = error as NodeJS.ErrnoException;
     throw new CannotSeeProcesses(
       `data directory ${directory} cannot be inspected (${code}), so the server's processes cannot be identified`,
     );
+  }
+}
+
+/** Without root, a data directory below one of this account was this account's: another account's server is not its server. */
+function ownerOfMissing(directory: string): number | null {
+  const parent = dirname(directory);
+  try {
+    const { uid } = statSync(parent);
+    return uid !== 0 && uid === process.getuid?.() ? uid : null;
+  } catch (error) {
+    return isGone(error) && parent !== directory ? ownerOfMissing(parent) : null;
   }
 }
 

@@ -83,6 +83,14 @@ describe.skipIf(!mayMount)("a server that cannot be inspected", () => {
     expect(judge(pid)).toContain("may belong to this server");
   });
 
+  test("of another account is not ours if the missing data directory was below one of our account", async () => {
+    const other = await start(`exec setpriv --reuid=${UID + 2} --regid=${UID + 2} --clear-groups ./postgres`);
+    expect(judge(other, "our/missing/data")).toBe("false");
+    expect(judge(other, "missing")).toContain("may belong to this server");
+    const own = await start(`exec ${AS_SERVER} ./postgres`);
+    expect(judge(own, "our/missing/data")).toContain("may belong to this server");
+  });
+
   test("may be ours after chroot, which hides the mount that it works in", async () => {
     const pid = await start(`${IMAGE}; exec chroot root env --chdir=/inner ${AS_SERVER} /postgres`);
     expect(judge(pid, "root/inner")).toContain("may belong to this server");
