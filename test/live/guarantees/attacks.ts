@@ -93,6 +93,8 @@ async function killCoordinator(): Promise<void> {
   expect(await writableMembers()).toEqual([primary]);
   await cluster.coordinator.start();
   expect(await cluster.untilOnline()).toMatchObject({ primary, epoch });
+  // The primary returns the long promises within a few polls. Until then its failover would wait for their end.
+  await untilWritten(performance.now() + AWAY_MS / 3);
   expect(errorsOpened(clients.perWrite.errors, { sinceMs })).toEqual([]);
   expect(clients.kept.errors).toEqual([]);
 }
