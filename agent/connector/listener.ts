@@ -106,6 +106,7 @@ export class Listener<State, AnyRoute extends Route> {
   /** Is called when that begins, and the clients before it have been let in. */
   #onHeld: (() => void) | null = null;
   #created = 0;
+  #lastRoute = "";
   #lastFailure = "";
   /** Clients refused since the last log line about it: anybody who reaches the port can cause many. */
   #refused = 0;
@@ -177,16 +178,14 @@ export class Listener<State, AnyRoute extends Route> {
 
   /** Takes a route. Every session that it supersedes is cut before this returns. */
   setRoute(route: AnyRoute, sentMs: number): RouteChange {
-    const { rules, log, service } = this.#options;
-    const { state, change } = rules.accept(this.#route, route, sentMs);
+    const { state, change } = this.#options.rules.accept(this.#route, route, sentMs);
     if (change === "ignored") return change;
     this.#route = state;
     if (this.#destinations().length > 0) this.#heldSinceMs = Number.POSITIVE_INFINITY;
     else this.#heldSinceMs = Math.min(this.#heldSinceMs, this.#options.now());
     if (change === "changed") {
-      this.#lastFailure = "";
       this.#earlyEnds.close();
-      log.info({ service, route, connections: this.#connections.size }, "the route changed");
+      this.#logRoute(route);
     }
     this.#watchProof();
     if (change === "changed") this.#queueHeld();
@@ -426,6 +425,16 @@ export class Listener<State, AnyRoute extends Route> {
   #count(member: MemberName, by: Served): void {
     const { created, active } = this.#served.get(member) ?? { created: 0, active: 0 };
     this.#served.set(member, { created: created + by.created, active: active + by.active });
+  }
+
+  /** Logs a route once. While its server refuses connections, each confirmation counts as a change. */
+  #logRoute(route: AnyRoute): void {
+    const { log, service } = this.#options;
+    const timeless = JSON.stringify({ ...route, validMs: 0, heardMsAgo: 0 });
+    if (timeless === this.#lastRoute) return;
+    this.#lastRoute = timeless;
+    this.#lastFailure = "";
+    log.info({ service, route, connections: this.#connections.size }, "the route changed");
   }
 
   /** Logs a failure once, not once per waiting client and retry. */

@@ -1,6 +1,7 @@
 import { once } from "node:events";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { Client } from "pg";
+import { fixedPorts } from "../../../harness/ports.ts";
 import {
   CANCEL_REQUEST,
   type Counterparty,
@@ -62,6 +63,19 @@ describe("forwarding", () => {
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
     expect(await (await stage.client(port)).heard(8)).toBe("greeting");
+  });
+
+  test("logs a server that refuses connections once, however often its route is confirmed", async () => {
+    const { connector, port } = await stage.connector();
+    const [closed = 0] = await fixedPorts(1);
+    const confirmed = { ...route(1, closed), heardMsAgo: 0 };
+    (await stage.client(port)).say(startup());
+    for (let polls = 1; polls <= 3; polls++) {
+      stage.nowMs += 100;
+      connector.setRoute(confirmed, stage.nowMs);
+      await expect.poll(() => stage.troubles, { timeout: 30_000 }).toBeGreaterThanOrEqual(polls);
+    }
+    expect(stage.logged).toEqual(["the route changed", "a server failed a client"]);
   });
 
   test("takes a crowd that connects while it is busy", async () => {
