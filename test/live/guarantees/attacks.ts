@@ -2,12 +2,13 @@
  * One attack on each guarantee of the specification, the same for every engine. They share a synchronous dataservice with a shipped
  * timing, and applications write through its connector all the while. What clients and servers say decides, where they can tell.
  */
-import { cpSync, rmSync } from "node:fs";
+import { cpSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { LeaseFirewall } from "../../../agent/firewall/lease-firewall.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
+import { STATE_DIRECTORY } from "../../../harness/agent-config.ts";
 import { WritingClients } from "../../../harness/clients.ts";
 import { HOLD_TIMEOUT_MS, type RealCluster, SHORTER_TIMING } from "../../../harness/cluster.ts";
 import { type Database, withClient } from "../../../harness/database.ts";
@@ -93,10 +94,20 @@ async function killCoordinator(): Promise<void> {
   expect(await writableMembers()).toEqual([primary]);
   await cluster.coordinator.start();
   expect(await cluster.untilOnline()).toMatchObject({ primary, epoch });
-  // The primary returns the long promises within a few polls. Until then its failover would wait for their end.
-  await untilWritten(performance.now() + AWAY_MS / 3);
+  // Until then a failover would wait for their end.
+  await until("the return of the long promises", LOOK, () => {
+    const bound = cluster.servers.map(({ member }) => member).filter(keepsLongPromise);
+    return bound.length === 0 ? { found: true } : { missing: `those of ${bound.join(", ")} still run` };
+  });
+  await untilWritten();
   expect(errorsOpened(clients.perWrite.errors, { sinceMs })).toEqual([]);
   expect(clients.kept.errors).toEqual([]);
+}
+
+function keepsLongPromise(member: string): boolean {
+  const file = join(cluster.host(member).plan.directory, STATE_DIRECTORY, "state.json");
+  const { promise } = JSON.parse(readFileSync(file, "utf8")) as { promise: { long?: object } | null };
+  return promise?.long !== undefined;
 }
 
 async function freezePrimary(): Promise<void> {
