@@ -22,7 +22,8 @@ import { STORAGE, type Storage } from "./storage.ts";
 const REBOOT = 133;
 /** SIGRTMIN+5, which systemd takes for `systemctl reboot`. */
 const REBOOT_SIGNAL = 39;
-const COMMAND_MS = 300_000;
+/** The longest command is a playbook that installs five hosts, which share two cores. */
+const COMMAND_MS = 600_000;
 
 export interface Site {
   /** Of the bridge's network namespace, and the beginning of the hosts'. */
@@ -162,6 +163,7 @@ export class Machine {
       stream.setEncoding("utf8").on("data", (text: string) => (output += text));
     child.stdin.on("error", () => {}).end(input);
     const [status] = (await once(child, "close")) as [number | null];
+    if (child.killed) output += `\nThe test's timeout of ${COMMAND_MS / 1_000} s for a command has expired.`;
     return { status, output };
   }
 
