@@ -29,9 +29,9 @@ export function parseWords(words: readonly string[], place: Place): Parsed {
     program.parse(words, { from: "user" });
   } catch (error) {
     if (!(error instanceof CommanderError)) throw error;
-    if (error.exitCode !== 0)
-      throw failure("usage", error.message.replace(/^error: /, ""), "`help COMMAND` shows the options");
-    return { kind: "text", text };
+    if (error.exitCode === 0) return { kind: "text", text };
+    const [detail = "", guess] = error.message.replace(/^error: /, "").split(/\n\(Did you mean (.*)\)$/);
+    throw failure("usage", detail, `${guess ? `did you mean ${guess} ` : ""}\`help COMMAND\` shows the options`);
   }
   return parsed ?? { kind: "text", text };
 }

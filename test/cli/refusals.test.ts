@@ -37,6 +37,7 @@ describe("what is typed wrongly", () => {
     [["PAUSE"], "not-carried", /`set policy maintenance`/],
     [["datasource", "db2", "drain", "soon"], "usage", /give seconds/],
     [["datasource", "db2", "frobnicate"], "usage", /usage: datasource MEMBER \{fail\|shun\|/],
+    [["switch", "--forse"], "usage", /^did you mean --force\?/],
     [["datasource", "db2"], "usage", /usage: datasource MEMBER \{/],
     [["datasource", "db2", "shun", "now"], "usage", /usage: datasource/],
     [["datasource", "db2", "online", "--force"], "usage", /leave --force out/],
