@@ -66,7 +66,14 @@ export const MARIADB_CHECKS: OwnChecks = {
       judge: checkRelayLog,
     },
     COPIES,
-    { code: "gtid-domains", line: "GTID domains", must: "There is one domain.", setup: "stops", judge: checkDomains },
+    {
+      code: "gtid-domains",
+      line: "GTID domains",
+      must: "There is one domain.",
+      setup: "stops",
+      sameAs: ["several-domains", "gtid-domain-id"],
+      judge: checkDomains,
+    },
     { code: "server-id", line: "server_id", must: "A replica has no primary's id.", setup: "stops", judge: checkId },
     {
       code: "accounts-that-write-on-replicas",
@@ -104,10 +111,15 @@ const ONE_DOMAIN =
 
 async function checkDomains({ ask }: Checked): Promise<Verdict> {
   const [row = {}] = await ask("SELECT @@gtid_domain_id AS domain, @@gtid_binlog_state AS state");
-  const domains = new Set([...parseGtids(String(row["state"])).map(({ domain }) => domain), Number(row["domain"])]);
-  return domains.size === 1
-    ? well("one")
-    : failing(`there are ${domains.size}: ${[...domains].join(", ")}`, ONE_DOMAIN);
+  const domains = [...new Set(parseGtids(String(row["state"])).map(({ domain }) => domain))];
+  if (domains.length > 1) return failing(`there are ${domains.length}: ${domains.join(", ")}`, ONE_DOMAIN);
+  const own = Number(row["domain"]);
+  const [logged = own] = domains;
+  if (logged === own) return well("one");
+  return failing(
+    `gtid_domain_id is ${own}, and the binary log has domain ${logged}`,
+    `SET GLOBAL gtid_domain_id = ${logged}, and correct the option file`,
+  );
 }
 
 async function checkId({ ask }: Checked): Promise<Verdict> {

@@ -756,6 +756,9 @@ test("a primary that cannot begin a new file of its log is named, not switched, 
 test("the checks pass, and name what is missing", async () => {
   expect((await engineOf(1).check()).filter(({ level }) => level !== "ok")).toEqual([]);
   await sql(1, "SET GLOBAL gtid_domain_id = 7");
+  expect((await engineOf(1).check()).filter(({ level }) => level !== "ok")).toMatchObject([
+    { name: "GTID domains", remedy: expect.stringContaining("SET GLOBAL gtid_domain_id = 0") },
+  ]);
   await sql(1, `CREATE TABLE ${CLIENT}.old (id INT) ENGINE=MyISAM`);
   await sql(1, `CREATE TABLE ${CLIENT}.brief (id INT) ENGINE=MEMORY`);
   await sql(1, "GRANT READ_ONLY ADMIN ON *.* TO app@'%'");
