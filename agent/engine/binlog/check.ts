@@ -268,7 +268,7 @@ async function checkSemiSync({ ask, options, targets }: Checked): Promise<Verdic
   if (trouble === null || (await targets.among)?.durability !== "async") return well("as the dataservice says");
   const [variable, k] = trouble.names ?? [];
   return failing(
-    `${trouble.detail}, but the dataservice is asynchronous: its replicas do not acknowledge commits`,
+    `${trouble.detail}, but the dataservice is asynchronous: replicas that Interrex manages do not acknowledge commits`,
     `to keep commits synchronous: rex set durability sync ${k}. Otherwise: SET GLOBAL ${variable} = 0`,
   );
 }
