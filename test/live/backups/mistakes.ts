@@ -7,6 +7,7 @@
 import { expect, test } from "vitest";
 import type { Restored } from "#shared/domain/recovery.ts";
 import { shellWord } from "../../../agent/os/shell-words.ts";
+import { AGENT } from "../../../harness/mariadb.ts";
 import { seededRandom } from "../../../sim/random.ts";
 import { type Tool, withSingle } from "./single.ts";
 
@@ -81,6 +82,21 @@ const POSTGRES: Kind[] = [
     name: "leaf",
     needs: table("tree", "PARTITION BY RANGE (id)", COLUMNS).create,
     create: "CREATE TABLE leaf PARTITION OF tree DEFAULT",
+    resists: ["DROP COLUMN"],
+  },
+  {
+    name: "keyed_leaf",
+    needs: table("keyed_tree", "PARTITION BY RANGE (id); CREATE INDEX ON keyed_tree (body)").create,
+    create: "CREATE TABLE keyed_leaf PARTITION OF keyed_tree DEFAULT; CREATE INDEX ON keyed_leaf (body, id)",
+    rows: "keyed_tree",
+    resists: ["DROP COLUMN"],
+  },
+  {
+    name: "branch",
+    needs: table("trunk", "PARTITION BY RANGE (id); CREATE INDEX ON trunk (body)").create,
+    create: `CREATE TABLE branch PARTITION OF trunk DEFAULT PARTITION BY RANGE (id);
+      CREATE TABLE twig PARTITION OF branch DEFAULT`,
+    rows: "trunk",
     resists: ["DROP COLUMN"],
   },
   { ...table("ancestor", "; CREATE TABLE heir (extra int DEFAULT 7) INHERITS (ancestor)"), through: "heir" },
@@ -180,12 +196,24 @@ export function testMistakes(tool: Tool, wanted = MISTAKES): void {
   }
 
   /** Without `set -e`, as an operator's shell is. */
-  function copyBack({ advice }: Restored, database: string, { name }: Kind): Promise<string> {
-    const { socketDirectory, port } = single.member("db1");
+  function copyBack({ advice }: Restored, database: string, { name }: Kind, option = ""): Promise<string> {
+    const [variables = "", ...lines] = advice.copyTable;
     const login = isPostgres()
-      ? `LIVE='host=${socketDirectory} port=${port} user=postgres' TABLE=${shellWord(name)}`
-      : `INTO='${single.connect().replace(/^\w+ /, "")}' TABLE=${shellWord(name.replaceAll("`", ""))}`;
-    return single.type(["set +e", `DATABASE=${database} ${login}`, ...advice.copyTable.slice(1)]);
+      ? `TABLE=${shellWord(name)}`
+      : `INTO="--no-defaults $INTO --user=${AGENT}" TABLE=${shellWord(name.replaceAll("`", ""))}`;
+    return single.type(["set +e", variables, `DATABASE=${database} ${login}`, `${lines.join("\n")} ${option}`]);
+  }
+
+  /** The manual's two ways for a table that still exists. */
+  async function copyRows(restored: Restored, database: string): Promise<void> {
+    const plain = table("plain");
+    const recovered = await checksums(database, [plain], restored.advice.connect[0]);
+    await administer("CREATE DATABASE scratch");
+    await copyBack(restored, database, plain, isPostgres() ? '-d "$LIVE dbname=scratch"' : "--database=scratch");
+    expect(await checksums("scratch", [plain])).toEqual(recovered);
+    if (isPostgres()) await copyBack(restored, database, plain, "--data-only");
+    else await run(database, ["INSERT INTO plain SELECT * FROM scratch.plain"]);
+    expect(await checksums(database, [plain])).toEqual(recovered);
   }
 
   test.beforeAll(async () => {
@@ -218,6 +246,7 @@ export function testMistakes(tool: Tool, wanted = MISTAKES): void {
 
     await single.restore(["--to", time], async (restored) => {
       expect(await checksums(database, kept, restored.advice.connect[0])).toEqual(before);
+      if (mistake === "TRUNCATE") await copyRows(restored, database);
       await administer(`DROP DATABASE IF EXISTS ${database}`);
       await createDatabase(database);
       for (const kind of kinds()) {

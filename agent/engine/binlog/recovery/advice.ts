@@ -2,8 +2,9 @@
 import { join } from "node:path";
 import type { Advice } from "#shared/domain/recovery.ts";
 import { writePrivately } from "../../../backup/job.ts";
-import type { RunAs } from "../../../os/account.ts";
 import { shellWord } from "../../../os/shell-words.ts";
+import type { RecoverySource } from "../../recovery-driver.ts";
+import { socketPathOf } from "../options.ts";
 import { isOf, WITHOUT_ROWS } from "../rebuild/tables.ts";
 import { ACCOUNT, type RecoveryServer } from "./server.ts";
 
@@ -46,7 +47,11 @@ mv ${copy}.part ${copy}
 }
 
 /** Also writes the script that dumps a table. The server's account can change that, so root does not run it. */
-export async function adviceOf(server: RecoveryServer, runAs: RunAs | null, lacking: Lacking): Promise<Advice> {
+export async function adviceOf(
+  server: RecoveryServer,
+  { runAs, member }: RecoverySource,
+  lacking: Lacking,
+): Promise<Advice> {
   const { dialect, files, command, work } = server;
   const { client } = dialect.programs;
   const login = shellWord(`--defaults-file=${files.client}`);
@@ -57,10 +62,12 @@ export async function adviceOf(server: RecoveryServer, runAs: RunAs | null, lack
   const start = [...asAccount, "setsid", "-f", ...command].map(shellWord).join(" ");
   const script = join(work.place.directory, "dump-table");
   await writePrivately(work.job, script, dumpScript(server, copy, lacking));
+  const socket = member && socketPathOf({ socketDirectory: member.socket_directory, socketName: member.socket_name });
+  const live = `--host=localhost${socket ? ` --socket=${socket}` : ""} --user=root`;
   return {
     connect: [`${client} ${login}`],
     copyTable: [
-      "DATABASE=shop TABLE=orders INTO='--host=localhost --user=root'",
+      `DATABASE=shop TABLE=orders INTO=${shellWord(live)}`,
       `${[...asAccount, "sh", script].map(shellWord).join(" ")} "$DATABASE" "$TABLE" &&`,
       `  ${client} $INTO --database="$DATABASE" --binary-mode --max-allowed-packet=1G --init-command="${ONLY_ON_PRIMARY}" <${copy}`,
     ],

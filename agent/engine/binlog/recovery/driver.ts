@@ -124,7 +124,7 @@ async function recover(recovery: Recovery, work: RecoveryWork): Promise<Recovere
         job.warn(
           `XA transactions were prepared and not committed at that time (${prepared.length}). They hold their locks: XA RECOVER lists them`,
         );
-      return { socket: server.files.socket, advice: await adviceOf(server, source.runAs, lacking) };
+      return { socket: server.files.socket, advice: await adviceOf(server, source, lacking) };
     },
   };
 }

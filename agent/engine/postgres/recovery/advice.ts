@@ -2,8 +2,9 @@
 import { join } from "node:path";
 import type { Advice } from "#shared/domain/recovery.ts";
 import { writePrivately } from "../../../backup/job.ts";
-import type { RunAs } from "../../../os/account.ts";
 import { shellWord } from "../../../os/shell-words.ts";
+import type { RecoverySource } from "../../recovery-driver.ts";
+import { renderConninfo } from "../connection/conninfo-params.ts";
 import { PRIVATE_FILES } from "./prepare.ts";
 import { type Login, PORT, type PrivateServer } from "./server.ts";
 
@@ -19,11 +20,21 @@ SELECT CASE
   ELSE format('--table=%I.%I', nspname, relname) END
 FROM tree JOIN pg_class c ON c.oid = id JOIN pg_namespace n ON n.oid = relnamespace`;
 
+/**
+ * Reorders the contents of a partition's dump, so that it is attached after its indexes are built. Otherwise it first gets those
+ * of its live parent, and its own then fail as duplicates.
+ */
+const ATTACH_LATE_AWK = String.raw`{ entry[NR] = $0 }
+partition == "t" && /^[0-9]+; [1-9][0-9]* [0-9]+ (INDEX|CONSTRAINT) / { last = NR }
+END { for (n = 1; n <= NR; n++) {
+  if (n < last && entry[n] ~ /^[0-9]+; 0 0 TABLE ATTACH /) held = held entry[n] "\n"; else print entry[n]
+  if (n == last) printf "%s", held } }`;
+
 /** Also writes the script that dumps a table. The server's account can change that, so root does not run it. */
 export async function adviceFor(
   server: PrivateServer,
   { user, database }: Login,
-  runAs: RunAs | null,
+  { runAs, member }: RecoverySource,
 ): Promise<Advice> {
   const { directory, dataDirectory, socketDirectory, logFile } = server.work.place;
   const line = (...words: string[]) => words.map(shellWord).join(" ");
@@ -31,23 +42,29 @@ export async function adviceFor(
   const account = runAs ? ["runuser", "-u", runAs.name ?? String(runAs.uid), "--"] : [];
   const control = (...words: string[]) => line(...account, server.program("pg_ctl"), "-D", dataDirectory, ...words);
   const [script, dump] = [join(directory, "dump-table"), shellWord(join(directory, "table.dump"))];
-  const text = `# sh dump-table DATABASE TABLE: writes table.dump with all rows of the table, or fails.
+  const list = shellWord(join(directory, "table.list"));
+  const query = `${client("psql")} -XAtq -v ON_ERROR_STOP=1 -v name="$2"`;
+  const live = { ...(member && { host: member.socket_directory }), port: String(member?.port ?? 5432), user };
+  const text = `# sh dump-table DATABASE TABLE: writes table.dump with all rows of the table, and table.list with the order of its parts, or fails.
 set -ef; cd /; rm -f ${dump}; export PGDATABASE="$1"
-tables=$(${client("psql")} -XAtq -v ON_ERROR_STOP=1 -v name="$2" <<'END'
+tables=$(${query} <<'END'
 ${TABLES_SQL}
 END
 )
 if printf '%s\\n' "$tables" | grep -av '^--table=' >&2; then exit 1; fi
 IFS='\n'
 ${client("pg_dump")} --strict-names $tables -Fc -f ${dump}
+partition=$(echo "SELECT relispartition FROM pg_class WHERE oid = :'name'::regclass" | ${query})
+entries=$(${line(server.program("pg_restore"))} --list ${dump})
+printf '%s\\n' "$entries" | LC_ALL=C awk -v partition="$partition" '${ATTACH_LATE_AWK}' >${list}
 `;
   await writePrivately(server.work.job, script, text);
   return {
     connect: [`${client("psql")} -d ${shellWord(database)}`],
     copyTable: [
-      `DATABASE=${shellWord(database)} TABLE=public.orders LIVE=${shellWord(`port=5432 user=${user}`)}`,
+      `DATABASE=${shellWord(database)} TABLE=public.orders LIVE=${shellWord(renderConninfo(new Map(Object.entries(live))))}`,
       `${line(...account, "sh", script)} "$DATABASE" "$TABLE" &&`,
-      `  PGDATABASE="$DATABASE" ${line(...account, server.program("pg_restore"))} --single-transaction -d "$LIVE" <${dump}`,
+      `  PGDATABASE="$DATABASE" ${line(...account, server.program("pg_restore"))} --single-transaction -L ${list} -d "$LIVE" <${dump}`,
     ],
     stop: [control("stop")],
     start: [control("-l", logFile, "start")],

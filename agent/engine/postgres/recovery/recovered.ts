@@ -56,7 +56,7 @@ export async function recoverCopy(source: RecoverySource, work: RecoveryWork, co
         work.job.warn(`prepared transactions are open (${prepared}), and hold their locks: see pg_prepared_xacts`);
       return {
         socket: join(work.place.socketDirectory, `.s.PGSQL.${PORT}`),
-        advice: await adviceFor(server, login, source.runAs),
+        advice: await adviceFor(server, login, source),
       };
     },
   };
