@@ -1,5 +1,6 @@
 /** With hot_standby_feedback a slot keeps dead rows for the queries of its member, and for none that is long over. */
 import { afterAll, afterEach, beforeAll, describe, expect, test, vi } from "vitest";
+import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { stopServer } from "../../../harness/server.ts";
 import { until } from "../../../harness/until.ts";
 import { mustSucceed, query, replicate, setOptions, setStage, STEP_MS, type Node, type Stage } from "./members.ts";
@@ -48,6 +49,24 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     const [row] = await query(member, "SELECT pg_relation_size('kept')::int AS bytes");
     return row?.["bytes"] === 0;
   }
+
+  // Spec: SLOT-1
+  test("a replica streams by its slot although the primary was slow to answer", async () => {
+    const { pid } = livingPostmaster(first.member.dataDirectory)!;
+    await mustSucceed(second.engine.freeze(STEP_MS));
+    await until("the end of the stream", LOOK, async () => {
+      const drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active";
+      return (await query(first.member, drop)).length === 1 ? { found: true } : { missing: "its slot is in use" };
+    });
+    process.kill(pid, "SIGSTOP");
+    try {
+      await mustSucceed(second.engine.follow(first.engine.endpoint, STEP_MS));
+    } finally {
+      process.kill(pid, "SIGCONT");
+    }
+    expect(await query(second.member, "SHOW primary_slot_name")).toEqual([{ primary_slot_name: "interrex_db2" }]);
+    await untilXmin(first);
+  });
 
   // Spec: SLOT-3
   test("after a switch, VACUUM removes dead rows on the new primary", async () => {

@@ -1,22 +1,29 @@
 /** The slot by which this server streams, on its upstream: created before it is needed, and dropped when it is not. */
 import type { Endpoint } from "#shared/domain/messages.ts";
+import { within } from "../../../os/deadline.ts";
 import { codeOf, type ServerConnection } from "../connection/connection.ts";
 import { isMemberSlot, slotOf } from "./slots.ts";
 
-const MAKE_MS = 1_000;
+const MAKE_MS = 10_000;
+const REFUSAL_MS = 1_000;
 const DROP_MS = 2_000;
 const DROP_AFTER_MS = 5_000;
 const TRIES = 60;
-const EXISTS = "42710";
+/** All slots are in use, or `max_replication_slots` is 0. */
+const NO_ROOM = new Set(["53400", "55000"]);
 const UNKNOWN = "42704";
 
-/** Creates the member's slot. False where that fails: the stream then continues without one. Never rejects. */
+/**
+ * Creates the member's slot. False if the upstream has no room for it: the stream then continues without one. A slow upstream
+ * creates it after this has returned, and `StreamCheck` notices if it does not. Never rejects.
+ */
 export async function makeSlot(connection: ServerConnection, member: string): Promise<boolean> {
+  const made = connection.askOnce(`CREATE_REPLICATION_SLOT ${slotOf(member)} PHYSICAL RESERVE_WAL`, MAKE_MS);
   try {
-    await connection.askOnce(`CREATE_REPLICATION_SLOT ${slotOf(member)} PHYSICAL RESERVE_WAL`, MAKE_MS);
+    await within(made, REFUSAL_MS, "the slot");
     return true;
   } catch (error) {
-    return codeOf(error) === EXISTS;
+    return !NO_ROOM.has(codeOf(error));
   }
 }
 
