@@ -29,7 +29,7 @@ export function renderRestored(restored: Restored, to: RecoveryTarget): string {
     ...block("To copy a table back, with your names in the first line:", [
       ...advice.copyTable,
       `# The last line logs in to this host's live server. If that is not the primary, set ${engine === "postgres" ? "LIVE" : "INTO"} to a superuser's login there,`,
-      "# or copy the files table.* to the primary's host and run the first and last lines there.",
+      "# or copy the dump to the primary's host and run the first and last lines there.",
     ]),
     ...block("To stop it, before you delete the directory:", advice.stop),
     ...block("To start it again:", advice.start),

@@ -25,7 +25,7 @@ FROM tree JOIN pg_class c ON c.oid = id JOIN pg_namespace n ON n.oid = relnamesp
  * of its live parent, and its own then fail as duplicates.
  */
 const ATTACH_LATE_AWK = String.raw`{ entry[NR] = $0 }
-partition == "t" && /^[0-9]+; [1-9][0-9]* [0-9]+ (INDEX|CONSTRAINT) / { last = NR }
+/^[0-9]+; [1-9][0-9]* [0-9]+ (INDEX|CONSTRAINT) / { last = NR }
 END { for (n = 1; n <= NR; n++) {
   if (n < last && entry[n] ~ /^[0-9]+; 0 0 TABLE ATTACH /) held = held entry[n] "\n"; else print entry[n]
   if (n == last) printf "%s", held } }`;
@@ -45,8 +45,9 @@ export async function adviceFor(
   const list = shellWord(join(directory, "table.list"));
   const query = `${client("psql")} -XAtq -v ON_ERROR_STOP=1 -v name="$2"`;
   const live = { ...(member && { host: member.socket_directory }), port: String(member?.port ?? 5432), user };
-  const text = `# sh dump-table DATABASE TABLE: writes table.dump with all rows of the table, and table.list with the order of its parts, or fails.
-set -ef; cd /; rm -f ${dump}; export PGDATABASE="$1"
+  const text = `# sh dump-table DATABASE TABLE: writes table.dump with all rows of the table, or fails.
+# For a partition it also writes table.list, the order in which to restore its parts, and prints that file's path.
+set -ef; cd /; rm -f ${dump} ${list}; export PGDATABASE="$1"
 tables=$(${query} <<'END'
 ${TABLES_SQL}
 END
@@ -55,16 +56,18 @@ if printf '%s\\n' "$tables" | grep -av '^--table=' >&2; then exit 1; fi
 IFS='\n'
 ${client("pg_dump")} --strict-names $tables -Fc -f ${dump}
 partition=$(echo "SELECT relispartition FROM pg_class WHERE oid = :'name'::regclass" | ${query})
+[ "$partition" = t ] || exit 0
 entries=$(${line(server.program("pg_restore"))} --list ${dump})
-printf '%s\\n' "$entries" | LC_ALL=C awk -v partition="$partition" '${ATTACH_LATE_AWK}' >${list}
+printf '%s\\n' "$entries" | LC_ALL=C awk '${ATTACH_LATE_AWK}' >${list}
+printf '%s\\n' ${list}
 `;
   await writePrivately(server.work.job, script, text);
   return {
     connect: [`${client("psql")} -d ${shellWord(database)}`],
     copyTable: [
       `DATABASE=${shellWord(database)} TABLE=public.orders LIVE=${shellWord(renderConninfo(new Map(Object.entries(live))))}`,
-      `${line(...account, "sh", script)} "$DATABASE" "$TABLE" &&`,
-      `  PGDATABASE="$DATABASE" ${line(...account, server.program("pg_restore"))} --single-transaction -L ${list} -d "$LIVE" <${dump}`,
+      `TABLE_LIST=$(${line(...account, "sh", script)} "$DATABASE" "$TABLE") &&`,
+      `  PGDATABASE="$DATABASE" ${line(...account, server.program("pg_restore"))} --single-transaction \${TABLE_LIST:+"-L$TABLE_LIST"} -d "$LIVE" <${dump}`,
     ],
     stop: [control("stop")],
     start: [control("-l", logFile, "start")],
