@@ -7,6 +7,7 @@ import { isEnabled } from "../binlog/connection/connection.ts";
 import { relayLogOf } from "../binlog/replication/status.ts";
 import { logsNothing, startsReadOnly } from "../binlog/server/defaults.ts";
 import { checkWriters } from "./accounts.ts";
+import { wrongDomain } from "./conditions.ts";
 import { COPIES } from "./copy-source.ts";
 import { MARIADB_NEEDS } from "./needs.ts";
 import { namesRelayLog } from "./start.ts";
@@ -110,16 +111,11 @@ const ONE_DOMAIN =
   "let all sessions write under one gtid_domain_id, purge the binary logs with the others, and run FLUSH BINARY LOGS DELETE_DOMAIN_ID=(N) on every member";
 
 async function checkDomains({ ask }: Checked): Promise<Verdict> {
-  const [row = {}] = await ask("SELECT @@gtid_domain_id AS domain, @@gtid_binlog_state AS state");
-  const domains = [...new Set(parseGtids(String(row["state"])).map(({ domain }) => domain))];
+  const [row = {}] = await ask("SELECT @@gtid_domain_id AS domain, @@gtid_binlog_pos AS position");
+  const domains = parseGtids(String(row["position"])).map(({ domain }) => domain);
   if (domains.length > 1) return failing(`there are ${domains.length}: ${domains.join(", ")}`, ONE_DOMAIN);
-  const own = Number(row["domain"]);
-  const [logged = own] = domains;
-  if (logged === own) return well("one");
-  return failing(
-    `gtid_domain_id is ${own}, and the binary log has domain ${logged}`,
-    `SET GLOBAL gtid_domain_id = ${logged}, and correct the option file`,
-  );
+  const wrong = wrongDomain(Number(row["domain"]), String(row["position"]));
+  return wrong ? failing(wrong.found, wrong.remedy) : well("one");
 }
 
 async function checkId({ ask }: Checked): Promise<Verdict> {

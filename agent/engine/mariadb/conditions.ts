@@ -18,16 +18,18 @@ const ONE_DOMAIN: Seldom = {
   code: "gtid-domain-id",
   guarantees: ["G5"],
   must: "`gtid_domain_id` is the domain of the binary log.",
-  judge: ({ settings }) => {
-    const [logged, ...others] = parseGtids(textOf(settings["gtid_binlog_pos"]));
-    const own = Number(settings["gtid_domain_id"]);
-    if (logged === undefined || others.length > 0 || logged.domain === own) return null;
-    return {
-      found: `gtid_domain_id is ${own}, and its binary log has domain ${logged.domain}`,
-      remedy: `Run \`SET GLOBAL gtid_domain_id = ${logged.domain}\` there, and correct its option file.`,
-    };
-  },
+  judge: ({ settings }) => wrongDomain(Number(settings["gtid_domain_id"]), textOf(settings["gtid_binlog_pos"])),
 };
+
+/** Null also if the binary log, which is at `position`, has no domain or several. */
+export function wrongDomain(own: number, position: string): { found: string; remedy: string } | null {
+  const [logged, ...others] = parseGtids(position);
+  if (logged === undefined || others.length > 0 || logged.domain === own) return null;
+  return {
+    found: `gtid_domain_id is ${own}, and its binary log has domain ${logged.domain}`,
+    remedy: `Run \`SET GLOBAL gtid_domain_id = ${logged.domain}\` there, and correct its option file.`,
+  };
+}
 
 const FILTERS = ["do_db", "ignore_db", "do_table", "ignore_table", "wild_do_table", "wild_ignore_table"];
 

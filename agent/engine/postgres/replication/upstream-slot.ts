@@ -10,7 +10,7 @@ const DROP_MS = 2_000;
 const DROP_AFTER_MS = 5_000;
 const TRIES = 60;
 /** All slots are in use, or `max_replication_slots` is 0. */
-const NO_ROOM = new Set(["53400", "55000"]);
+export const NO_ROOM = new Set(["53400", "55000"]);
 const UNKNOWN = "42704";
 
 /**

@@ -20,6 +20,7 @@ import { settingIn, settingsFiles } from "../files/setting-files.ts";
 import { isOnlyFor } from "../files/socket-rules.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
 import { slotOf } from "../replication/slots.ts";
+import { NO_ROOM } from "../replication/upstream-slot.ts";
 import { connectionTo } from "./facts.ts";
 import { REPLICAS_RULES } from "./member-rules.ts";
 import { verifierOf } from "../connection/verifier.ts";
@@ -206,7 +207,7 @@ export async function holdLog({ host: member, server }: AgentConfig, primary: En
     await ask(`CREATE_REPLICATION_SLOT ${slotOf(member)} PHYSICAL RESERVE_WAL`);
   } catch (error) {
     // It is there already, or the primary has no slot left: the copy may do without.
-    if (["42710", "53400", "55000"].includes(codeOf(error))) return async () => {};
+    if (codeOf(error) === "42710" || NO_ROOM.has(codeOf(error))) return async () => {};
     throw new SetupError([
       `the primary at ${hostAndPort(primary.host, primary.port)} does not let ${user} in: ${(error as Error).message}`,
       "If this host is in another network, run `rex agent setup --allow NETWORK,NETWORK --apply` on each member.",
