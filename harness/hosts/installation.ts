@@ -63,13 +63,17 @@ export class Installation {
   }
 
   /** Types a section of a page: each block on all its hosts at once. Setup gets the host's join line, as if pasted. */
-  async follow(page: string, heading: string, { oneByOne = false, between = async () => {} } = {}): Promise<string> {
+  async follow(
+    page: string,
+    heading: string,
+    { oneByOne, between, timeoutMs }: { oneByOne?: boolean; between?: () => Promise<void>; timeoutMs?: number } = {},
+  ): Promise<string> {
     let output = "";
     for (const [index, { hosts, commands }] of blocksOf(page, heading).entries()) {
-      if (index > 0) await between();
+      if (index > 0) await between?.();
       const typeAll = async (host: HostName) => {
         for (const command of commands) {
-          const said = await this.at[host].type(command, this.joinLineOf(host));
+          const said = await this.at[host].type(command, this.joinLineOf(host), timeoutMs);
           (this.typed[host] ??= []).push(command);
           if (command.startsWith("rex create")) this.lines = said;
           if (command.startsWith("rex member add db4")) this.lines += `\ndb4 ${/^\S{40,}$/m.exec(said)?.[0]}`;

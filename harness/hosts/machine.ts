@@ -22,8 +22,7 @@ import { STORAGE, type Storage } from "./storage.ts";
 const REBOOT = 133;
 /** SIGRTMIN+5, which systemd takes for `systemctl reboot`. */
 const REBOOT_SIGNAL = 39;
-/** The longest command is a playbook that installs five hosts, which share two cores. */
-const COMMAND_MS = 600_000;
+const COMMAND_MS = 300_000;
 
 export interface Site {
   /** Of the bridge's network namespace, and the beginning of the hosts'. */
@@ -153,23 +152,23 @@ export class Machine {
   }
 
   /** Runs a shell line as root. */
-  async run(line: string, input = ""): Promise<Ran> {
+  async run(line: string, input = "", timeoutMs = COMMAND_MS): Promise<Ran> {
     const init = this.#init();
     if (init === null) return { status: null, output: `${this.name} is off` };
     const enter = `echo $$ > "$0/payload/init.scope/cgroup.procs"; exec nsenter --target ${init} --all env -C /root bash -ec "$1" 2>&1`;
-    const child = spawn("sh", ["-c", enter, this.#group, line], { env: ENVIRONMENT, timeout: COMMAND_MS });
+    const child = spawn("sh", ["-c", enter, this.#group, line], { env: ENVIRONMENT, timeout: timeoutMs });
     let output = "";
     for (const stream of [child.stdout, child.stderr])
       stream.setEncoding("utf8").on("data", (text: string) => (output += text));
     child.stdin.on("error", () => {}).end(input);
     const [status] = (await once(child, "close")) as [number | null];
-    if (child.killed) output += `\nThe test's timeout of ${COMMAND_MS / 1_000} s for a command has expired.`;
+    if (child.killed) output += `\nThe test's timeout of ${timeoutMs / 1_000} s for a command has expired.`;
     return { status, output };
   }
 
   /** The same; throws unless it succeeds. Returns the output. */
-  async type(line: string, input = ""): Promise<string> {
-    const { status, output } = await this.run(line, input);
+  async type(line: string, input = "", timeoutMs?: number): Promise<string> {
+    const { status, output } = await this.run(line, input, timeoutMs);
     if (status !== 0) throw new Error(`${this.name}: ${line}: exit status ${status}\n${output}`);
     return output;
   }

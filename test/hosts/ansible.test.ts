@@ -13,10 +13,12 @@ onHosts("the example for Ansible", "postgres", (get) => {
     await mon1.type("apt-get install ansible-core; cp -r /share/ansible .");
     await allowSsh(mon1, company.hosts.all);
     await Promise.all(company.hosts.all.map((host) => host.type("apt-get install python3")));
-    expect(await company.follow("install/ansible.md", "")).not.toMatch(/rex_(join|agent)_|failed=[1-9]/);
+    // One command installs five hosts, which share this machine's cores.
+    const play = () => company.follow("install/ansible.md", "", { timeoutMs: 600_000 });
+    expect(await play()).not.toMatch(/rex_(join|agent)_|failed=[1-9]/);
     await company.settled();
     for (const host of [company.at.db1, company.at.db2, company.at.db3])
       await company.shows(host, "rex agent setup", /Everything is as it should be|nothing else to do/);
-    expect((await company.follow("install/ansible.md", "")).match(/changed=0 .*failed=0/g)).toHaveLength(5);
+    expect((await play()).match(/changed=0 .*failed=0/g)).toHaveLength(5);
   }, 1_200_000);
 });
