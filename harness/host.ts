@@ -52,7 +52,11 @@ export class RealHost {
 
   /** The process that ends the server with the lease when the agent cannot; null if there is none. */
   get guardianPid(): number | null {
-    return guardianIn(join(this.plan.directory, STATE_DIRECTORY));
+    return guardianIn(this.stateDirectory);
+  }
+
+  get stateDirectory(): string {
+    return join(this.plan.directory, STATE_DIRECTORY);
   }
 
   /** The processes of its server. */

@@ -10,7 +10,6 @@ import { DUE_FILE } from "../../../agent/backup/config.ts";
 import { readRun } from "../../../agent/jobs/record.ts";
 import { agentChecks } from "../../../agent/check/check.ts";
 import { readConfig } from "../../../agent/config.ts";
-import { STATE_DIRECTORY } from "../../../harness/agent-config.ts";
 import { DATASERVICE, type RealCluster, type StartOptions } from "../../../harness/cluster.ts";
 import { type Database, withClient } from "../../../harness/database.ts";
 import type { RealMember } from "../../../harness/postgres.ts";
@@ -58,7 +57,7 @@ export class Story {
   }
 
   stateOf(name: string): string {
-    return join(this.cluster.host(name).plan.directory, STATE_DIRECTORY);
+    return this.cluster.host(name).stateDirectory;
   }
 
   async sql(text: string, port = this.cluster.connectorPort): Promise<Record<string, unknown>[]> {

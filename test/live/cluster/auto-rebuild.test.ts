@@ -2,7 +2,6 @@
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, expect, onTestFinished, test } from "vitest";
-import { STATE_DIRECTORY } from "../../../harness/agent-config.ts";
 import { WritingClients } from "../../../harness/clients.ts";
 import { DATASERVICE } from "../../../harness/cluster.ts";
 import { POSTGRES } from "../../../harness/database.ts";
@@ -62,7 +61,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     const present = await clients.present();
     expect([...clients.kept.acks, ...clients.perWrite.acks].filter(({ n }) => !present.has(n))).toEqual([]);
     for (const name of crashed) {
-      const list = join(cluster.host(name).plan.directory, STATE_DIRECTORY, "diverged", "automatic-rebuilds.json");
+      const list = join(cluster.host(name).stateDirectory, "diverged", "automatic-rebuilds.json");
       const saved = (JSON.parse(readFileSync(list, "utf8")) as { path: string }[]).map(({ path }) => path);
       expect(saved.filter((path) => path.includes(".diverged-") && existsSync(path))).toHaveLength(1);
     }

@@ -121,7 +121,7 @@ test("a token of another host is refused", async () => {
 // Spec: ID-7
 test("a second agent on one state directory ends at once", async () => {
   const host = cluster.host(ROUTER);
-  const state = join(host.plan.directory, "state");
+  const state = host.stateDirectory;
   await changesNothing(async () => {
     const second = spawn(process.execPath, [REX, "agent", "--config", host.configPath], {
       stdio: ["ignore", "ignore", "pipe"],
@@ -147,7 +147,7 @@ test("a second agent of one host, with a state directory of its own, is refused"
 
 test("a full disk under the state file is named, and the agent does not start", async () => {
   const host = new RealHost(routerPlan({}));
-  const state = join(host.plan.directory, "state");
+  const state = host.stateDirectory;
   mkdirSync(state, { mode: 0o700 });
   const isRoot = process.getuid?.() === 0;
   const complaint = isRoot

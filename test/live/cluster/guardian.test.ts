@@ -36,7 +36,7 @@ async function primary(): Promise<{ host: RealHost; epoch: number }> {
 }
 
 function stateFile(host: RealHost, name: string): string {
-  return join(host.plan.directory, "state", name);
+  return join(host.stateDirectory, name);
 }
 
 function keptLease(host: RealHost): HeldLease {

@@ -1,13 +1,11 @@
 /** The long lease for an agent's restart comes late, when promises have already given a later but shorter one. Spec: GUARD-2, LEASE-11 */
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer } from "node:net";
-import { join } from "node:path";
 import { expect, onTestFinished } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { RESTART_LEASE_MS } from "#shared/domain/short-lease.ts";
 import { thisHost } from "../../../agent/setup/host.ts";
 import { keepLease, leaseLeftMs } from "../../../agent/setup/keep-lease.ts";
-import { STATE_DIRECTORY } from "../../../harness/agent-config.ts";
 import { FIRST_PRIMARY, ROUTER } from "../../../harness/cluster.ts";
 import { until } from "../../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
@@ -38,7 +36,7 @@ test("the guardian leaves the primary running for as long as the long lease last
   const cluster = await ownStage.cluster();
   await cluster.untilOnline();
   const host = cluster.host(FIRST_PRIMARY);
-  const state = join(host.plan.directory, STATE_DIRECTORY);
+  const state = host.stateDirectory;
   const url = await slowWayTo(cluster.coordinator.url, (reply) => {
     // A further promise would give the long lease a later beginning.
     if (reply.includes(`"ttlMs":${RESTART_LEASE_MS}`)) cluster.host("db2").killAgent();

@@ -3,14 +3,12 @@
  * before its lease ends, so nobody notices.
  */
 import { spawn, type ChildProcess } from "node:child_process";
-import { join } from "node:path";
 import { afterEach, expect } from "vitest";
 import { DEFAULT_SETTINGS, expiryWaitMs } from "#shared/domain/settings.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { hurry } from "../../../agent/os/priority.ts";
 import { thisHost } from "../../../agent/setup/host.ts";
 import { keepLease, leaseLeftMs } from "../../../agent/setup/keep-lease.ts";
-import { STATE_DIRECTORY } from "../../../harness/agent-config.ts";
 import {
   type Actors,
   conclude,
@@ -105,7 +103,7 @@ test("after setup's announcement a synchronous primary writes on while its agent
   ownStage,
 }) => {
   const { actors, cluster, quiet, host } = await startWriting(ownStage, { durability: "sync" });
-  const state = join(host.plan.directory, STATE_DIRECTORY);
+  const state = host.stateDirectory;
   const said: string[] = [];
   const setup = { ...thisHost(""), configuration: host.plan.directory, complain: (text: string) => said.push(text) };
   const began = now();

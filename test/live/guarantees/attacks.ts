@@ -8,7 +8,6 @@ import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test 
 import type { Status } from "#shared/protocol/api.ts";
 import { LeaseFirewall } from "../../../agent/firewall/lease-firewall.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
-import { STATE_DIRECTORY } from "../../../harness/agent-config.ts";
 import { WritingClients } from "../../../harness/clients.ts";
 import { HOLD_TIMEOUT_MS, type RealCluster, SHORTER_TIMING } from "../../../harness/cluster.ts";
 import { type Database, withClient } from "../../../harness/database.ts";
@@ -105,7 +104,7 @@ async function killCoordinator(): Promise<void> {
 }
 
 function keepsLongPromise(member: string): boolean {
-  const file = join(cluster.host(member).plan.directory, STATE_DIRECTORY, "state.json");
+  const file = join(cluster.host(member).stateDirectory, "state.json");
   const { promise } = JSON.parse(readFileSync(file, "utf8")) as { promise: { long?: object } | null };
   return promise?.long !== undefined;
 }
