@@ -756,8 +756,11 @@ test("a primary that cannot begin a new file of its log is named, not switched, 
 test("the checks pass, and name what is missing", async () => {
   expect((await engineOf(1).check()).filter(({ level }) => level !== "ok")).toEqual([]);
   await sql(1, "SET GLOBAL gtid_domain_id = 7");
+  // One line stops the setup, and the other is watched. `validate` lists them as one.
+  const remedy = expect.stringContaining("SET GLOBAL gtid_domain_id = 0");
   expect((await engineOf(1).check()).filter(({ level }) => level !== "ok")).toMatchObject([
-    { name: "GTID domains", remedy: expect.stringContaining("SET GLOBAL gtid_domain_id = 0") },
+    { code: "gtid-domains", remedy, sameAs: expect.arrayContaining(["gtid-domain-id"]) },
+    { code: "gtid-domain-id", remedy },
   ]);
   await sql(1, `CREATE TABLE ${CLIENT}.old (id INT) ENGINE=MyISAM`);
   await sql(1, `CREATE TABLE ${CLIENT}.brief (id INT) ENGINE=MEMORY`);
