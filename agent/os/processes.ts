@@ -13,13 +13,16 @@ export type ProcessState = string;
 /** The state of a process; null when there is none. Throws when it cannot be read, which does not prove its end. */
 export function processState(pid: number): ProcessState | null {
   try {
-    const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
-    // The name in parentheses may itself hold spaces and parentheses.
-    return stat.charAt(stat.lastIndexOf(")") + 2);
+    return stateIn(readFileSync(`/proc/${pid}/stat`, "latin1"));
   } catch (error) {
     if (isGone(error)) return null;
     throw error;
   }
+}
+
+/** The name in parentheses may itself hold spaces and parentheses. */
+export function stateIn(stat: string): ProcessState {
+  return stat.charAt(stat.lastIndexOf(")") + 2);
 }
 
 /** Whether an error from /proc proves that the process does not exist. Any other only says that it may not be read. */

@@ -6,14 +6,16 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../../harness/cluster.ts";
 import { POSTGRES, withClient } from "../../../harness/database.ts";
 import { MARIADB } from "../../../harness/mariadb.ts";
+import { MYSQL } from "../../../harness/mysql.ts";
 import { startReadOnly } from "../../../harness/server.ts";
 import { Stage } from "../../../harness/stage.ts";
 import { moveToDisk, run } from "../support/disks.ts";
+import { clientAt } from "../work/cluster.ts";
 
 const STEP_MS = 30_000;
 
 // A disk hangs by the kernel's own command on a file system of its own, which takes root and a loop device.
-describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (database) => {
+describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
   let stage: Stage;
   let cluster: RealCluster;
   let disk = "";
@@ -51,6 +53,11 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (da
     await write(1);
     const { primary: before, epoch } = await cluster.untilOnline();
     expect(before).toBe(FIRST_PRIMARY);
+    // A reader that keeps a processor busy is no progress of a commit.
+    if (database !== POSTGRES) {
+      const reader = await clientAt(database, cluster.connectorPort);
+      void reader.query("select benchmark(1e10, md5(rand()))").catch(() => {});
+    }
     run("fsfreeze", "-f", disk);
     // Nobody learns of a disk that nobody writes to.
     const hanging = write(2).catch(() => {});

@@ -29,6 +29,7 @@ import { isLoginRefused, PLUGIN_NOT_LOADED } from "../replication/login.ts";
 import { connectionsOf, isRunning, namedTroubles, outsideTroubles } from "../replication/named-connections.ts";
 import { relayIndexOf, replicaStatus } from "../replication/status.ts";
 import { updateMetadata, readMetadata, isWithoutTables } from "../server/metadata.ts";
+import { CommitWork } from "./commit-work.ts";
 import type { LogReader, Remote } from "./log-reader.ts";
 import type { PendingSettings } from "./pending-settings.ts";
 import { ReplacedProgram } from "../../replaced-program.ts";
@@ -36,6 +37,7 @@ import { retry } from "../../../os/wait.ts";
 
 const PURGE = { times: 10, everyMs: 10 };
 const LOGIN_CHECK_MS = 2_000;
+const LONG_COMMIT_MS = 500;
 const FACTS_SQL = `
   SELECT @@global.read_only AS read_only, @@version AS version, @@global.log_bin_index AS log_index,
     @@global.relay_log_index AS relay_index`;
@@ -79,6 +81,7 @@ export class Probe {
   readonly #log: LogReader;
   readonly #logStart: LogStart;
   readonly #commits = new CommitWatch();
+  readonly #work: CommitWork;
   readonly #accepts: AcceptWatch;
   readonly #start = new StartProgress(() => this.#startBytes());
   readonly #applier = new StoppedApplier();
@@ -109,6 +112,7 @@ export class Probe {
 
   constructor(options: ProbeOptions) {
     this.#options = options;
+    this.#work = new CommitWork(options);
     this.#accepts = watchListener(options.target);
     this.#log = options.dialect.logReader(options.member, options.remote);
     this.#logStart = new LogStart(options.dialect.numberBefore);
@@ -173,6 +177,7 @@ export class Probe {
 
   close(): void {
     this.#accepts.close();
+    this.#work.close();
     this.#log.close?.();
     this.#connection.discard();
   }
@@ -180,6 +185,8 @@ export class Probe {
   /** Answers within the probe timeout and never rejects. While an earlier question hangs, no second one is asked. */
   async observe(): Promise<Observation> {
     const observation = await this.#observe();
+    if ((observation.health.commitWaitMs ?? 0) >= LONG_COMMIT_MS && !this.isStopping)
+      void this.#work.isAtWork().then((isSo) => isSo && this.#commits.progress());
     // The replicas that commits wait for may be unable to log in.
     if (this.waiting?.areTooFew === true) this.#accepts.checkWithin(LOGIN_CHECK_MS);
     return this.isStopping ? observation : this.#start.after(this.#accepts.after(observation));

@@ -64,6 +64,12 @@ export class CommitWatch {
     return longestMs > 0 ? Math.round(longestMs) : null;
   }
 
+  /** A commit was seen to make progress. The others, and the probe, may be queued behind it. */
+  progress(): void {
+    this.#silentSince = null;
+    for (const statement of this.#since.keys()) this.#since.set(statement, awakeMs());
+  }
+
   /** The server says nothing. While a primary does, no client of it gets on either. */
   silent(): number | null {
     if (!this.#isPrimary) return null;
