@@ -23,6 +23,7 @@ export interface Means {
   /** Writes all settings that the agent owns and that are the same on every member. */
   settle(): Promise<void>;
   reload(): Promise<void>;
+  terminateReaders(): Promise<void>;
 }
 
 type Row = Condition<Facts, Means>;
@@ -266,10 +267,26 @@ const NO_UPSTREAM: Row = {
   },
 };
 
+/** Spec: SYNC-12 */
+const NO_BLOCKING_READER: Row = {
+  code: "reader-blocks-stream",
+  guarantees: ["G2"],
+  must: "no query keeps a synchronous replica from connecting to its primary",
+  judge: ({ blockingReaders = [] }, { upstream }) =>
+    upstream && blockingReaders.length > 0
+      ? {
+          found: `a query (pid ${blockingReaders.join(", ")}) must be terminated: it holds up the replay, so this replica cannot reconnect to acknowledge commits`,
+          remedy: "The agent terminates it, except in MAINTENANCE. There, use pg_terminate_backend().",
+          breaks: [],
+        }
+      : null,
+  restore: (means) => means.terminateReaders(),
+};
+
 /** Those that need no probe, but only the server's settings. */
 export const OF_SETTINGS = [FSYNC, NO_TARGET, SAME_DIRECTORY];
 
-/** Those that are judged periodically read files. */
+/** Those that are judged periodically read files, or ask the primary. */
 export const POSTGRES_CONDITIONS: ConditionTable<Facts, Facts, Means> = {
   everyProbe: [
     STANDBY_NAMES_KEPT,
@@ -285,7 +302,7 @@ export const POSTGRES_CONDITIONS: ConditionTable<Facts, Facts, Means> = {
     OWN_NAME,
     NO_TARGET,
   ],
-  periodic: [SAME_DIRECTORY, FILE_KEPT, NO_UPSTREAM],
+  periodic: [SAME_DIRECTORY, FILE_KEPT, NO_UPSTREAM, NO_BLOCKING_READER],
 };
 
 /** For how many of the set's members `names` waits; 0 if it names others. */

@@ -69,6 +69,7 @@ import { writeAhead } from "./server/stop.ts";
 import { assertOk, Refusal } from "../refusal.ts";
 import { untilAnswering, type Control } from "./connection/control.ts";
 import { adopt, follow, freeze, leaveSlot, settleAgain } from "./replication/follow.ts";
+import { findBlockingReaders, mayWaitForReader, terminateReaders } from "./replication/blocking-readers.ts";
 import { promote } from "./replication/promote.ts";
 import { possibleWriters } from "./server/stopping.ts";
 import { StreamCheck } from "./replication/stream-check.ts";
@@ -222,10 +223,20 @@ class PostgresDriver implements Driver {
       freeze: () => assertOk(this.#supervisor.freeze(RESTORE_MS.other)),
       settle: () => assertOk(this.#exclusively(RESTORE_MS.other, settleAgain)),
       reload: async () => void (await this.#askApart("interrex-restore", "SELECT pg_reload_conf()", RESTORE_MS.other)),
+      terminateReaders: () => assertOk(this.#exclusively(RESTORE_MS.other, terminateReaders)),
     };
-    const survey = async () => look() ?? Promise.reject(new Error("the server has not answered"));
+    const survey = async () => {
+      const facts = look();
+      if (!facts) throw new Error("the server has not answered");
+      const blockingReaders = await findBlockingReaders(facts, {
+        here: (sql) => this.#askApart("interrex-restore", sql, RESTORE_MS.other),
+        upstream: (at, sql) => new ServerConnection(this.#remote(at, "ask")).askOnce(sql, RESTORE_MS.other),
+      });
+      return { ...facts, blockingReaders };
+    };
+    const stampOf = (facts: Facts) => (mayWaitForReader(facts) ? facts.conninfo : "");
     const isAtRest = () => this.#supervisor.isAtRest;
-    return new Conditions({ table: POSTGRES_CONDITIONS, means, look, survey, isAtRest });
+    return new Conditions({ table: POSTGRES_CONDITIONS, means, look, survey, stampOf, isAtRest });
   }
 
   async observe(rights?: Rights): Promise<Observation> {

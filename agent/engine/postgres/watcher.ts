@@ -12,7 +12,14 @@ import { readProfile } from "./probe/profile.ts";
 import { localTarget } from "./server/targets.ts";
 import { majorOfCluster } from "./server/version.ts";
 
-const NO_MEANS = { sync: refuse, follow: refuse, freeze: refuse, settle: refuse, reload: refuse };
+const NO_MEANS = {
+  sync: refuse,
+  follow: refuse,
+  freeze: refuse,
+  settle: refuse,
+  reload: refuse,
+  terminateReaders: refuse,
+};
 
 export function postgresWatcher(options: PostgresOptions): Engine {
   assertOptions(options);

@@ -41,6 +41,10 @@ export interface Facts {
   keptDefaults: readonly KeptDefault[];
   subscriptions: readonly Subscription[];
   contested: readonly Contested[];
+  /** The wait event of the startup process, on a standby without a stream. */
+  replayWait: string | null;
+  /** The sessions that keep a synchronous replica from streaming. Only a survey asks for them. */
+  blockingReaders?: readonly number[];
 }
 
 const TARGETS = ["", "_lsn", "_name", "_time", "_xid"].map((suffix) => `recovery_target${suffix}`);

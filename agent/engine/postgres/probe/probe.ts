@@ -275,6 +275,7 @@ export class Probe {
       keptDefaults: this.#keptDefaults.kept,
       subscriptions: this.#subscriptions.enabled,
       contested: this.strangers.contested,
+      replayWait: row["streams"] === true ? null : textOrNull(row["startup_waits_for"]),
     };
   }
 

@@ -18,7 +18,7 @@ const TIMEOUT_MS = 100;
 /**
  * The startup process, and the sessions that it waits for; null where it waits for none. No row when recovery is over.
  */
-const CONFLICT_SQL = `
+export const CONFLICT_SQL = `
   WITH startup AS (
     SELECT pid, wait_event_type AS type, wait_event AS event
     FROM pg_stat_activity WHERE backend_type = 'startup' LIMIT 1),
@@ -39,7 +39,7 @@ const CONFLICT_SQL = `
     END AS in_the_way
   FROM startup`;
 
-/** Terminates the sessions that delay one promotion or one tail, step by step with each `look`. Spec: CHOOSE-8, CHOOSE-10 */
+/** Terminates the sessions that delay one promotion, tail or reconnection, step by step with each `look`. Spec: CHOOSE-8, CHOOSE-10 */
 export class ReplayConflicts {
   readonly #control: Control;
   #nextLookMs = performance.now() + FIRST_POLL_MS;
