@@ -110,7 +110,10 @@ export const SERVER_PROBLEMS = {
   }),
   "not-streaming": server({
     detail: ({ member, said, log }) => sentence(`${member} does not receive the ${log}: ${said}`),
-    remedy: () => "Its server's error log says more.",
+    remedy: ({ names }) =>
+      names.includes("delay")
+        ? "Wait for its delay to pass. In AUTOMATIC it then returns by itself."
+        : "Its server's error log says more.",
     severity: "warning",
     note: "Its data grows old. A failover to it could lose writes.",
   }),
@@ -194,6 +197,31 @@ export const SERVER_PROBLEMS = {
       note: "Check first that no backup tool or subscriber needs the slot.",
     },
     { names: ["backup"] },
+  ),
+  /** `names`: the slot. */
+  "slot-consumer-lags": server(
+    {
+      detail: ({ member, said }) =>
+        `A connected consumer confirms too little, and is filling the disk of ${member}: ${said}`,
+      remedy: ({ names: [slot] }) =>
+        `Repair the consumer. Or stop it, and run \`SELECT pg_drop_replication_slot('${slot}')\` there.`,
+      severity: "warning",
+      note: "Its slot holds back more WAL than the disk has free. Without the slot, the consumer misses changes.",
+    },
+    { names: ["cdc"] },
+  ),
+  /** `names`: the session whose query to cancel, if one is known. */
+  "global-lock": server(
+    {
+      detail: ({ member, said }) => `Clients of ${member} are blocked by a global lock or a flush of tables: ${said}`,
+      remedy: ({ names: [session] }) =>
+        session === undefined
+          ? "Find the dump, backup or long query in `SHOW PROCESSLIST` there, and wait for it or end it."
+          : `Wait for that query, or cancel it with \`KILL QUERY ${session}\` there.`,
+      severity: "warning",
+      note: "Reported after 5 to 10 s. It causes no failover. Take dumps on a replica.",
+    },
+    { ...MARIADB, member: "db1", isPrimary: true, names: ["42"] },
   ),
   "other-manager-back": server(
     {

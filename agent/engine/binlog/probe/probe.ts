@@ -30,6 +30,7 @@ import { connectionsOf, isRunning, namedTroubles, outsideTroubles } from "../rep
 import { relayIndexOf, replicaStatus } from "../replication/status.ts";
 import { updateMetadata, readMetadata, isWithoutTables } from "../server/metadata.ts";
 import { CommitWork } from "./commit-work.ts";
+import { GlobalLockWatch } from "./global-lock.ts";
 import type { LogReader, Remote } from "./log-reader.ts";
 import type { PendingSettings } from "./pending-settings.ts";
 import { ReplacedProgram } from "../../replaced-program.ts";
@@ -82,6 +83,7 @@ export class Probe {
   readonly #logStart: LogStart;
   readonly #commits = new CommitWatch();
   readonly #work: CommitWork;
+  readonly #lock = new GlobalLockWatch();
   readonly #accepts: AcceptWatch;
   readonly #start = new StartProgress(() => this.#startBytes());
   readonly #applier = new StoppedApplier();
@@ -285,6 +287,7 @@ export class Probe {
     const position = isKnown ? log.position : null;
     missing.push(...namedTroubles(connections, this.#options.member));
     if (!isReadOnly) missing.push(...outsideTroubles(connections));
+    if (!isReadOnly && !this.acknowledgesAlone) missing.push(...(await this.#lock.troubles((sql) => this.ask(sql))));
     if (this.#hasLogStopped) missing.push(problemReport("log-stopped", "the server could not rotate it"));
     if (!logsAll) missing.push(problemReport("log-incomplete", "log_bin and log_slave_updates are not both on"));
     missing.push(...log.troubles, ...this.#applier.troubles(isReadOnly ? slave : undefined, isAtRest));

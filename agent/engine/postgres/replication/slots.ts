@@ -276,9 +276,9 @@ export class SlotKeeper {
       // The server copies the new primary's slot of that name only when its own is gone.
       const isInTheWay = copiesSlots && isForFailover;
       if (!isActive && former.has(name) && (foreignSlots === "drop" || isInTheWay)) await this.#drop(ask, name);
-      else if (!isActive && heldBytes >= (inRecovery ? SEGMENT_BYTES : Math.max(SEGMENT_BYTES, freeBytes))) {
+      else if (heldBytes >= (inRecovery && !isActive ? SEGMENT_BYTES : Math.max(SEGMENT_BYTES, freeBytes))) {
         const what = `${isLogical ? "logical" : "physical"} slot ${name} holds back ${inMib(heldBytes)} MiB of WAL`;
-        troubles.push(problemReport("slot-holds-log", what, [name]));
+        troubles.push(problemReport(isActive ? "slot-consumer-lags" : "slot-holds-log", what, [name]));
       }
     }
     return troubles;
