@@ -3,6 +3,7 @@ import type { OperationStatus } from "#shared/protocol/api.ts";
 import type { CommandRequest } from "./client.ts";
 import type { Call, OptionSpec } from "./commands/command.ts";
 import { followOperation } from "./follow.ts";
+import { maySwitch, slotWarning } from "./logical-slots.ts";
 import { clientOf, serviceOf, type Session } from "./session.ts";
 import { failure } from "./failure.ts";
 import { commandRow } from "#shared/domain/commands.ts";
@@ -34,7 +35,19 @@ export async function send(session: Session, { words, command }: Order): Promise
   const service = serviceOf(session);
   const isForced = session.state.isForced || ("force" in command && command.force === true);
   if (commandRow(command.command)?.isExpert || isForced) await confirmExpert(session, words);
+  if (maySwitch(command)) await confirmSlotLoss(session, { words, command });
   return clientOf(session).command(service, command);
+}
+
+/** Only on a terminal. A script finds the same warning in the transcript. */
+async function confirmSlotLoss(session: Session, { words, command }: Order): Promise<void> {
+  const { ask, write } = session.screen;
+  if (!ask || session.json || session.isAssumingYes || session.state.isExpert) return;
+  const status = await clientOf(session).status(serviceOf(session));
+  const warning = slotWarning(status, command.command === "switch" ? command.to : undefined);
+  if (warning === null) return;
+  write(`\n${warning}\n\n`);
+  if (!isYes(await ask(QUESTION))) throw failure("not-confirmed", `'${words}' was not carried out`, "");
 }
 
 /** The `force` field of a command that can be forced; nothing if neither its flag nor the session sets it. */
@@ -42,6 +55,7 @@ export function forceOf(call: Call, session: Session): { force?: true } {
   return session.state.isForced || call.options["force"] === true ? { force: true } : {};
 }
 
+const QUESTION = "Do you want to continue? (y/n)> ";
 const WARNING = `
 WARNING: This is an expert-level command:
 Incorrect use may cause data corruption
@@ -64,7 +78,7 @@ export async function confirmExpert(session: Session, what: string): Promise<voi
     );
   }
   write(WARNING);
-  const answer = await ask("Do you want to continue? (y/n)> ");
+  const answer = await ask(QUESTION);
   if (!isYes(answer)) throw failure("not-confirmed", `'${what}' was not carried out`, "");
 }
 

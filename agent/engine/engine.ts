@@ -290,4 +290,5 @@ export function problemReport(code: ServerProblemCode, detail: string, names?: r
 export const AWAITS_ITS_DELAY = problemReport(
   "not-streaming",
   "it is a delayed replica, and first applies what it has received",
+  ["delay"],
 );

@@ -13,11 +13,12 @@ export const SWITCH: CommandSpec = {
   ...ORDINARY,
   name: "switch",
   operands: "[to MEMBER | to site SITE]",
-  summary: "move the primary to a replica, losing nothing",
+  summary: "move the primary to a replica, losing no commit",
   details: [
     "Without a target the most caught-up replica takes over. Clients that connect meanwhile wait and see no error.",
     "Long transactions are named, and waited for while other writes continue (transaction_wait_ms). Then they are terminated.",
     "It prints how the target's configuration differs, and is refused without force if logins would be refused.",
+    "It names the logical replication slots that the target lacks, and asks first on a terminal.",
     "A switch that fails before the choice of the new primary is final is undone: the prior primary continues.",
     "The transcript appears as it happens; the operation continues when this console ends.",
   ],

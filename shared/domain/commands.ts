@@ -75,7 +75,7 @@ export const OPERATOR_COMMANDS = {
   switch: {
     takes: ["to", "site", "noKill", "force"],
     ensures: ["primary-open", "primary-moved", "transactions-spared"],
-    summary: "moves the primary to a replica, losing nothing. With force also to one that would refuse logins",
+    summary: "moves the primary to a replica, losing no commit. With force also to one that would refuse logins",
   },
   failover: {
     takes: ["to", "site", "force", "acceptLoss"],

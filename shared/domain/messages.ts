@@ -227,6 +227,12 @@ export interface ServerHealth {
   start?: { forMs: number; bytes: number } | undefined;
   /** The highest timeline above the server's own that its agent has found in the WAL archive. Protocol version 4. */
   archivedTimeline?: number | undefined;
+  /** Grows while this replica receives its upstream's binary log, also inside a transaction. Protocol version 5. */
+  streamOffset?: number | undefined;
+  /** PostgreSQL's logical replication slots; of a replica only the usable copies of its primary's. Protocol version 5. */
+  logicalSlots?: string[] | undefined;
+  /** Of a delayed replica. `awaited`: it cannot stream until it has applied what it had received. Protocol version 5. */
+  delay?: "set" | "awaited" | undefined;
 }
 
 export type Padding = Pick<ServerHealth, "paddingBytes" | "paddingEnd">;

@@ -37,6 +37,8 @@
  * - 5: since release 0.5.0.
  *   A poll names its host's machine (`machine`), and what an operator has ordered there without the coordinator (`waived`, `LocalReign`).
  *   Polls and replies return long promises (`LongPromiseId`).
+ *   A poll shows that a replica is receiving a large transaction (`streamOffset`), or is delayed (`delay`).
+ *   A poll names logical replication slots (`logicalSlots`).
  */
 export const PROTOCOL_VERSION = 5;
 export const OLDEST_PROTOCOL_VERSION = 1;

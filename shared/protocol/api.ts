@@ -282,6 +282,8 @@ export const zStatus = z.strictObject({
         engine: z.string(),
         version: z.string(),
       }),
+      /** PostgreSQL's logical replication slots; of a replica only the copies of its primary's. Missing if unknown. */
+      logicalSlots: z.array(z.string()).optional(),
       connections: z.strictObject({ created: z.int(), active: z.int() }),
       tags: z.array(z.string()),
     }),

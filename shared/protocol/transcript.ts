@@ -60,6 +60,7 @@ export type TranscriptEvent =
   | { kind: "failover-completed"; member: MemberName; deposed: MemberName }
   | { kind: "failover-aborted"; deposed: MemberName; code: string; members: MemberName[] }
   | { kind: "prior-primary-returning" | "prior-primary-not-back" | "switch-completed"; member: MemberName }
+  | { kind: "slots-missing" | "slots-lost"; member: MemberName; slots: string[] }
   | { kind: "switch-target-failed"; member: MemberName }
   | { kind: "hosts-unconfirmed"; hosts: HostName[]; awaited: string }
   | { kind: "switch-rolled-back"; member: MemberName; step: string; code: string }
@@ -79,7 +80,7 @@ export type TranscriptEvent =
       own: ({ fork: LogPoint; end: Lsn } & LogAmount) | null;
     }
   | { kind: "server-still-starting"; member: MemberName; forMs: number; bytes: number }
-  | { kind: "server-restarting"; member: MemberName }
+  | { kind: "server-restarting" | "delay-awaited"; member: MemberName }
   | { kind: "restart-left-out"; member: MemberName; state: State }
   | { kind: "operation-cancelled"; by: string }
   | { kind: "system-accepted"; member: MemberName; systemId: string }
@@ -269,6 +270,13 @@ const LINES: Renderers = {
   "prior-primary-not-back": ({ member }, { dataservice: s }) => [
     `THE PRIOR MASTER '${member}@${s}' IS NOT BACK AS A SLAVE YET. IF IT DOES NOT RETURN: datasource ${member} recover`,
   ],
+  "slots-missing": ({ member, slots }, { dataservice: s }) => [
+    `WARNING: '${member}@${s}' LACKS THESE LOGICAL REPLICATION SLOTS: ${slots.join(", ")}`,
+  ],
+  "slots-lost": ({ member, slots }, { dataservice: s }) => [
+    `WARNING: THESE LOGICAL REPLICATION SLOTS HAVE NOT MOVED: ${slots.join(", ")}`,
+    `  CREATE THEM AGAIN ON '${member}@${s}', AND HAVE THEIR CONSUMERS COPY THEIR TABLES AGAIN`,
+  ],
   "switch-completed": ({ member }, { dataservice: s }) => [`SWITCH TO '${member}@${s}' WAS SUCCESSFUL`],
   "switch-target-failed": ({ member }, { dataservice: s }) => [
     `THE NEW MASTER '${member}@${s}' HAS FAILED: ls SHOWS WHAT HAPPENS NEXT`,
@@ -314,6 +322,9 @@ const LINES: Renderers = {
   ],
   "loss-acknowledged": ({ member }, { dataservice: s }) => [`THE LOST WRITES OF '${member}@${s}' ARE ACKNOWLEDGED`],
   "server-restarting": ({ member }, { dataservice: s }) => [`RESTARTING THE DATA SERVER OF '${member}@${s}'`],
+  "delay-awaited": ({ member }, { dataservice: s }) => [
+    `THE DELAYED REPLICA '${member}@${s}' RUNS AGAIN. IT IS FAILED UNTIL IT HAS APPLIED WHAT IT HAD RECEIVED`,
+  ],
   "restart-left-out": ({ member, state }, { dataservice: s }) => [
     `'${member}@${s}' IS ${state.toUpperCase()}, AND IS NOT RESTARTED`,
   ],

@@ -191,6 +191,9 @@ export const zHealth = z.strictObject({
   partialBytes: zCount.optional(),
   unlogged: zCount.optional(),
   archivedTimeline: zCount.optional(),
+  streamOffset: zCount.optional(),
+  logicalSlots: z.array(z.string().max(MAX_TROUBLES.name)).max(MAX_TROUBLES.names).optional(),
+  delay: z.enum(["set", "awaited"]).optional(),
   start: z.strictObject({ forMs: zCount, bytes: zCount }).optional(),
   repairs: z
     .array(z.strictObject({ seq: zCount, ...zFinding, breaks: zGuarantees, gapMs: zCount }))

@@ -47,6 +47,20 @@ describe("a replica is FAILED(not-replicating)", () => {
     expect(["db2", "db4"].map((name) => writing.stateOf(name))).toEqual(["online(none)", "online(none)"]);
   });
 
+  test.each([
+    ["but not while it receives a large transaction", (second: number) => second, "online(none)"],
+    ["when a large transaction breaks off again and again", (second: number) => second % 3, "failed(not-replicating)"],
+  ])("%s", (_, offsetAt, state) => {
+    const writing = new Writing();
+    writing.seconds(3);
+    const { server } = stuckAt(writing.ago(0));
+    for (let second = 0; second < 2 * SECONDS_SILENT; second += 1) {
+      const health = { ...NOTHING_SAID, streamOffset: offsetAt(second) };
+      writing.seconds(1, () => ({ db3: { server: { ...server, health } } }));
+    }
+    expect(writing.stateOf("db3")).toBe(state);
+  });
+
   test("when its stream has ended, also while the primary writes nothing", () => {
     const writing = new Writing();
     writing.seconds(30, () => ({}), 0);

@@ -199,6 +199,11 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
         ? `The target ${e.member} could not be compared with the primary.`
         : `The target ${e.member} is not configured like the primary: ${e.differences.map((each) => differenceText(each, e)).join("; ")}.`,
   ],
+  "slots-missing": ["primary", (e) => `${e.member} lacks these logical replication slots: ${e.slots.join(", ")}.`],
+  "slots-lost": [
+    "primary",
+    (e) => `${e.member} has taken over without these logical replication slots: ${e.slots.join(", ")}.`,
+  ],
   "switch-completed": ["primary", (e) => `The switch to ${e.member} is complete.`],
   "switch-target-failed": ["primary", (e) => `${e.member} has failed before the switch to it was complete.`],
   "switch-rolled-back": ["primary", (e) => `The switch failed (${words(e.code)}), and is being rolled back.`],
@@ -271,6 +276,10 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
     (e) => `Verification ${e.verify} on ${e.member} failed (${words(e.code)}): ${e.detail}.`,
   ],
   "server-restarting": ["members", (e) => `The server of ${e.member} is being restarted.`],
+  "delay-awaited": [
+    "members",
+    (e) => `The delayed replica ${e.member} runs again, and first applies what it had received.`,
+  ],
   "restart-left-out": ["members", (e) => `${e.member} is not restarted, because it is ${e.state.toUpperCase()}.`],
   "system-accepted": ["members", (e) => `The upgraded cluster of ${e.member} was accepted.`],
 

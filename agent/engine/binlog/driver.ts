@@ -49,6 +49,7 @@ import { admitAgain, admit, ownAcknowledger } from "./replication/acknowledgers.
 import { BlockedCopy } from "./replication/blocked-copy.ts";
 import { BlockedFollow } from "./replication/blocked-follow.ts";
 import { BlockedLogins } from "./replication/blocked-logins.ts";
+import { delayOf } from "./replication/delay.ts";
 import { CommitLock } from "./server/sessions.ts";
 import { type Login, tryLogins, askUpstream } from "./replication/login.ts";
 import { assertPromotable, assertSteerable, stopNamedReceivers } from "./replication/named-connections.ts";
@@ -88,6 +89,9 @@ const STOP_FOR_RESTART = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
  * Commits may wait meanwhile. A login needs many round trips, on a link that may be slow or lose packets.
  */
 const REVIEW_MS = { firstPause: 500, longestPause: 8_000, login: 10_000, change: 10_000, look: 20 };
+
+/** A delayed replica follows only after its delay. Its start waits so long for that. */
+const DELAYED_FOLLOW_MS = 5_000;
 
 /** The time for the lock on a new primary's accounts. Clients are waiting. */
 const HOLD_ACCOUNTS_MS = 1_000;
@@ -604,7 +608,11 @@ class BinlogDriver implements Driver {
     const { upstream } = readMetadata(this.#options.dataDirectory);
     // The server has started, whether it can follow or not: the coordinator repeats that.
     if (upstream === null) return;
-    const followed = this.#loginAt(upstream).then((login) => this.#follow(control, upstream, login));
+    const followed = this.#loginAt(upstream).then(async (login) => {
+      const isCutShort = control.deadline.remainingMs > DELAYED_FOLLOW_MS && (await delayOf(control)) > 0;
+      const deadline = isCutShort ? new Deadline(DELAYED_FOLLOW_MS) : control.deadline;
+      return this.#follow({ ...control, deadline }, upstream, login);
+    });
     await this.#warnOf("the server has started, and does not follow yet", followed);
   }
 

@@ -294,6 +294,9 @@ export type LogEvent =
   | { kind: "prior-primary-not-back"; op: number; member: MemberName }
   /** The target was opened, and its reign has ended before the switch did. */
   | { kind: "switch-target-failed"; op: number; member: MemberName }
+  /** The target of a switch lacks logical replication slots of the primary; it has taken over without them. */
+  | { kind: "slots-missing"; op: number; member: MemberName; slots: string[] }
+  | { kind: "slots-lost"; op: number; member: MemberName; slots: string[] }
   | { kind: "switch-completed"; op: number; member: MemberName }
   | { kind: "switch-rolled-back"; op: number; member: MemberName; step: string; code: SwitchFailure }
   /** The end of a failed switch of `member`. `serving` was seen to serve clients since it failed; null if none was. */
@@ -326,8 +329,9 @@ export type LogEvent =
       own: ({ fork: LogPoint; end: Lsn } & LogAmount) | null;
     }
   | { kind: "server-restarting"; op: number; member: MemberName }
-  /** A restart of all servers leaves out this member, which is not ONLINE. */
   | (TargetDiffers & { op: number })
+  | { kind: "delay-awaited"; op: number; member: MemberName }
+  /** A restart of all servers leaves out this member, which is not ONLINE. */
   | { kind: "restart-left-out"; op: number; member: MemberName; state: State }
   | { kind: "operation-cancelled"; op: number; by: string }
   /** An operator vouches that this cluster is the dataservice's, after `pg_upgrade`. */

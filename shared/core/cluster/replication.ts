@@ -106,10 +106,16 @@ export function lacksRemovedLog(state: ClusterState, name: MemberName, forMs = r
   return progress.received < Number(lsnBytes(logStart)) && progress.stillMs >= forMs;
 }
 
-/** Whether a replica has applied everything before `position` in the primary's log. */
-export function hasApplied(state: ClusterState, name: MemberName, position: Position): boolean {
-  const applied = state.live.hosts[name]?.poll.server?.applied ?? null;
-  return applied !== null && applied >= recordsEnd(position);
+/** Whether a replica has come as far as `position` as it is meant to: a delayed one need only have received it. */
+export function hasCaughtUp(state: ClusterState, name: MemberName, position: Position): boolean {
+  const server = state.live.hosts[name]?.poll.server;
+  if (server?.health.delay && server.position) return recordsEnd(server.position) >= recordsEnd(position);
+  return (server?.applied ?? -1) >= recordsEnd(position);
+}
+
+/** Whether a delayed replica cannot stream until it has applied what it had received. */
+export function awaitsDelay({ live }: ClusterState, name: MemberName): boolean {
+  return live.hosts[name]?.poll.server?.health.delay === "awaited";
 }
 
 /** For how long a replica has applied nothing, as far as is known; null if it was not compared with its primary yet. */
@@ -187,7 +193,10 @@ function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Rep
   const applied = (server.applied ?? 0) + unlogged;
   const hasAll = end === "untold" ? known?.hasAll === true : received >= end.lsn;
   const appliedAt = known === null || applied !== known.applied ? at : known.appliedAt;
-  const hasMoved = (hasAll && !isRefusing) || appliedAt === at || received !== known?.received;
+  const isStreaming = server.receiver.state === "streaming" && server.receiver.upstream === primary;
+  const offsetBefore = received === known?.received ? known.streamOffset : -1;
+  const streamOffset = Math.max(offsetBefore, isStreaming ? (server.health.streamOffset ?? 0) : 0);
+  const hasMoved = (hasAll && !isRefusing) || appliedAt === at || streamOffset > offsetBefore;
   // Nor does the time for which an operator has stopped its replication. Its data still grows old.
   const isOrderedOff = ctx.durable.members[host.poll.host]?.replicator === "offline";
   const passedMs = isOrderedOff ? 0 : at - (known?.at ?? at);
@@ -200,6 +209,7 @@ function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Rep
     since: known?.since ?? at,
     received,
     hasAll,
+    streamOffset,
     applied,
     appliedAt,
     movedAt: hasMoved ? at : (known?.movedAt ?? at),

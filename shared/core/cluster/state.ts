@@ -137,6 +137,8 @@ export interface SwitchPlan {
   isForced?: true;
   /** Nobody has named the target, so one that is more like the primary may take its place while the switch prepares. */
   isAnyTarget?: true;
+  /** The primary's logical replication slots that the target lacks. */
+  missingSlots?: string[];
 }
 
 /** Long transactions are waited for, or terminated, or the target applies what they have written. */
@@ -539,6 +541,8 @@ export interface Replay {
   /** How far its log reached at its last poll, and whether the primary's reached no further. */
   received: number;
   hasAll: boolean;
+  /** The highest `streamOffset` since `received` has changed. A stream that breaks off and begins again makes no progress. */
+  streamOffset: number;
   /** How far it had applied its log then, and when it was last seen to apply more. */
   applied: number;
   appliedAt: number;

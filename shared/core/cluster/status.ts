@@ -63,6 +63,7 @@ export interface DatasourceView {
     order?: "stopping" | "offline" | "starting";
   };
   dataserver: { state: DataserverState; engine: string; version: string };
+  logicalSlots?: string[];
   connections: { created: number; active: number };
   tags: string[];
 }
@@ -264,6 +265,7 @@ function datasourceView(state: ClusterState, stored: MemberRecord, heard: Record
     manager: { state: isHeard ? "online" : "stopped" },
     replicator: { ...replicator, ...orderOf(state, record) },
     dataserver: { state: dataserver, engine: engineOf(state, record.name), version: server?.engineVersion ?? "" },
+    ...(isHeard && server?.health.logicalSlots && { logicalSlots: server.health.logicalSlots }),
     connections: connectionsOf(heard, record.name),
     tags: [],
   };

@@ -53,7 +53,12 @@ async function receiveHalf(to: WatchedServer, from: WatchedServer): Promise<void
 }
 
 test("when it follows again, and then gets all of it", async () => {
+  const before = await replica.engine.observe();
   await receiveHalf(replica, primary);
+  // Its position does not show that it receives. Spec: STATE-3
+  const { position, health } = await replica.engine.observe();
+  expect(position).toEqual(before.position);
+  expect(health.streamOffset).toBeGreaterThan(before.health.streamOffset!);
   expect(await replica.engine.follow(primary.engine.endpoint, SOON_MS)).toEqual(OK);
   await untilValue(replica, COUNT, ROWS);
   await replica.untilTroubles();

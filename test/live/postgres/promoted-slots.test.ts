@@ -1,6 +1,7 @@
 /** A replica's copy of a logical slot becomes the slot itself when the replica is promoted. */
 import { statfsSync } from "node:fs";
 import { join } from "node:path";
+import { Client } from "pg";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { until } from "../../../harness/until.ts";
 import { moveToDisk, run } from "../support/disks.ts";
@@ -12,7 +13,7 @@ import { statementsIn } from "../binlog/watched.ts";
 const DISK_MIB = 512;
 /** What is left free: half of the log that the slot holds back. */
 const LEFT_BYTES = 64 * 1_048_576;
-const LOOK = { deadlineMs: 10_000, everyMs: 50 };
+const LOOK = { deadlineMs: 30_000, everyMs: 50 };
 const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: STEP_MS };
 const CONSUME_SQL = "SELECT FROM pg_logical_slot_get_changes('cdc', NULL, NULL)";
 
@@ -56,6 +57,7 @@ test.runIf(isPossible)("a copied slot that fills the disk of the next primary is
     const rows = await query(second.member, "SELECT FROM pg_replication_slots WHERE synced AND NOT temporary");
     return rows.length === 1 ? { found: true } : { missing: "none yet" };
   });
+  expect((await second.engine.observe()).health.logicalSlots).toEqual(["cdc"]);
   await mustSucceed(first.engine.fence(FENCE));
   await mustSucceed(second.engine.promote(3, STEP_MS));
   for (let count = 0; count < 8; count += 1) {
@@ -64,14 +66,22 @@ test.runIf(isPossible)("a copied slot that fills the disk of the next primary is
   }
   const { bavail, bsize } = statfsSync(dataDirectory);
   run("fallocate", "-l", String(bavail * bsize - LEFT_BYTES), join(dataDirectory, "filler"));
-  const untilHeld = (isHeld: boolean) =>
+  const untilHeld = (isHeld: boolean, wanted = "slot-holds-log") =>
     until(isHeld ? "a trouble" : "its end", LOOK, async () => {
       await second.engine.observe();
       second.engine.keepLog([{ member: "db1", from: null }]);
       const seen = await second.engine.observe();
-      const isSo = seen.health.troubles.some(({ code }) => code === "slot-holds-log") === isHeld;
+      const isSo = seen.health.troubles.some(({ code }) => code === wanted) === isHeld;
       return isSo ? { found: seen } : { missing: JSON.stringify(seen.health.troubles) };
     });
+  // A consumer that is connected, and confirms nothing.
+  const { host, port } = second.member;
+  const login = { host, port, user: "postgres", replication: "database" };
+  const consumer = new Client(login).on("error", () => {});
+  await consumer.connect();
+  void consumer.query("START_REPLICATION SLOT cdc LOGICAL 0/0").catch(() => {});
+  await untilHeld(true, "slot-consumer-lags");
+  await consumer.end();
   const seen = await untilHeld(true);
   expect(JSON.stringify(seen.health.troubles)).toContain("logical slot cdc holds back");
   for (const sql of statementsIn(printedRemedy(seen, "slot-holds-log"))) await query(second.member, sql);

@@ -310,6 +310,9 @@ export class Probe {
       health: {
         ...NOTHING_SAID,
         commitWaitMs,
+        ...(isReadOnly && streamOffsetOf(slave)),
+        ...(isReadOnly &&
+          Number(slave?.["SQL_Delay"]) > 0 && { delay: troubles.includes(AWAITS_ITS_DELAY) ? "awaited" : "set" }),
         ...(log.unlogged ? { unlogged: log.unlogged } : {}),
         logStart: logStart === null ? null : lsnOf(BigInt(logStart)),
         troubles: troubles.slice(0, MAX_TROUBLES.count),
@@ -442,6 +445,13 @@ function receiverOf(slave: Row | undefined): Observation["receiver"] {
   if (!slave || state === "No") return { streaming: false, configured: null };
   const configured = { host: textOf(slave["Master_Host"]), port: Number(slave["Master_Port"]) };
   return { streaming: state === "Yes", configured };
+}
+
+/** The number of the upstream's file, and the position in it, as one number. */
+function streamOffsetOf(slave: Row | undefined): { streamOffset: number } | null {
+  const file = Number(textOf(slave?.["Master_Log_File"]).split(".").at(-1));
+  const streamOffset = (file % 2 ** 20) * 2 ** 32 + Number(slave?.["Read_Master_Log_Pos"]);
+  return file > 0 && Number.isSafeInteger(streamOffset) ? { streamOffset } : null;
 }
 
 /** The server counts whole seconds, and so says 0 for up to one while something is not applied yet. */

@@ -45,7 +45,7 @@ export async function restoreDelay(control: Control, statement: string, end = ""
   updateMetadata(dataDirectory, { endedDelayS: 0 });
 }
 
-async function delayOf(control: Control): Promise<number> {
+export async function delayOf(control: Control): Promise<number> {
   const status = await replicaStatus((sql) => ask(control, sql));
   return Number(status?.["SQL_Delay"] ?? 0);
 }

@@ -351,6 +351,9 @@ export class Probe {
             : problemReport("restart-pending", this.#loaded.pending, this.#loaded.pending.split(", ")),
         ]),
         ...(facts.inRecovery && this.#extent.partialRecord(position)),
+        ...(facts.inRecovery &&
+          row["is_delayed"] === true && { delay: this.#isReplayDelayed && !streams ? "awaited" : "set" }),
+        logicalSlots: row["logical_slots"] as string[],
         commitWaitMs: this.#commits.after(writtenOf(row) ?? "none"),
       },
     };

@@ -1,4 +1,5 @@
 /** One look at a running server: the query, and how to read its answer. */
+import { MAX_TROUBLES } from "#shared/domain/messages.ts";
 import { type Lsn, plainLsn } from "#shared/domain/position.ts";
 import type { Row } from "../connection/connection.ts";
 import type { LogFacts, LogPoint } from "../wal/end-of-log.ts";
@@ -47,6 +48,10 @@ export const PROBE_SQL = `
     (SELECT json_agg(json_build_object('value', split_part(line, '=', 2), 'role', nullif(setrole, 0)::regrole::text,
         'database', (SELECT quote_ident(datname) FROM pg_database WHERE oid = setdatabase)) ORDER BY setdatabase, setrole)
       FROM pg_db_role_setting, unnest(setconfig) AS line WHERE line LIKE 'synchronous_commit=%') AS commit_defaults,
+    current_setting('recovery_min_apply_delay') <> '0' AS is_delayed,
+    ARRAY(SELECT slot_name::text FROM pg_replication_slots s WHERE slot_type = 'logical' AND NOT temporary
+      AND wal_status IS DISTINCT FROM 'lost' AND (NOT pg_is_in_recovery() OR to_jsonb(s) ->> 'synced' = 'true')
+      ORDER BY 1 LIMIT ${MAX_TROUBLES.names}) AS logical_slots,
     a.clients, a.startup_waits_for, a.senders,
     r.status = 'streaming' AND (r.last_msg_send_time <> r.last_msg_receipt_time
       OR a.receiver_start < clock_timestamp() - interval '${SILENT_STREAM_MS} ms') AS streams,

@@ -47,7 +47,11 @@ export class StreamCheck {
   /** Takes in a look at the server. Returns why it does not stream, once that is known; never waits. */
   after({ report, receiver, position }: Observation, slot: string): ProblemReport | null {
     const { configured, streaming } = receiver;
-    if (!isInRecovery(report) || streaming || !configured || !position) return this.#forget();
+    if (!isInRecovery(report) || streaming || !configured) return this.#forget();
+    if (!position) {
+      this.#forget();
+      return this.#options.isReplayDelayed() ? AWAITS_ITS_DELAY : null;
+    }
     const nowMs = performance.now();
     this.#sinceMs ??= nowMs;
     const isDue =

@@ -15,6 +15,7 @@ import { counterOf } from "../identity/duplicate-agents.ts";
 import { beginRestart } from "../operations/recovery.ts";
 import { giveWay, isKeptOut } from "../operations/rejoin.ts";
 import { beginSwitchTo, bestTarget } from "../operations/switchover.ts";
+import { awaitsDelay } from "../replication.ts";
 import { adoptFromPrimary, configOf, isBehindPrimary, outcomeOf, setConfig, wantedBy } from "./orders.ts";
 import {
   commit,
@@ -165,7 +166,9 @@ function awaitStream(ctx: StepContext, change: ConfigChange, step: MemberStep): 
   };
   const replicas = step.member === primary ? proved : [step.member];
   const streams = replicas.some((name) => isFresh(name) && isReplicating(ctx, name, primary));
-  if (streams || (failure !== null && step.member === primary)) goTo(ctx, change, { ...step, kind: "verifying" });
+  const isDelayed = step.isRestarted && isFresh(step.member) && awaitsDelay(ctx, step.member);
+  if (streams || isDelayed || (failure !== null && step.member === primary))
+    goTo(ctx, change, { ...step, kind: "verifying" });
 }
 
 /** Restarts a server as `restart --rolling` does, in an operation of its own. Spec: CONFIG-3 */

@@ -27,7 +27,7 @@ import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
 import { errantOf, isErrantUnread } from "../errant.ts";
 import type { RecoverFailure } from "../events.ts";
-import { hasApplied, idleMs, lacksRemovedLog } from "../replication.ts";
+import { awaitsDelay, hasCaughtUp, idleMs, lacksRemovedLog } from "../replication.ts";
 import type { ClusterState, RecoverPlan, RecoverStep } from "../state.ts";
 import { automaticRebuildOf, isAutoRebuilding, rebuildNeeded, rebuildObstacle } from "./auto-rebuild.ts";
 import { noteLostWrites, noteRebuilt, ownLog } from "./lost-writes.ts";
@@ -198,6 +198,8 @@ function verify(
   if (endOf(ctx, primary) === null) return;
   // A damaged member is rebuilt as it is: it has no server that could report a position.
   if (server.isDamaged) return isRebuilt ? fail(ctx, plan, NOT_REBUILT) : beginRebuild(ctx, plan, primary);
+  // PostgreSQL knows where its WAL ends only when it has replayed it.
+  if (plan.restart && !server.position && awaitsDelay(ctx, name)) return leaveDelayed(ctx, plan);
   if (!isInRecovery(server.report) || !server.position) return;
   // Otherwise writes that have changed no data would be reported as lost.
   if (isAutoRebuilding(ctx) && isErrantUnread(ctx, name) && waited < READ_ERRANT_MS) return;
@@ -442,7 +444,7 @@ function follow(
   const until = step.until ?? endOf(ctx, primary);
   if (until === null) return;
   if (step.until === null) return setStep(ctx, { ...plan, step: { ...step, until } });
-  if (isReplicating(ctx, name, primary) && hasApplied(ctx, name, until)) {
+  if (isReplicating(ctx, name, primary) && hasCaughtUp(ctx, name, until)) {
     setState(ctx, name, "online", { kind: "none" });
     emit(ctx, { kind: "recovery-completed", op, member: name }, op);
     return next(ctx, { ...plan, recovered: [...plan.recovered, name] }, "");
@@ -451,9 +453,20 @@ function follow(
   if (mustBeRebuilt(ctx, name)) {
     return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: step.isRebuilt } });
   }
+  if (plan.restart && awaitsDelay(ctx, name)) return leaveDelayed(ctx, plan);
   if (Math.min(waited, idleMs(ctx, name) ?? waited) < TIMEOUT_MS) return;
   if (!step.isRebuilt && isBeyondStreaming(ctx, name) && copyInstead(ctx, plan)) return;
   fail(ctx, plan, isHeard(ctx, name) ? whyNotFollowing(ctx, name, primary) : SILENT);
+}
+
+/** A delay can last for hours, in which no switch could begin. A restart waits only for a short one. Spec: RESTART-1 */
+function leaveDelayed(ctx: StepContext, plan: RecoverPlan): void {
+  const { op, member: name } = plan;
+  if (ctx.live.at - ctx.live.stepAt < TIMEOUT_MS) return;
+  if (!isHeard(ctx, name)) return fail(ctx, plan, SILENT);
+  setState(ctx, name, "failed", { kind: "not-replicating" });
+  emit(ctx, { kind: "delay-awaited", op, member: name }, op);
+  next(ctx, plan, "");
 }
 
 /** Whether the cause of a member's standstill is in its own data, and not in the network, a login or its disk. */

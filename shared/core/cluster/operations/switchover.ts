@@ -30,6 +30,7 @@ import { isBarred } from "../identity/barred-hosts.ts";
 import { isUnreached, reachVerdict } from "../reach.ts";
 import { isSlowToAnswer } from "../replication.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
+import { emitLostSlots, warnOfSlots } from "./logical-slots.ts";
 import { extraWaitMs, nameTransactions, stageOf, takePrepared } from "./long-transactions.ts";
 import { areSessionsLeaving, areSessionsParked, emitSessionsMoved, noteSavedSessions } from "./moving-sessions.ts";
 import { mayBeAtWork, mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
@@ -210,7 +211,7 @@ function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const isReady = stage?.kind === "applying" ? hasTargetAll(ctx, plan, stage.until) : verdict === "ready";
   if (isReady && reach === "reached" && isTargetNear(ctx, plan)) {
     emitSavepoint(ctx, plan.op, "switch");
-    return setStep(ctx, { ...plan, step: { kind: "holding" } });
+    return setStep(ctx, { ...plan, ...warnOfSlots(ctx, plan), step: { kind: "holding" } });
   }
   if (waited >= ctx.durable.settings.catchUpMs + extraWaitMs(plan.step)) rollBack(ctx, plan, "catch-up-timed-out");
 }
@@ -337,6 +338,7 @@ function awaitPrior(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const isServing = isOpen && (isStoppedByHost(ctx, primary) || canServe(ctx, target));
   if ((areSessionsParked(ctx) || !isServing) && waited < RETURN_MS) return;
   emitSessionsMoved(ctx, op);
+  emitLostSlots(ctx, plan);
   if (!isServing) return endPlan(ctx, "target-not-serving");
   emit(ctx, { kind: "switch-completed", op, member: target }, op);
   endPlan(ctx, "");

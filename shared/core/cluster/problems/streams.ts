@@ -3,7 +3,7 @@ import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { STREAM_PROBLEMS } from "../../../domain/problems/streams.ts";
 import { isHeard, livingPrimary } from "../datasources.ts";
-import { dataAgeMs, isPrimaryServing } from "../replication.ts";
+import { awaitsDelay, dataAgeMs, isPrimaryServing } from "../replication.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
 
 const BEHIND_MS = 60_000;
@@ -37,6 +37,7 @@ export function withStreamsToldOnce(state: ClusterState, problems: Problem[]): P
     if (code === "not-replicating") return reports.some((report) => report.member === member) ? [] : problem;
     if (code !== "not-streaming") return problem;
     if (lacksLog(member)) return [];
+    if (member !== null && awaitsDelay(state, member)) return problem;
     const members = alike(problem);
     if (members.length === 1) {
       const failed = problems.find((other) => other.code === "not-replicating" && other.member === member);

@@ -27,6 +27,7 @@ import { mustAskEarly } from "../failover/inquiry.ts";
 import { hasDiverged, isStoppedByHost, livingPrimary, staysFrozen } from "../datasources.ts";
 import { isKnownToBeOut } from "../lease/electorate.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
+import { awaitsDelay } from "../replication.ts";
 import type { AbortCode } from "../events.ts";
 import { ASK_UPSTREAM_MS, type PhaseOf, type RecoverPlan, type Salvage, type SwitchPlan } from "../state.ts";
 import { mustCancelCopy } from "../operations/auto-rebuild.ts";
@@ -587,6 +588,8 @@ function noteResults(ctx: StepContext, poll: Poll): void {
   const known = ctx.durable.commands[poll.host];
   for (const result of poll.results) {
     if (result.id !== known?.id || (result.outcome !== "failed" && result.outcome !== "refused")) continue;
+    // It would fail every few seconds for as long as the delay lasts, which a problem already says.
+    if (known.kind === "follow" && awaitsDelay(ctx, poll.host)) continue;
     const { id, op, outcome, code, detail } = result;
     emitOnce(ctx, { kind: "command-result", member: poll.host, id, outcome, code, detail }, op);
   }
