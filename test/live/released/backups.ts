@@ -108,6 +108,9 @@ export function testBackupsOf(tool: Tool): void {
     if (single.engine === "mariadb" && version === "3") {
       await single.ask("app", "SET GLOBAL innodb_max_purge_lag_wait = 0");
       await checkpoint(single.member("db1"));
+      // A checkpoint's record can still name the files that were changed before it, and then those need their keys.
+      await single.ask("app", "CREATE TABLE unencrypted (n int); DROP TABLE unencrypted;");
+      await checkpoint(single.member("db1"));
     }
     await single.rex("backup");
     const inBackup = await checksums();
