@@ -35,9 +35,18 @@ describe("readers are sent", () => {
     expect(readersOf(settled())).toEqual(["db2", "db3", "db4"]);
   });
 
+  test("to a replica whose server has missed a probe, and not to one that stays without an answer", () => {
+    const cluster = settled();
+    poll(cluster, "db3", {
+      server: { report: { state: "unresponsive" }, receiver: { state: "ended", upstream: "db1" } },
+    });
+    expect(readersOf(cluster)).toEqual(["db2", "db3", "db4"]);
+    live(cluster, 4_000);
+    expect(readersOf(cluster)).toEqual(["db2", "db4"]);
+  });
+
   test.each([
     ["whose server is stopped", { server: { report: STOPPED } }],
-    ["whose server does not answer", { server: { report: { state: "unresponsive" } } }],
     ["whose server is writable", { server: { report: { state: "running", inRecovery: false, writable: true } } }],
   ] as [string, PollPatch][])("to no replica %s", (_, patch) => {
     const cluster = settled();

@@ -11,7 +11,7 @@ import { isHeard, livingPrimary, isSilent } from "../datasources.ts";
 import type { StepContext } from "../context.ts";
 import { lsnOf, recordsEnd } from "../../../domain/position.ts";
 import { syncState } from "../durability/sync-sets.ts";
-import { dataAgeMs, standsStill } from "../replication.ts";
+import { dataAgeMs, isSlowToAnswer, standsStill } from "../replication.ts";
 import { areApart } from "../sites.ts";
 
 /** Agents of earlier protocol versions refuse a reply with orders. */
@@ -79,7 +79,8 @@ export function isReadable(
   // Readers can hold up what it has to apply first (Spec: CHOOSE-10).
   if (phase.kind === "collecting" && phase.salvage.kind === "fetching" && phase.salvage.winner === name) return false;
   if (role !== "replica" || (state !== "online" && !isMissedInOutage) || isPromoted) return false;
-  if (!isInRecovery(ctx.live.hosts[name]?.poll.server?.report)) return false;
+  // A bulk load can make it miss a probe, which must not cut its readers.
+  if (!isInRecovery(ctx.live.hosts[name]?.poll.server?.report) && !isSlowToAnswer(ctx, name)) return false;
   if ((dataAgeMs(ctx, name) ?? Infinity) > settings.maxLatencyMs) return false;
   // In MAINTENANCE the member's state does not show this.
   return (isMissedInOutage ?? !isSilent(ctx, name)) && !standsStill(ctx, name);
