@@ -87,6 +87,7 @@ export class Agent {
       reservesTimelines: scenario.reservesTimelines,
       answersUpstream: scenario.answersUpstream,
       hasLongTransactions: scenario.hasLongTransactions === true,
+      hasQuickSwitches: scenario.hasQuickSwitches === true,
       onReplace: (source) => {
         if (scenario.isUnattended && losesSilently(ports.coordinator.stored.durable, host.server, source))
           ports.checkers.fail("G5", `${host.name} gives up acknowledged writes, and no problem says so`);

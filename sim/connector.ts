@@ -7,6 +7,8 @@ export class Connector {
   readonly #world: World;
   #answeredSeq = 0;
   #isHolding = false;
+  /** It takes up to 2 s to save its idle sessions, depending on the operation. */
+  #preparation: { op: number; epoch: number; doneAtMs: number } | null = null;
   #readers = { members: [] as string[], untilMs: 0 };
 
   constructor(world: World) {
@@ -15,7 +17,18 @@ export class Connector {
 
   get report(): ConnectorReport {
     const state = this.#isHolding ? "on-hold" : "online";
-    return { pid: 1, state: this.order === "online" ? state : "offline", created: 0, active: 0, targets: [] };
+    const { op = 0, epoch = 0, doneAtMs = Infinity } = this.#preparation ?? {};
+    return {
+      pid: 1,
+      state: this.order === "online" ? state : "offline",
+      created: 1,
+      active: 1,
+      targets: [],
+      forecast: { keepsSessions: true, wouldCut: [] },
+      ...(this.#world.nowMs >= doneAtMs && {
+        sessions: { epoch, preparedFor: op, leaving: 0, parked: 0, moved: 0, cut: [] },
+      }),
+    };
   }
 
   /** Whether a new reader can be led to this member. */
@@ -28,8 +41,12 @@ export class Connector {
     this.#answeredSeq = answersSeq;
     this.order = connector?.order ?? "online";
     for (const route of routes) {
-      if (route.service === "read-write") this.#isHolding = route.hold;
-      else {
+      if (route.service === "read-write") {
+        const op = route.prepareFor?.op;
+        this.#isHolding = route.hold;
+        if (op !== undefined && op !== this.#preparation?.op)
+          this.#preparation = { op, epoch: route.epoch, doneAtMs: this.#world.nowMs + (op % 3) * 1_000 };
+      } else {
         const members = route.targets.map(({ member }) => member).filter((name) => !connector?.draining.includes(name));
         this.#readers = { members, untilMs: this.#world.nowMs + route.validMs };
       }

@@ -7,6 +7,7 @@ import { blockResultValue } from "#shared/domain/session-block.ts";
 import type { Task } from "#shared/core/member/state.ts";
 import type { During } from "#shared/core/shell/ports.ts";
 import { copyProgressValue } from "#shared/domain/copy-progress.ts";
+import { DEMOTED } from "#shared/domain/messages.ts";
 import { reportOf, type Transactions } from "#shared/domain/transactions.ts";
 import type { Random } from "./random.ts";
 import type { Server } from "./server.ts";
@@ -49,6 +50,7 @@ export interface EnginePorts {
   /** Whether servers say truly whether they are writable. */
   answersUpstream: boolean;
   hasLongTransactions: boolean;
+  hasQuickSwitches: boolean;
   /** Called before the server becomes a copy of `source`. */
   onReplace: (source: Server) => void;
   /** The dead server of a peer, if its agent would now give away its log. */
@@ -224,6 +226,7 @@ export class Engine {
         return fixed(takesMs + 1);
       }
       case "fence": {
+        if (task.mayDemote && !fails && random.chance(0.8)) return this.#demote(running);
         const slowestMs = random.chance(0.3) ? FENCE_LONGEST_MS : random.between(5, FENCE_LONGEST_MS);
         const isPatient = task.patienceMs > 0 && random.chance(0.8);
         const longestMs = isPatient ? Math.min(task.patienceMs, slowestMs) : slowestMs;
@@ -243,7 +246,7 @@ export class Engine {
         return { takesMs: random.between(5, 200), outcome: () => this.#settled() };
       case "prepare":
         if (this.#ports.hasLongTransactions && world.chaos && !fails) return this.#prepareBesideTransactions(task);
-        return fixed(random.between(5, world.chaos ? 3_000 : 100));
+        return fixed(random.between(5, world.chaos && !this.#ports.hasQuickSwitches ? 3_000 : 100));
       case "shut":
         return this.#shut(running, fails, task);
       case "reopen":
@@ -285,6 +288,24 @@ export class Engine {
     }
   }
 
+  /** The agent may end between the steps. If the second finds an obstacle, the server is stopped after all. */
+  #demote(running: RunningTask): Begun {
+    const { random, server, world } = this.#ports;
+    const takesMs = random.between(5, world.chaos ? 1_000 : 50);
+    let isDemoted = false;
+    this.#later(running, random.between(takesMs / 2, takesMs), () => (isDemoted = server.demote()));
+    this.#later(running, takesMs, () => {
+      server.standbySignal = true;
+      isDemoted &&= !world.chaos || random.chance(0.9);
+      if (!isDemoted) server.stopInOrder();
+    });
+    const outcome = (): Outcome =>
+      server.isDying
+        ? { ok: false, code: "processes-left", detail: "" }
+        : { ok: true, value: isDemoted ? DEMOTED : "" };
+    return { takesMs: takesMs + 1, outcome, withinMs: takesMs + 1 };
+  }
+
   #supersede(newer: RunningTask): void {
     const older = this.#running.filter((running) => running !== newer && running.task.kind === newer.task.kind);
     for (const running of older) {
@@ -317,7 +338,7 @@ export class Engine {
     const { random, server, world } = this.#ports;
     const { life } = server;
     server.isSessionBlocked = true;
-    const takesMs = random.between(1, world.chaos ? 1.2 * task.drainMs : 50);
+    const takesMs = random.between(1, world.chaos && !this.#ports.hasQuickSwitches ? 1.2 * task.drainMs : 50);
     if (fails) this.#later(running, takesMs, () => (server.isSessionBlocked = false));
     // The session block belongs to the server's process, and ends by itself at the deadline.
     world.after(task.deadlineMs, () => {

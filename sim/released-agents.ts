@@ -14,6 +14,9 @@ export function releasedRequest({ holder, epoch, bindsMs }: PromiseRequest): Pro
 }
 
 /** A released agent refuses a whole reply that has an unknown field. */
-export function isUnreadable({ returnPromises, promiseReturned }: Reply): boolean {
-  return returnPromises !== undefined || promiseReturned !== undefined;
+export function isUnreadable({ returnPromises, promiseReturned, commands, routes }: Reply): boolean {
+  if (routes.some((route) => "prepareFor" in route)) return true;
+  return (
+    commands.some((command) => "mayDemote" in command) || returnPromises !== undefined || promiseReturned !== undefined
+  );
 }

@@ -199,6 +199,8 @@ export interface Scenario {
   answersUpstream: boolean;
   /** Whether switches meet long transactions, and operators sometimes forbid to terminate them. */
   hasLongTransactions?: true;
+  /** A switch prepares and drains at once, so that most faults meet its handover. */
+  hasQuickSwitches?: true;
   /** Whether every host has a connector, and a tool that restores backups. */
   hasConnectors?: true;
   /** Whether every host has a backup tool, and reports on an archive. */

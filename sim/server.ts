@@ -371,6 +371,21 @@ export class Server {
     if (this.#isBinlog && random.chance(0.3)) this.#isReadAtMs = world.nowMs + random.whole(0, LONGEST_READ_MS);
   }
 
+  /** Makes a primary read-only. Its streams continue, and waiting commits lose their clients. False if it cannot. */
+  demote(): boolean {
+    const { process } = this;
+    if (process.kind !== "running" || this.stuckForMs !== null || this.refusal !== null) return false;
+    // The session block has ended a moment before.
+    if (this.#ports.random.chance(0.5)) this.#write();
+    if (this.#uncommitted) return false;
+    this.process = { ...process, inRecovery: true };
+    this.isSessionBlocked = false;
+    this.#waiting = [];
+    this.#flushed = new Map();
+    this.#changed();
+    return true;
+  }
+
   /** Replaces the data directory by an older copy, while the server is down. */
   putBack(copy: Log): void {
     this.kill();

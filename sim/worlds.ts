@@ -41,6 +41,27 @@ const BINLOG_FAULTS: Scenario["faults"] = [
   "operator-recover",
 ];
 
+/** Switches that leave the old primary running, while agents, servers and the coordinator fail halfway. */
+const DEMOTIONS: Partial<Scenario> = {
+  ...QUIET,
+  faults: [
+    ...Array.from({ length: 30 }, () => "operator-switch" as const),
+    "operator-restart",
+    "agent-crash",
+    "agent-pause",
+    "agent-partition",
+    "coordinator-crash",
+    "server-hang",
+    ...BINLOG_FAULTS,
+  ],
+  chaosUntilMs: 7_000,
+  faultEveryMs: 400,
+  taskFailureP: 0.03,
+  crashAtEffectP: 0.003,
+  streamsTakeMs: 300,
+  hasQuickSwitches: true,
+};
+
 /** How each world differs from what the seed determines. */
 export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
   [OWN_WORLD]: {},
@@ -207,6 +228,8 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     faultEveryMs: 2_000,
     taskFailureP: 0.1,
   },
+  demotions: { ...DEMOTIONS, engine: "mariadb", syncPolicy: { k: 1, onLoss: "block" } },
+  "demotions-mysql": { ...DEMOTIONS, engine: "mysql" },
   "long-transactions": {
     ...QUIET,
     settings: { ...MEDIUM_SETTINGS, transactionWaitMs: 2_000 },

@@ -22,7 +22,7 @@ import { readFirstPacket } from "./first-packet.ts";
 import { landLater } from "./keep/cancels.ts";
 import { ChannelClosed, type Link } from "./keep/channel.ts";
 import { isFromThisHost } from "./keep/client-tls.ts";
-import type { LacksPassword } from "./keep/filed-passwords.ts";
+import { type LacksPassword, lacksPasswordIn } from "./keep/filed-passwords.ts";
 import { BeginAgain, CannotMove, LoginRefused, ServerUnavailable } from "./keep/keeper.ts";
 import { KeptSession, type Purpose, Talk } from "./keep/kept-session.ts";
 import type { Moves } from "./keep/moves.ts";
@@ -58,6 +58,8 @@ export interface ConnectionContext {
   nextDestination: (tried: ReadonlySet<MemberName>, isMoving: boolean) => Destination | null;
   /** Whether a switch is about to end the sessions on this destination. */
   isVacated: (destination: Destination) => boolean;
+  /** Whether idle sessions are being saved for a switch that holds nobody yet. */
+  isPreparing: () => boolean;
   /** Whether a session that has left `from` may continue on `to` without being told. */
   mayMove: (from: Destination, to: Destination) => boolean;
   /** The client of a saved session has sent a request: it should not wait for idle ones. */
@@ -211,8 +213,39 @@ export class Connection {
   }
 
   /** The lower, the longer its session has been idle. */
-  get lastPass(): number {
-    return this.#kept?.lastPass ?? 0;
+  get lastPassMs(): number {
+    return this.#kept?.lastPassMs ?? 0;
+  }
+
+  get idleMs(): number {
+    return this.#context.now() - this.lastPassMs;
+  }
+
+  get catalogKey(): string | null {
+    const key = this.#kept?.passesFor === null ? this.#kept.keeper.catalogKey : null;
+    return key && `${this.destination?.target.member} ${key}`;
+  }
+
+  /** On another connection to its server, so that the client continues. If that fails, the first save reads it. Spec: KEEP-7 */
+  async readCatalog(signal: AbortSignal): Promise<void> {
+    const [{ destination, catalogKey }, kept] = [this, this.#kept];
+    if (!destination || !kept || catalogKey === null) return;
+    const dialled = await new Promise<ReturnType<Attempt["handOver"]> | null>((resolve) => {
+      const onConnected = (): void => resolve(attempt.handOver());
+      const attempt = this.#attempt(destination, { onConnected, onAnswer: () => {}, onFailed: () => resolve(null) });
+    });
+    if (!dialled) return;
+    const raw = dialled.server.on("error", ignoreError);
+    const mayPass = (): boolean => this.#context.covers(destination);
+    await kept.readCatalog(
+      { destination, server: { link: { raw, stream: raw }, first: dialled.answer }, mayPass },
+      signal,
+    );
+  }
+
+  /** A session that is known not to arrive is left alone: the switch may still be undone. Spec: KEEP-7 */
+  async saveIfIdle(): Promise<void> {
+    if (this.obstacle(lacksPasswordIn(this.#context.moves?.passwordFor)) === null) await this.#save();
   }
 
   /** Whether its session is to leave its server, and may still do so. */
@@ -326,7 +359,8 @@ export class Connection {
     if (this.#cancel()) return;
     this.#leavePhase();
     this.#tried.clear();
-    const destination = this.#context.nextDestination(this.#tried, this.isParked);
+    const staysSaved = this.isDormant && this.#context.isPreparing();
+    const destination = staysSaved ? null : this.#context.nextDestination(this.#tried, this.isParked);
     if (destination) {
       this.#open(destination);
       return;
@@ -527,30 +561,36 @@ export class Connection {
     const link = { raw: server, stream: server };
     const purpose = this.isParked ? "restore" : "login";
     if (purpose === "login") this.#stopReadingEarly();
-    this.#talk({ purpose, destination, kept, server: { link, first: answer }, dialledMs: sinceMs });
+    void this.#talk({ purpose, destination, kept, server: { link, first: answer }, dialledMs: sinceMs });
   }
 
   readonly #passed = (): void => {
-    if (this.#kept) this.#kept.lastPass = this.#kept.moves.passes += 1;
+    if (this.#kept) this.#kept.lastPassMs = this.#context.now();
     this.#leaveIfIdle();
   };
 
   /** Spec: KEEP-2 */
   readonly #leaveIfIdle = (): void => {
+    const phase = this.#phase;
+    if (phase.kind === "session" && this.#kept?.mayLeave && this.#context.isVacated(phase.destination))
+      void this.#save();
+  };
+
+  async #save(): Promise<void> {
     const [phase, kept] = [this.#phase, this.#kept];
-    if (phase.kind !== "session" || !kept?.mayLeave) return;
+    if (phase.kind !== "session" || kept?.passesFor !== null) return;
     const { destination, session } = phase;
-    if (!this.#context.isVacated(destination) || !kept.keeper.isIdle || !session.isQuiet) return;
+    if (!kept.keeper.isIdle || !session.isQuiet) return;
     if (!kept.moves.saves.take(this.#leaveIfIdle)) return;
     session.detach();
     this.#readEarly();
     const server = { link: session.server, first: NOTHING };
-    this.#talk({ purpose: "save", destination, kept, server, dialledMs: null });
-  };
+    await this.#talk({ purpose: "save", destination, kept, server, dialledMs: null });
+  }
 
-  #talk(
+  async #talk(
     about: Omit<PhaseOf<"talking">, "kind" | "talk"> & { purpose: Purpose; server: { link: Link; first: Buffer } },
-  ): void {
+  ): Promise<void> {
     const { purpose, server, destination, kept, dialledMs } = about;
     const { covers, turnEnded, now, acceptProxy } = this.#context;
     const isLocal = !acceptProxy && isFromThisHost(this.#link.raw);
@@ -572,7 +612,7 @@ export class Connection {
     });
     const phase: PhaseOf<"talking"> = { kind: "talking", destination, talk, kept, dialledMs };
     this.#phase = phase;
-    kept.run(talk).then(
+    await kept.run(talk).then(
       (outcome) => this.#phase === phase && this.#talked(phase, outcome),
       (error: unknown) => this.#phase === phase && this.#talkFailed(phase, error),
     );
@@ -594,7 +634,7 @@ export class Connection {
     }
     if (talk.purpose !== "save") this.#opened(destination, dialledMs);
     const edits = kept.passesFor === null ? kept.keeper : (kept.keeper.filter ?? null);
-    this.#pass(destination, { server, fromServer, own: kept.arrive(), edits });
+    this.#pass(destination, { server, fromServer, own: kept.arrive(!this.#context.isPreparing()), edits });
     // The route or the socket has changed while the keeper finished.
     if (this.#context.isSuperseded(destination) || server.stream.destroyed) this.destroy();
   }

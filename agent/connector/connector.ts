@@ -13,6 +13,7 @@ import type { Carrier } from "./carrier/carrier.ts";
 import type { SendProxy } from "./connection.ts";
 import { type Fate, Forecast } from "./forecast.ts";
 import { type Keeping, type MoveCounts, Moves } from "./keep/moves.ts";
+import { prepareSessions } from "./keep/preparation.ts";
 import { Listener, type Served } from "./listener.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
 import { type FallbackState, READ_ONLY_OR_PRIMARY } from "#shared/core/connector/read-only.ts";
@@ -77,7 +78,10 @@ export class Connector {
   readonly #moves: Moves | null;
   readonly #forecast = new Forecast(() => this.#fates());
   /** The latest switch that has moved sessions; `isHolding` until writers are let in again. */
-  #switch: { epoch: number; isHolding: boolean } | null = null;
+  #switch: { epoch: number; isHolding: boolean; preparedFor?: number } | null = null;
+  /** Lasts from the first route that asks for it until writers are held, or the switch is given up. */
+  #preparation: { op: number; ended: AbortController } | null = null;
+  #newestRouteMs = -Infinity;
   /** What the coordinator waits for, as it was at the last change. */
   #awaited = { leaving: 0, parked: 0 };
   #isEnabled = true;
@@ -156,7 +160,10 @@ export class Connector {
 
   #setWritersRoute(route: ReadWriteRoute, sentMs: number): void {
     const change = this.#readWrite.setRoute(route, sentMs);
-    if (change !== "ignored") this.#followSwitch(route);
+    if (change === "ignored") return;
+    this.#followSwitch(route);
+    if (sentMs >= this.#newestRouteMs) this.#followPreparation(route);
+    this.#newestRouteMs = Math.max(this.#newestRouteMs, sentMs);
     if (change === "changed" && route.hold) this.#readWrite.onceHeld(this.#options.onHeld);
   }
 
@@ -170,11 +177,33 @@ export class Connector {
       for (const listener of this.#listeners()) listener.vacate(null);
     } else if (switchTo !== undefined && target && !isAccepting) {
       this.#switch = { epoch, isHolding: true };
-      this.#moves.beginSwitch();
+      if (!this.#preparation) this.#moves.beginSwitch();
       this.#readWrite.vacate(target.member);
       this.#readOnly?.vacate(switchTo);
       this.#awaited = this.#moving();
     }
+  }
+
+  /** Spec: KEEP-7 */
+  #followPreparation({ epoch, target, prepareFor }: ReadWriteRoute): void {
+    if (!this.#moves || prepareFor?.op === this.#preparation?.op) return;
+    this.#preparation?.ended.abort();
+    this.#preparation = null;
+    if (!prepareFor || !target) return;
+    const [{ op }, ended] = [prepareFor, new AbortController()];
+    this.#preparation = { op, ended };
+    this.#switch = { epoch, isHolding: false };
+    this.#moves.beginSwitch();
+    const { signal } = ended;
+    const sessions = [
+      ...this.#readWrite.prepare(target.member, signal),
+      ...(this.#readOnly?.prepare(prepareFor.target, signal) ?? []),
+    ];
+    void prepareSessions(sessions, signal).finally(() => {
+      if (signal.aborted) return;
+      this.#switch = { epoch, isHolding: false, preparedFor: op };
+      this.#options.onHeld();
+    });
   }
 
   #moving(): Pick<SessionMoves, "leaving" | "parked"> {
@@ -233,7 +262,8 @@ export class Connector {
   #sessionMoves(): SessionMoves | null {
     if (!this.#moves || !this.#switch) return null;
     const { moved, cut } = this.#moves.latest;
-    return { epoch: this.#switch.epoch, ...this.#moving(), moved, cut };
+    const { epoch, preparedFor } = this.#switch;
+    return { epoch, ...(preparedFor !== undefined && { preparedFor }), ...this.#moving(), moved, cut };
   }
 
   /** Stops listening and ends every connection; resolves when every client's socket is closed. */
@@ -241,6 +271,7 @@ export class Connector {
     this.#trouble.close();
     this.#forecast.close();
     await Promise.all(this.#listeners().map((listener) => listener.close()));
+    this.#preparation?.ended.abort();
     this.#logins?.close();
     await Promise.all((this.#options.carriers ?? []).map((carrier) => carrier.close()));
   }

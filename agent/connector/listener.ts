@@ -66,6 +66,8 @@ export interface Served {
 
 /** How many waiting clients are let in at first when a server is available again. `LetInPace` says how many follow. */
 const LET_IN_AT_A_TIME = 6;
+/** More restores of idle sessions would only slow down the clients that work. */
+const UNASKED_AT_A_TIME = 6;
 /**
  * How many clients may connect while the connector is busy, as when it cuts all sessions of a dead primary and their pools come back at
  * once. The kernel lowers this to its own limit, `net.core.somaxconn`. It drops those who find no room, and they try again after a second.
@@ -94,12 +96,16 @@ export class Listener<State, AnyRoute extends Route> {
   #urgent = new Set<Connection>();
   /** Clients whose turn has come. If their time ends while they dial, they get that of one dial more. */
   readonly #admitted = new WeakSet<Connection>();
+  /** Sessions that are being restored although their clients wait for nothing. */
+  readonly #unasked = new Set<Connection>();
   #pace: LetInPace;
   #route: State;
   #isEnabled = true;
   #drained: ReadonlySet<MemberName> = new Set();
   /** The member whose sessions a switch is about to end; null without `keep_sessions`. */
   #vacated: MemberName | null = null;
+  /** Whether saved sessions stay saved until their clients send something. */
+  #isPreparing = false;
   #isListening = false;
   /** Since when new clients have had to wait; Infinity while they need not. */
   #heldSinceMs = Number.POSITIVE_INFINITY;
@@ -219,10 +225,25 @@ export class Listener<State, AnyRoute extends Route> {
   /** Has the sessions on this member move as soon as they are idle, and sends no new ones there. Null ends that. Spec: KEEP-2 */
   vacate(member: MemberName | null): void {
     this.#vacated = member;
-    const leaving = member === null ? [] : [...this.#connections].toSorted((a, b) => a.lastPass - b.lastPass);
+    const leaving = member === null ? [] : this.#idlestFirst();
     for (const connection of leaving) connection.vacate();
     this.#queueHeld();
     this.#letIn(LET_IN_AT_A_TIME);
+  }
+
+  /** Returns the sessions that a switch is going to move from `member`. Until `signal` is aborted, none is restored unasked. Spec: KEEP-7 */
+  prepare(member: MemberName, signal: AbortSignal): Connection[] {
+    this.#isPreparing = true;
+    signal.addEventListener("abort", () => {
+      this.#isPreparing = false;
+      this.#queueHeld();
+      this.#letIn(LET_IN_AT_A_TIME);
+    });
+    return this.#idlestFirst().filter(({ destination }) => destination?.target.member === member);
+  }
+
+  #idlestFirst(): Connection[] {
+    return [...this.#connections].toSorted((a, b) => a.lastPassMs - b.lastPassMs);
   }
 
   /** Whether the newest route lets new clients in. */
@@ -269,6 +290,7 @@ export class Listener<State, AnyRoute extends Route> {
   #turnWaitMs(connection: Connection): number {
     if (connection.phase === "opening" && this.#admitted.delete(connection)) return this.#options.dialTimeoutMs;
     const { moves, holdTimeoutMs, now } = this.#options;
+    if (this.#isPreparing && connection.isDormant && this.isAccepting) return holdTimeoutMs;
     const isQueued = this.#waiting.has(connection) && this.#destinations().length > 0;
     const progressMs = Math.max(isQueued ? this.#pace.latestMs : -Infinity, moves?.latestSaveMs ?? -Infinity);
     return Math.max(0, progressMs + holdTimeoutMs - now());
@@ -324,14 +346,20 @@ export class Listener<State, AnyRoute extends Route> {
   #letIn(turns: number): void {
     for (let left = turns; left > 0;) {
       const [connection] = this.#urgent.size > 0 ? this.#urgent : this.#waiting;
-      if (!connection) return;
+      if (!connection || (connection.isDormant && this.#restoresUnasked() >= UNASKED_AT_A_TIME)) return;
       this.#urgent.delete(connection);
       this.#waiting.delete(connection);
       connection.routeArrived("changed");
       if (connection.phase !== "opening") continue;
       this.#admitted.add(connection);
+      if (connection.isDormant) this.#unasked.add(connection);
       left -= 1;
     }
+  }
+
+  #restoresUnasked(): number {
+    for (const each of this.#unasked) if (!each.isParked || each.destination === null) this.#unasked.delete(each);
+    return this.#unasked.size;
   }
 
   #destinations(): Destination[] {
@@ -373,9 +401,11 @@ export class Listener<State, AnyRoute extends Route> {
       nextDestination: this.#choosing(this.#leastLoaded),
       // Every switch ends the readers on the primary.
       isVacated: ({ target, isFallback }) => (isFallback ? this.#vacated !== null : target.member === this.#vacated),
+      isPreparing: () => this.#isPreparing,
       mayMove: (from, to) => rules.mayMove?.(from, to) ?? true,
       hurry: (connection) => {
         if (this.#waiting.has(connection)) this.#urgent.add(connection);
+        else if (this.#isPreparing && connection.phase === "held") connection.routeArrived("renewed");
       },
       reachable: () => rules.reachable(this.#route, now()),
       covers: (destination) => rules.covers(this.#route, destination, now()),

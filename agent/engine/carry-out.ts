@@ -55,11 +55,11 @@ export async function carryOut(engine: Engine, task: Task, means: Means): Promis
     case "follow":
       return engine.follow(task.upstream, task.deadlineMs);
     case "fence":
-      return engine.fence(fenceLimits(task));
+      return engine.fence(fenceLimits(task), task.mayDemote);
     case "settle":
       return engine.awaitOldProcesses(task.deadlineMs);
     case "prepare":
-      return engine.prepareStop(task.deadlineMs, task.transactions);
+      return engine.prepareStop(task.deadlineMs, task.transactions, task);
     case "shut":
       return engine.blockSessions(task);
     case "reopen":

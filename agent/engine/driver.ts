@@ -2,7 +2,7 @@
  * What an engine supplies for its server, and what it gets from the supervisor. `engine.ts` says what each operation
  * means. A driver throws where an operation fails; queue, cancellation and outcomes are the supervisor's.
  */
-import type { Endpoint, LogPoint, SyncSet } from "#shared/domain/messages.ts";
+import type { Endpoint, LogPoint, StopKind, SyncSet } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
 import type { Transaction } from "#shared/domain/transactions.ts";
 import type { Deadline } from "../os/deadline.ts";
@@ -83,7 +83,7 @@ export interface Driver extends Pick<Engine, Direct> {
 
   // Beside other tasks.
   sync(task: SyncTask, set: SyncSet): Promise<void>;
-  prepareStop(deadline: Deadline): Promise<void>;
+  prepareStop(task: Task, stop: StopKind): Promise<void>;
   withTransactions<T>(deadline: Deadline, use: (open: OpenTransactions) => Promise<T>): Promise<T>;
   awaitOldProcesses(deadline: Deadline): Promise<EngineOutcome>;
   blockSessions(task: BlockTask): Promise<EngineOutcome>;

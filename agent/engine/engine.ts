@@ -11,6 +11,7 @@ import {
   type Endpoint,
   type LogNeed,
   type LogPoint,
+  type StopKind,
   type SyncSet,
   MAX_TROUBLES,
   type ProblemReport,
@@ -206,8 +207,9 @@ export interface Engine {
   /**
    * Makes the server unable to write, for certain: fast stop, immediate stop, SIGKILL. ok only when none of the
    * server's processes is left. They are found by their working directory, not by parentage; zombies do not count.
+   * With `mayDemote` a MariaDB or MySQL server may continue as a replica. The value is then `DEMOTED`; otherwise the detail says why not.
    */
-  fence(limits: { fastMs: number; killMs: number; deadlineMs: number }): Promise<EngineOutcome>;
+  fence(limits: { fastMs: number; killMs: number; deadlineMs: number }, mayDemote?: boolean): Promise<EngineOutcome>;
   /**
    * Waits until no old process of the server can write any more, and leaves a server alone that was started again: ok
    * when no process is left, or only those of a postmaster that is in recovery. Orphans of a dead postmaster are
@@ -218,7 +220,7 @@ export interface Engine {
    * Writes a checkpoint while clients continue, so that a clean stop soon after is short, and reports long transactions.
    * With `order` it first waits for these, or terminates them. The next call cancels that.
    */
-  prepareStop(deadlineMs: number, order?: TransactionOrder): Promise<EngineOutcome>;
+  prepareStop(deadlineMs: number, order?: TransactionOrder, stop?: StopKind): Promise<EngineOutcome>;
   /**
    * Blocks client sessions for a switch: new and idle ones are terminated at once, those in a transaction when it ends
    * or after `drainMs`; replication continues. ok when no client session is left; the value comes from

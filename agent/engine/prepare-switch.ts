@@ -1,4 +1,5 @@
 /** What a primary does before a switch holds any client: it deals with long transactions, and prepares its stop. */
+import type { StopKind } from "#shared/domain/messages.ts";
 import { LONG_TRANSACTION_MS, reportOf, type Transaction, type TransactionOrder } from "#shared/domain/transactions.ts";
 import { Deadline } from "../os/deadline.ts";
 import type { Driver, OpenTransactions, Task } from "./driver.ts";
@@ -12,7 +13,7 @@ const POLL_EVERY_MS = 100;
 export async function prepareSwitch(
   driver: Driver,
   task: Task,
-  { order, terminated }: { order: TransactionOrder | undefined; terminated: Transaction[] },
+  { order, terminated, stop }: { order: TransactionOrder | undefined; terminated: Transaction[]; stop: StopKind },
 ): Promise<EngineOutcome> {
   const { deadline } = task;
   if (order?.kind === "wait") {
@@ -35,7 +36,7 @@ export async function prepareSwitch(
     await driver.withTransactions(deadline, (open) => awaitRollbacks(open, task, sessions, order.forMs));
   }
   assertNotCancelled(task);
-  await driver.prepareStop(deadline);
+  await driver.prepareStop(task, stop);
   if (order) return { ok: true };
   const all = await driver.withTransactions(deadline, (open) => open.list());
   return { ok: true, ...reportOf(olderThan(LONG_TRANSACTION_MS, all)) };

@@ -1,5 +1,5 @@
 /** Implements the `Engine` port for every driver: the order of tasks, their cancellation, background work, hints, and errors as outcomes. */
-import type { Endpoint, LogNeed, LogPoint, SyncSet } from "#shared/domain/messages.ts";
+import type { Endpoint, LogNeed, LogPoint, StopKind, SyncSet } from "#shared/domain/messages.ts";
 import { reportOf, type Transaction, type TransactionOrder } from "#shared/domain/transactions.ts";
 import type { Logger } from "pino";
 import { Deadline, OutOfTime } from "../os/deadline.ts";
@@ -125,23 +125,25 @@ export class Supervisor implements Engine, Supervision {
     return this.run(deadlineMs, (task) => this.#driver.freeze(task));
   }
 
-  fence(limits: Parameters<Engine["fence"]>[0]): Promise<EngineOutcome> {
+  fence(limits: Parameters<Engine["fence"]>[0], mayDemote = false): Promise<EngineOutcome> {
     this.#fences += 1;
-    return this.#overtake(() => countingAllTime(() => this.#driver.fence(limits)).finally(() => (this.#fences -= 1)));
+    return this.#overtake(() =>
+      countingAllTime(() => this.#driver.fence(limits, mayDemote)).finally(() => (this.#fences -= 1)),
+    );
   }
 
   awaitOldProcesses(deadlineMs: number): Promise<EngineOutcome> {
     return this.#overtake(() => this.#driver.awaitOldProcesses(new Deadline(deadlineMs)));
   }
 
-  async prepareStop(deadlineMs: number, order?: TransactionOrder): Promise<EngineOutcome> {
+  async prepareStop(deadlineMs: number, order?: TransactionOrder, stop: StopKind = {}): Promise<EngineOutcome> {
     this.#preparation.abort();
     this.#preparation = new AbortController();
     const signal = AbortSignal.any([this.nextFence, this.#preparation.signal]);
     const task = { deadline: new Deadline(deadlineMs), signal };
     if (order?.kind === "terminate") this.#terminated = [];
     const terminated = this.#terminated;
-    const outcome = await this.#attempt(() => prepareSwitch(this.#driver, task, { order, terminated }));
+    const outcome = await this.#attempt(() => prepareSwitch(this.#driver, task, { order, terminated, stop }));
     return order?.kind === "terminate" ? { ...outcome, ...reportOf(terminated) } : outcome;
   }
 

@@ -19,6 +19,7 @@ export const SWITCH: CommandSpec = {
     "Long transactions are named, and waited for while other writes continue (transaction_wait_ms). Then they are terminated.",
     "It prints how the target's configuration differs, and is refused without force if logins would be refused.",
     "It names the logical replication slots that the target lacks, and asks first on a terminal.",
+    "A MariaDB or MySQL primary keeps running as a replica, unless a restart is pending or safety requires one.",
     "A switch that fails before the choice of the new primary is final is undone: the prior primary continues.",
     "The transcript appears as it happens; the operation continues when this console ends.",
   ],

@@ -55,6 +55,8 @@ export function remedyFor(reason: string): string {
 export interface SessionMoves {
   /** The epoch in which it began. */
   epoch: Epoch;
+  /** Its operation, once the catalogs are read and the idle sessions saved; protocol version 5. */
+  preparedFor?: number | undefined;
   /** Sessions that may still move, and need their old server for that. */
   leaving: number;
   /** Sessions whose state is saved, and that wait for their next server. */

@@ -416,14 +416,15 @@ export type Command =
   | ({ kind: "freeze"; proof: ProofKind } & CommandHead)
   /**
    * Make the server unable to write, for certain, and report `released`. The orderly stop may take `patienceMs`, but no
-   * longer than the lease runs. After that the fence gets harder.
+   * longer than the lease runs. After that the fence gets harder. With `mayDemote` (protocol version 5) the server may continue as a
+   * replica instead: the result's value is then `DEMOTED`.
    */
-  | ({ kind: "fence"; patienceMs: number } & CommandHead)
+  | ({ kind: "fence"; patienceMs: number; mayDemote?: true | undefined } & CommandHead)
   /**
    * Write a checkpoint while clients continue, so that the stop that follows is short, and report long transactions.
    * Only an agent that has reported some is given `transactions`.
    */
-  | ({ kind: "prepare"; transactions?: TransactionOrder | undefined } & CommandHead)
+  | ({ kind: "prepare"; transactions?: TransactionOrder | undefined } & StopKind & CommandHead)
   /**
    * Block sessions. New and idle ones are terminated at once, those in a transaction when it ends or after `drainMs`.
    * Done when no session is left. The value says how many were ended, and whether the stream of `heir`, the successor,
@@ -494,6 +495,8 @@ export type Route =
       heardMsAgo?: number | undefined;
       /** The target of the switch for which new connections wait; protocol version 3. */
       switchTo?: MemberName | undefined;
+      /** The switch for which idle sessions are to be saved, while clients continue; protocol version 5. */
+      prepareFor?: { op: number; target: MemberName } | undefined;
       /** The epoch of which this one has every commit, because a switch has handed over; protocol version 3. */
       inherits?: Epoch | undefined;
     }
@@ -610,4 +613,14 @@ export interface Reply {
   installation?: (SignedInstallation & { decides: boolean }) | undefined;
   /** Only while the host has stored other addresses; protocol version 3. */
   coordinators?: Coordinators | undefined;
+}
+
+/** The value of a fence that has left its server running, read-only. Spec: PROOF-8 */
+export const DEMOTED = "demoted";
+
+/** What a MariaDB or MySQL primary prepares for in a switch; protocol version 5. */
+export interface StopKind {
+  mayDemote?: true | undefined;
+  /** Its host stops the server soon, whether the switch has ended or not. */
+  isUrgent?: true | undefined;
 }

@@ -39,6 +39,8 @@
  *   Polls and replies return long promises (`LongPromiseId`).
  *   A poll shows that a replica is receiving a large transaction (`streamOffset`), or is delayed (`delay`).
  *   A poll names logical replication slots (`logicalSlots`).
+ *   The commands of a switch permit the old primary to continue as a replica (`mayDemote`), or leave no time to flush (`isUrgent`).
+ *   A route has idle sessions saved before a switch holds clients (`prepareFor`), and a poll says when they are (`preparedFor`).
  */
 export const PROTOCOL_VERSION = 5;
 export const OLDEST_PROTOCOL_VERSION = 1;

@@ -59,7 +59,8 @@ export type TranscriptEvent =
   | { kind: "primary-opened"; member: MemberName }
   | { kind: "failover-completed"; member: MemberName; deposed: MemberName }
   | { kind: "failover-aborted"; deposed: MemberName; code: string; members: MemberName[] }
-  | { kind: "prior-primary-returning" | "prior-primary-not-back" | "switch-completed"; member: MemberName }
+  | { kind: "prior-primary-returning"; member: MemberName; stoppedFor?: string }
+  | { kind: "prior-primary-not-back" | "switch-completed"; member: MemberName }
   | { kind: "slots-missing" | "slots-lost"; member: MemberName; slots: string[] }
   | { kind: "switch-target-failed"; member: MemberName }
   | { kind: "hosts-unconfirmed"; hosts: HostName[]; awaited: string }
@@ -264,7 +265,8 @@ const LINES: Renderers = {
   "failover-aborted": ({ deposed, code, members }, { dataservice: s }) => [
     `FAILOVER OF '${deposed}@${s}' WAS ABORTED: ${[spelled(code), ...members].join(", ")}`,
   ],
-  "prior-primary-returning": ({ member }, { dataservice: s }) => [
+  "prior-primary-returning": ({ member, stoppedFor }, { dataservice: s }) => [
+    ...(stoppedFor ? [`THE DATA SERVER OF '${member}@${s}' IS RESTARTED: ${stoppedFor}`] : []),
     `PUT THE PRIOR MASTER '${member}@${s}' ONLINE AS A SLAVE`,
   ],
   "prior-primary-not-back": ({ member }, { dataservice: s }) => [

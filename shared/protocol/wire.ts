@@ -149,6 +149,7 @@ export const zConnectorReport = z.strictObject({
   sessions: z
     .strictObject({
       epoch: zCount,
+      preparedFor: zCount.optional(),
       leaving: zCount,
       parked: zCount,
       moved: zCount,
@@ -461,9 +462,20 @@ export const zCommand = z.discriminatedUnion("kind", [
     proof: z.enum(["founded", "released", "expired", "revoked", "asserted"]),
   }),
   /** Make the server unable to write, for certain, and report `released`. */
-  z.strictObject({ kind: z.literal("fence"), ...zCommandHead, patienceMs: zCount }),
+  z.strictObject({
+    kind: z.literal("fence"),
+    ...zCommandHead,
+    patienceMs: zCount,
+    mayDemote: z.literal(true).optional(),
+  }),
   /** Write a checkpoint while clients continue. */
-  z.strictObject({ kind: z.literal("prepare"), ...zCommandHead, transactions: zTransactionOrder.optional() }),
+  z.strictObject({
+    kind: z.literal("prepare"),
+    ...zCommandHead,
+    transactions: zTransactionOrder.optional(),
+    isUrgent: z.literal(true).optional(),
+    mayDemote: z.literal(true).optional(),
+  }),
   /** Block sessions, and terminate those of clients. */
   z.strictObject({ kind: z.literal("shut"), ...zCommandHead, drainMs: zCount, heir: zName }),
   /** Lift the session block. */
@@ -527,6 +539,7 @@ export const zRoute = z.discriminatedUnion("service", [
     validMs: zCount,
     heardMsAgo: zCount.optional(),
     switchTo: zName.optional(),
+    prepareFor: z.strictObject({ op: zCount, target: zName }).optional(),
     inherits: zCount.optional(),
   }),
   /** The replicas that may serve readers. */

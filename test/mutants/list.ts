@@ -206,8 +206,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "POLL-4",
     what: "a command leaves without a write of its own",
     file: GOALS,
-    search: "  ctx.confirm = true;\n  return [command];",
-    replace: "  return [command];",
+    search: "  ctx.confirm = true;\n  return [withDemotion(ctx, poll, command)];",
+    replace: "  return [withDemotion(ctx, poll, command)];",
   },
   {
     id: "unconfirmed-end",

@@ -2,9 +2,37 @@
 import type { Fault } from "./fault.ts";
 
 const SWITCH = "shared/core/cluster/operations/switchover.ts";
+const DEMOTION = "shared/core/cluster/operations/demotion.ts";
 const UNDO = "shared/core/cluster/operations/undo-switch.ts";
 
 export const OPERATION_FAULTS: readonly Fault[] = [
+  {
+    id: "demoted-log-not-compared",
+    rule: "PROOF-8",
+    what: "the target takes over from a demoted primary without the end of its log",
+    file: "shared/core/cluster/failover/handover.ts",
+    search: "position !== null && coversPosition(position, end)",
+    replace: "position !== null",
+    world: "demotions",
+  },
+  {
+    id: "demoted-by-old-position",
+    rule: "PROOF-8",
+    what: "a demoted primary that does not answer is judged by its last position",
+    file: DEMOTION,
+    search: "server && isInRecovery(server.report) ?",
+    replace: "server ?",
+    world: "demotions",
+  },
+  {
+    id: "demoted-instead-of-restart",
+    rule: "PROOF-8",
+    what: "a rolling restart leaves the primary's server running",
+    file: DEMOTION,
+    search: "plan.needsNoRestart === true && ",
+    replace: "",
+    world: "demotions",
+  },
   {
     id: "undoing-trusts-old-poll",
     rule: "SWITCH-9",

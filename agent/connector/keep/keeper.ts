@@ -15,6 +15,8 @@ export interface KeepingProtocol {
   receive?: (client: Channel) => Promise<void>;
   /** Where requests to cancel have connections of their own: makes one as `server_tls` says. */
   encrypt?: (server: Channel) => Promise<void>;
+  /** Forgets what was read for an earlier switch. */
+  beginSwitch?: () => void;
   /** For one client. */
   keeper: (ends: KeptEnds) => Keeper;
   /** A client's request to cancel a statement, with the key that its session has now. */
@@ -65,6 +67,10 @@ export interface Keeper {
   readonly obstacle: CutReason | null;
   /** The account whose line in `password_file` it needs at its next server; null if it needs none. */
   readonly filedAccount?: Account | null;
+  /** Sessions with the same key need the same catalog for `save`. Null before the login. */
+  readonly catalogKey: string | null;
+  /** Logs in once more, reads that catalog for all of them, and says goodbye. It may run beside everything else. */
+  readCatalog: (server: Channel) => Promise<void>;
   /** Asks the idle session for its state. Unless it stays, says goodbye to the server. */
   save: (server: Channel) => Promise<Saved>;
   /** Logs in at another server and restores the state. May be tried again. Resolves with what the client must be told. */

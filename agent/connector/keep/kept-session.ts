@@ -10,10 +10,17 @@ import { afterAwake } from "../../os/standstill.ts";
 
 /** For the connector's own questions to a server. A client's login has the server's own timeout. */
 const TALK_TIMEOUT_MS = 10_000;
+/** No client waits for that. */
+const CATALOG_TIMEOUT_MS = 120_000;
 
-export type Purpose = "login" | "save" | "restore";
+export type Purpose = "login" | "save" | "restore" | "catalog";
 
-const MAX_BYTES: Record<Purpose, number> = { login: 262_144, save: 67_108_864, restore: 67_108_864 };
+const MAX_BYTES: Record<Purpose, number> = {
+  login: 262_144,
+  save: 67_108_864,
+  restore: 67_108_864,
+  catalog: 67_108_864,
+};
 
 export class KeptSession {
   readonly keeper: Keeper;
@@ -26,8 +33,8 @@ export class KeptSession {
   from: Destination | null = null;
   /** Whether the way to one of its servers was encrypted. */
   wasEncrypted = false;
-  /** When its bytes passed last, by `moves.passes`. */
-  lastPass = 0;
+  /** When its bytes passed last. */
+  lastPassMs = 0;
   /** What the client is to be told when bytes pass again. */
   #owed: Buffer[] = [];
   #isCut = false;
@@ -61,9 +68,21 @@ export class KeptSession {
     return "continues";
   }
 
-  /** Bytes pass again. Returns those that the client gets first. */
-  arrive(): Buffer {
-    if (this.from !== null) this.moves.count("moved");
+  /** Takes over a new connection to the session's server, and closes it. Never rejects. */
+  async readCatalog(on: Pick<TalkOptions, "destination" | "server" | "mayPass">, signal: AbortSignal): Promise<void> {
+    const { moves, wasEncrypted } = this;
+    const talk = new Talk({ ...on, purpose: "catalog", client: null, moves, wasEncrypted, onAnswer: () => {} });
+    const interrupt = (): void => talk.interrupt("the preparation is over");
+    signal.addEventListener("abort", interrupt);
+    if (!signal.aborted) await this.keeper.readCatalog(talk.server).catch(() => {});
+    signal.removeEventListener("abort", interrupt);
+    talk.end();
+    talk.server.link.stream.destroySoon();
+  }
+
+  /** Bytes pass again. Returns those that the client gets first. A return before the hold is not counted as a move. */
+  arrive(isCounted: boolean): Buffer {
+    if (this.from !== null && isCounted) this.moves.count("moved");
     this.from = null;
     return Buffer.concat(this.#owed.splice(0));
   }
@@ -123,8 +142,8 @@ export class Talk {
         onEnd: () => this.client?.link.stream.destroy(),
       });
     if (this.client?.endsTls) this.#endLogin = beginLogin(() => this.client?.link.stream.destroy());
-    if (!client)
-      this.#cancelTimeout = afterAwake(TALK_TIMEOUT_MS, () => this.interrupt(`no answer in ${TALK_TIMEOUT_MS} ms`));
+    const timeoutMs = purpose === "catalog" ? CATALOG_TIMEOUT_MS : TALK_TIMEOUT_MS;
+    if (!client) this.#cancelTimeout = afterAwake(timeoutMs, () => this.interrupt(`no answer in ${timeoutMs} ms`));
   }
 
   wake(): void {

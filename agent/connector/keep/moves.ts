@@ -48,8 +48,6 @@ export class Moves {
   readonly totals = new MoveCounts();
   /** Since the latest switch began. */
   latest = new MoveCounts();
-  /** Counts how often bytes of any session have passed. */
-  passes = 0;
   /** When a session last left its server. */
   latestSaveMs = -Infinity;
   readonly #changes: SpacedSignal;
@@ -70,6 +68,7 @@ export class Moves {
 
   beginSwitch(): void {
     this.latest = new MoveCounts();
+    this.protocol.beginSwitch?.();
   }
 
   count(outcome: CutReason | "moved"): void {

@@ -14,9 +14,13 @@ export class SharedAnswers<T> {
     // The session that was asked may have ended: then the next one asks.
     if (known) return known.catch(() => this.get(key, ask));
     const answer = ask();
-    const forget = (): boolean => this.#answers.delete(key);
+    const forget = (): boolean => this.#answers.get(key) === answer && this.#answers.delete(key);
     this.#answers.set(key, answer);
     answer.then(() => setTimeout(forget, this.#forMs).unref(), forget);
     return answer;
+  }
+
+  clear(): void {
+    this.#answers.clear();
   }
 }

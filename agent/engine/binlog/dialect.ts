@@ -15,6 +15,7 @@ import type { Rebuilding } from "./rebuild/rebuild.ts";
 import type { Login } from "./replication/login.ts";
 import type { SemiSync } from "./replication/semi-sync.ts";
 import type { Receiving } from "./replication/take-tail.ts";
+import type { DemotionDialect } from "./server/demotion.ts";
 import type { Program } from "./server/start.ts";
 
 export interface Dialect {
@@ -53,8 +54,13 @@ export interface Dialect {
    * would save. Null where SIGTERM acknowledges no commit that waits.
    */
   endCommits:
-    | ((connection: ServerConnection, ms: number, dataDirectory: string) => Promise<{ isDone: boolean }>)
+    | ((
+        connection: ServerConnection,
+        ms: number,
+        stop: { dataDirectory: string; isForSwitch: boolean },
+      ) => Promise<{ isDone: boolean }>)
     | null;
+  demotion: DemotionDialect;
   semiSync: SemiSync;
   /** Frees a primary's dump threads that hang and keep their replicas out. Returns how many there were. */
   freeStreams?: (connection: ServerConnection, replica: ServerConnection) => Promise<number>;

@@ -1,5 +1,5 @@
 /** The driver for one server that replicates by binary log. Its `Dialect` has what MariaDB and MySQL do differently. */
-import { type Endpoint, type LogNeed, MAX_TROUBLES, type SyncSet } from "#shared/domain/messages.ts";
+import { type Endpoint, type LogNeed, MAX_TROUBLES, type StopKind, type SyncSet } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
 import { Deadline, within } from "../../os/deadline.ts";
 import { SpaceWatch } from "../../os/disks.ts";
@@ -28,13 +28,13 @@ import type {
 import { Supervisor } from "../supervisor.ts";
 import { processSeen, serverProcesses } from "../../os/processes.ts";
 import { assertOk, Refusal } from "../refusal.ts";
-import { awaitOldProcess, type FenceLimits, fenceProcess } from "./server/stop.ts";
+import { awaitOldProcess, type FenceLimits } from "./server/stop.ts";
 import { UpstreamWatch } from "../watches.ts";
 import { logFiles } from "./log/files.ts";
 import { LogTail } from "./log/tail.ts";
 import type { Look, Means, Survey } from "./conditions/table.ts";
 import { watchConditions } from "./conditions/watch.ts";
-import { codeOf, isServerRefusal, ServerConnection, textOf, type ConnectionTarget } from "./connection/connection.ts";
+import { codeOf, isServerRefusal, ServerConnection, type ConnectionTarget } from "./connection/connection.ts";
 import { type Control, isReadOnly, mustBeReadOnly } from "./control.ts";
 import type { Dialect } from "./dialect.ts";
 import { type Comparing, findErrant } from "./errant/find.ts";
@@ -58,6 +58,7 @@ import { applySyncSet, wakeCommits } from "./replication/sync.ts";
 import { takeTail } from "./replication/take-tail.ts";
 import { ScheduledEvents, schedulerSetting, stopEvents } from "./server/events.ts";
 import { updateMetadata, readMetadata } from "./server/metadata.ts";
+import { Fence } from "./server/fence.ts";
 import { SessionBlock } from "./server/session-block.ts";
 import { withTransactions } from "./server/transactions.ts";
 import { startServer } from "./server/start.ts";
@@ -72,14 +73,6 @@ const CLEAN_UP_AFTER_MS = 200;
 
 /** The share of a switch's preparation in which the scheduled events are recorded. */
 const FOR_EVENTS = 1 / 2;
-
-/**
- * The share of the time for an orderly stop that its preparation may take. A switch leaves three seconds, and MySQL waits
- * for two of them if it still has a session.
- */
-const BEFORE_STOP = 1 / 6;
-/** The same for the commits that are under way. */
-const END_COMMITS = 1 / 2;
 
 /** How long the stop may make no progress. A busy replica may take long to write its tables. */
 const STOP_FOR_RESTART = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
@@ -125,6 +118,7 @@ class BinlogDriver implements Driver {
   readonly #blockedFollow: BlockedFollow;
   readonly #logins: BlockedLogins;
   readonly #commitLock: CommitLock;
+  readonly #fence: Fence;
   readonly #space = new SpaceWatch();
   readonly #watch: UpstreamWatch;
   readonly #events = new ScheduledEvents(
@@ -210,6 +204,14 @@ class BinlogDriver implements Driver {
       replicationUser,
       own: () => this.#own(),
     });
+    this.#fence = new Fence({
+      dialect,
+      options,
+      probe: this.#probe,
+      holder: new ServerConnection(this.#local()),
+      apart: (use) => this.#apart(use),
+      exclusively: (ms, work) => this.#exclusively(ms, work),
+    });
     this.#watch = new UpstreamWatch({
       connectionTo: (upstream, onEnd) => new ServerConnection(this.#remote(upstream), onEnd),
       hasReceiverEnded: () => this.#probe.hasReceiverEnded(),
@@ -234,7 +236,7 @@ class BinlogDriver implements Driver {
   *backgroundWork(observation: Observation, rights: Rights): Iterable<BackgroundWork> {
     const { report } = observation;
     const upstream = observation.receiver.configured;
-    const { awaited } = readMetadata(this.#options.dataDirectory);
+    const { awaited, dirtyLimits } = readMetadata(this.#options.dataDirectory);
     const isRunning = report.state === "running";
     const isWritable = isRunning && report.writable;
     if (!isRunning || !report.inRecovery)
@@ -258,6 +260,11 @@ class BinlogDriver implements Driver {
       yield {
         start: () => this.#commitLock.hold(),
         risk: "the binary log has stopped, and commits may not be held back",
+      };
+    if (isRunning && dirtyLimits)
+      yield {
+        start: () => this.#fence.bufferPool.restoreLimits((sql) => this.#probe.ask(sql)),
+        risk: "innodb_max_dirty_pages_pct may still be 0",
       };
     const orders = rights.orders?.();
     if (isWritable && this.#supervisor.isAtRest && orders !== null)
@@ -309,6 +316,7 @@ class BinlogDriver implements Driver {
     const control = this.#controlOf(task);
     const connect = () => new ServerConnection(this.#local());
     this.#blockedFollow.expect(null);
+    await this.#fence.demotion.unlock();
     await assertPromotable(control, this.#dialect.engine);
     // The server opens without that lock too: logins that are blocked are then freed.
     const holdAccounts = (k: number) =>
@@ -329,7 +337,8 @@ class BinlogDriver implements Driver {
   async follow(task: Task, upstream: Endpoint): Promise<void> {
     this.#reviewPauseMs = REVIEW_MS.firstPause;
     this.#blockedFollow.expect(upstream);
-    await this.#follow(this.#controlOf(task), upstream, await this.#loginAt(upstream));
+    const [login] = await Promise.all([this.#loginAt(upstream), this.#fence.demotion.unlock()]);
+    await this.#follow(this.#controlOf(task), upstream, login);
     this.#blockedFollow.expect(null);
   }
 
@@ -342,10 +351,13 @@ class BinlogDriver implements Driver {
     if (isRunning) await stopNamedReceivers(control, this.#dialect.engine);
   }
 
-  fence(limits: FenceLimits): Promise<EngineOutcome> {
-    const forSwitch = this.#sessionBlock.isInForce ? this.#dialect.beforeSwitchStop : undefined;
+  fence(limits: FenceLimits, mayDemote = false): Promise<EngineOutcome> {
+    const isBlocked = this.#sessionBlock.isInForce;
     this.#sessionBlock.abandon();
-    return this.#stop(limits, forSwitch);
+    this.#logins.close();
+    // The agent's own sessions are privileged too.
+    if (mayDemote) for (const connection of this.#shortConnections) connection.discard();
+    return this.#fence.run(limits, { isBlocked, mayDemote });
   }
 
   awaitOldProcesses(deadline: Deadline): Promise<EngineOutcome> {
@@ -355,21 +367,9 @@ class BinlogDriver implements Driver {
     );
   }
 
-  /**
-   * The next stop only writes the log, and leaves the tables to the next start. A new file of the log is short, and so
-   * read at once when the server has stopped, even by an agent that has just started. Fails with `log-stopped`.
-   */
-  async prepareStop(deadline: Deadline): Promise<void> {
-    await within(this.#events.record(), deadline.remainingMs * FOR_EVENTS, "the events").catch(() => {});
-    const needsNewFile = await this.#probe.needsNewLogFile();
-    await this.#apart(async (connection) => {
-      const ask = (sql: string) => connection.ask(sql, deadline.remainingMs);
-      await ask("SET GLOBAL innodb_fast_shutdown = 2");
-      if (needsNewFile) await ask("FLUSH LOCAL BINARY LOGS");
-      const [row] = await ask("SELECT @@version AS version");
-      if ((await ask(this.#dialect.logStatus(textOf(row?.["version"])))).length === 0)
-        throw new Refusal("log-stopped", "the server writes no binary log: others lack what it has written since");
-    });
+  async prepareStop(task: Task, stop: StopKind): Promise<void> {
+    await within(this.#events.record(), task.deadline.remainingMs * FOR_EVENTS, "the events").catch(() => {});
+    await this.#fence.prepare(task, stop);
   }
 
   withTransactions<T>(deadline: Deadline, use: (open: OpenTransactions) => Promise<T>): Promise<T> {
@@ -382,6 +382,7 @@ class BinlogDriver implements Driver {
   }
 
   async unblockSessions(deadlineMs: number): Promise<void> {
+    this.#fence.forgetSwitch();
     await this.#sessionBlock.end(deadlineMs);
     // The server also counts the commits of sessions that the block has terminated.
     this.#probe.unacknowledged.forget();
@@ -449,7 +450,7 @@ class BinlogDriver implements Driver {
     return this.#exclusively(RESTORE_MS, (control) => admitAgain({ ...control, ...more }));
   }
 
-  sync({ deadline, isSuperseded }: SyncTask, set: SyncSet): Promise<void> {
+  async sync({ deadline, isSuperseded }: SyncTask, set: SyncSet): Promise<void> {
     this.#reviewPauseMs = REVIEW_MS.firstPause;
     const apply = async (control: Control) => {
       // A change of accounts would wait for the agent's own lock, and every other task behind it.
@@ -461,6 +462,7 @@ class BinlogDriver implements Driver {
       await applySyncSet({ ...control, semiSync: this.#dialect.semiSync, isSuperseded, onChange }, set);
       this.#acknowledgers = set.k === 0 ? [] : set.members;
     };
+    await this.#fence.demotion.unlocked;
     return assertOk(this.#exclusively(deadline.remainingMs, apply));
   }
 
@@ -538,8 +540,13 @@ class BinlogDriver implements Driver {
     return takeTail(this.#controlOf(task), { ...tail, receiving: this.#dialect.receiving });
   }
 
-  readProfile(ms: number): Promise<Reading> {
-    return this.#apart((connection) => readProfile(connection, this.#dialect.engine, ms));
+  /** What the agent has changed for a moment is no difference between members. */
+  async readProfile(ms: number): Promise<Reading> {
+    const lowered = () => Object.entries(readMetadata(this.#options.dataDirectory).dirtyLimits ?? {});
+    const before = lowered();
+    const reading = await this.#apart((connection) => readProfile(connection, this.#dialect.engine, ms));
+    const own = [...before, ...lowered()].filter(([name]) => reading.values.has(name));
+    return { ...reading, values: new Map([...reading.values, ...own]) };
   }
 
   check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]> {
@@ -551,6 +558,7 @@ class BinlogDriver implements Driver {
     this.#watch.close();
     this.#sessionBlock.abandon();
     this.#commitLock.release();
+    this.#fence.demotion.abandon();
     this.#logins.close();
     this.#control.discard();
     // No other agent would start the server's events.
@@ -559,40 +567,10 @@ class BinlogDriver implements Driver {
     for (const connection of this.#shortConnections) connection.discard();
   }
 
-  async #stop(limits: FenceLimits, beforeStop = this.#dialect.beforeStop): Promise<EngineOutcome> {
-    const { dataDirectory } = this.#options;
-    const { fastMs, deadlineMs } = limits;
+  #stop(limits: FenceLimits): Promise<EngineOutcome> {
     this.#logins.close();
-    // An orderly stop could end the lock before the commits that wait for it.
-    if (this.#probe.acknowledgesAlone) return fenceProcess(dataDirectory, { fastMs: 0, deadlineMs });
-    if (beforeStop === null || fastMs === 0 || processSeen(dataDirectory) === null)
-      return fenceProcess(dataDirectory, limits);
-    this.#probe.isStopping = true;
-    const [orderly, deadline] = [new Deadline(fastMs), new Deadline(deadlineMs)];
-    try {
-      if (await this.#isToBeKilled(fastMs * END_COMMITS))
-        return await fenceProcess(dataDirectory, { fastMs: 0, deadlineMs: deadline.remainingMs });
-      // A server that does not answer is stopped all the same.
-      await this.#apart((connection) => beforeStop(connection, fastMs * BEFORE_STOP)).catch(() => {});
-      return await fenceProcess(dataDirectory, {
-        ...limits,
-        fastMs: orderly.remainingMs,
-        deadlineMs: deadline.remainingMs,
-      });
-    } finally {
-      this.#probe.isStopping = false;
-    }
-  }
-
-  /** Where SIGTERM would gain nothing, or might acknowledge a commit that waits for a replica. Spec: FENCE-1 */
-  async #isToBeKilled(ms: number): Promise<boolean> {
-    const { endCommits } = this.#dialect;
-    const { dataDirectory } = this.#options;
-    if (endCommits === null) return false;
-    return this.#apart((connection) => endCommits(connection, ms, dataDirectory)).then(
-      ({ isDone }) => isDone,
-      () => readMetadata(dataDirectory).awaited > 0,
-    );
+    this.#fence.forgetSwitch();
+    return this.#fence.run(limits, { isBlocked: false, mayDemote: false });
   }
 
   async #start(control: Control): Promise<void> {
@@ -692,6 +670,7 @@ class BinlogDriver implements Driver {
       this.#control.id,
       this.#block.id,
       this.#commitLock.session,
+      this.#fence.demotion.session,
       ...this.#logins.sessions,
       ...[...this.#shortConnections].map(({ id }) => id),
     ];

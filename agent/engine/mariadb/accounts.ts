@@ -15,6 +15,8 @@ const HOLDERS_SQL = `
 const GRANTS_SQL = `
   SELECT CONVERT(user USING utf8mb4) AS user, CONVERT(host USING utf8mb4) AS host, CONVERT(role USING utf8mb4) AS role
   FROM mysql.roles_mapping`;
+const CLIENTS_SQL = `
+  SELECT DISTINCT user AS user FROM information_schema.processlist WHERE host LIKE '%:%' AND command <> 'Binlog Dump'`;
 
 /** A role has no host. */
 interface Grantee {
@@ -22,18 +24,30 @@ interface Grantee {
   host: string;
 }
 
-export async function checkWriters(ask: Ask, agent: string): Promise<Verdict> {
+/** Who has the privilege, and the accounts that get it from each. */
+async function readHolders(ask: Ask): Promise<{ holder: Grantee; accounts: Grantee[] }[]> {
   const read = async (sql: string) =>
     (await ask(sql)).map((row) => ({
       user: textOf(row["user"]),
       host: textOf(row["host"]),
       role: textOf(row["role"]),
     }));
+  const [holders, grants] = [await read(HOLDERS_SQL), await read(GRANTS_SQL)];
+  return holders.map((holder) => ({ holder, accounts: accountsWith(holder, grants) }));
+}
+
+/** Those that have a session over TCP, by their user names. Spec: PROOF-8 */
+export async function privilegedClients(ask: Ask): Promise<string[]> {
+  const names = new Set((await readHolders(ask)).flatMap(({ accounts }) => accounts.map(({ user }) => user)));
+  const clients = (await ask(CLIENTS_SQL)).map(({ user }) => textOf(user));
+  return clients.filter((user) => names.has(user) || names.has("PUBLIC"));
+}
+
+export async function checkWriters(ask: Ask, agent: string): Promise<Verdict> {
   try {
-    const [holders, grants] = [await read(HOLDERS_SQL), await read(GRANTS_SQL)];
     const isForeign = ({ user }: Grantee) => user !== agent && !ADMINISTRATORS.has(user);
-    const found = holders
-      .map((holder) => ({ holder, accounts: accountsWith(holder, grants).filter(isForeign) }))
+    const found = (await readHolders(ask))
+      .map(({ holder, accounts }) => ({ holder, accounts: accounts.filter(isForeign) }))
       .filter(({ accounts }) => accounts.length > 0);
     if (found.length === 0) return well("none but administrators");
     const named = found.flatMap(({ holder, accounts }) =>

@@ -1,3 +1,4 @@
+import { privilegedClients } from "./accounts.ts";
 import { readBefore, walkLog } from "./binlog.ts";
 import { lastOf } from "./gtid.ts";
 import { checkServer } from "../binlog/check.ts";
@@ -54,6 +55,12 @@ export const MARIADB: Dialect = {
   beforeStop: null,
   beforeSwitchStop: shutDownAfterSending,
   endCommits: null,
+  // `read_only` binds neither an account with READ_ONLY ADMIN, nor the routines that it has defined.
+  demotion: {
+    barrier: ["FLUSH TABLES WITH READ LOCK", "SET GLOBAL read_only = 1"],
+    holdsLock: true,
+    privilegedClients,
+  },
   semiSync: MARIADB_SEMI_SYNC,
   freeStreams,
   rebuild: (control) => rebuild(control, MARIADB_BACKUP),

@@ -55,6 +55,7 @@ export const MYSQL: Dialect = {
   afterPromotion: (_, connection, ms) => equipPrimary((sql) => connection.ask(sql, ms)),
   beforeStop: endAllSessions,
   endCommits,
+  demotion: { barrier: ["SET GLOBAL super_read_only = 1"], holdsLock: false },
   semiSync: MYSQL_SEMI_SYNC,
   rebuild: (control) => rebuild(control, CLONE_PLUGIN),
   check: (options, targets) => checkServer(options, targets, { dialect: MYSQL, own: MYSQL_CHECKS }),

@@ -15,7 +15,7 @@ const LAST_SESSION_MS = 20;
 const SENDING_MS = 100;
 
 const SETTINGS_SQL = `SELECT @@global.read_only AS read_only, @@version AS version,
-  @@global.binlog_encryption AS is_encrypted, @@global.innodb_fast_shutdown AS fast_shutdown`;
+  @@global.binlog_encryption AS is_encrypted`;
 const RUNNING_SQL = `SELECT id AS id FROM information_schema.processlist
   WHERE user <> 'system user' AND command IN ('Query', 'Execute') AND id <> CONNECTION_ID()`;
 
@@ -29,7 +29,7 @@ const RUNNING_SQL = `SELECT id AS id FROM information_schema.processlist
 export async function endCommits(
   connection: ServerConnection,
   ms: number,
-  dataDirectory: string,
+  { dataDirectory, isForSwitch }: { dataDirectory: string; isForSwitch: boolean },
 ): Promise<{ isDone: boolean }> {
   const deadline = new Deadline(ms);
   const say: Ask = (sql) => connection.ask(sql, deadline.remainingMs);
@@ -37,12 +37,13 @@ export async function endCommits(
   for (const { id } of await say(RUNNING_SQL)) await endSession({ connection }, Number(id), deadline.remainingMs);
   // It waits for the commits that are under way.
   await say("SET GLOBAL super_read_only = 1");
-  if (isEnabled(settings["read_only"])) return { isDone: false };
+  // In a switch, a demotion that was given up may have set it.
+  if (isEnabled(settings["read_only"]) && !isForSwitch) return { isDone: false };
   const [version, isEncrypted] = [textOf(settings["version"]), isEnabled(settings["is_encrypted"])];
   const isNoted = await noteEnd(say, { dataDirectory, version, isEncrypted });
   // Nobody can fetch afterwards what replicas lack of an encrypted log.
   await untilAllIsSent(say, new Deadline(isEncrypted ? deadline.remainingMs / 2 : SENDING_MS));
-  if (!isNoted || Number(settings["fast_shutdown"]) !== 2) return { isDone: false };
+  if (!isNoted || !isForSwitch) return { isDone: false };
   // Tables of other storage engines would count as crashed.
   await say("FLUSH LOCAL TABLES");
   return { isDone: true };

@@ -402,7 +402,7 @@ class PostgresDriver implements Driver {
     return awaitOldProcesses({ dataDirectory: this.#options.dataDirectory, deadline, isInRecovery });
   }
 
-  async prepareStop(deadline: Deadline): Promise<void> {
+  async prepareStop({ deadline }: Task): Promise<void> {
     const checkpoint = (ms: number) => this.#askApart("interrex-prepare", "CHECKPOINT", ms);
     await despiteCleanup(this.#options, writeAhead(checkpoint, deadline));
     await this.#sessionBlock.prepare(deadline.remainingMs);

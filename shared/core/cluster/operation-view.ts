@@ -89,6 +89,8 @@ function awaitedInSwitch({ step, primary, target }: SwitchPlan): string {
           return `${primary} to terminate open transactions`;
         case "rolling-back":
           return `${primary} to roll back the terminated transactions`;
+        case "saving-sessions":
+          return "the connectors to save their idle sessions, while clients continue";
         case "applying":
           return `${target} to catch up`;
       }

@@ -137,14 +137,19 @@ export interface SwitchPlan {
   isForced?: true;
   /** Nobody has named the target, so one that is more like the primary may take its place while the switch prepares. */
   isAnyTarget?: true;
+  /** Connectors were told to save their idle sessions. */
+  savesIdleSessions?: true;
+  /** Its purpose is not to restart the primary's server. */
+  needsNoRestart?: true;
   /** The primary's logical replication slots that the target lacks. */
   missingSlots?: string[];
 }
 
-/** Long transactions are waited for, or terminated, or the target applies what they have written. */
+/** Long transactions are waited for, or terminated, or the target applies what they have written. Then idle sessions are saved. */
 export type PreparingStage =
   | { kind: "waiting" | "rolling-back"; forMs: number }
   | { kind: "terminating" }
+  | { kind: "saving-sessions"; forMs: number }
   | { kind: "applying"; until: Position };
 
 export type SwitchStep =

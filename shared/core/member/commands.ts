@@ -71,6 +71,8 @@ export function perform(ctx: StepContext, command: Command, lease: HeldLease | n
       return void runOpen(ctx, command, {
         kind: "prepare",
         ...(command.transactions && { transactions: command.transactions }),
+        ...(command.mayDemote && { mayDemote: true }),
+        ...(command.isUrgent && { isUrgent: true }),
         deadlineMs: command.deadlineMs,
       });
     case "shut":
@@ -292,6 +294,8 @@ function obeyFence(ctx: StepContext, command: CommandOf<"fence">): void {
         restart: false,
         command,
         patienceMs: patienceOf(ctx, command),
+        // A promotion under way could open the server afterwards. Spec: PROOF-8
+        mayDemote: command.mayDemote === true && phase.kind === "open",
       });
     case "fencing":
       return joinFence(ctx, phase, command);

@@ -80,9 +80,11 @@ function mustBeGentle({ durable }: StepContext, cause: ReleaseCause): boolean {
 }
 
 /** The task after which a server can certainly not write as a primary any more. */
-export function fenceTask(ctx: StepContext, isGentle: boolean, patienceMs: number): TaskOf {
+export function fenceTask(ctx: StepContext, isGentle: boolean, patienceMs: number, mayDemote = false): TaskOf {
   const deadlineMs = ctx.live.fenceMs;
-  return isGentle ? { kind: "settle", deadlineMs } : { kind: "fence", patienceMs, deadlineMs };
+  return isGentle
+    ? { kind: "settle", deadlineMs }
+    : { kind: "fence", patienceMs, deadlineMs, ...(mayDemote && { mayDemote }) };
 }
 
 /**
@@ -156,6 +158,7 @@ export function fence(
     command: Running["command"];
     /** How long an orderly stop may take before it is hurried; 0 when left out. */
     patienceMs?: number;
+    mayDemote?: boolean;
   },
 ): void {
   const { phase } = ctx;
@@ -163,7 +166,7 @@ export function fence(
     phase.kind === "closed" || phase.kind === "opening" || phase.kind === "open" ? phase.running?.command : null;
   if (overtaken) answer(ctx, { ...overtaken, outcome: "failed", code: "fenced", value: "", detail: "" });
   const isGentle = mustBeGentle(ctx, how.cause);
-  const running = run(ctx, fenceTask(ctx, isGentle, how.patienceMs ?? 0), how.command);
+  const running = run(ctx, fenceTask(ctx, isGentle, how.patienceMs ?? 0, how.mayDemote), how.command);
   const { releases, cause, restart } = how;
   ctx.phase = { kind: "fencing", releases, cause, running, restart, isGentle };
   ctx.events.push({ kind: "fencing", releases: how.releases, cause: how.cause });

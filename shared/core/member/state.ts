@@ -22,6 +22,7 @@ import {
   type ServerHealth,
   type ServerReport,
   type SignedInstallation,
+  type StopKind,
   type SyncSet,
   type Upstream,
 } from "../../domain/messages.ts";
@@ -189,13 +190,13 @@ export type TaskKind =
 /** Work for the engine. Its end comes back as a `finished` event with the same id. */
 export type Task =
   | { id: number; kind: "freeze" | "reopen"; deadlineMs: number }
-  | { id: number; kind: "prepare"; transactions?: TransactionOrder | undefined; deadlineMs: number }
+  | ({ id: number; kind: "prepare"; transactions?: TransactionOrder | undefined; deadlineMs: number } & StopKind)
   /** `isAlone`: the server receives no log, whatever it received before. */
   | { id: number; kind: "start"; isAlone: boolean; deadlineMs: number }
   /** With `needsFirewall` the server is touched only when the kernel has applied the rule that was requested last. */
   | { id: number; kind: "adopt"; needsFirewall: boolean; deadlineMs: number }
-  /** The orderly stop has `patienceMs` before it is hurried; then `deadlineMs` for the rest. */
-  | { id: number; kind: "fence"; patienceMs: number; deadlineMs: number }
+  /** The orderly stop has `patienceMs` before it is hurried; then `deadlineMs` for the rest. With `mayDemote` the server may continue as a replica. */
+  | { id: number; kind: "fence"; patienceMs: number; mayDemote?: true; deadlineMs: number }
   /** Waits until no process of the old server can write. A server that was restarted read-only is left alone. */
   | { id: number; kind: "settle"; deadlineMs: number }
   | { id: number; kind: "shut"; drainMs: number; successor: MemberName; deadlineMs: number }

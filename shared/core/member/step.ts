@@ -482,7 +482,8 @@ function finishFence(ctx: StepContext, phase: PhaseOf<"fencing">, outcome: TaskO
   if (releases > ctx.durable.released) setDurable(ctx, { released: releases, releaseCause: cause });
   if (ctx.durable.lease) setDurable(ctx, { lease: null });
   ctx.events.push({ kind: "released", epoch: releases, cause });
-  if (running.command) answer(ctx, { ...running.command, outcome: "done", code: "", value: "", detail: "" });
+  const how = { value: (outcome.ok && outcome.value) || "", detail: outcome.detail ?? "" };
+  if (running.command) answer(ctx, { ...running.command, outcome: "done", code: "", ...how });
   ctx.phase = { kind: "closed", running: restart ? startServer(ctx) : null, queued: null };
   pollNow(ctx);
 }

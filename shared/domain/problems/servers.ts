@@ -217,7 +217,7 @@ export const SERVER_PROBLEMS = {
       remedy: ({ names: [session] }) =>
         session === undefined
           ? "Find the dump, backup or long query in `SHOW PROCESSLIST` there, and wait for it or end it."
-          : `Wait for that query, or cancel it with \`KILL QUERY ${session}\` there.`,
+          : `Look at session ${session} in the process list there. If it is the cause, wait for it or run \`KILL QUERY ${session}\`.`,
       severity: "warning",
       note: "Reported after 5 to 10 s. It causes no failover. Take dumps on a replica.",
     },

@@ -5,7 +5,7 @@ import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { type Cluster, epochOf, poll, ROUTER } from "../builders.ts";
-import { endOf, listen, reasonsOf, routeOf } from "../listening.ts";
+import { endOf, givenTo, listen, reasonsOf, routeOf } from "../listening.ts";
 import { killServer, live, liveUntil, restartCoordinator, say } from "../living.ts";
 import { switchRows } from "../tables/plan-events.ts";
 
@@ -131,3 +131,34 @@ test.each([
   live(cluster, 5_000);
   expect([stepOf(cluster), paceMs()]).toEqual(["returning", expect.closeTo(expectedMs, -1)]);
 });
+
+// Spec: KEEP-7
+test.each([
+  { protocol: 5, takesMs: 200, preparations: 1 },
+  { protocol: 5, takesMs: 5_000, preparations: 2 },
+  { protocol: 5, takesMs: null, preparations: 2 },
+  { protocol: 4, takesMs: null, preparations: 1 },
+])(
+  "nobody is held while a connector of protocol $protocol prepares for $takesMs ms",
+  ({ protocol, takesMs, preparations }) => {
+    const cluster = switchRows["switch-preparing"]();
+    const told = listen(cluster);
+    const connector = {
+      ...cluster.polls[ROUTER]!.connector!,
+      active: 9,
+      forecast: { keepsSessions: true, wouldCut: [] },
+    };
+    poll(cluster, ROUTER, { protocol, connector });
+    const { op } = cluster.state.durable.plan!;
+    live(cluster, takesMs ?? 200);
+    const { hold, prepareFor } = routeOf(cluster, "read-write");
+    expect([hold, prepareFor]).toEqual(protocol === 5 ? [false, { op, target: "db3" }] : [true, undefined]);
+    if (takesMs !== null) {
+      const sessions = { epoch: epochOf(cluster), preparedFor: op, leaving: 0, parked: 0, moved: 0, cut: [] };
+      say(cluster, ROUTER, { connector: { ...connector, sessions } });
+    }
+    liveUntil(cluster, () => cluster.state.durable.plan === null);
+    expect(endOf(told, "switch")).toBe("succeeded");
+    expect(givenTo(told, "db2").filter((kind) => kind === "prepare")).toHaveLength(preparations);
+  },
+);

@@ -57,6 +57,7 @@ export function mysqlKeeping({ passwordFor }: Pick<KeepingOptions, "passwordFor"
   return {
     // The server speaks first.
     takes: () => true,
+    beginSwitch: () => shared.states.catalogs.clear(),
     keeper: (ends) => new MysqlKeeper(shared, ends),
     cancelFor: (request) => request,
   };
@@ -152,6 +153,17 @@ class MysqlKeeper implements Keeper {
     return this.#session?.activity.obstacle ?? null;
   }
 
+  get catalogKey(): string | null {
+    return this.#session && JSON.stringify(accountIn(this.#session.hello));
+  }
+
+  async readCatalog(channel: Channel): Promise<void> {
+    if (!this.#session) return;
+    const { server } = await this.#logInAgain(channel, this.#session);
+    await this.#shared.states.readCatalog(server, this.#session.dialect);
+    await channel.write(packetOf(0, Buffer.of(COM.quit)));
+  }
+
   async save(server: Channel): Promise<Saved> {
     if (!this.#session) throw new Error("no session has logged in");
     const state = this.obstacle ?? (await this.#shared.states.ask(new Wire(server), this.#session));
@@ -165,16 +177,24 @@ class MysqlKeeper implements Keeper {
   async restore(channel: Channel): Promise<Buffer> {
     const [session, state] = [this.#session, this.#state];
     if (!session || !state) throw new Error("no session was saved");
-    const { greeting, hello, seat, activity } = session;
-    const secret = session.credentials.secretBy(this.#passwordFor(hello, channel));
-    if (secret === null) throw new CannotMove("no-password");
-    const server = new Wire(channel);
-    const { connectionId } = await logIn(server, { greeting, hello, secret });
+    const { seat, activity } = session;
+    const { server, connectionId } = await this.#logInAgain(channel, session);
     await this.#shared.states.restore(server, session, state);
     this.#state = null;
     activity.moved();
     this.#shared.ids.move(seat, { member: channel.target.member, id: connectionId });
     return NOTHING;
+  }
+
+  async #logInAgain(
+    channel: Channel,
+    { greeting, hello, credentials }: Followed,
+  ): Promise<{ server: Wire; connectionId: number }> {
+    const secret = credentials.secretBy(this.#passwordFor(hello, channel));
+    if (secret === null) throw new CannotMove("no-password");
+    const server = new Wire(channel);
+    const { connectionId } = await logIn(server, { greeting, hello, secret });
+    return { server, connectionId };
   }
 
   #passwordFor(hello: Hello, server: Channel): string | undefined {

@@ -2,9 +2,9 @@
 import { randomBytes } from "node:crypto";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { CannotMove } from "../keeper.ts";
-import { SharedAnswers } from "../shared-answers.ts";
 import type { Activity } from "./activity.ts";
 import { STATUS } from "./answer.ts";
+import { Catalogs } from "./catalogs.ts";
 import { askCharacterSets } from "./character-sets.ts";
 import { askCounters, type Counters } from "./counters.ts";
 import { DIAGNOSTICS, type Diagnostics, diagnosticsOf, NOTE_DIAGNOSTICS, restoreDiagnostics } from "./diagnostics.ts";
@@ -14,13 +14,11 @@ import { areAlike, askPrivileges, type Privileges } from "./privileges.ts";
 import { asBytes, assignment, OWN_VARIABLE, Questions, quoted } from "./questions.ts";
 import { codeOf } from "./sql-text.ts";
 import type { Statement } from "./statements.ts";
-import { StoredCode } from "./stored-code.ts";
+import type { StoredCode } from "./stored-code.ts";
 import { FIXED_AT_PREPARATION, NEXT_TRANSACTION, SEED } from "./texts.ts";
 import { askUserVariables, listUserVariables, unlisted } from "./user-variables.ts";
 import { PLAIN, restoreSystemVariables, type SystemVariables, VariableReader } from "./variables.ts";
 
-/** About as long as the sessions of a switch take to leave. */
-const SHARED_FOR_MS = 5_000;
 const AUTOCOMMIT = 0x02;
 const BENDING = Object.keys(PLAIN);
 const MAKE_PLAIN = `SET ${Object.entries(PLAIN)
@@ -65,7 +63,15 @@ interface Untouched {
 /** One for each connector. */
 export class States {
   readonly #variables = new VariableReader();
-  readonly #code = new SharedAnswers<StoredCode>(SHARED_FOR_MS);
+  readonly catalogs = new Catalogs();
+
+  /** Has a session without a client read what the saves of its account share. */
+  async readCatalog(server: Wire, dialect: Dialect): Promise<void> {
+    const questions = new Questions(server, dialect);
+    const [, who] = await questions.ask("SET", [MAKE_PLAIN, `SELECT ${IDENTITY}`]);
+    await this.catalogs.get(questions, who?.rows[0] ?? []);
+    await this.#variables.read(questions);
+  }
 
   /** The state of an idle session, or why it stays. Throws if it cannot move and has been changed. */
   async ask(server: Wire, { dialect, activity }: Followed): Promise<SessionState | CutReason> {
@@ -79,7 +85,7 @@ export class States {
     const [atLogin, ...identity] = who?.rows[0] ?? [];
     const setsAtLogin = trail.wasReset ? 0 : (codeOf(atLogin ?? "").match(/(?:^|;) ?set\b/gi)?.length ?? 0);
     const counters = await askCounters(questions, setsAtLogin);
-    const code = await this.#code.get(JSON.stringify([questions.member, identity]), () => StoredCode.ask(questions));
+    const code = await this.catalogs.get(questions, identity);
     // The questions may have used up what such a statement has set for the next transaction, so the session cannot stay either.
     if (counters.hasUnseenSet && mayHaveSetUnreadable(activity, code, dialect))
       throw new CannotMove(counters.obstacle ?? "hidden-state");

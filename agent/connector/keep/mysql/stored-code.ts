@@ -1,12 +1,7 @@
 /** The routines, triggers, views and sequences that an account sees: what its statements may do beyond their texts. Spec: KEEP-3 */
-import { type Questions, quoted } from "./questions.ts";
-import { codeOf, variablesIn } from "./sql-text.ts";
+import { variablesIn } from "./sql-text.ts";
 
-const NOT_THE_SERVERS = "NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
-/** MariaDB opens each table to find these. An account that sees more databases is asked about its present one only. */
-const MAX_DATABASES = 32;
-
-interface Program {
+export interface Program {
   /** The word by which a statement runs it: of a trigger, its table. */
   name: string;
   kind: string;
@@ -24,42 +19,26 @@ export class StoredCode {
   readonly packages: RegExp | null;
   readonly #programs: Program[];
   readonly #ways = new Map<string, RegExp>();
+  readonly #held = new Map<string, boolean>();
 
-  private constructor(programs: Program[], sequences: string[]) {
+  constructor(programs: Program[], sequences: string[]) {
     this.#programs = programs;
     this.sequences = sequences;
     const assigning = programs.filter(({ kind, code }) => kind !== "PROCEDURE" && code?.includes(":="));
-    this.assignedVariables = assigning.flatMap(({ code }) => variablesIn(code ?? "").map(({ name }) => name));
+    this.assignedVariables = [
+      ...new Set(assigning.flatMap(({ code }) => variablesIn(code ?? "").map(({ name }) => name))),
+    ];
     this.hasHiddenFunction = programs.some(({ kind, code }) => kind === "FUNCTION" && code === null);
     const packages = programs.filter(({ kind }) => kind.startsWith("PACKAGE")).map(({ name }) => name);
     this.packages = packages.length > 0 ? anyOf(packages) : null;
   }
 
-  static async ask(questions: Questions): Promise<StoredCode> {
-    const count = `SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name ${NOT_THE_SERVERS}`;
-    const [[databases] = []] = await questions.rows("the list of databases", count);
-    const near = Number(databases) > MAX_DATABASES ? "= DATABASE()" : NOT_THE_SERVERS;
-    const from = (table: string, column: string): string => `FROM information_schema.${table} WHERE ${column}_schema`;
-    const [routines, triggers, views, sequences] = await questions.ask("the list of stored programs", [
-      `SELECT routine_name, routine_type, routine_definition ${from("routines", "routine")} ${NOT_THE_SERVERS}`,
-      `SELECT event_object_table, 'TRIGGER', action_statement ${from("triggers", "event_object")} ${near}`,
-      `SELECT table_name, 'VIEW', view_definition ${from("views", "table")} ${near} AND view_definition <> ''`,
-      ...(questions.dialect.isMariadb
-        ? [`SELECT table_schema, table_name ${from("tables", "table")} ${near} AND table_type = 'SEQUENCE'`]
-        : []),
-    ]);
-    const programs = [routines, triggers, views]
-      .flatMap((reply) => reply?.rows ?? [])
-      .map(([name, kind, text]) => ({ name: name ?? "", kind: kind ?? "", code: text ? codeOf(text) : null }));
-    return new StoredCode(
-      programs,
-      sequences?.rows.map((row) => row.map((name) => quoted(name ?? "")).join(".")) ?? [],
-    );
-  }
-
   /** Whether some program may hold these words. */
   mayHold(words: RegExp): boolean {
-    return this.#programs.some(({ kind, code }) => kind !== "VIEW" && (code === null || code.search(words) >= 0));
+    const holds = ({ kind, code }: Program): boolean => kind !== "VIEW" && (code === null || code.search(words) >= 0);
+    const isHeld = this.#held.get(words.source) ?? this.#programs.some(holds);
+    this.#held.set(words.source, isHeld);
+    return isHeld;
   }
 
   /** Matches these words, and the names of all programs that lead to them. */

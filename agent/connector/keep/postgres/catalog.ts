@@ -84,11 +84,12 @@ const MAY_MATTER = [
   String.raw`'(now|today|tomorrow|yesterday)'|\d\d[-/.]\d\d?[-/.]\d`,
 ].join("|");
 
-/** The names of all that leads to the objects `$1`, or to functions whose source matches `$2`. */
+/** The names of all that leads to the objects `$1`, or to functions whose source has one of the words `$2`. */
 const WAYS_SQL = `
   WITH RECURSIVE reached (class, id) AS (
     SELECT split_part(one, ':', 1)::oid, split_part(one, ':', 2)::oid FROM unnest(string_to_array($1, ' ')) one
-    UNION SELECT tableoid, oid FROM pg_proc WHERE oid >= 16384 AND $2 <> '' AND prosrc ~* $2
+    UNION SELECT tableoid, oid FROM pg_proc WHERE oid >= 16384 AND $2 <> '' AND EXISTS (
+      SELECT FROM regexp_split_to_table(lower(prosrc COLLATE "C"), '[^a-z0-9_]+') word WHERE word = ANY (string_to_array($2, ' ')))
     UNION SELECT next.* FROM reached, LATERAL (
       SELECT classid, objid FROM pg_depend WHERE refclassid = class AND refobjid = id AND deptype = 'n'
         AND (classid <> 'pg_constraint'::regclass OR class <> 'pg_class'::regclass)
@@ -111,7 +112,10 @@ async function readCatalog(questions: Questions): Promise<Catalog> {
   for (const [object = "", language = "", text = ""] of rows) {
     const { names, effects } = findingsIn(text, language);
     for (const name of names) catalog.names.add(name);
-    for (const effect of effects) objects.set(effect, [...(objects.get(effect) ?? []), object]);
+    for (const effect of effects) {
+      if (!objects.has(effect)) objects.set(effect, []);
+      objects.get(effect)?.push(object);
+    }
   }
   if (catalog.names.size > MAX_CATALOG_NAMES) throw new CannotMove("too-large");
   for (const [effect, found] of objects)
@@ -137,14 +141,14 @@ function findingsIn(text: string, language: string): { names: string[]; effects:
 /** The server knows what depends on an object, except for the source of functions: that is searched for the names, level by level. */
 async function waysTo(questions: Questions, objects: string[]): Promise<string[]> {
   const names = new Set<string>();
-  for (let depth = 0, pattern = ""; depth < MAX_DEPTH; depth += 1) {
-    const [, rows = []] = await questions.results(PLAIN, statement(WAYS_SQL, objects.join(" "), pattern));
+  for (let depth = 0, words = ""; depth < MAX_DEPTH; depth += 1) {
+    const [, rows = []] = await questions.results(PLAIN, statement(WAYS_SQL, objects.join(" "), words));
     const added = rows.map(([name = ""]) => name).filter((name) => !names.has(name));
     if (added.length === 0) return [...names];
     for (const name of added) names.add(name);
     const longestWords = added.map((name) => name.split(/\W/).reduce((a, b) => (b.length > a.length ? b : a)));
     if (longestWords.includes(EVERYONE)) break;
-    pattern = `(^|[^a-z0-9_])(${longestWords.join("|")})($|[^a-z0-9_])`;
+    words = longestWords.join(" ").toLowerCase();
   }
   return [EVERYONE];
 }

@@ -134,6 +134,17 @@ class PostgresKeeper implements Keeper {
     return this.#admitted?.needsLine ? this.#admitted.startup : null;
   }
 
+  get catalogKey(): string | null {
+    return this.#admitted?.startup.database ?? null;
+  }
+
+  async readCatalog(server: Channel): Promise<void> {
+    if (!this.#admitted) return;
+    await this.#admitted.logInAgain(server);
+    await this.#shared.states.readCatalog(server, this.#admitted.startup.database);
+    await server.write(message("X"));
+  }
+
   async save(server: Channel): Promise<Saved> {
     const [activity, staysFor] = [this.#activity, this.obstacle];
     if (staysFor !== null) return { staysFor, toClient: NOTHING };

@@ -49,6 +49,10 @@ export class States {
     return mayLose && this.#declared.length === 0 ? "unknown-settings" : null;
   }
 
+  async readCatalog(server: Channel, database: string): Promise<void> {
+    await this.#catalogs.get(database, new Questions(server), performance.now());
+  }
+
   /** The state, after which the session is of no more use; or why it stays. `unasked` is what the server has sent for the client. */
   async take(
     server: Channel,

@@ -18,7 +18,7 @@ const SLOW_SQL = `
   WHERE command IN ('Query', 'Execute') AND user <> 'system user' AND time >= ${MIN_WAIT_S} ORDER BY time DESC, id`;
 
 export class GlobalLockWatch {
-  #next = new Deadline(0);
+  #next = new Deadline(CHECK_EVERY_MS);
   #troubles: ProblemReport[] = [];
 
   async troubles(ask: Ask): Promise<ProblemReport[]> {

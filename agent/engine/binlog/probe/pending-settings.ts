@@ -61,6 +61,11 @@ export class PendingSettings {
     return this.#names.length === 0 ? null : problemReport("restart-pending", this.#names.join(", "), this.#names);
   }
 
+  /** The next look compares the files again. */
+  expire(): void {
+    this.#next = new Deadline(0);
+  }
+
   /** Which of `names` the files have changed since the server's start. Rejects if they cannot be read. */
   changedAmong(names: readonly string[], version: string): string[] {
     const digests = digestsOf(this.#read(version));

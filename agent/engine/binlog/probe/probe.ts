@@ -83,7 +83,7 @@ export class Probe {
   readonly #logStart: LogStart;
   readonly #commits = new CommitWatch();
   readonly #work: CommitWork;
-  readonly #lock = new GlobalLockWatch();
+  #lock = new GlobalLockWatch();
   readonly #accepts: AcceptWatch;
   readonly #start = new StartProgress(() => this.#startBytes());
   readonly #applier = new StoppedApplier();
@@ -154,9 +154,22 @@ export class Probe {
     return !diskTroubles([dirname(logIndex)]).some(({ code }) => code === "disk-full");
   }
 
+  /** Settles when no probe is under way that began before now. */
+  async settled(): Promise<void> {
+    await this.#pending;
+  }
+
+  /** Whether the option files or the program have changed since the server's start, by a new look. */
+  async awaitsRestart(): Promise<boolean> {
+    await this.settled();
+    this.#options.pending.expire();
+    return (await this.observe()).health.troubles.some(({ code }) => code === "restart-pending");
+  }
+
   /** The server was opened. It may hang before a probe has seen that. */
   expectPrimary(): void {
     this.#commits.committing([], "");
+    this.#lock = new GlobalLockWatch();
   }
 
   /** Where in the log to begin to look for the transactions behind a sequence number; null if that is not known. */

@@ -31,6 +31,8 @@ export interface Metadata {
   endedDelayS: number;
   /** Where the binary log of a MySQL primary ended before the last stop: the identity and size of its file, and all GTIDs. */
   logEnd?: { file: string; bytes: number; gtids: string };
+  /** The server's limits on dirty pages, by variable, while the agent has lowered them. */
+  dirtyLimits?: Record<string, string> | undefined;
 }
 
 const FILE = "interrex.json";

@@ -136,7 +136,7 @@ export async function connectInTime(control: Control, opener: ServerConnection):
   });
 }
 
-function sessionsOf({ options, own }: Control, connection: ServerConnection): Sessions {
+export function sessionsOf({ options, own }: Control, connection: ServerConnection): Sessions {
   return { connection, replicationUser: options.replicationUser, own };
 }
 

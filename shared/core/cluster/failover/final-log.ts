@@ -1,11 +1,12 @@
 /**
- * The end of a dead primary's log. A replica that has received it has every commit, and can receive no other. So no further look at that
+ * The end of a dead or demoted primary's log. A replica that has received it has every commit, and can receive no other. So no further look at that
  * replica or any other can change the election.
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions, coversPosition, type Position } from "../../../domain/position.ts";
 import { isIntactSince } from "../durability/sync-sets.ts";
 import { logTrouble } from "../identity/lost-log.ts";
+import { demotedPosition } from "../operations/demotion.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 
 type Electing = PhaseOf<"collecting">;
@@ -25,11 +26,11 @@ function finalPosition(state: ClusterState, { proof, epoch, deposed }: Electing)
   const { durable, live } = state;
   const poll = live.hosts[deposed]?.poll;
   const { report, position, tail } = poll?.server ?? {};
-  if (proof !== "released" || report?.state !== "stopped" || !position || !tail) return null;
+  const end = report?.state === "stopped" ? position && tail && { ...position, lsn: tail.lsn } : demotedPosition(state);
+  if (proof !== "released" || !end) return null;
   const wasWatched = poll?.releaseCause === "server-died" || poll?.releaseCause === "commanded";
   // The binary log of a member that never opened lacks what was only in its relay log.
   const wasOpen = poll?.ownEpoch === epoch && durable.reigns.some((reign) => reign.epoch === epoch && reign.opened);
-  const end = { ...position, lsn: tail.lsn };
   const isExceeded = Object.values(live.hosts).some(
     ({ poll: { server } }) => server?.position && comparePositions(server.position, end) === "covers",
   );

@@ -1,8 +1,9 @@
 /** Whether the target of a switch may take over from the stopped primary. */
 import type { MemberServerReport } from "../../../domain/messages.ts";
-import { comparePositions, type Position } from "../../../domain/position.ts";
+import { comparePositions, coversPosition, type Position } from "../../../domain/position.ts";
 import type { SwitchFailure } from "../events.ts";
-import type { ClusterState, SwitchPlan } from "../state.ts";
+import { demotedPosition, isDemoted } from "../operations/demotion.ts";
+import type { ClusterState, PhaseOf, SwitchPlan } from "../state.ts";
 import { hasWholeLog } from "./final-log.ts";
 
 /**
@@ -25,6 +26,7 @@ export function judgeHandover(
   // A new instance of the coordinator has not heard the old primary yet.
   if (!state.live.hosts[primary]) return "waiting";
   if (!stopped) return "stop-not-clean";
+  if (isDemoted(state)) return successor && hasAllOfDemoted(state, successor) ? "complete" : "waiting";
   if (stopped.position === null || stopped.shutdownLsn === null)
     return isStillRead(stopped) ? "unread" : "stop-not-clean";
   if (!successor?.position) return "waiting";
@@ -33,6 +35,20 @@ export function judgeHandover(
   const isFinal =
     successor.receiver.state !== "streaming" || (phase.kind === "collecting" && hasWholeLog(state, phase, target));
   return isFinal && comparePositions(successor.position, end) === "covers" ? "complete" : "waiting";
+}
+
+/** A demoted primary still sends its log. So a replica is not frozen before it has all of that. Spec: SWITCH-4 */
+export function isReceivingRest(
+  state: ClusterState,
+  { proof }: PhaseOf<"collecting">,
+  replica: MemberServerReport,
+): boolean {
+  return proof === "released" && isDemoted(state) && !hasAllOfDemoted(state, replica);
+}
+
+function hasAllOfDemoted(state: ClusterState, { position }: MemberServerReport): boolean {
+  const end = demotedPosition(state);
+  return end !== null && position !== null && coversPosition(position, end);
 }
 
 /** Without a shutdown checkpoint, the agent must first read the log to its end. */

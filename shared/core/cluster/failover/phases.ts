@@ -35,7 +35,7 @@ import { heardAt } from "../silence.ts";
 import type { ClusterState, PhaseOf, SwitchPlan } from "../state.ts";
 import { stallCause } from "./stalled-commit.ts";
 import { STOP_TIMEOUT_MS } from "./handover.ts";
-import { advanceSwitch } from "../operations/switchover.ts";
+import { advanceSwitch, resultOf } from "../operations/switchover.ts";
 import { advanceSync, dropNeverBegun, isRevoked, suspect, suspicionAt } from "../durability/sync-sets.ts";
 import { watchNoPrimary } from "./no-primary.ts";
 import {
@@ -263,10 +263,12 @@ function switchInto(ctx: StepContext, primary: MemberName): SwitchPlan | null {
   return plan?.kind === "switch" && plan.target === primary && plan.step.kind === "stopping" ? plan : null;
 }
 
-/** The switch has succeeded: the old primary becomes a replica, and its server is started again. Spec: SWITCH-7 */
+/** The switch has succeeded: the old primary becomes a replica, and its server is started if it was stopped. Spec: SWITCH-7 */
 function bringPriorBack(ctx: StepContext, plan: SwitchPlan): void {
   const { op, primary } = plan;
-  if (!isStoppedByHost(ctx, primary)) emit(ctx, { kind: "prior-primary-returning", op, member: primary }, op);
+  const stoppedFor = resultOf(ctx, primary, { kind: "fence", op })?.detail;
+  if (!isStoppedByHost(ctx, primary))
+    emit(ctx, { kind: "prior-primary-returning", op, member: primary, ...(stoppedFor && { stoppedFor }) }, op);
   setMember(ctx, primary, { role: "replica", sinceWallMs: ctx.live.wallMs });
   setState(ctx, primary, "offline", { kind: "none" });
   setStep(ctx, { ...plan, step: { kind: "returning" } });

@@ -81,10 +81,10 @@ export function nameTransactions(
 }
 
 /** The last command is forgotten, so that its result is not taken for the next one's. The time of the switch begins again. */
-function beginStage(ctx: StepContext, plan: SwitchPlan, stage: PreparingStage): "staged" {
+export function beginStage(ctx: StepContext, plan: SwitchPlan, stage?: PreparingStage): "staged" {
   const { [plan.primary]: _, ...commands } = ctx.durable.commands;
   ctx.durable = { ...ctx.durable, commands };
   ctx.live = { ...ctx.live, planAt: ctx.live.at };
-  setStep(ctx, { ...plan, step: { kind: "preparing", stage } });
+  setStep(ctx, { ...plan, step: { kind: "preparing", ...(stage && { stage }) } });
   return "staged";
 }

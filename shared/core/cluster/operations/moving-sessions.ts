@@ -1,10 +1,36 @@
 /** What a switch does for connectors with `keep_sessions`: it waits for their sessions, and reports what has become of them. */
 import type { CutCount, SessionMoves } from "../../../domain/kept-sessions.ts";
 import type { Route } from "../../../domain/messages.ts";
+import type { HostName, MemberName } from "../../../domain/names.ts";
 import type { Epoch } from "../../../domain/reign.ts";
 import { emit, type StepContext } from "../context.ts";
 import { isHeard, streamsFrom } from "../datasources.ts";
 import type { ClusterState } from "../state.ts";
+
+/** The first protocol version with `prepareFor`. */
+const KNOWS_PREPARATION = 5;
+
+/** Whether the switch waits for connectors to save their idle sessions. Spec: KEEP-7 */
+export function isSavingSessions({ durable: { plan } }: ClusterState): boolean {
+  return plan?.step.kind === "preparing" && plan.step.stage?.kind === "saving-sessions";
+}
+
+/** The hosts that are heard and keep sessions, and have not prepared them for the switch under way. */
+export function unpreparedHosts(state: ClusterState): HostName[] {
+  return Object.entries(state.live.hosts).flatMap(([name, { poll }]) => {
+    const { forecast, sessions, active = 0 } = poll.connector ?? {};
+    const isKeeping = poll.protocol >= KNOWS_PREPARATION && forecast?.keepsSessions === true && active > 0;
+    return isKeeping && sessions?.preparedFor !== state.durable.plan?.op && isHeard(state, name) ? [name] : [];
+  });
+}
+
+export function preparationOf(
+  { durable: { plan } }: ClusterState,
+  protocol: number,
+): { prepareFor?: { op: number; target: MemberName } } {
+  if (protocol < KNOWS_PREPARATION || plan?.kind !== "switch" || plan.step.kind !== "preparing") return {};
+  return plan.savesIdleSessions ? { prepareFor: { op: plan.op, target: plan.target } } : {};
+}
 
 /** The reports on the switch that began in `epoch`. A silent connector is not waited for. */
 function movesIn(state: ClusterState, epoch: Epoch | undefined): SessionMoves[] {
@@ -48,6 +74,8 @@ export function movingLeftMs(state: ClusterState): number {
   const { step, primary, target } = plan;
   const counts: number[] = [];
   if (step.kind === "settling") counts.push(...movesIn(state, epoch).map(({ leaving }) => leaving));
+  // A connector reports the end at once. How far it has come shows whether it has a crowd.
+  if (isSavingSessions(state)) counts.push(...movesIn(state, epoch).map(({ parked }) => parked));
   if (step.kind === "returning" && streamsFrom(state, primary, target))
     counts.push(...movesIn(state, state.live.handedOver?.from).map(({ parked }) => parked));
   return Math.min(Math.max(0, ...counts) * MOVE_MS, Math.floor(settings.drainMs / REPORTS_IN_DRAIN));

@@ -24,6 +24,7 @@ import { coversPosition, isNear, lsnBytes, type Position, positionNumber } from 
 import { type CommandResult, type ConnectorReport, isInRecovery } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { parseBlockResult } from "../../../domain/session-block.ts";
+import { LONG_TRANSACTION_MS } from "../../../domain/transactions.ts";
 import { isHeard, isOnline, isPossibleSuccessor, isStoppedByHost, livingPrimary, streamsFrom } from "../datasources.ts";
 import type { SwitchFailure } from "../events.ts";
 import { isBarred } from "../identity/barred-hosts.ts";
@@ -31,8 +32,15 @@ import { isUnreached, reachVerdict } from "../reach.ts";
 import { isSlowToAnswer } from "../replication.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
 import { emitLostSlots, warnOfSlots } from "./logical-slots.ts";
-import { extraWaitMs, nameTransactions, stageOf, takePrepared } from "./long-transactions.ts";
-import { areSessionsLeaving, areSessionsParked, emitSessionsMoved, noteSavedSessions } from "./moving-sessions.ts";
+import { beginStage, extraWaitMs, nameTransactions, stageOf, takePrepared } from "./long-transactions.ts";
+import {
+  areSessionsLeaving,
+  areSessionsParked,
+  emitSessionsMoved,
+  isSavingSessions,
+  noteSavedSessions,
+  unpreparedHosts,
+} from "./moving-sessions.ts";
 import { mayBeAtWork, mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
 import { nearestTargets, siteOf } from "../sites.ts";
 import { unloggedOf } from "../unlogged.ts";
@@ -58,7 +66,7 @@ export function advanceSwitch(ctx: StepContext, plan: SwitchPlan): void {
   if (isBefore && isTargetLost(ctx, plan)) return rollBack(ctx, plan, "target-lost");
   switch (step.kind) {
     case "preparing":
-      return prepare(ctx, plan, waited);
+      return isSavingSessions(ctx) ? awaitSavedSessions(ctx, plan, waited) : prepare(ctx, plan, waited);
     case "holding":
       return hold(ctx, plan, waited);
     case "settling":
@@ -118,6 +126,7 @@ export function switchDeadlines(state: ClusterState, { step, noKill }: SwitchPla
   const whole = live.planAt + switchMs;
   switch (step.kind) {
     case "preparing":
+      if (isSavingSessions(state)) return [live.stepAt + extraWaitMs(step)];
       return [whole, live.stepAt + catchUpMs].map((at) => at + extraWaitMs(step));
     case "holding":
       return [whole, live.stepAt + holdLimitMs(durable.settings)];
@@ -210,10 +219,26 @@ function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   // Counted in transactions, a target is near although it has a long one to apply.
   const isReady = stage?.kind === "applying" ? hasTargetAll(ctx, plan, stage.until) : verdict === "ready";
   if (isReady && reach === "reached" && isTargetNear(ctx, plan)) {
-    emitSavepoint(ctx, plan.op, "switch");
-    return setStep(ctx, { ...plan, ...warnOfSlots(ctx, plan), step: { kind: "holding" } });
+    if (plan.savesIdleSessions || unpreparedHosts(ctx).length === 0) return beginHold(ctx, plan);
+    // A host that stops its server does not wait for ever.
+    const forMs = ctx.durable.settings.switchMs / (isStoppedByHost(ctx, plan.primary) ? 4 : 1);
+    return void beginStage(ctx, { ...plan, savesIdleSessions: true }, { kind: "saving-sessions", forMs });
   }
   if (waited >= ctx.durable.settings.catchUpMs + extraWaitMs(plan.step)) rollBack(ctx, plan, "catch-up-timed-out");
+}
+
+/** Sessions that are not saved in time leave during the hold. Spec: KEEP-7 */
+function awaitSavedSessions(ctx: StepContext, plan: SwitchPlan, waited: number): void {
+  if (unpreparedHosts(ctx).length > 0 && waited < extraWaitMs(plan.step)) return;
+  // Otherwise a transaction may have become long meanwhile, and the checkpoint old.
+  if ((waited < LONG_TRANSACTION_MS || isStoppedByHost(ctx, plan.primary)) && isTargetNear(ctx, plan))
+    beginHold(ctx, plan);
+  else beginStage(ctx, plan);
+}
+
+function beginHold(ctx: StepContext, plan: SwitchPlan): void {
+  emitSavepoint(ctx, plan.op, "switch");
+  setStep(ctx, { ...plan, ...warnOfSlots(ctx, plan), step: { kind: "holding" } });
 }
 
 /** False while that is not known, and if the switch is undone or gets another target. Spec: ALIKE-3 */

@@ -22,7 +22,7 @@ import { heldBackMs } from "../failover/budget.ts";
 import { candidatesOf, catchUpFrom, eligibleMembers, freezeMode, ineligible } from "../failover/candidates.ts";
 import { isFollowedEarly } from "../failover/early-follow.ts";
 import { hasWholeLog } from "../failover/final-log.ts";
-import { STOP_TIMEOUT_MS } from "../failover/handover.ts";
+import { isReceivingRest, STOP_TIMEOUT_MS } from "../failover/handover.ts";
 import { mustAskEarly } from "../failover/inquiry.ts";
 import { hasDiverged, isStoppedByHost, livingPrimary, staysFrozen } from "../datasources.ts";
 import { isKnownToBeOut } from "../lease/electorate.ts";
@@ -32,7 +32,9 @@ import type { AbortCode } from "../events.ts";
 import { ASK_UPSTREAM_MS, type PhaseOf, type RecoverPlan, type Salvage, type SwitchPlan } from "../state.ts";
 import { mustCancelCopy } from "../operations/auto-rebuild.ts";
 import { isOldAgent } from "../operations/copies.ts";
+import { withDemotion } from "../operations/demotion.ts";
 import { stageOf, transactionOrder } from "../operations/long-transactions.ts";
+import { isSavingSessions } from "../operations/moving-sessions.ts";
 import { isOver, resultOf, blockForMs } from "../operations/switchover.ts";
 import { mayBeAtWork, mayBePreparing } from "../operations/undo-switch.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
@@ -95,7 +97,7 @@ export function commandsFor(ctx: StepContext, poll: Poll): Command[] {
   // Set again with each repetition: an agent that died after its rebuild carries out the repeated command too.
   if (command.kind === "rebuild" || command.kind === "provision") setIdentity(ctx, name, { rebuildOp: command.op });
   ctx.confirm = true;
-  return [command];
+  return [withDemotion(ctx, poll, command)];
 }
 
 /** Whether a command tells a member to open in the current epoch. */
@@ -155,7 +157,12 @@ function switchGoal(ctx: StepContext, plan: SwitchPlan): Goal | null {
   const heir = streamNameOf(target, identity(ctx, target).streamTag);
   switch (step.kind) {
     case "preparing":
-      if (stageOf(step)?.kind === "applying" || isOver(resultOf(ctx, primary, { kind: "prepare", op }))) return null;
+      if (
+        isSavingSessions(ctx) ||
+        stageOf(step)?.kind === "applying" ||
+        isOver(resultOf(ctx, primary, { kind: "prepare", op }))
+      )
+        return null;
       return { kind: "prepare", ...transactionOrder(step, settings) };
     case "draining":
       if (isOver(resultOf(ctx, primary, { kind: "shut", op }))) return null;
@@ -262,7 +269,8 @@ function replicaGoal(
     return replicatorGoal(ctx, phase, name);
   if (!phase.opened && !isFollowedEarly(ctx, name)) return null;
   // A shunned replica goes on replicating, but is not repointed to a primary that it never followed.
-  if (record.role === "primary" || record.state === "shunned" || isSetByOperator(record.reason)) return null;
+  if ((record.role === "primary" && phase.opened) || record.state === "shunned" || isSetByOperator(record.reason))
+    return null;
   if (server.report.state === "stopped") return mayRestart(ctx, name) ? restartGoal(ctx, name) : null;
   if (!isInRecovery(server.report)) return null;
   if (phase.isSuspected) {
@@ -352,6 +360,7 @@ function electingGoal(
   if (phase.salvage.kind === "fetching") return fetchingGoal(ctx, phase, phase.salvage, name);
   const source = catchUpFrom(ctx, phase, name);
   if (source !== null) return catchUpGoal(ctx, source, { name, server });
+  if (isReceivingRest(ctx, phase, server)) return null;
   const mayReceive = server.receiver.state === "streaming" && !hasWholeLog(ctx, phase, name);
   const mustFreeze = freezeMode(phase) === "explicit" || mayReceive;
   return mustFreeze && !isFrozen ? { kind: "freeze", proof: phase.proof } : null;
@@ -527,10 +536,11 @@ function sameEndpoint(a: Endpoint, b: Endpoint): boolean {
 
 /** The operation that a member's command belongs to: the plan's if the member is part of it, otherwise the phase's. */
 function operationOf(ctx: StepContext, name: MemberName): number {
-  const { phase, plan } = ctx.durable;
+  const { phase, plan, commands } = ctx.durable;
   const ofPhase = phase.kind === "founding" ? 0 : phase.op;
   const isPlanned = plan?.kind === "recover" ? plan.member === name : plan?.primary === name;
-  return plan && isPlanned ? Math.max(plan.op, ofPhase) : ofPhase;
+  // A member that has had its turn refuses lower numbers.
+  return plan && (isPlanned || commands[name]?.op === plan.op) ? Math.max(plan.op, ofPhase) : ofPhase;
 }
 
 function issue(ctx: StepContext, name: MemberName, goal: Goal): Command {
@@ -589,7 +599,7 @@ function noteResults(ctx: StepContext, poll: Poll): void {
   for (const result of poll.results) {
     if (result.id !== known?.id || (result.outcome !== "failed" && result.outcome !== "refused")) continue;
     // It would fail every few seconds for as long as the delay lasts, which a problem already says.
-    if (known.kind === "follow" && awaitsDelay(ctx, poll.host)) continue;
+    if (known.kind === "follow" && result.code === "not-in-time" && awaitsDelay(ctx, poll.host)) continue;
     const { id, op, outcome, code, detail } = result;
     emitOnce(ctx, { kind: "command-result", member: poll.host, id, outcome, code, detail }, op);
   }

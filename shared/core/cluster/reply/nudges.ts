@@ -6,6 +6,8 @@ import type { Route } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { isSilent, livingPrimary, streamsFrom } from "../datasources.ts";
 import { isFollowedEarly } from "../failover/early-follow.ts";
+import { isDemoted } from "../operations/demotion.ts";
+import { isSavingSessions, unpreparedHosts } from "../operations/moving-sessions.ts";
 import { isAwaited } from "./poll-interval.ts";
 import type { WritersRoute, LiveHost } from "../state.ts";
 import type { StepContext } from "../context.ts";
@@ -13,11 +15,13 @@ import { owesConfirmation } from "../confirmations.ts";
 
 /** The hosts to nudge besides `from`; `writersRoute` is the connectors' present route, null if unknown. Spec: PEER-1 */
 export function nudgeTargets(ctx: StepContext, from: HostName, writersRoute: WritersRoute | null): HostName[] {
+  const unprepared = isSavingSessions(ctx) ? unpreparedHosts(ctx) : [];
   return Object.entries(ctx.live.hosts)
     .filter(([name]) => name !== from && !isSilent(ctx, name))
     .filter(
       ([name, host]) =>
         holdsUpOperation(ctx, host) ||
+        unprepared.includes(name) ||
         isRouteNews(host.writersRoute, writersRoute) ||
         isAcknowledger(ctx, name) ||
         owesConfirmation(ctx, name),
@@ -30,9 +34,9 @@ export function writersRouteOf(route: Route | null): WritersRoute | null {
   return route?.service === "read-write" ? { hold: route.hold, target: route.target?.member ?? null } : null;
 }
 
-/** Whether the next step waits for this host. No client waits for the old primary to return after a switch. */
+/** Whether the next step waits for this host. The start of a stopped old primary would only slow its successor down. */
 function holdsUpOperation(ctx: StepContext, { poll }: LiveHost): boolean {
-  return ctx.durable.plan?.step.kind !== "returning" && isAwaited(ctx, poll);
+  return (ctx.durable.plan?.step.kind !== "returning" || isDemoted(ctx)) && isAwaited(ctx, poll);
 }
 
 /** Whether a connector must hold clients, let them in, or use another primary. A lost primary it notices by itself. */

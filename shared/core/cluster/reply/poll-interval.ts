@@ -14,7 +14,7 @@ import { expiryAt } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
 import { owesConfirmation } from "../confirmations.ts";
-import { areSessionsLeaving, movingLeftMs } from "../operations/moving-sessions.ts";
+import { areSessionsLeaving, isSavingSessions, movingLeftMs } from "../operations/moving-sessions.ts";
 import { awaitsProfile } from "../operations/alike-target.ts";
 
 /** A command that no poll has listed for this long is not under way: it was lost, or its agent has restarted. */
@@ -117,6 +117,7 @@ function isAwaitedBySwitch(state: ClusterState, { step, primary, target }: Switc
     case "returning":
       return host === primary && movingLeftMs(state) === 0;
     case "preparing":
+      return host === primary && !isSavingSessions(state);
     case "holding":
     case "draining":
     case "stopping":

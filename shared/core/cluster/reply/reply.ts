@@ -21,7 +21,7 @@ import { coordinatorsFor } from "../identity/standby.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import { isHolder, isRestoring, voucherOf } from "../voucher.ts";
 import type { LeaseRecord, Phase, ReplyBody } from "../state.ts";
-import { inheritanceOf } from "../operations/moving-sessions.ts";
+import { inheritanceOf, preparationOf } from "../operations/moving-sessions.ts";
 import { isHolding, isUndoable } from "../operations/switchover.ts";
 import { divergenceOf } from "../errant.ts";
 import { barredFor, isBarred } from "../identity/barred-hosts.ts";
@@ -287,14 +287,14 @@ function provenForMs(ctx: StepContext, holder: MemberName, lease: LeaseRecord): 
 /** The connectors' routes. An unknown route is left out, and the one sent before stays valid for its time. */
 function routesOf(ctx: StepContext, writers: Route | null, { protocol }: Poll): Route[] {
   const readOnly = isReaderUnheard(ctx) ? null : readOnlyRoute(ctx, protocol);
-  return [protocol >= KNOWS_AGES ? dated(ctx, writers) : writers, readOnly].filter((route) => route !== null);
+  return [protocol >= KNOWS_AGES ? dated(ctx, writers, protocol) : writers, readOnly].filter((route) => route !== null);
 }
 
 /** The first protocol version with `heardMsAgo`, `switchTo` and `inherits`. */
 const KNOWS_AGES = 3;
 
 /** Adds the age of the poll that a route for writers rests on, and what kept sessions need. Spec: DOOR-7, KEEP-2 */
-function dated(ctx: StepContext, route: Route | null): Route | null {
+function dated(ctx: StepContext, route: Route | null, protocol: number): Route | null {
   if (route?.service !== "read-write" || route.target === null) return route;
   const {
     live,
@@ -306,6 +306,7 @@ function dated(ctx: StepContext, route: Route | null): Route | null {
     ...route,
     heardMsAgo: Math.ceil(live.at - (live.hosts[route.target.member]?.handledAt ?? 0)),
     ...(isLeft && { switchTo: plan.target }),
+    ...preparationOf(ctx, protocol),
     ...inheritanceOf(ctx, route),
   };
 }

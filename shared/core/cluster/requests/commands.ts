@@ -337,7 +337,14 @@ function beginSwitch(
   emit(ctx, { kind: "operation-locked", op, policy }, op);
   emitPositions(ctx, op, fit);
   const choices = { ...(force && { isForced: force }), ...(to === null && { isAnyTarget: true as const }) };
-  beginSwitchTo(ctx, { op, primary, target: choice.winner.member, ...choices, ...(noKill && { noKill }) });
+  beginSwitchTo(ctx, {
+    op,
+    primary,
+    target: choice.winner.member,
+    needsNoRestart: true,
+    ...choices,
+    ...(noKill && { noKill }),
+  });
   return { kind: "accepted", op };
 }
 

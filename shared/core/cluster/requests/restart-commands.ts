@@ -14,10 +14,7 @@ export function restartOne(ctx: StepContext, { name }: MemberRecord, tell: () =>
   const primary = livingPrimary(ctx);
   if (primary === null) return noPrimary(ctx);
   if (name === primary) {
-    return refused(
-      "primary-is-live",
-      `'${name}@${dataservice}' is the primary: \`switch\` restarts its server while another member takes over`,
-    );
+    return refused("primary-is-live", `'${name}@${dataservice}' is the primary: \`switch\` to another member first`);
   }
   const obstacle = whyNotRestarted(ctx, name, primary);
   if (obstacle !== null) return refused(obstacle.code, `'${name}@${dataservice}' ${obstacle.detail}`);

@@ -1,0 +1,166 @@
+/**
+ * Turns the primary of a switch into a replica without stopping it. Every step only takes a right to write away, so the server can be
+ * stopped after any of them.
+ * Spec: PROOF-8
+ */
+import { meanwhile, pause } from "../../../os/wait.ts";
+import { assertNotCancelled, Refusal, waitFor } from "../../refusal.ts";
+import type { Ask } from "../conditions/table.ts";
+import type { ServerConnection } from "../connection/connection.ts";
+import { ask, type Control, patienceOf } from "../control.ts";
+import type { Dialect } from "../dialect.ts";
+import { streamsOf } from "../replication/acknowledgers.ts";
+import { connectionsOf, isRunning } from "../replication/named-connections.ts";
+import { readVariables } from "../replication/semi-sync.ts";
+import { followerIdOf } from "../replication/server-id.ts";
+import { stopEvents } from "./events.ts";
+import { clientSessions, endClients, endSession, sessionsOf } from "./sessions.ts";
+
+/** How often sessions are terminated that may keep the server from becoming read-only. */
+const TERMINATE_EVERY_MS = 20;
+const WAKE_EVERY_MS = 5;
+/** The lock ends by itself if no order comes. */
+const LOCK_MS = 5_000;
+/** The time for the other replicas to leave, before a privileged writer can give them an errant transaction. */
+const REPLICAS_LEAVE_MS = 1_000;
+const STEP_MS = 1_000;
+
+const inState = (pattern: string): string =>
+  `SELECT id AS id FROM information_schema.processlist WHERE state LIKE '${pattern}'`;
+const AWAITING_REPLICA_SQL = inState("Waiting for semi-sync ACK%");
+const AWAITING_LOCK_SQL = inState("Waiting for backup lock");
+
+export interface DemotionDialect {
+  /** After these statements no commit is under way, and no account can begin one. */
+  barrier: readonly string[];
+  /** Whether some accounts are bound only for as long as the session of these statements lasts. */
+  holdsLock: boolean;
+  /** The accounts of connected clients that could write on a replica. */
+  privilegedClients?: (ask: Ask) => Promise<string[]>;
+}
+
+/** Why the server must be stopped, as far as that is known while clients still write; null if nothing says so. */
+export async function foreseenObstacle(say: Ask, dialect: Dialect): Promise<string | null> {
+  const [account] = (await dialect.demotion.privilegedClients?.(say)) ?? [];
+  return account === undefined
+    ? obstacle(say, dialect)
+    : `the account ${account} is in use, and can write on a replica: keep its direct clients away from this server`;
+}
+
+/** What could change the data without a client's new transaction. */
+async function obstacle(say: Ask, { engine }: Dialect): Promise<string | null> {
+  if ((await say("XA RECOVER")).length > 0) return "it has prepared XA transactions";
+  const { steered, named } = await connectionsOf(say, engine);
+  return [...named, ...(steered ? [steered] : [])].some(isRunning) ? "it replicates from another server" : null;
+}
+
+export class Demotion {
+  readonly #dialect: Dialect;
+  readonly #holder: ServerConnection;
+  /** Settles when no lock is held. */
+  #unlocked: Promise<void> = Promise.resolve();
+  #unlock = (): void => {};
+
+  /** `holder` serves nothing else. */
+  constructor(dialect: Dialect, holder: ServerConnection) {
+    this.#dialect = dialect;
+    this.#holder = holder;
+  }
+
+  get session(): number | null {
+    return this.#holder.id;
+  }
+
+  get unlocked(): Promise<void> {
+    return this.#unlocked;
+  }
+
+  /** Resolves when the binary log is final. After a rejection the caller must `abandon`, and stop the server. */
+  async carryOut(control: Control): Promise<void> {
+    const say: Ask = (sql) => ask(control, sql);
+    await this.#holder.connect();
+    const { session } = this;
+    await stopEvents(control);
+    await this.#raiseBarrier(control);
+    const found = await obstacle(say, this.#dialect);
+    if (found !== null) throw new Refusal("writable", found);
+    // A session keeps the server id that it began with, and nothing more may be logged under the reign's.
+    const [own] = await say("SELECT @@global.server_id AS id");
+    await say(`SET GLOBAL server_id = ${followerIdOf(Number(own?.["id"]), control.options.applicationName)}`);
+    await endPresentSessions(control);
+    // The next statement would tell their clients success.
+    if ((await say(AWAITING_REPLICA_SQL)).length > 0) throw new Refusal("writable", "a commit waits for a replica");
+    await this.#endSemiSync(control);
+    if (this.session !== session) throw new Refusal("writable", "the agent's session was terminated");
+    if (this.#dialect.demotion.holdsLock) this.#unlocked = this.#holdLock();
+    else this.#holder.discard();
+  }
+
+  /** For a server that is about to follow, or to be promoted. Never rejects. */
+  unlock(): Promise<void> {
+    this.#unlock();
+    return this.#unlocked;
+  }
+
+  abandon(): void {
+    this.#holder.discard();
+    this.#unlock();
+  }
+
+  async #raiseBarrier(control: Control): Promise<void> {
+    const { deadline } = control;
+    for (const sql of this.#dialect.demotion.barrier) {
+      assertNotCancelled(control);
+      await meanwhile(this.#holder.ask(sql, deadline.remainingMs), TERMINATE_EVERY_MS, () =>
+        endClients(sessionsOf(control, control.connection), deadline.remainingMs),
+      );
+    }
+  }
+
+  /** The thread that reads acknowledgements sleeps for a second, unless one of its streams ends. Replicas connect again at once. */
+  async #endSemiSync(control: Control): Promise<void> {
+    const { deadline } = control;
+    const { enabled } = await readVariables((sql) => ask(control, sql));
+    if (enabled?.value !== "1") return;
+    const streams = await streamsOf(control);
+    await meanwhile(
+      this.#holder.ask(`SET GLOBAL ${enabled.name} = 0`, deadline.remainingMs),
+      WAKE_EVERY_MS,
+      async () => {
+        const stream = streams.pop();
+        if (stream) await endSession(control, stream.id, deadline.remainingMs);
+      },
+    );
+  }
+
+  /** Whoever waits for the lock has got past `read_only`, and is not let through. */
+  async #holdLock(): Promise<void> {
+    const connection = this.#holder;
+    await new Promise<void>((resolve) => {
+      this.#unlock = resolve;
+      setTimeout(resolve, LOCK_MS).unref();
+    });
+    const waiting = async () => (connection.isUp ? connection.ask(AWAITING_LOCK_SQL, STEP_MS) : []);
+    try {
+      if ((await waiting()).length === 0) return;
+      await pause(REPLICAS_LEAVE_MS);
+      for (const { id } of await waiting()) await endSession({ connection }, Number(id), STEP_MS);
+    } catch {
+      // The lock has ended with its session.
+    } finally {
+      connection.discard();
+    }
+  }
+}
+
+/** Waits until they are gone. Clients that connect meanwhile are a replica's. */
+async function endPresentSessions(control: Control): Promise<void> {
+  const { connection, deadline } = control;
+  const sessions = sessionsOf(control, connection);
+  const list = () => clientSessions(sessions, { ms: deadline.remainingMs, asksTransactions: false });
+  const present = new Set((await list()).map(({ id }) => id));
+  if (present.size === 0) return;
+  for (const id of present) await endSession(sessions, id, deadline.remainingMs);
+  const areGone = async () => !(await list()).some(({ id }) => present.has(id));
+  await waitFor("the end of the clients' sessions", patienceOf(control), areGone);
+}

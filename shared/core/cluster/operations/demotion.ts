@@ -1,0 +1,42 @@
+/** A switch may leave a MariaDB or MySQL primary running, read-only. Its agent decides whether it does. Spec: PROOF-8 */
+import { type Command, DEMOTED, isInRecovery, type Poll } from "../../../domain/messages.ts";
+import type { Position } from "../../../domain/position.ts";
+import { hasReported, isHeard, isStoppedByHost } from "../datasources.ts";
+import { logTrouble } from "../identity/lost-log.ts";
+import type { ClusterState } from "../state.ts";
+
+/** The first protocol version with `mayDemote`. */
+const KNOWS_DEMOTION = 5;
+
+/** The permission is not stored with the command: it depends on the agent that polls, and on who is heard at that moment. */
+export function withDemotion(state: ClusterState, { protocol, server, host }: Poll, command: Command): Command {
+  const { plan } = state.durable;
+  if (command.kind !== "prepare" && (command.kind !== "fence" || command.patienceMs === 0)) return command;
+  if (protocol < KNOWS_DEMOTION || server?.engine === "postgres" || plan?.kind !== "switch") return command;
+  if (isStoppedByHost(state, host)) return command.kind === "prepare" ? { ...command, isUrgent: true } : command;
+  const isPermitted = plan.needsNoRestart === true && areConnectorsHeard(state);
+  return isPermitted ? { ...command, mayDemote: true } : command;
+}
+
+/** One that is not heard keeps writers from the old primary only if it finds that down. Spec: DOOR-7 */
+function areConnectorsHeard(state: ClusterState): boolean {
+  return Object.keys(state.durable.identities).every(
+    (name) => !hasReported(state, name) || isHeard(state, name) || state.live.hosts[name]?.poll.connector === null,
+  );
+}
+
+/** Whether the switch under way has demoted its primary, whose server is still there. */
+export function isDemoted({ durable: { plan }, live }: ClusterState): boolean {
+  if (plan?.kind !== "switch" || plan.step.kind === "undoing") return false;
+  const { server, results = [] } = live.hosts[plan.primary]?.poll ?? {};
+  if (server?.phase !== "closed" || server.report.state === "stopped") return false;
+  return results.some(({ op, value }) => op === plan.op && value === DEMOTED);
+}
+
+/** Where its log ends; null while it does not answer: its last position may be from before the demotion. */
+export function demotedPosition(state: ClusterState): Position | null {
+  const { plan } = state.durable;
+  if (plan?.kind !== "switch" || !isDemoted(state) || logTrouble(state, plan.primary) !== null) return null;
+  const server = state.live.hosts[plan.primary]?.poll.server;
+  return server && isInRecovery(server.report) ? server.position : null;
+}
