@@ -13,7 +13,7 @@ import { median } from "../harness/figures.ts";
 import type { RealHost } from "../harness/host.ts";
 import { Stage } from "../harness/stage.ts";
 import { until } from "../harness/until.ts";
-import { buildAgent } from "./build-agent.ts";
+import { buildAgent } from "../harness/build-agent.ts";
 import { endedChildrenSeconds, TICKS_PER_SECOND } from "./load/processes.ts";
 
 const { values } = parseArgs({

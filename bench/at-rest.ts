@@ -10,7 +10,7 @@ import { parseArgs } from "node:util";
 import { RealCluster } from "../harness/cluster.ts";
 import { preparePristine } from "../harness/pristine.ts";
 import { clearDirectory, makeTempdir } from "../harness/tempdir.ts";
-import { buildAgent } from "./build-agent.ts";
+import { buildAgent } from "../harness/build-agent.ts";
 import { childrenSeconds, processorSeconds, residentKiB, withDescendants } from "./load/processes.ts";
 
 const { values } = parseArgs({

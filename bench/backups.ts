@@ -29,7 +29,7 @@ import { startReadOnly } from "../harness/server.ts";
 import { Stage } from "../harness/stage.ts";
 import { until } from "../harness/until.ts";
 import { BARE, SYNC_COPY } from "./backups/bare.ts";
-import { buildAgent } from "./build-agent.ts";
+import { buildAgent } from "../harness/build-agent.ts";
 
 const STEP_MS = 4 * 3_600_000;
 const LOOK = { deadlineMs: STEP_MS, everyMs: 100 };

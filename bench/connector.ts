@@ -9,10 +9,10 @@ import { findPostgres } from "../harness/binaries.ts";
 import { median } from "../harness/figures.ts";
 import { runToEnd } from "../harness/rex.ts";
 import { Stage } from "../harness/stage.ts";
-import { buildAgent } from "./build-agent.ts";
+import { buildAgent } from "../harness/build-agent.ts";
 import { type Runner, startSelects } from "./connector/selects.ts";
 import { openEncryptedWays, openWays, type Way, type WayName, type Ways } from "./connector/ways.ts";
-import { useDebianPostgres } from "./options.ts";
+import { useDebianPostgres } from "../harness/options.ts";
 
 /** What one turn found. Times are in microseconds; a field that the load does not have is NaN. */
 interface Sample {

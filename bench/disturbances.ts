@@ -14,7 +14,7 @@ import { type Disturbance, DISTURBANCES } from "../harness/hosts/disturbances/ki
 import { LongSessions } from "../harness/hosts/disturbances/long-sessions.ts";
 import { Hosts, whyNoHosts } from "../harness/hosts/hosts.ts";
 import { installInterrex, installPatroni, membersOf, type System, untilReplicating } from "./disturbances/systems.ts";
-import { chosen, wholeNumber } from "./options.ts";
+import { chosen, wholeNumber } from "../harness/options.ts";
 
 const SYSTEMS: Record<string, (hosts: Hosts) => Promise<System>> = {
   interrex: (hosts) => installInterrex(hosts, false, values.sources),

@@ -15,11 +15,11 @@ import { POSTGRES } from "../harness/database.ts";
 import { Stage } from "../harness/stage.ts";
 import { processesIn } from "../harness/tempdir.ts";
 import { until } from "../harness/until.ts";
-import { buildAgent } from "./build-agent.ts";
+import { buildAgent } from "../harness/build-agent.ts";
 import { recover } from "./failover/interrex.ts";
 import { Load, startLoadedServers } from "./failover/load.ts";
 import { Writer } from "./failover/writer.ts";
-import { databaseNamed, wholeNumber } from "./options.ts";
+import { databaseNamed, wholeNumber } from "../harness/options.ts";
 
 const WARM_UP_MS = { least: 1_200, most: 2_200 };
 const PHASES = ["the reign has ended", "the successor is told", "the first write"];

@@ -28,7 +28,7 @@ import { Probe } from "../harness/probe.ts";
 import { Stage } from "../harness/stage.ts";
 import { clearDirectory } from "../harness/tempdir.ts";
 import { until } from "../harness/until.ts";
-import { buildAgent } from "./build-agent.ts";
+import { buildAgent } from "../harness/build-agent.ts";
 import { type Bar, chartOf } from "./failover/chart.ts";
 import { startBare } from "./failover/bare.ts";
 import { startBareBinlog } from "./failover/bare-binlog.ts";
@@ -38,7 +38,7 @@ import { startPatroni } from "./failover/patroni.ts";
 import { startRepmgr } from "./failover/repmgr.ts";
 import { type Plan, processesOf, type Server, type System, untilReady } from "./failover/system.ts";
 import { Writer } from "./failover/writer.ts";
-import { chosen, useDebianPostgres, wholeNumber } from "./options.ts";
+import { chosen, useDebianPostgres, wholeNumber } from "../harness/options.ts";
 
 const SCENARIOS = ["switchover", "server-killed", "host-crashed", "host-frozen"] as const;
 type Scenario = (typeof SCENARIOS)[number];

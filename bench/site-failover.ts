@@ -4,9 +4,9 @@ import { DATASERVICE, MANY_FAILOVERS, type RealCluster } from "../harness/cluste
 import { median } from "../harness/figures.ts";
 import { Stage } from "../harness/stage.ts";
 import { until } from "../harness/until.ts";
-import { buildAgent } from "./build-agent.ts";
+import { buildAgent } from "../harness/build-agent.ts";
 import { Writer } from "./failover/writer.ts";
-import { databaseNamed, wholeNumber } from "./options.ts";
+import { databaseNamed, wholeNumber } from "../harness/options.ts";
 
 const SITES = { east: ["db1", "db2"], west: ["db3", "db4"] } as const;
 const LOOK = { deadlineMs: 120_000, everyMs: 50 };

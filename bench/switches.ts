@@ -1,89 +1,84 @@
-/**
- * Switches in a row on the same servers, for clients of a connector with `keep_sessions`: see `--help`. Each switch is asked for as soon as
- * the one before has ended.
- */
-import { appendFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+/** Switches or failovers in a row on the same servers, for clients of a connector with `keep_sessions`: see `--help`. */
+import { resolve } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
-import { DATASERVICE, type RealCluster, type StartServers } from "../harness/cluster.ts";
-import { type Database, POSTGRES, type SqlSession, withClient } from "../harness/database.ts";
+import { DATASERVICE, MANY_FAILOVERS, type RealCluster } from "../harness/cluster.ts";
 import { median } from "../harness/figures.ts";
-import { optionFileOf } from "../harness/mariadb.ts";
-import { MYSQL } from "../harness/mysql.ts";
 import { untilSwitched } from "../harness/scenarios/switch.ts";
-import { startReadOnly } from "../harness/server.ts";
 import { Stage } from "../harness/stage.ts";
-import { buildAgent } from "./build-agent.ts";
-import { databaseNamed, wholeNumber } from "./options.ts";
+import { until } from "../harness/until.ts";
+import { Crowd, Writer } from "../harness/work/clients.ts";
+import { Work } from "../harness/work/jobs.ts";
+import { clusterForWork } from "../harness/work/servers.ts";
+import { buildAgent } from "../harness/build-agent.ts";
+import { databaseNamed, wholeNumber } from "../harness/options.ts";
 
 const BUSY_CLIENTS = 4;
-const WRITE_EVERY_MS = 10;
-/** Room for the busy clients and the agents. */
-const OTHER_SESSIONS = 100;
-const STEP_MS = 60_000;
+/** How long the clients write, and the crowd is idle, before each run. */
+const LEAD_MS = 1_500;
+const RECOVERY_MS = 600_000;
 
 const HELP = `Usage: node scripts/run.mjs bench/switches.ts [OPTIONS]
 
-How long does a busy client pause in a switch, beside so many idle sessions that are kept too? And is any switch undone, or
-any session cut? ${BUSY_CLIENTS} clients write every ${WRITE_EVERY_MS} ms. The pause of a switch is the longest that one of them waits for an answer.
+How long do clients pause in a switch, beside so many idle sessions that are kept too? And is any switch undone, or any
+session cut? ${BUSY_CLIENTS} clients write every 10 ms, and another connects for each write. A pause is the longest wait for an answer.
+Each setup has a dataservice of its own, and they take turns.
 
   --engine NAME     postgres (default), mariadb or mysql
-  --sessions LIST   how many idle sessions there are, in one series after the other (default 50,1000)
-  --runs N          so many switches in each series (default 20)
+  --setup WORDS     may be repeated (default: sessions=50, and sessions=1000). With commas between:
+                      sessions=N   so many idle sessions (default 0, at most 1000)
+                      members=N    2 or 3 (default 3)
+                      work         the database at work, with a dirty cache, and without its bulk loads
+                      from=PATH    agents and coordinator of another checkout, after \`npm ci\` there
+  --sessions LIST   short for one setup with each of these numbers of sessions
+  --runs N          so many switches of each setup (default 20)
+  --kills N         and then so many failovers, after SIGKILL to the primary's server (default 0)
   --sync            with synchronous durability
   --restart-every N restart the target of every Nth switch, right before it
   --help            this text
 `;
 
-class BusyClient {
-  readonly #session: SqlSession;
-  readonly #loop: Promise<void>;
-  #longestMs = 0;
-  #isStopping = false;
-  #answered: () => void = () => {};
+type Act = "switch" | "kill";
 
-  constructor(session: SqlSession, sql: string) {
-    this.#session = session;
-    this.#loop = this.#write(sql);
-    // `longestWaitMs` reports it.
-    this.#loop.catch(() => {});
-  }
-
-  /** Since the last call, and until the next answer. Rejects if the client has got an error. */
-  async longestWaitMs(): Promise<number> {
-    await Promise.race([new Promise<void>((resolve) => void (this.#answered = resolve)), this.#loop]);
-    const longestMs = this.#longestMs;
-    this.#longestMs = 0;
-    return longestMs;
-  }
-
-  async stop(): Promise<void> {
-    this.#isStopping = true;
-    await this.#loop.finally(() => this.#session.cut("over"));
-  }
-
-  async #write(sql: string): Promise<void> {
-    for (let n = 0; !this.#isStopping; n += 1) {
-      const sentMs = performance.now();
-      await this.#session.client.query(sql, [n]);
-      this.#longestMs = Math.max(this.#longestMs, performance.now() - sentMs);
-      this.#answered();
-      await pause(WRITE_EVERY_MS);
-    }
-  }
+interface Sample {
+  act: Act;
+  busyS: number;
+  newS: number;
+  /** Until the command has ended and all members are ONLINE; null if it was undone. */
+  wholeS: number | null;
+  errors: number;
+  cut: number;
 }
 
-async function connect({ database, connectorPort }: RealCluster): Promise<SqlSession> {
-  const session = database.open(connectorPort);
-  await session.client.connect();
-  await session.client.query(database === POSTGRES ? "SET statement_timeout = 60000" : "SET time_zone = '+01:00'");
-  return session;
+interface Setup {
+  name: string;
+  cluster: RealCluster;
+  crowd: Crowd;
+  hasData: boolean;
+  samples: Sample[];
+}
+
+async function setUp(name: string): Promise<Setup> {
+  const words = Object.fromEntries(name.split(",").map((word) => `${word}=`.split("="))) as Record<string, string>;
+  const { sessions = "0", members = "3", work, from, ...unknown } = words;
+  if (Object.keys(unknown).length > 0) throw new Error(`--setup ${name}: --help lists the words`);
+  const [hasData, rex] = [work !== undefined, from && resolve(from, "cli/rex.mjs")];
+  const stage = await Stage.open(console.error, database);
+  stages.push(stage);
+  const cluster = await clusterForWork(stage, {
+    hasData,
+    count: wholeNumber("setup members", members, 2),
+    create: { durability: values.sync ? "sync" : "async", settings: { ...MANY_FAILOVERS, autoRebuild: true } },
+    ...(rex && { agentRex: rex, coordinatorRex: rex }),
+  });
+  const crowd = new Crowd(cluster, { size: wholeNumber("setup sessions", sessions, 0), hasTenants: hasData });
+  await crowd.replenish();
+  return { name, cluster, crowd, hasData, samples: [] };
 }
 
 /** Resolves with the seconds that it took; null if it was undone. */
-async function switchOver(cluster: RealCluster, restartsTarget: boolean): Promise<number | null> {
-  const { primary } = await cluster.untilOnline();
+async function carryOut(cluster: RealCluster, act: Act, restartsTarget: boolean): Promise<number | null> {
+  const { primary, epoch } = await cluster.untilOnline();
   const members = cluster.servers.map(({ member }) => member);
   const to = members[(members.indexOf(primary ?? "") + 1) % members.length] ?? "";
   if (restartsTarget) {
@@ -91,55 +86,60 @@ async function switchOver(cluster: RealCluster, restartsTarget: boolean): Promis
     if (status !== 0) throw new Error(`the restart of ${to} failed: ${stderr}`);
   }
   const beganMs = performance.now();
-  const { op } = await cluster.client.command(DATASERVICE, { command: "switch", to });
-  return untilSwitched(cluster, op).then(
-    () => (performance.now() - beganMs) / 1_000,
-    (error: Error) => (console.error(error.message), null),
-  );
-}
-
-async function measure(cluster: RealCluster, sessions: number): Promise<string> {
-  const clients: BusyClient[] = [];
-  const idle: SqlSession[] = [];
-  while (clients.length < BUSY_CLIENTS)
-    clients.push(new BusyClient(await connect(cluster), cluster.database.sql.direct));
-  while (idle.length < sessions) idle.push(await connect(cluster));
-  const longestWaitMs = async () => Math.max(...(await Promise.all(clients.map((each) => each.longestWaitMs()))));
-  const [pauses, seconds]: [number[], number[]] = [[], []];
-  for (let run = 0; run < runs; run += 1) {
-    await longestWaitMs();
-    const tookS = await switchOver(cluster, restartEvery > 0 && run % restartEvery === 0);
-    const pauseS = (await longestWaitMs()) / 1_000;
-    console.error(`${sessions} sessions, switch ${run + 1} of ${runs}: a pause of ${pauseS.toFixed(2)} s`);
-    if (tookS === null) continue;
-    pauses.push(pauseS);
-    seconds.push(tookS);
+  if (act === "kill") {
+    await cluster.host(primary ?? "").kill();
+    await cluster.untilPrimary({ afterEpoch: epoch });
+  } else {
+    const { op } = await cluster.client.command(DATASERVICE, { command: "switch", to });
+    if (!(await untilSwitched(cluster, op).catch((error: Error) => console.error(error.message)))) return null;
   }
-  const answers = await Promise.allSettled(idle.map(({ client }) => client.query("SELECT 1")));
-  await Promise.all(clients.map((each) => each.stop()));
-  for (const session of idle) session.cut("over");
-  const cut = answers.filter(({ status }) => status === "rejected").length;
-  const times = [median(pauses), Math.max(...pauses), median(seconds)].map((each) => `${each.toFixed(2)} s`);
-  return `| ${[sessions, runs, ...times, runs - pauses.length, cut].join(" | ")} |`;
+  await cluster.untilOnline(() => [], RECOVERY_MS);
+  return (performance.now() - beganMs) / 1_000;
 }
 
-function withRoomFor(sessions: number, database: Database): StartServers {
-  return (members, pristine) => {
-    for (const member of members) {
-      const file = database === POSTGRES ? join(member.dataDirectory, "postgresql.conf") : optionFileOf(member);
-      appendFileSync(file, `max_connections = ${sessions + OTHER_SESSIONS}\n`);
-      // A session's state is read from there.
-      if (database === MYSQL) appendFileSync(file, "performance-schema = 1\n");
-    }
-    return startReadOnly(members, pristine);
-  };
+function untilCaughtUp(cluster: RealCluster): Promise<true> {
+  return until("replicas without lag", { deadlineMs: RECOVERY_MS, everyMs: 100 }, async () => {
+    const { datasources, operation } = await cluster.untilSettled();
+    const isLate = datasources.some(({ latencyMs }) => (latencyMs ?? 0) > 100);
+    return isLate || operation ? { missing: JSON.stringify(datasources) } : { found: true };
+  });
+}
+
+async function measure({ cluster, crowd, hasData }: Setup, act: Act, restartsTarget: boolean): Promise<Sample> {
+  const work = hasData ? new Work(cluster) : null;
+  await work?.dirtyCache();
+  await untilCaughtUp(cluster);
+  work?.startRoutine();
+  const writers = Array.from(
+    { length: BUSY_CLIENTS + 1 },
+    (_, index) => new Writer(cluster, { reconnects: index === 0 }),
+  );
+  const longestWaits = () => Promise.all(writers.map(async (each) => (await each.longestWaitMs()) / 1_000));
+  await pause(LEAD_MS);
+  await longestWaits();
+  const wholeS = await carryOut(cluster, act, restartsTarget);
+  const [newS = 0, ...busy] = await longestWaits();
+  await Promise.all([work?.stop(), ...writers.map((each) => each.stop())]);
+  const errors = writers.flatMap((each) => each.errors).length;
+  return { act, busyS: Math.max(...busy), newS, wholeS, errors, cut: await crowd.replenish() };
+}
+
+function rowOf(name: string, samples: Sample[]): string {
+  const done = samples.filter(({ wholeS }) => wholeS !== null);
+  const of = (key: "busyS" | "newS" | "wholeS") => done.map((sample) => sample[key] ?? 0);
+  const sum = (key: "errors" | "cut") => samples.reduce((total, sample) => total + sample[key], 0);
+  const times = [median(of("busyS")), Math.max(...of("busyS")), median(of("newS")), median(of("wholeS"))];
+  const cells = [name, samples[0]?.act, samples.length, ...times.map((each) => `${each.toFixed(2)} s`)];
+  return `| ${[...cells, samples.length - done.length, sum("errors"), sum("cut")].join(" | ")} |`;
 }
 
 const { values } = parseArgs({
   options: {
     engine: { type: "string", default: "postgres" },
+    setup: { type: "string", multiple: true },
     sessions: { type: "string", default: "50,1000" },
     runs: { type: "string", default: "20" },
+    kills: { type: "string", default: "0" },
     sync: { type: "boolean", default: false },
     "restart-every": { type: "string", default: "0" },
     help: { type: "boolean", default: false },
@@ -150,39 +150,32 @@ if (values.help) {
   process.exit(0);
 }
 const database = databaseNamed(values.engine);
-const crowds = values.sessions.split(",").map((text) => wholeNumber("sessions", text, 0));
-const [runs, restartEvery] = [
-  wholeNumber("runs", values.runs),
-  wholeNumber("restart-every", values["restart-every"], 0),
-];
+const runs: Record<Act, number> = {
+  switch: wholeNumber("runs", values.runs, 0),
+  kill: wholeNumber("kills", values.kills, 0),
+};
+const restartEvery = wholeNumber("restart-every", values["restart-every"], 0);
 buildAgent();
-const stage = await Stage.open(console.error, database);
-for (const name of ["SIGINT", "SIGTERM"] as const)
-  process.once(name, () => void stage.end().then(() => process.exit(1)));
+const stages: Stage[] = [];
+const endAll = () => Promise.all(stages.map((stage) => stage.end()));
+for (const name of ["SIGINT", "SIGTERM"] as const) process.once(name, () => void endAll().then(() => process.exit(1)));
 try {
-  // The clients' account has no password.
-  const passwordFile = join(stage.tempdir, "passwords");
-  writeFileSync(passwordFile, "*:*:*:*:\n", { mode: 0o600 });
-  const cluster = await stage.cluster({
-    create: { durability: values.sync ? "sync" : "async" },
-    startServers: withRoomFor(Math.max(...crowds), database),
-    connector: { keep_sessions: "true", password_file: JSON.stringify(passwordFile) },
-  });
-  await cluster.untilOnline();
-  const where = { port: cluster.connectorPort, deadlineMs: STEP_MS };
-  await withClient(database, where, (client) => client.query(database.sql.createDirect));
-  const head = [
-    "idle sessions",
-    "switches",
-    "pause: median",
-    "longest",
-    "the command: median",
-    "undone",
-    "sessions cut",
-  ];
-  const rows = [head, head.map(() => "---")].map((cells) => `| ${cells.join(" | ")} |`);
-  for (const sessions of crowds) rows.push(await measure(cluster, sessions));
+  const setups: Setup[] = [];
+  for (const name of values.setup ?? values.sessions.split(",").map((count) => `sessions=${count}`))
+    setups.push(await setUp(name));
+  const head =
+    "| setup | act | runs | pause: median | longest | of a new connection | until all are ONLINE | undone | errors | sessions cut |";
+  const rows = [head, head.replaceAll(/[^|]+/g, "---")];
+  for (const act of (["switch", "kill"] as const).filter((each) => runs[each] > 0)) {
+    for (let run = 0; run < runs[act]; run += 1)
+      for (const setup of setups) {
+        const sample = await measure(setup, act, restartEvery > 0 && run % restartEvery === 0);
+        setup.samples.push(sample);
+        console.error(`run ${run + 1} of ${runs[act]}: ${rowOf(setup.name, [sample])}`);
+      }
+    rows.push(...setups.map(({ name, samples }) => rowOf(name, samples.splice(0))));
+  }
   console.log(rows.join("\n"));
 } finally {
-  await stage.end();
+  await endAll();
 }

@@ -18,7 +18,7 @@ import { lostNumbers, median } from "../harness/figures.ts";
 import { runScenario } from "../harness/scenarios/scenario.ts";
 import { Stage } from "../harness/stage.ts";
 import { until } from "../harness/until.ts";
-import { buildAgent } from "./build-agent.ts";
+import { buildAgent } from "../harness/build-agent.ts";
 import { atDistance } from "./timing/distance.ts";
 
 const ROUND_TRIP_MS = 150;

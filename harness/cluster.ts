@@ -31,6 +31,8 @@ const CREATE_MS = 30_000;
 const ONLINE_MS = 120_000;
 const POLL_EVERY_MS = 50;
 const NOTE_EVERY_MS = 1_000;
+/** Of this process's time. A server with a thousand processes takes long to list. */
+const NOTES_SHARE = 0.02;
 /** A command may wait for a whole switch or recovery. */
 const REX_MS = 180_000;
 /** How many of the last events a failure prints. */
@@ -97,7 +99,13 @@ export class RealCluster {
     this.#ended = new AbortController();
     this.client = clientFor(parts.coordinator.url, parts.coordinator.adminToken, this.#ended.signal);
     // A server's shared memory can only be listed while it lives, and a run may kill it at any time.
-    this.#notes = setInterval(() => this.#noteSharedMemory(), NOTE_EVERY_MS);
+    let dueMs = 0;
+    this.#notes = setInterval(() => {
+      const beganMs = performance.now();
+      if (beganMs < dueMs) return;
+      this.#noteSharedMemory();
+      dueMs = beganMs + (performance.now() - beganMs) / NOTES_SHARE;
+    }, NOTE_EVERY_MS);
     const forget = addWitness(`the events of ${this.directory}`, () => this.#lastEvents());
     this.#ended.signal.addEventListener("abort", forget);
   }
@@ -209,6 +217,12 @@ export class RealCluster {
     const host = this.hosts.get(name);
     if (!host) throw new Error(`there is no host '${name}': the hosts are ${[...this.hosts.keys()].join(", ")}`);
     return host;
+  }
+
+  member(name: string | null): RealMember {
+    const { server } = this.host(name ?? "").plan;
+    if (!server) throw new Error(`${name} has no server`);
+    return server.member;
   }
 
   /** Every member's server, for clients that connect directly. */

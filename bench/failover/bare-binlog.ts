@@ -1,6 +1,6 @@
 /**
  * The limit: MariaDB or MySQL alone. A watcher in this process sees at once that the primary's server has ended, and opens a
- * replica on a connection that it has kept. For a switchover it ends the server first, as Interrex does: MariaDB by its
+ * replica on a connection that it has kept. For a switchover it ends the server first: MariaDB by its
  * shutdown, and MySQL, whose shutdown takes seconds, by a kill once the replica has all that it wrote.
  */
 import { join } from "node:path";

@@ -24,7 +24,7 @@ export interface SwitchExtras {
   keptDisconnects: number;
 }
 
-const SWITCH_MS = 90_000;
+const SWITCH_MS = 180_000;
 const WAIT_MS = 1_000;
 
 export async function measureSwitch(actors: Actors): Promise<Measured<SwitchExtras>> {

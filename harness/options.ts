@@ -1,7 +1,7 @@
 /** Options that several benchmarks have. Each function throws an Error that says what to type. */
-import { type Database, POSTGRES } from "../harness/database.ts";
-import { MARIADB } from "../harness/mariadb.ts";
-import { MYSQL } from "../harness/mysql.ts";
+import { type Database, POSTGRES } from "./database.ts";
+import { MARIADB } from "./mariadb.ts";
+import { MYSQL } from "./mysql.ts";
 
 /** The version that Debian's packages of Patroni and repmgr are for, unless the environment names another. */
 export function useDebianPostgres(): void {
