@@ -1,13 +1,11 @@
 /** A dataservice for one test of ordinary, heavy work. */
 import { appendFileSync } from "node:fs";
-import { join } from "node:path";
 import { expect, onTestFinished } from "vitest";
 import { type CreateOptions, DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
 import type { Database, SqlClient } from "../../../harness/database.ts";
-import { optionFileOf } from "../../../harness/mariadb.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
 import { startReadOnly } from "../../../harness/server.ts";
 import { Stage } from "../../../harness/stage.ts";
+import { configFileOf } from "../../../harness/work/servers.ts";
 
 export const SYNC_1: CreateOptions = { durability: "sync", sync: { k: 1, onLoss: "block" } };
 
@@ -18,21 +16,15 @@ export async function clusterOf(
 ): Promise<RealCluster> {
   const stage = await Stage.open(() => {}, database);
   onTestFinished(async () => expect(await stage.end()).toEqual([]));
-  const fileOf = (member: RealMember) =>
-    database.engine === "postgres" ? join(member.dataDirectory, "postgresql.conf") : optionFileOf(member);
   const cluster = await stage.cluster({
     ...options,
     startServers: (members, pristine) => {
-      for (const member of members) appendFileSync(fileOf(member), `\n${lines.join("\n")}\n`);
+      for (const member of members) appendFileSync(configFileOf(database, member), `\n${lines.join("\n")}\n`);
       return startReadOnly(members, pristine);
     },
   });
   await cluster.untilOnline();
   return cluster;
-}
-
-export function memberOf(cluster: RealCluster, name: string): RealMember {
-  return cluster.host(name).plan.server!.member;
 }
 
 export async function clientAt(database: Database, port: number): Promise<SqlClient> {

@@ -6,7 +6,7 @@ import { MYSQL } from "../../../harness/mysql.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 import { query } from "../postgres/members.ts";
 import { eventually } from "../support/eventually.ts";
-import { clientAt, clusterOf, eventsOf, memberOf, SYNC_1 } from "./cluster.ts";
+import { clientAt, clusterOf, eventsOf, SYNC_1 } from "./cluster.ts";
 
 const DELAY = {
   postgres: ["ALTER SYSTEM SET recovery_min_apply_delay = '1h'", "SELECT pg_reload_conf()"],
@@ -19,7 +19,7 @@ test.each([
   { database: POSTGRES, command: "config set shared_buffers=24MB --restart" },
 ])("$database.title: $command ends, and the delay holds", { timeout: 300_000 }, async ({ database, command }) => {
   const cluster = await clusterOf(database, { create: SYNC_1 });
-  const delayed = memberOf(cluster, "db2");
+  const delayed = cluster.member("db2");
   const run = async (sql: string, port = cluster.connectorPort) =>
     (await withClient(database, { port, deadlineMs: 60_000 }, (client) => client.query(sql))).rows;
   await run("CREATE TABLE orders (n int PRIMARY KEY)");
@@ -42,7 +42,11 @@ test.each([
   await run("INSERT INTO orders VALUES (2)");
   expect(await run("SELECT n FROM orders")).toHaveLength(2);
   expect(await run("SELECT n FROM orders", delayed.port)).toEqual([]);
-  await eventually("the reason", async () =>
-    (await cluster.status()).problems?.some(({ member, remedy }) => member === "db2" && remedy.includes("its delay")),
+  await eventually(
+    "the reason",
+    async () =>
+      (await cluster.status()).problems?.some(
+        ({ member, remedy }) => member === "db2" && remedy.includes("its delay"),
+      ) ?? false,
   );
 });

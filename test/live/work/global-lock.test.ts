@@ -5,13 +5,13 @@ import { MYSQL } from "../../../harness/mysql.ts";
 import { statementsIn } from "../binlog/watched.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 import { eventually } from "../support/eventually.ts";
-import { clientAt, clusterOf, memberOf } from "./cluster.ts";
+import { clientAt, clusterOf } from "./cluster.ts";
 
 test.each([MARIADB, MYSQL])(
   "$title: the problem names the query, and its remedy frees the writers",
   async (database) => {
     const cluster = await clusterOf(database, { count: 1 });
-    const primary = memberOf(cluster, "db1");
+    const primary = cluster.member("db1");
     const [slow, writer] = [await clientAt(database, primary.port), await clientAt(database, primary.port)];
     const problem = async () => (await cluster.status()).problems?.find(({ code }) => code === "global-lock") ?? null;
     await runAsAgent(primary, "GRANT PROCESS ON *.* TO app");

@@ -6,7 +6,7 @@ import { freshState, type Screen } from "../../../cli/session.ts";
 import { POSTGRES } from "../../../harness/database.ts";
 import { query } from "../postgres/members.ts";
 import { eventually } from "../support/eventually.ts";
-import { clusterOf, memberOf } from "./cluster.ts";
+import { clusterOf } from "./cluster.ts";
 
 test("each command that switches asks first on a terminal, and names the slot before and after", async () => {
   const cluster = await clusterOf(POSTGRES, { count: 2, lines: ["wal_level = logical"] });
@@ -19,7 +19,7 @@ test("each command that switches asks first on a terminal, and names the slot be
     return said;
   }
   async function createSlot(member: string, slot: string): Promise<void> {
-    await query(memberOf(cluster, member), `SELECT pg_create_logical_replication_slot('${slot}', 'pgoutput')`);
+    await query(cluster.member(member), `SELECT pg_create_logical_replication_slot('${slot}', 'pgoutput')`);
     await eventually("its report", async () =>
       (await cluster.status()).datasources.some((each) => each.member === member && each.logicalSlots?.includes(slot)),
     );

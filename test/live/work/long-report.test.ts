@@ -3,13 +3,13 @@ import { expect, test } from "vitest";
 import type { CreateOptions } from "../../../harness/cluster.ts";
 import { POSTGRES, withClient } from "../../../harness/database.ts";
 import { eventually } from "../support/eventually.ts";
-import { clientAt, clusterOf, eventsOf, memberOf, SYNC_1 } from "./cluster.ts";
+import { clientAt, clusterOf, eventsOf, SYNC_1 } from "./cluster.ts";
 
 async function failOverDuringReport(create: CreateOptions) {
   const cluster = await clusterOf(POSTGRES, { create, lines: ["max_standby_streaming_delay = -1"] });
   const write = (sql: string) =>
     withClient(POSTGRES, { port: cluster.connectorPort, deadlineMs: 60_000 }, (client) => client.query(sql));
-  const { port } = memberOf(cluster, "db3");
+  const { port } = cluster.member("db3");
   const [report, other] = [await clientAt(POSTGRES, port), await clientAt(POSTGRES, port)];
   const untilRow = (sql: string) => eventually(sql, async () => (await other.query(sql)).rows.length > 0);
   await write("CREATE TABLE orders (n int); CREATE TABLE others (n int)");
