@@ -134,6 +134,7 @@ export class Connection {
   #phase: Phase = { kind: "held", retry: null };
   #early: Buffer = NOTHING;
   #isHoldOver = false;
+  #isOverdue = false;
   /** Members that have failed since the last pause: the next dial leaves them out. */
   readonly #tried = new Set<MemberName>();
 
@@ -221,6 +222,15 @@ export class Connection {
     return this.#context.now() - this.lastPassMs;
   }
 
+  get isOverdue(): boolean {
+    return this.#isOverdue && this.#phase.kind === "session";
+  }
+
+  /** It takes effect only on a reader in a transaction or statement, and ends with that. Spec: KEEP-7 */
+  set isOverdue(isSo: boolean) {
+    this.#isOverdue = isSo && this.#context.isForReaders && this.#kept?.passesFor === null && !this.#kept.keeper.isIdle;
+  }
+
   get catalogKey(): string | null {
     const key = this.#kept?.passesFor === null ? this.#kept.keeper.catalogKey : null;
     return key && `${this.destination?.target.member} ${key}`;
@@ -251,7 +261,7 @@ export class Connection {
   /** Whether its session is to leave its server, and may still do so. */
   get isLeaving(): boolean {
     const phase = this.#phase;
-    if (phase.kind !== "talking" && phase.kind !== "session") return false;
+    if ((phase.kind !== "talking" && phase.kind !== "session") || this.isOverdue) return false;
     return this.#context.isVacated(phase.destination) && (phase.kind === "talking" || this.#kept?.mayLeave === true);
   }
 
@@ -566,6 +576,7 @@ export class Connection {
 
   readonly #passed = (): void => {
     if (this.#kept) this.#kept.lastPassMs = this.#context.now();
+    this.#isOverdue &&= this.#kept?.keeper.isIdle === false;
     this.#leaveIfIdle();
   };
 

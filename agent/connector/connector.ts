@@ -199,7 +199,7 @@ export class Connector {
       ...this.#readWrite.prepare(target.member, signal),
       ...(this.#readOnly?.prepare(prepareFor.target, signal) ?? []),
     ];
-    void prepareSessions(sessions, signal).finally(() => {
+    void prepareSessions(sessions, prepareFor.readersMs, signal).finally(() => {
       if (signal.aborted) return;
       this.#switch = { epoch, isHolding: false, preparedFor: op };
       this.#options.onHeld();

@@ -496,7 +496,7 @@ export type Route =
       /** The target of the switch for which new connections wait; protocol version 3. */
       switchTo?: MemberName | undefined;
       /** The switch for which idle sessions are to be saved, while clients continue; protocol version 5. */
-      prepareFor?: { op: number; target: MemberName } | undefined;
+      prepareFor?: SessionPreparation | undefined;
       /** The epoch of which this one has every commit, because a switch has handed over; protocol version 3. */
       inherits?: Epoch | undefined;
     }
@@ -623,4 +623,11 @@ export interface StopKind {
   mayDemote?: true | undefined;
   /** Its host stops the server soon, whether the switch has ended or not. */
   isUrgent?: true | undefined;
+}
+
+export interface SessionPreparation {
+  op: number;
+  target: MemberName;
+  /** How long the target's readers have to end their transactions beforehand. Without it the hold waits for them. */
+  readersMs?: number | undefined;
 }

@@ -539,7 +539,7 @@ export const zRoute = z.discriminatedUnion("service", [
     validMs: zCount,
     heardMsAgo: zCount.optional(),
     switchTo: zName.optional(),
-    prepareFor: z.strictObject({ op: zCount, target: zName }).optional(),
+    prepareFor: z.strictObject({ op: zCount, target: zName, readersMs: zCount.optional() }).optional(),
     inherits: zCount.optional(),
   }),
   /** The replicas that may serve readers. */

@@ -1,9 +1,12 @@
 /** What a connector does for a switch before any client is held: it reads the catalogs, and saves the idle sessions. Spec: KEEP-7 */
+import { Deadline } from "../../os/deadline.ts";
+import { until } from "../../os/wait.ts";
 
 /** A session that was used more recently would probably have to be restored again before the switch. */
 const IDLE_MS = 1_000;
 /** More would slow down the clients that still work. */
 const AT_A_TIME = 6;
+const POLL_EVERY_MS = 20;
 
 /** A client's connection. Its methods never reject, and do nothing once it has no session that can move. */
 export interface Movable {
@@ -12,14 +15,24 @@ export interface Movable {
   readonly idleMs: number;
   readCatalog: (signal: AbortSignal) => Promise<void>;
   saveIfIdle: () => Promise<void>;
+  /** Whether a reader's present transaction has had its time, so that the hold does not wait for it. */
+  isOverdue: boolean;
 }
 
-export async function prepareSessions(sessions: readonly Movable[], signal: AbortSignal): Promise<void> {
-  const readers = new Map(sessions.map((session) => [session.catalogKey, session]));
-  await inTurns([...readers.values()], signal, (session) => session.readCatalog(signal));
+export async function prepareSessions(
+  sessions: readonly Movable[],
+  readersMs: number | undefined,
+  signal: AbortSignal,
+): Promise<void> {
+  const byCatalog = new Map(sessions.map((session) => [session.catalogKey, session]));
+  await inTurns([...byCatalog.values()], signal, (session) => session.readCatalog(signal));
   await inTurns(sessions, signal, async (session) => {
     if (session.idleMs >= IDLE_MS) await session.saveIfIdle();
   });
+  if (signal.aborted) return;
+  for (const session of sessions) session.isOverdue = readersMs !== undefined;
+  const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(readersMs ?? 0), signal };
+  await until(patience, () => !sessions.some(({ isOverdue }) => isOverdue));
 }
 
 async function inTurns(

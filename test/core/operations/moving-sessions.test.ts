@@ -152,7 +152,9 @@ test.each([
     const { op } = cluster.state.durable.plan!;
     live(cluster, takesMs ?? 200);
     const { hold, prepareFor } = routeOf(cluster, "read-write");
-    expect([hold, prepareFor]).toEqual(protocol === 5 ? [false, { op, target: "db3" }] : [true, undefined]);
+    expect([hold, prepareFor]).toEqual(
+      protocol === 5 ? [false, { op, target: "db3", readersMs: drainMs }] : [true, undefined],
+    );
     if (takesMs !== null) {
       const sessions = { epoch: epochOf(cluster), preparedFor: op, leaving: 0, parked: 0, moved: 0, cut: [] };
       say(cluster, ROUTER, { connector: { ...connector, sessions } });

@@ -11,7 +11,7 @@ import { Crowd, Writer } from "../../../harness/work/clients.ts";
 import { TENANTS } from "../../../harness/work/schema.ts";
 import { administer, clusterForWork } from "../../../harness/work/servers.ts";
 import { eventually } from "../support/eventually.ts";
-import { eventsOf } from "./cluster.ts";
+import { clientAt, eventsOf } from "./cluster.ts";
 
 const SESSIONS = 300;
 const IDLE_MS = 1_100;
@@ -61,3 +61,19 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     );
   },
 );
+
+test("writers continue while a report on the target has its time", { timeout: 300_000 }, async () => {
+  const stage = await Stage.open(() => {}, MARIADB);
+  onTestFinished(async () => expect(await stage.end()).toEqual([]));
+  const create = { settings: { drainMs: 15_000 } };
+  const cluster = await clusterForWork(stage, { hasData: false, count: 2, create });
+  const reader = await clientAt(MARIADB, cluster.readOnlyPort);
+  const report = reader.query("SELECT SLEEP(200)").catch(() => "cut");
+  await eventually("its session", async () => (await cluster.status()).routers.some(({ active }) => active > 0));
+  await untilSwitched(cluster, (await cluster.client.command(DATASERVICE, { command: "switch" })).op);
+  expect(await report).toBe("cut");
+  const events = await eventsOf(cluster);
+  const at = (wanted: string) => events.findLast(({ kind }) => kind === wanted)!.wallMs;
+  expect(at("savepoint-created") - at("operation-locked")).toBeGreaterThanOrEqual(create.settings.drainMs);
+  expect(at("sessions-purging") - at("savepoint-created")).toBeLessThan(create.settings.drainMs);
+});

@@ -1,7 +1,7 @@
 /** What a switch does for connectors with `keep_sessions`: it waits for their sessions, and reports what has become of them. */
 import type { CutCount, SessionMoves } from "../../../domain/kept-sessions.ts";
-import type { Route } from "../../../domain/messages.ts";
-import type { HostName, MemberName } from "../../../domain/names.ts";
+import type { Route, SessionPreparation } from "../../../domain/messages.ts";
+import type { HostName } from "../../../domain/names.ts";
 import type { Epoch } from "../../../domain/reign.ts";
 import { emit, type StepContext } from "../context.ts";
 import { isHeard, streamsFrom } from "../datasources.ts";
@@ -25,11 +25,12 @@ export function unpreparedHosts(state: ClusterState): HostName[] {
 }
 
 export function preparationOf(
-  { durable: { plan } }: ClusterState,
+  { durable: { plan, settings } }: ClusterState,
   protocol: number,
-): { prepareFor?: { op: number; target: MemberName } } {
+): { prepareFor?: SessionPreparation } {
   if (protocol < KNOWS_PREPARATION || plan?.kind !== "switch" || plan.step.kind !== "preparing") return {};
-  return plan.savesIdleSessions ? { prepareFor: { op: plan.op, target: plan.target } } : {};
+  const readers = !plan.noKill && { readersMs: settings.drainMs };
+  return plan.savesIdleSessions ? { prepareFor: { op: plan.op, target: plan.target, ...readers } } : {};
 }
 
 /** The reports on the switch that began in `epoch`. A silent connector is not waited for. */
