@@ -16,7 +16,7 @@ import { readMetadata } from "./metadata.ts";
 import { type FenceLimits, fenceProcess } from "./stop.ts";
 
 /**
- * The share of the time for an orderly stop that its preparation may take. A switch leaves three seconds, and MySQL waits
+ * The share of the time for an orderly stop that each step before it may take. A switch leaves three seconds, and MySQL waits
  * for two of them if it still has a session.
  */
 const BEFORE_STOP = 1 / 6;
@@ -134,10 +134,9 @@ export class Fence {
         return await fenceProcess(dataDirectory, { fastMs: 0, deadlineMs: deadline.remainingMs });
       // A server that does not answer is stopped all the same.
       await apart(async (connection) => {
-        const preparation = new Deadline(fastMs * BEFORE_STOP);
         // It then writes only the log, and leaves the tables to the next start.
-        if (isForSwitch) await connection.ask("SET GLOBAL innodb_fast_shutdown = 2", preparation.remainingMs);
-        await beforeStop?.(connection, preparation.remainingMs);
+        if (isForSwitch) await connection.ask("SET GLOBAL innodb_fast_shutdown = 2", fastMs * BEFORE_STOP);
+        await beforeStop?.(connection, fastMs * BEFORE_STOP);
       }).catch(() => {});
       return await fenceProcess(dataDirectory, {
         ...limits,
