@@ -190,7 +190,11 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
     (e) => `Connectors moved ${e.moved} sessions${e.cut.map((each) => `; cut ${cutText(each)}`).join("")}.`,
   ],
   "transactions-flushing": ["primary", (e) => `The last transactions are being flushed (${e.member}).`, INTERNAL],
-  "prior-primary-returning": ["primary", (e) => `${e.member} is returning as a replica.`, INTERNAL],
+  "prior-primary-returning": [
+    "primary",
+    (e) => `${e.member} ${e.isDemoted ? "continues" : "is being restarted"} as a replica.`,
+    INTERNAL,
+  ],
   "prior-primary-not-back": ["primary", (e) => `${e.member} did not come back as a replica.`],
   "target-differs": [
     "primary",

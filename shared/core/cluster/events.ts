@@ -291,7 +291,7 @@ export type LogEvent =
   | { kind: "sessions-moved"; op: number; moved: number; parked: number; cut: CutCount[] }
   | { kind: "transactions-flushing"; op: number; member: MemberName }
   /** `stoppedFor`: why its agent has stopped a server that was permitted to continue. */
-  | { kind: "prior-primary-returning"; op: number; member: MemberName; stoppedFor?: string }
+  | { kind: "prior-primary-returning"; op: number; member: MemberName; stoppedFor?: string; isDemoted?: true }
   | { kind: "prior-primary-not-back"; op: number; member: MemberName }
   /** The target was opened, and its reign has ended before the switch did. */
   | { kind: "switch-target-failed"; op: number; member: MemberName }

@@ -35,6 +35,7 @@ import { heardAt } from "../silence.ts";
 import type { ClusterState, PhaseOf, SwitchPlan } from "../state.ts";
 import { stallCause } from "./stalled-commit.ts";
 import { STOP_TIMEOUT_MS } from "./handover.ts";
+import { isDemoted } from "../operations/demotion.ts";
 import { advanceSwitch, resultOf } from "../operations/switchover.ts";
 import { advanceSync, dropNeverBegun, isRevoked, suspect, suspicionAt } from "../durability/sync-sets.ts";
 import { watchNoPrimary } from "./no-primary.ts";
@@ -267,8 +268,8 @@ function switchInto(ctx: StepContext, primary: MemberName): SwitchPlan | null {
 function bringPriorBack(ctx: StepContext, plan: SwitchPlan): void {
   const { op, primary } = plan;
   const stoppedFor = resultOf(ctx, primary, { kind: "fence", op })?.detail;
-  if (!isStoppedByHost(ctx, primary))
-    emit(ctx, { kind: "prior-primary-returning", op, member: primary, ...(stoppedFor && { stoppedFor }) }, op);
+  const how = isDemoted(ctx) ? { isDemoted: true as const } : stoppedFor ? { stoppedFor } : {};
+  if (!isStoppedByHost(ctx, primary)) emit(ctx, { kind: "prior-primary-returning", op, member: primary, ...how }, op);
   setMember(ctx, primary, { role: "replica", sinceWallMs: ctx.live.wallMs });
   setState(ctx, primary, "offline", { kind: "none" });
   setStep(ctx, { ...plan, step: { kind: "returning" } });
