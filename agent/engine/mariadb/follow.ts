@@ -1,6 +1,6 @@
 /** Points a replica at its upstream. */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { followerIdOf } from "../binlog/replication/server-id.ts";
+import { setFollowerId } from "../binlog/replication/server-id.ts";
 import { optionsOf } from "../binlog/connection/option-file.ts";
 import { codeOf, quoted, UPSTREAM_UNREADABLE } from "../binlog/connection/connection.ts";
 import { tlsIn } from "../binlog/connection/tls.ts";
@@ -39,8 +39,7 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   const own = await findOwnWrite(control);
   // From here on the server counts it as replicated.
   updateMetadata(dataDirectory, { ownWrite: own ? gtidText(own) : "" });
-  const [row] = await ask(control, "SELECT @@global.server_id AS value");
-  await ask(control, `SET GLOBAL server_id = ${followerIdOf(Number(row?.["value"]), applicationName)}`);
+  await setFollowerId((sql) => ask(control, sql), applicationName);
   // A former primary has written this itself, and not received it.
   await ask(control, "SET GLOBAL gtid_slave_pos = @@global.gtid_binlog_pos");
   updateMetadata(dataDirectory, { hasLogGap: false });

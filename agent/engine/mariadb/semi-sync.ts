@@ -1,5 +1,5 @@
 import type { SemiSync } from "../binlog/replication/semi-sync.ts";
-import { endSession } from "../binlog/server/sessions.ts";
+import { AWAITING_REPLICA_SQL, endSession } from "../binlog/server/sessions.ts";
 
 /**
  * A commit waits for one replica, and others can read it meanwhile. With AFTER_SYNC they could not, but commits that wait
@@ -22,10 +22,7 @@ export const MARIADB_SEMI_SYNC: SemiSync = {
   copies: "SELECT 0 AS sent FROM information_schema.processlist WHERE info LIKE 'BACKUP STAGE %'",
   blockedLogins: null,
   abandonCommits: async (control, onUnacknowledged) => {
-    const waiting = await control.connection.ask(
-      "SELECT id FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%'",
-      control.deadline.remainingMs,
-    );
+    const waiting = await control.connection.ask(AWAITING_REPLICA_SQL, control.deadline.remainingMs);
     for (const { id } of waiting) {
       onUnacknowledged();
       await endSession(control, Number(id), control.deadline.remainingMs);

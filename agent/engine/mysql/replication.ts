@@ -13,7 +13,7 @@ import { credentialsFor, type Login } from "../binlog/replication/login.ts";
 import { endOlderSessions, whileApplying } from "../binlog/server/sessions.ts";
 import { forChannel, replicaStatus } from "../binlog/replication/status.ts";
 import { setVariables } from "../binlog/replication/semi-sync.ts";
-import { followerIdOf } from "../binlog/replication/server-id.ts";
+import { setFollowerId } from "../binlog/replication/server-id.ts";
 import { waitForReplicas } from "../binlog/replication/sync.ts";
 import { MYSQL_SEMI_SYNC } from "./semi-sync.ts";
 import { readMetadata, updateMetadata } from "../binlog/server/metadata.ts";
@@ -59,8 +59,7 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
 
 /** A primary counts acknowledgements by server id, and packages give every server the same. */
 async function setAcknowledging(control: Control, acknowledges: boolean): Promise<void> {
-  const [row] = await ask(control, "SELECT @@global.server_id AS value");
-  await ask(control, `SET GLOBAL server_id = ${followerIdOf(Number(row?.["value"]), control.options.applicationName)}`);
+  await setFollowerId((sql) => ask(control, sql), control.options.applicationName);
   if (acknowledges) await MYSQL_SEMI_SYNC.install(control);
   // What it acknowledges must outlive a crash of its host.
   await ask(control, `SET GLOBAL sync_relay_log = ${acknowledges ? 1 : "DEFAULT"}`);

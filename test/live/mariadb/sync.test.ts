@@ -8,6 +8,7 @@ import { appendFileSync, chmodSync, readFileSync, renameSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { DEMOTED } from "#shared/domain/messages.ts";
 import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import {
@@ -23,6 +24,7 @@ import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "..
 import { fixedPorts } from "../../../harness/ports.ts";
 import { until } from "../../../harness/until.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
+import { eventually } from "../support/eventually.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
 const STEP_MS = 30_000;
@@ -255,6 +257,26 @@ test("accounts with READ ONLY ADMIN or SUPER write into a fence, and a replica h
   for (const replica of engines.slice(1)) await follow(replica);
 });
 
+// Spec: PROOF-8
+test("a privileged write that waits for a demotion's lock is not acknowledged when the server is stopped after all", async () => {
+  const [engine] = engines;
+  expect(await engine.prepareStop(STEP_MS, undefined, { mayDemote: true })).toMatchObject({ ok: true });
+  const block = { drainMs: 300, successor: "db3", deadlineMs: STEP_MS };
+  expect(await engine.blockSessions(block)).toMatchObject({ ok: true });
+  expect(await engine.fence({ ...FENCE, fastMs: 15_000 }, true)).toEqual({ ok: true, value: DEMOTED });
+  const [written, agent] = [await write(0, "exempt"), sessionOn(0)];
+  await eventually("its wait", async () =>
+    (await agent.ask("SHOW PROCESSLIST")).some(({ State }) => State === "Waiting for backup lock"),
+  );
+  agent.discard();
+  expect(await engine.fence(FENCE)).toEqual({ ok: true });
+  expect(await written.end).toBe("failed");
+  expect(await engine.start(STEP_MS)).toEqual({ ok: true });
+  expect(await rowsOn(0)).not.toContain(written.id);
+  expect(await engine.promote(5, STEP_MS)).toEqual({ ok: true });
+  for (const replica of engines.slice(1)) await follow(replica);
+});
+
 /** Has the primary fail to begin a new file of its log. Returns the first write that its agent holds back then. */
 async function stopLog(): ReturnType<typeof write> {
   const member = members[0] as RealMember;
@@ -285,7 +307,7 @@ test("a primary whose log has stopped serves readers and acknowledges nothing, n
   expect(await written.end).toBe("failed");
   expect(await engines[0].start(STEP_MS)).toEqual({ ok: true });
   expect(await rowsOn(0)).toContain(last.id);
-  expect(await engines[0].promote(5, STEP_MS)).toEqual({ ok: true });
+  expect(await engines[0].promote(6, STEP_MS)).toEqual({ ok: true });
   for (const replica of engines.slice(1)) await follow(replica);
   expect(await (await write()).end).toBe("acknowledged");
 });

@@ -1,4 +1,5 @@
 /** The server ids that MariaDB members use as primary and as replica. */
+import type { Ask } from "../conditions/table.ts";
 import { crc32 } from "../log/events.ts";
 
 /** No server id of a member may be in this range. */
@@ -22,6 +23,11 @@ export function followerIdOf(server: number, member: string): number {
   return server >= FIRST_FOLLOWER_ID && server < FIRST_FOLLOWER_ID + REIGN_IDS
     ? server
     : FIRST_FOLLOWER_ID + (crc32(Buffer.from(`${server} ${member}`)) % REIGN_IDS);
+}
+
+export async function setFollowerId(ask: Ask, member: string): Promise<void> {
+  const [row] = await ask("SELECT @@global.server_id AS id");
+  await ask(`SET GLOBAL server_id = ${followerIdOf(Number(row?.["id"]), member)}`);
 }
 
 /** Operators derive server ids from addresses. These would be multicast addresses. */

@@ -12,9 +12,9 @@ import type { Dialect } from "../dialect.ts";
 import { streamsOf } from "../replication/acknowledgers.ts";
 import { connectionsOf, isRunning } from "../replication/named-connections.ts";
 import { readVariables } from "../replication/semi-sync.ts";
-import { followerIdOf } from "../replication/server-id.ts";
+import { setFollowerId } from "../replication/server-id.ts";
 import { stopEvents } from "./events.ts";
-import { clientSessions, endClients, endSession, sessionsOf } from "./sessions.ts";
+import { AWAITING_REPLICA_SQL, clientSessions, endClients, endSession, sessionsOf } from "./sessions.ts";
 
 /** How often sessions are terminated that may keep the server from becoming read-only. */
 const TERMINATE_EVERY_MS = 20;
@@ -25,10 +25,7 @@ const LOCK_MS = 5_000;
 const REPLICAS_LEAVE_MS = 1_000;
 const STEP_MS = 1_000;
 
-const inState = (pattern: string): string =>
-  `SELECT id AS id FROM information_schema.processlist WHERE state LIKE '${pattern}'`;
-const AWAITING_REPLICA_SQL = inState("Waiting for semi-sync ACK%");
-const AWAITING_LOCK_SQL = inState("Waiting for backup lock");
+const AWAITING_LOCK_SQL = "SELECT id AS id FROM information_schema.processlist WHERE state = 'Waiting for backup lock'";
 
 export interface DemotionDialect {
   /** After these statements no commit is under way, and no account can begin one. */
@@ -60,6 +57,7 @@ export class Demotion {
   /** Settles when no lock is held. */
   #unlocked: Promise<void> = Promise.resolve();
   #unlock = (): void => {};
+  #isSemiSyncOff = false;
 
   /** `holder` serves nothing else. */
   constructor(dialect: Dialect, holder: ServerConnection) {
@@ -75,6 +73,11 @@ export class Demotion {
     return this.#unlocked;
   }
 
+  /** Whether only its lock keeps a privileged commit from being acknowledged without a replica. */
+  get holdsCommitsBack(): boolean {
+    return this.#isSemiSyncOff && this.#dialect.demotion.holdsLock;
+  }
+
   /** Resolves when the binary log is final. After a rejection the caller must `abandon`, and stop the server. */
   async carryOut(control: Control): Promise<void> {
     const say: Ask = (sql) => ask(control, sql);
@@ -85,13 +88,12 @@ export class Demotion {
     const found = await obstacle(say, this.#dialect);
     if (found !== null) throw new Refusal("writable", found);
     // A session keeps the server id that it began with, and nothing more may be logged under the reign's.
-    const [own] = await say("SELECT @@global.server_id AS id");
-    await say(`SET GLOBAL server_id = ${followerIdOf(Number(own?.["id"]), control.options.applicationName)}`);
+    await setFollowerId(say, control.options.applicationName);
     await endPresentSessions(control);
     // The next statement would tell their clients success.
     if ((await say(AWAITING_REPLICA_SQL)).length > 0) throw new Refusal("writable", "a commit waits for a replica");
-    await this.#endSemiSync(control);
-    if (this.session !== session) throw new Refusal("writable", "the agent's session was terminated");
+    await this.#endSemiSync(control, session);
+    this.#assertSession(session);
     if (this.#dialect.demotion.holdsLock) this.#unlocked = this.#holdLock();
     else this.#holder.discard();
   }
@@ -103,8 +105,14 @@ export class Demotion {
   }
 
   abandon(): void {
+    this.#isSemiSyncOff = false;
     this.#holder.discard();
     this.#unlock();
+  }
+
+  /** Another session would not have the lock. */
+  #assertSession(session: number | null): void {
+    if (this.session !== session) throw new Refusal("writable", "the agent's session was terminated");
   }
 
   async #raiseBarrier(control: Control): Promise<void> {
@@ -118,13 +126,16 @@ export class Demotion {
   }
 
   /** The thread that reads acknowledgements sleeps for a second, unless one of its streams ends. Replicas connect again at once. */
-  async #endSemiSync(control: Control): Promise<void> {
+  async #endSemiSync(control: Control, session: number | null): Promise<void> {
     const { deadline } = control;
     const { enabled } = await readVariables((sql) => ask(control, sql));
     if (enabled?.value !== "1") return;
     const streams = await streamsOf(control);
+    this.#assertSession(session);
+    this.#isSemiSyncOff = true;
     await meanwhile(
-      this.#holder.ask(`SET GLOBAL ${enabled.name} = 0`, deadline.remainingMs),
+      // A timeout ends the session and its lock, so the caller's must come first.
+      this.#holder.ask(`SET GLOBAL ${enabled.name} = 0`, deadline.remainingMs + LOCK_MS),
       WAKE_EVERY_MS,
       async () => {
         const stream = streams.pop();
@@ -148,7 +159,7 @@ export class Demotion {
     } catch {
       // The lock has ended with its session.
     } finally {
-      connection.discard();
+      this.abandon();
     }
   }
 }

@@ -58,6 +58,8 @@ export class Fence {
     await apart(async (connection) => {
       const ask: Ask = (sql) => connection.ask(sql, deadline.remainingMs);
       const obstacle = mayDemote ? await within(this.#obstacle(ask), deadline.remainingMs, "the server") : NOT_PREPARED;
+      // The stop needs this privilege, and a refusal costs nothing yet.
+      await ask("SET GLOBAL innodb_fast_shutdown = @@global.innodb_fast_shutdown");
       if (obstacle !== null && !isUrgent)
         await this.bufferPool
           .flush(ask, { deadline: new Deadline(deadline.remainingMs * FOR_FLUSHING), signal })
@@ -122,9 +124,10 @@ export class Fence {
     const { dataDirectory } = options;
     const { fastMs, deadlineMs } = limits;
     const beforeStop = (isBlocked && dialect.beforeSwitchStop) || dialect.beforeStop;
-    this.demotion.abandon();
     // An orderly stop could end the lock before the commits that wait for it.
-    if (probe.acknowledgesAlone) return fenceProcess(dataDirectory, { fastMs: 0, deadlineMs });
+    if (probe.acknowledgesAlone || this.demotion.holdsCommitsBack)
+      return fenceProcess(dataDirectory, { fastMs: 0, deadlineMs }).finally(() => this.demotion.abandon());
+    this.demotion.abandon();
     if ((beforeStop === null && !isForSwitch) || fastMs === 0 || processSeen(dataDirectory) === null)
       return fenceProcess(dataDirectory, limits);
     probe.isStopping = true;

@@ -33,6 +33,9 @@ const WITH_TRANSACTIONS = `
   SELECT ${COLUMNS}, t.trx_id AS trx, t.trx_rows_modified > 0 AS writes, p.state LIKE 'Waiting for semi-sync ACK%' AS commits
   FROM information_schema.processlist p LEFT JOIN information_schema.innodb_trx t ON t.trx_mysql_thread_id = p.id`;
 
+export const AWAITING_REPLICA_SQL =
+  "SELECT id AS id FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%'";
+
 /**
  * InnoDB answers from a copy of its list of transactions, and renews that only if nobody has read it for 100 ms.
  */
