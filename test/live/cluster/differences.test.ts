@@ -19,9 +19,8 @@ async function pairOf(database: Database) {
   onTestFinished(async () => expect(await stage.end()).toEqual([]));
   const cluster = await stage.cluster({ count: 2 });
   await cluster.untilOnline();
-  const memberOf = (name: string) => cluster.host(name).plan.server!.member;
   const run = async (name: string, ...statements: string[]) => {
-    const { ask, close } = openClient(database.engine, { member: memberOf(name) }, []);
+    const { ask, close } = openClient(database.engine, { member: cluster.member(name) }, []);
     for (const sql of statements) await ask(sql);
     close();
   };
@@ -29,7 +28,7 @@ async function pairOf(database: Database) {
     status: 0,
     stdout: "db2 is configured like the primary db1.\n",
   });
-  return { cluster, memberOf, run };
+  return { cluster, run };
 }
 
 /** The names in the findings and in the warnings of `validate`. */
@@ -51,9 +50,9 @@ async function expectRefusedSwitch(cluster: RealCluster, line: string): Promise<
 }
 
 test("PostgreSQL: no switch turns the application away, until its rule is in force on the target", LONG, async () => {
-  const { cluster, memberOf, run } = await pairOf(POSTGRES);
+  const { cluster, run } = await pairOf(POSTGRES);
   const putFirst = (name: string, line: string) => {
-    const path = join(memberOf(name).dataDirectory, "pg_hba.conf");
+    const path = join(cluster.member(name).dataDirectory, "pg_hba.conf");
     writeFileSync(path, `${line}\n${readFileSync(path, "utf8")}`);
   };
   const RELOAD = "SELECT pg_reload_conf()";

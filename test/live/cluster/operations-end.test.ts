@@ -30,10 +30,6 @@ test.beforeAll(async ({ stage }) => {
   await cluster.untilSettled();
 });
 
-function memberOf(name: string | null): RealMember {
-  return cluster.host(name ?? "").plan.server?.member as RealMember;
-}
-
 async function rex(...words: string[]): Promise<string> {
   const { status, stdout, stderr } = await cluster.rex(words);
   expect({ status, stdout, stderr }).toMatchObject({ status: 0 });
@@ -59,7 +55,7 @@ function rejectStreams(primary: RealMember): () => void {
 
 // Spec: SYNC-3, SYNC-5
 test("with `degrade`, commits continue although the WAL senders hang", async () => {
-  const primary = memberOf("db1");
+  const primary = cluster.member("db1");
   await eventually("two acknowledge", async () => (await cluster.untilSettled()).durability.members.length === 2);
   const events = await watchEvents();
   const senders = (await query(primary, `SELECT pid ${STREAMS}`)).map(({ pid }) => Number(pid));
@@ -81,7 +77,7 @@ test("with `degrade`, commits continue although the WAL senders hang", async () 
 
 // Spec: CHOOSE-10, STATE-4
 test("a primary that was shut down after its replicas' streams had ended comes back by itself", async () => {
-  const primary = memberOf("db1");
+  const primary = cluster.member("db1");
   const { epoch } = await cluster.untilSettled();
   const events = await watchEvents();
   // As when all servers are shut down at once: nobody receives the shutdown checkpoint.
@@ -100,7 +96,7 @@ test("a primary that was shut down after its replicas' streams had ended comes b
 test("a restore_command that keeps a replica from the new primary is named", async () => {
   const { primary, epoch } = await cluster.untilOnline();
   const replicas = cluster.servers.map(({ member }) => member).filter((name) => name !== primary);
-  for (const name of replicas) writeFileSync(join(memberOf(name).dataDirectory, HANGS), "");
+  for (const name of replicas) writeFileSync(join(cluster.member(name).dataDirectory, HANGS), "");
   await cluster.host(primary ?? "").kill();
   const after = await cluster.untilPrimary({ afterEpoch: epoch });
   const other = replicas.find((name) => name !== after.primary);
@@ -110,7 +106,7 @@ test("a restore_command that keeps a replica from the new primary is named", asy
   };
   await eventually("the problem", async () => (await named()).includes(other ?? ""), WAIT_MS);
   expect((await cluster.rex(["ls"])).stderr).toContain(`${other}: it waits for its WAL archive`);
-  for (const name of replicas) rmSync(join(memberOf(name).dataDirectory, HANGS));
+  for (const name of replicas) rmSync(join(cluster.member(name).dataDirectory, HANGS));
   await cluster.untilOnline(() => [primary ?? ""]);
   await eventually("the end of the problem", async () => (await named()).length === 0);
 });
@@ -118,7 +114,7 @@ test("a restore_command that keeps a replica from the new primary is named", asy
 // Spec: OPEN-4
 test("`recover` of a primary that is being restored to a point in time is refused, and names the target", async () => {
   const name = (await cluster.status()).primary ?? "";
-  const [host, member] = [cluster.host(name), memberOf(name)];
+  const [host, member] = [cluster.host(name), cluster.member(name)];
   await rex("set", "policy", "maintenance");
   const restore = await takeBaseBackup(member, host.plan.server?.binDirectory ?? "");
   const [now] = await query(member, "SELECT clock_timestamp()::text AS time");
@@ -157,5 +153,6 @@ test("`recover` of a primary that is being restored to a point in time is refuse
   });
   await rex("recover");
   await cluster.untilOnline();
-  for (const each of cluster.servers) expect(await query(memberOf(each.member), "TABLE kept")).toEqual([{ n: 1 }]);
+  for (const each of cluster.servers)
+    expect(await query(cluster.member(each.member), "TABLE kept")).toEqual([{ n: 1 }]);
 });

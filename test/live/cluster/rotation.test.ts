@@ -20,7 +20,6 @@ import { until } from "../../../harness/until.ts";
 const LOOK = { deadlineMs: 60_000, everyMs: 50 };
 const MEMBERS = ["db1", "db2", "db3"];
 
-const memberOf = (cluster: RealCluster, name: string) => cluster.host(name).plan.server!.member;
 const tokenOf = (cluster: RealCluster, name: string) => readConfig(cluster.host(name).configPath).token;
 
 function viewOf(cluster: RealCluster, name: string, token = tokenOf(cluster, name)): Promise<Response> {
@@ -56,7 +55,7 @@ async function useSetupsLogin(cluster: RealCluster): Promise<void> {
   const { engine } = cluster.database;
   const { password } = await keysOf(cluster, "db1");
   const isPostgres = engine === "postgres";
-  const { port, socketDirectory } = memberOf(cluster, "db1");
+  const { port, socketDirectory } = cluster.member("db1");
   const root = isPostgres
     ? null
     : await createConnection({ socketPath: join(socketDirectory, "mysqld.sock"), user: AGENT });
@@ -71,7 +70,7 @@ async function useSetupsLogin(cluster: RealCluster): Promise<void> {
     await root.query(`GRANT REPLICATION SLAVE${engine === "mysql" ? ", BACKUP_ADMIN" : ""} ON *.* TO interrex@'%'`);
   }
   for (const name of MEMBERS) {
-    const { dataDirectory, port: own } = memberOf(cluster, name);
+    const { dataDirectory, port: own } = cluster.member(name);
     const [file, { uid, gid }] = [join(dirname(dataDirectory), "passwords"), statSync(dataDirectory)];
     const lines = isPostgres ? [`*:*:*:interrex:${password}`] : ["[interrex]", `password = ${password}`];
     writeFileSync(file, withBlock("", { title: LOGIN_BLOCK, lines, place: "first" }), { mode: 0o600 });
@@ -120,7 +119,7 @@ test.for([POSTGRES, MARIADB, MYSQL])(
 
     const stolen = { ...(await keysOf(cluster, "db1")), token: tokenOf(cluster, "app1") };
     const asThief = (name: string, user = "interrex") =>
-      logIn(engine, { port: memberOf(cluster, name).port, user, password: stolen.password });
+      logIn(engine, { port: cluster.member(name).port, user, password: stolen.password });
     const session = await asThief("db2");
     expect(await typed(cluster, "rotate --without app1")).toContain("The old secrets are refused.");
     await expect(session("SELECT 1")).rejects.toThrow(/./);
@@ -153,7 +152,7 @@ test.for([POSTGRES, MARIADB, MYSQL])(
     await typed(cluster, "rotate replication");
     const { password } = await keysOf(cluster, "db1");
     for (const name of MEMBERS) {
-      const login = { port: memberOf(cluster, name).port, user: "interrex" };
+      const login = { port: cluster.member(name).port, user: "interrex" };
       await logIn(engine, { ...login, password });
       await expect(logIn(engine, { ...login, password: second.password })).rejects.toThrow(/password/);
     }
@@ -176,7 +175,7 @@ test(
     const former = await keysOf(cluster, "db1");
     await typed(cluster, "rotate replication");
     const { password } = await keysOf(cluster, "db1");
-    const { port, socketDirectory } = memberOf(cluster, "db2");
+    const { port, socketDirectory } = cluster.member("db2");
     const db2 = await createConnection({ socketPath: join(socketDirectory, "mysqld.sock"), user: "agent" });
     onTestFinished(() => db2.destroy());
     const logged = async () => (await db2.query("SELECT @@global.gtid_binlog_state"))[0];

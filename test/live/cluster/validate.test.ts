@@ -20,8 +20,6 @@ test.beforeAll(async ({ stage }) => {
   await cluster.untilOnline();
 });
 
-const memberOf = (name: string) => cluster.host(name).plan.server!.member;
-
 /** One `validate`, and the findings and warnings that the hosts' checks add. What the account of the tests may not do is left out. */
 async function validate() {
   const { status, stdout } = await cluster.rex(["validate", "--json"]);
@@ -34,7 +32,7 @@ async function validate() {
 }
 
 test("a warning of a host is shown once, and leaves the exit status alone", async () => {
-  await query(memberOf("db1"), "CREATE UNLOGGED TABLE scratch (n int)");
+  await query(cluster.member("db1"), "CREATE UNLOGGED TABLE scratch (n int)");
   // On a busy machine a late poll is a finding for a moment.
   const screen = await until("no finding", LOOK, async () => {
     const { status, stdout } = await cluster.rex(["validate"]);
@@ -42,14 +40,14 @@ test("a warning of a host is shown once, and leaves the exit status alone", asyn
   });
   expect(screen).toMatch(/^alpha is ready for a failover\..*\nThe timing is (?:.+\n)+\nWARNINGS:\n/);
   expect(screen).toContain("* db1, db2 and db3: check 'unlogged tables': 1 in this database");
-  await query(memberOf("db1"), "DROP TABLE scratch");
+  await query(cluster.member("db1"), "DROP TABLE scratch");
 });
 
 test("a replica that cannot log in at its next primary", async () => {
-  const hba = join(memberOf("db3").dataDirectory, "pg_hba.conf");
+  const hba = join(cluster.member("db3").dataDirectory, "pg_hba.conf");
   const rules = readFileSync(hba, "utf8");
   writeFileSync(hba, rules.replaceAll(/^host\s+replication.*$/gm, ""));
-  reload(memberOf("db3"));
+  reload(cluster.member("db3"));
   const { status, failures } = await validate();
   expect(status).toBe(1);
   expect(failures).toMatchObject([
@@ -59,7 +57,7 @@ test("a replica that cannot log in at its next primary", async () => {
     },
   ]);
   writeFileSync(hba, rules);
-  reload(memberOf("db3"));
+  reload(cluster.member("db3"));
   expect(await validate()).toMatchObject({ failures: [], warnings: [] });
 });
 
@@ -117,11 +115,11 @@ test("on MariaDB: sync_binlog = 0 is said once, and so is what only a check know
   onTestFinished(async () => void (await stage.end()));
   cluster = await stage.cluster({ count: 2 });
   await cluster.untilOnline();
-  const { host, port } = memberOf("db1");
+  const { host, port } = cluster.member("db1");
   const connection = await createConnection({ host, port, user: AGENT });
   await connection.query("SET GLOBAL sync_binlog = 0");
   await connection.end();
-  appendFileSync(optionFileOf(memberOf("db2")), "read-only = 0\n");
+  appendFileSync(optionFileOf(cluster.member("db2")), "read-only = 0\n");
   const { status, stdout } = await cluster.rex(["validate", "--json"]);
   const { findings } = JSON.parse(stdout) as Readiness;
   expect(status).toBe(1);

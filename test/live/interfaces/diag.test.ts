@@ -6,7 +6,6 @@ import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
 import { POSTGRES, withClient } from "../../../harness/database.ts";
 import { CLIENT, MARIADB } from "../../../harness/mariadb.ts";
 import { MYSQL } from "../../../harness/mysql.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
 import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
 import { LOOK, STEP_MS } from "../binlog/watched.ts";
@@ -28,14 +27,8 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$engine", (database) => {
   /** The member whose log has the rows. */
   const host = isPostgres ? "db1" : "db2";
 
-  function memberOf(name: string): RealMember {
-    const member = cluster.host(name).plan.server?.member;
-    if (!member) throw new Error(`${name} has no server`);
-    return member;
-  }
-
   async function plantInPostgres(): Promise<void> {
-    const { port, dataDirectory } = memberOf("db1");
+    const { port, dataDirectory } = cluster.member("db1");
     const rule = `host sales all 10.9.0.0/16 ldap ldapserver=dir ldapbasedn="dc=x" ldapbindpasswd=${PASSWORD}\n`;
     appendFileSync(join(dataDirectory, "pg_hba.conf"), rule);
     const settings = [`app.jwt = '${PASSWORD}'`, `ssl_passphrase_command = 'echo ${PASSWORD}'`, "work_mem = 7MB"];
@@ -60,20 +53,20 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$engine", (database) => {
     const table = `${CLIENT}.people`;
     const insert = `INSERT INTO ${table} VALUES ('${NAME}', ${CARD})`;
     const columns = "name VARCHAR(100), card BIGINT, PRIMARY KEY (card, name)";
-    await runAsAgent(memberOf("db1"), `CREATE TABLE ${table} (${columns})`);
+    await runAsAgent(cluster.member("db1"), `CREATE TABLE ${table} (${columns})`);
     const opening = database === MYSQL ? ["SET GLOBAL super_read_only = 0"] : [];
     await until("the table on db2", LOOK, () =>
-      runAsAgent(memberOf("db2"), ...opening, "SET sql_log_bin = 0", insert).then(
+      runAsAgent(cluster.member("db2"), ...opening, "SET sql_log_bin = 0", insert).then(
         () => ({ found: true }),
         (error: unknown) => ({ missing: String(error) }),
       ),
     );
-    await runAsAgent(memberOf("db1"), insert);
+    await runAsAgent(cluster.member("db1"), insert);
     await until("the replica's error", LOOK, async () => {
       const problems = JSON.stringify((await cluster.status()).problems);
       return problems.includes("1062") ? { found: true } : { missing: problems };
     });
-    const file = String(database.settings(memberOf("db2"))["config_file"]);
+    const file = String(database.settings(cluster.member("db2"))["config_file"]);
     appendFileSync(file, `\n[mysqld]\nloose-vault-login = ${PASSWORD}\nreport_password = ${PASSWORD}\nback_log = 77\n`);
   }
 
@@ -111,7 +104,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$engine", (database) => {
   });
 
   test("the file has what went wrong, and neither the rows nor the secrets", async () => {
-    const serverLog = readFileSync(memberOf(host).logFile, "utf8");
+    const serverLog = readFileSync(cluster.member(host).logFile, "utf8");
     // MariaDB and MySQL cut a long key off.
     expect((isPostgres ? ROWS : ["Zelda", "cancer", CARD]).filter((each) => !serverLog.includes(each))).toEqual([]);
     const { events } = await cluster.client.events(DATASERVICE, 0);
@@ -123,7 +116,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$engine", (database) => {
       missing: [],
       status: { primary: "db1", datasources: [{ member: "db1" }, { member: "db2" }] },
       events: expect.arrayContaining([expect.objectContaining({ text: "db1 accepts writes as the primary." })]),
-      agentConfig: { host, server: { backup_command: "?", data_directory: memberOf(host).dataDirectory } },
+      agentConfig: { host, server: { backup_command: "?", data_directory: cluster.member(host).dataDirectory } },
       serverSettings: isPostgres ? { work_mem: "7MB", "app.jwt": "?" } : { back_log: "77", vault_login: "?" },
     });
     const kept = isPostgres
@@ -137,7 +130,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$engine", (database) => {
     const { text, told } = await diag("alone.json");
     expect(told).toMatch(/^not collected: status, .*events: unreachable: /);
     expect(Object.keys(JSON.parse(text) as object)).toEqual(
-      expect.arrayContaining(["agentLog", "coordinatorLog", "check", `serverLog ${memberOf(host).logFile}`]),
+      expect.arrayContaining(["agentLog", "coordinatorLog", "check", `serverLog ${cluster.member(host).logFile}`]),
     );
   });
 });

@@ -104,12 +104,6 @@ async function expectNothingLost(): Promise<void> {
   expect(acks.filter(({ n }) => !present.has(n))).toEqual([]);
 }
 
-function memberOf(name: string | null): RealMember {
-  const member = cluster.host(name ?? "").plan.server?.member;
-  if (!member) throw new Error(`${name} has no server`);
-  return member;
-}
-
 /** Waits until a statement straight to the member's port gets neither an answer nor a refusal. */
 async function untilUnanswered({ port }: RealMember, sql: string): Promise<void> {
   await until(`no answer to ${sql}`, LOOK, async () => {
@@ -181,7 +175,7 @@ test("a new member with an empty data directory is filled by a copy of another",
     const codes = problems.flatMap(({ code, member }) => (member === "db4" ? [code] : []));
     return codes.includes("needs-provision") ? { found: true } : { missing: codes.join() };
   });
-  const words = await wordsForEmpty(memberOf("db4"), await stage.pristine());
+  const words = await wordsForEmpty(cluster.member("db4"), await stage.pristine());
   expect(await cluster.rex(words)).toMatchObject({ status: 0 });
   await cluster.untilOnline();
 });
@@ -190,8 +184,8 @@ test("a new member with an empty data directory is filled by a copy of another",
 test("a replica whose data differs, though its log does not, stops at an error, and the remedy ends that", async () => {
   const { primary } = await cluster.status();
   const insert = `INSERT INTO ${CLIENT}.old VALUES (3)`;
-  await run(memberOf("db4"), `SET STATEMENT sql_log_bin = 0 FOR ${insert}`);
-  await run(memberOf(primary), insert);
+  await run(cluster.member("db4"), `SET STATEMENT sql_log_bin = 0 FOR ${insert}`);
+  await run(cluster.member(primary), insert);
   const remedy = await until("its problem", LOOK, async () => {
     const { problems = [] } = await cluster.status();
     const problem = problems.find(({ code, member }) => code === "replay-failed" && member === "db4");
@@ -211,7 +205,7 @@ test("all servers are restarted for a changed setting, one after the other", asy
       const found = problems.filter(({ code }) => code === "restart-pending");
       return found.length === count ? { found } : { missing: JSON.stringify(problems) };
     });
-  const members = cluster.servers.map(({ member }) => memberOf(member));
+  const members = cluster.servers.map(({ member }) => cluster.member(member));
   for (const member of members) appendFileSync(optionFileOf(member), "back-log = 70\n");
   await untilPending(members.length);
   expect(await cluster.rex(["restart", "--rolling", "--pending"])).toMatchObject({ status: 0 });
@@ -226,7 +220,7 @@ test("all servers are restarted for a changed setting, one after the other", asy
 test("a replica that somebody has written on is named, and rebuilt when an operator recovers it", async () => {
   const { primary } = await cluster.status();
   const replica = primary === "db3" ? "db2" : "db3";
-  const member = memberOf(replica);
+  const member = cluster.member(replica);
   await run(member, `INSERT INTO ${CLIENT}.old VALUES (2)`);
   await until(`${replica} is out`, { deadlineMs: WRITES_MS, everyMs: POLL_EVERY_MS }, async () => {
     const { datasources } = await cluster.client.status(DATASERVICE);
@@ -244,8 +238,8 @@ test("it is killed while its replicas still apply a transaction that takes longe
   expect(await cluster.rex(["set", "promote_ms", String(OUTLASTED_MS)])).toMatchObject({ status: 0 });
   expect(await cluster.rex(["set", "salvage_ms", String(OUTLASTED_MS)])).toMatchObject({ status: 0 });
   const { epoch, primary } = await cluster.status();
-  const member = memberOf(primary);
-  const replicas = ["db1", "db2", "db3"].filter((name) => name !== primary).map(memberOf);
+  const member = cluster.member(primary);
+  const replicas = ["db1", "db2", "db3"].filter((name) => name !== primary).map((name) => cluster.member(name));
   for (const statement of slowTransaction(2 * OUTLASTED_MS)) await run(member, statement);
   const [written] = await rowsOf(member, "SELECT @@gtid_binlog_pos AS gtid");
   for (const replica of replicas) {
@@ -283,7 +277,7 @@ test("made synchronous, it loses no acknowledged write with the primary's whole 
 // Spec: KERNEL-1
 test.runIf(firewall.ok)("the lease firewall closes the port of a primary without agent and guardian", async () => {
   const { epoch, primary } = await cluster.untilSettled();
-  const member = memberOf(primary);
+  const member = cluster.member(primary);
   cluster.host(member.name).killAgents();
   await cluster.untilPrimary({ afterEpoch: epoch });
   await untilUnanswered(member, "SELECT 1");
@@ -296,7 +290,7 @@ test.runIf(firewall.ok)("the lease firewall closes the port of a primary without
 // Spec: SYNC-3
 test("a synchronous primary whose log has stopped stays the primary, and writes wait", async () => {
   const { epoch, primary } = await cluster.untilSettled();
-  const member = memberOf(primary);
+  const member = cluster.member(primary);
   chmodSync(member.dataDirectory, 0o500);
   await run(member, "FLUSH LOCAL BINARY LOGS").catch(() => {});
   chmodSync(member.dataDirectory, 0o700);

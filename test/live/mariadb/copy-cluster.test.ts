@@ -43,8 +43,6 @@ test("`provision` needs a password for replicas and nothing else, and the primar
   expect(await cluster.untilOnline()).toMatchObject({ epoch, primary: FIRST_PRIMARY });
 });
 
-const memberOf = (name: string) => cluster.host(name).plan.server!.member;
-
 function untilProblem(code: string, text: RegExp) {
   return until(`${code} of db3`, LOOK, async () => {
     const { problems = [] } = await cluster.status();
@@ -54,7 +52,7 @@ function untilProblem(code: string, text: RegExp) {
 }
 
 test("`ls` names a replica's errant transaction, and its remedy needs no copy and no permission", async () => {
-  await runAsAgent(memberOf("db3"), "FLUSH STATUS");
+  await runAsAgent(cluster.member("db3"), "FLUSH STATUS");
   await untilProblem("diverged", /./);
   const { facts, commands = [] } = await untilProblem("errant-transactions", /without a clone/);
   expect(facts).toMatchObject({
@@ -79,7 +77,7 @@ function withSlowUnpacking(gate: string): string {
 }
 
 test("`recover` of a replica whose data differs needs the permission, and shows the copy's progress", async () => {
-  await runAsAgent(memberOf("db3"), "CREATE TABLE app.mine (id INT)");
+  await runAsAgent(cluster.member("db3"), "CREATE TABLE app.mine (id INT)");
   await untilProblem("diverged", /./);
   await untilProblem("errant-transactions", /CREATE TABLE app\.mine .*needs a clone/);
   const refused = await cluster.rex(["datasource", "db3", "recover"]);

@@ -6,7 +6,6 @@ import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
 import { withClient } from "../../../harness/database.ts";
 import { AGENT, CLIENT, MARIADB } from "../../../harness/mariadb.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
 import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
@@ -22,7 +21,7 @@ beforeAll(async () => {
   stage = await Stage.open(() => {}, MARIADB);
   cluster = await stage.cluster({});
   await cluster.untilOnline();
-  await runAsAgent(memberOf("db1"), `CREATE TABLE ${CLIENT}.kept (id INT PRIMARY KEY)`);
+  await runAsAgent(cluster.member("db1"), `CREATE TABLE ${CLIENT}.kept (id INT PRIMARY KEY)`);
   await cluster.rex(["set", "durability", "sync", "1"]);
   await cluster.untilSettled();
 });
@@ -32,15 +31,9 @@ afterAll(async () => {
   if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
 });
 
-function memberOf(name: string): RealMember {
-  const member = cluster.host(name).plan.server?.member;
-  if (!member) throw new Error(`${name} has no server`);
-  return member;
-}
-
 function untilValue(name: string, expression: string, wanted: number): Promise<unknown> {
   return until(`${expression} on ${name}`, LOOK, async () => {
-    const connection = await createConnection({ socketPath: socketPathOf(memberOf(name)), user: AGENT });
+    const connection = await createConnection({ socketPath: socketPathOf(cluster.member(name)), user: AGENT });
     const [[row]] = await connection.query<RowDataPacket[]>(`SELECT ${expression} AS value`);
     await connection.end();
     return Number(row?.["value"]) === wanted ? { found: true } : { missing: String(row?.["value"]) };
@@ -66,7 +59,7 @@ function untilReadFrom(...names: string[]): Promise<unknown> {
       ).catch(() => null),
     );
     const ports = (await Promise.all(reads)).map((row) => Number(row?.["port"]));
-    const reached = ["db1", "db2", "db3"].filter((name) => ports.includes(memberOf(name).port));
+    const reached = ["db1", "db2", "db3"].filter((name) => ports.includes(cluster.member(name).port));
     return reached.join() === names.join() && !ports.includes(Number.NaN) ? { found: true } : { missing: ports.join() };
   });
 }
@@ -74,7 +67,7 @@ function untilReadFrom(...names: string[]): Promise<unknown> {
 // Spec: WATCH-1
 test("semi-synchronous replication that is switched off on the primary is switched on again", async () => {
   expect((await untilProblems()).durability).toMatchObject({ mode: "sync", k: 1 });
-  await runAsAgent(memberOf("db1"), "SET GLOBAL rpl_semi_sync_master_enabled = 0");
+  await runAsAgent(cluster.member("db1"), "SET GLOBAL rpl_semi_sync_master_enabled = 0");
   await untilValue("db1", "@@rpl_semi_sync_master_enabled", 1);
   const repairs = await until("the event", LOOK, async () => {
     const { events } = await cluster.client.events(DATASERVICE, 0);
@@ -90,24 +83,24 @@ test("semi-synchronous replication that is switched off on the primary is switch
 test("a replica whose SQL thread is stopped is a problem, serves no stale data, and the remedy ends that", async () => {
   expect(await cluster.rex(["set", "max_latency_ms", "1000"])).toMatchObject({ status: 0 });
   await untilReadFrom("db2", "db3");
-  await runAsAgent(memberOf("db2"), "STOP SLAVE SQL_THREAD");
+  await runAsAgent(cluster.member("db2"), "STOP SLAVE SQL_THREAD");
   const { problems = [] } = await untilProblems("db2 replay-paused");
-  await runAsAgent(memberOf("db1"), `INSERT INTO ${CLIENT}.kept VALUES (1)`);
+  await runAsAgent(cluster.member("db1"), `INSERT INTO ${CLIENT}.kept VALUES (1)`);
   await untilReadFrom("db3");
-  await runAsAgent(memberOf("db2"), ...statementsIn(problems[0]?.remedy));
+  await runAsAgent(cluster.member("db2"), ...statementsIn(problems[0]?.remedy));
   await untilProblems();
   await untilReadFrom("db2", "db3");
 });
 
 // Spec: CHOOSE-4
 test("a failover prefers the other replica, and the stopped one follows it with all rows", async () => {
-  await runAsAgent(memberOf("db2"), "STOP SLAVE SQL_THREAD");
-  await runAsAgent(memberOf("db1"), `INSERT INTO ${CLIENT}.kept VALUES (2)`);
+  await runAsAgent(cluster.member("db2"), "STOP SLAVE SQL_THREAD");
+  await runAsAgent(cluster.member("db1"), `INSERT INTO ${CLIENT}.kept VALUES (2)`);
   const rows = `(SELECT COUNT(*) FROM ${CLIENT}.kept)`;
   await untilValue("db3", rows, 2);
   const { epoch } = await untilProblems("db2 replay-paused");
   await cluster.host("db1").crash();
   expect(await cluster.untilPrimary({ afterEpoch: epoch })).toMatchObject({ primary: "db3" });
-  await runAsAgent(memberOf("db3"), `INSERT INTO ${CLIENT}.kept VALUES (3)`);
+  await runAsAgent(cluster.member("db3"), `INSERT INTO ${CLIENT}.kept VALUES (3)`);
   await untilValue("db2", rows, 3);
 });

@@ -91,7 +91,7 @@ export async function sweepOneMember(
   const host = cluster.host(REPLICA);
   await host.endAgent();
   await host.stopServer();
-  configure(memberOf(cluster, REPLICA), await stage.pristine(), filed);
+  configure(cluster.member(REPLICA), await stage.pristine(), filed);
   await host.start();
   await until(`the profile of ${REPLICA}`, WAIT, async () => {
     const { differences = null, unread = "" } = (await cluster.client.differences(DATASERVICE)).members[1] ?? {};
@@ -105,7 +105,7 @@ export async function sweepOneMember(
 /** `rest`: a value of each option that cannot be set now. PostgreSQL takes all from its file. */
 async function setWhileRunning(cluster: RealCluster, swept: readonly Change[][]) {
   const { engine } = cluster.database;
-  const { ask, close } = openClient(engine, { member: memberOf(cluster, REPLICA) }, []);
+  const { ask, close } = openClient(engine, { member: cluster.member(REPLICA) }, []);
   const accepted: Change[] = [];
   const rest: Change[] = [];
   for (const changes of swept) {
@@ -159,12 +159,6 @@ async function validated(cluster: RealCluster, changes: readonly Change[]): Prom
   });
 }
 
-function memberOf(cluster: RealCluster, name: string) {
-  const { server } = cluster.host(name).plan;
-  if (!server) throw new Error(`${name} has no server`);
-  return server.member;
-}
-
 async function namedBy(cluster: RealCluster): Promise<Set<string>> {
   const { findings, warnings = [] } = JSON.parse((await cluster.rex(["validate", "--json"])).stdout) as Readiness;
   const details = [...findings, ...warnings]
@@ -178,7 +172,7 @@ async function differing(cluster: RealCluster, changes: readonly Change[]): Prom
   const { engine } = cluster.database;
   if (engine === "postgres") return changes;
   const read = (name: string) => {
-    const { ask, close } = openClient(engine, { member: memberOf(cluster, name) }, changes);
+    const { ask, close } = openClient(engine, { member: cluster.member(name) }, changes);
     return readVariables(ask).finally(close);
   };
   const [first, second] = [await read(FIRST_PRIMARY), await read(REPLICA)];
