@@ -17,6 +17,8 @@ export function releasedRequest({ holder, epoch, bindsMs }: PromiseRequest): Pro
 export function isUnreadable({ returnPromises, promiseReturned, commands, routes }: Reply): boolean {
   if (routes.some((route) => "prepareFor" in route)) return true;
   return (
-    commands.some((command) => "mayDemote" in command) || returnPromises !== undefined || promiseReturned !== undefined
+    commands.some((command) => "mayDemote" in command || "isUrgent" in command) ||
+    returnPromises !== undefined ||
+    promiseReturned !== undefined
   );
 }

@@ -22,7 +22,7 @@ import { readFirstPacket } from "./first-packet.ts";
 import { landLater } from "./keep/cancels.ts";
 import { ChannelClosed, type Link } from "./keep/channel.ts";
 import { isFromThisHost } from "./keep/client-tls.ts";
-import { type LacksPassword, lacksPasswordIn } from "./keep/filed-passwords.ts";
+import type { LacksPassword } from "./keep/filed-passwords.ts";
 import { BeginAgain, CannotMove, LoginRefused, ServerUnavailable } from "./keep/keeper.ts";
 import { KeptSession, type Purpose, Talk } from "./keep/kept-session.ts";
 import type { Moves } from "./keep/moves.ts";
@@ -227,7 +227,7 @@ export class Connection {
   }
 
   /** It takes effect only on a reader in a transaction or statement, and ends with that. Spec: KEEP-7 */
-  set isOverdue(isSo: boolean) {
+  setOverdue(isSo: boolean): void {
     this.#isOverdue = isSo && this.#context.isForReaders && this.#kept?.passesFor === null && !this.#kept.keeper.isIdle;
   }
 
@@ -254,8 +254,8 @@ export class Connection {
   }
 
   /** A session that is known not to arrive is left alone: the switch may still be undone. Spec: KEEP-7 */
-  async saveIfIdle(): Promise<void> {
-    if (this.obstacle(lacksPasswordIn(this.#context.moves?.passwordFor)) === null) await this.#save();
+  async saveIfIdle(lacksPassword: LacksPassword): Promise<void> {
+    if (this.obstacle(lacksPassword) === null) await this.#save();
   }
 
   /** Whether its session is to leave its server, and may still do so. */

@@ -12,6 +12,7 @@ import type { DataserviceName, MemberName } from "#shared/domain/names.ts";
 import type { Carrier } from "./carrier/carrier.ts";
 import type { SendProxy } from "./connection.ts";
 import { type Fate, Forecast } from "./forecast.ts";
+import { lacksPasswordIn } from "./keep/filed-passwords.ts";
 import { type Keeping, type MoveCounts, Moves } from "./keep/moves.ts";
 import { prepareSessions } from "./keep/preparation.ts";
 import { Listener, type Served } from "./listener.ts";
@@ -199,7 +200,8 @@ export class Connector {
       ...this.#readWrite.prepare(target.member, signal),
       ...(this.#readOnly?.prepare(prepareFor.target, signal) ?? []),
     ];
-    void prepareSessions(sessions, prepareFor.readersMs, signal).finally(() => {
+    const lacksPassword = lacksPasswordIn(this.#moves.passwordFor);
+    void prepareSessions(sessions, { readersMs: prepareFor.readersMs, lacksPassword }, signal).finally(() => {
       if (signal.aborted) return;
       this.#switch = { epoch, isHolding: false, preparedFor: op };
       this.#options.onHeld();

@@ -1,6 +1,7 @@
 /** What a connector does for a switch before any client is held: it reads the catalogs, and saves the idle sessions. Spec: KEEP-7 */
 import { Deadline } from "../../os/deadline.ts";
 import { until } from "../../os/wait.ts";
+import type { LacksPassword } from "./filed-passwords.ts";
 
 /** A session that was used more recently would probably have to be restored again before the switch. */
 const IDLE_MS = 1_000;
@@ -14,23 +15,24 @@ export interface Movable {
   readonly catalogKey: string | null;
   readonly idleMs: number;
   readCatalog: (signal: AbortSignal) => Promise<void>;
-  saveIfIdle: () => Promise<void>;
+  saveIfIdle: (lacksPassword: LacksPassword) => Promise<void>;
   /** Whether a reader's present transaction has had its time, so that the hold does not wait for it. */
-  isOverdue: boolean;
+  readonly isOverdue: boolean;
+  setOverdue: (isSo: boolean) => void;
 }
 
 export async function prepareSessions(
   sessions: readonly Movable[],
-  readersMs: number | undefined,
+  { readersMs, lacksPassword }: { readersMs: number | undefined; lacksPassword: LacksPassword },
   signal: AbortSignal,
 ): Promise<void> {
   const byCatalog = new Map(sessions.map((session) => [session.catalogKey, session]));
   await inTurns([...byCatalog.values()], signal, (session) => session.readCatalog(signal));
   await inTurns(sessions, signal, async (session) => {
-    if (session.idleMs >= IDLE_MS) await session.saveIfIdle();
+    if (session.idleMs >= IDLE_MS) await session.saveIfIdle(lacksPassword);
   });
   if (signal.aborted) return;
-  for (const session of sessions) session.isOverdue = readersMs !== undefined;
+  for (const session of sessions) session.setOverdue(readersMs !== undefined);
   const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(readersMs ?? 0), signal };
   await until(patience, () => !sessions.some(({ isOverdue }) => isOverdue));
 }

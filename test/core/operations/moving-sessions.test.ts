@@ -164,3 +164,13 @@ test.each([
     expect(givenTo(told, "db2").filter((kind) => kind === "prepare")).toHaveLength(preparations);
   },
 );
+
+// Spec: KEEP-7
+test("a host that shuts down does not wait for the target's readers beforehand", () => {
+  const cluster = switchRows["switch-preparing"]();
+  const forecast = { keepsSessions: true, wouldCut: [] };
+  poll(cluster, ROUTER, { protocol: 5, connector: { ...cluster.polls[ROUTER]!.connector!, active: 9, forecast } });
+  say(cluster, "db2", { hostOrder: "stop" });
+  live(cluster, 200);
+  expect(routeOf(cluster, "read-write").prepareFor).toEqual({ op: cluster.state.durable.plan!.op, target: "db3" });
+});

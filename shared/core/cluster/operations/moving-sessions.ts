@@ -4,7 +4,7 @@ import type { Route, SessionPreparation } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
 import type { Epoch } from "../../../domain/reign.ts";
 import { emit, type StepContext } from "../context.ts";
-import { isHeard, streamsFrom } from "../datasources.ts";
+import { isHeard, isStoppedByHost, streamsFrom } from "../datasources.ts";
 import type { ClusterState } from "../state.ts";
 
 /** The first protocol version with `prepareFor`. */
@@ -24,12 +24,10 @@ export function unpreparedHosts(state: ClusterState): HostName[] {
   });
 }
 
-export function preparationOf(
-  { durable: { plan, settings } }: ClusterState,
-  protocol: number,
-): { prepareFor?: SessionPreparation } {
+export function preparationOf(state: ClusterState, protocol: number): { prepareFor?: SessionPreparation } {
+  const { plan, settings } = state.durable;
   if (protocol < KNOWS_PREPARATION || plan?.kind !== "switch" || plan.step.kind !== "preparing") return {};
-  const readers = !plan.noKill && { readersMs: settings.drainMs };
+  const readers = !plan.noKill && !isStoppedByHost(state, plan.primary) && { readersMs: settings.drainMs };
   return plan.savesIdleSessions ? { prepareFor: { op: plan.op, target: plan.target, ...readers } } : {};
 }
 
