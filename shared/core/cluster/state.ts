@@ -622,6 +622,8 @@ export interface LiveState {
   agentRestart: { host: HostName; startCount: number; until: number } | null;
   /** The epochs between which the latest switch has handed over everything; null if this instance has seen none. */
   handedOver: { from: Epoch; to: Epoch } | null;
+  /** Where the log of the latest switch's primary has ended; null if this instance has not seen that. */
+  switchEnd: { op: number; epoch: Epoch; position: Position } | null;
   standby: StandbyWatch;
   archive: ArchiveWatch;
   checks: HostChecks;
@@ -916,6 +918,7 @@ export function freshLive(generation: number, wallMs: number, random = 0): LiveS
     checks: {},
     profiles: noProfiles(wallMs),
     handedOver: null,
+    switchEnd: null,
     standby: { currentAt: null, isMissed: false, returnedAt: null, since: 0, polls: {} },
     archive: { seen: null, failures: {} },
     reported: [],

@@ -516,8 +516,16 @@ describe("a switch whose primary has been stopped", () => {
   });
 
   test("and whose log cannot be read opens it again", () => {
-    expect(restored(undone("switch-stopping", unread))).toEqual(withPriorPrimary("stop-not-clean"));
+    const unsure = undone("switch-stopping", unread);
+    expect(restored(unsure)).toEqual(withPriorPrimary("stop-not-clean"));
+    expect(inherited(unsure)).toBeUndefined();
   });
+
+  // Spec: KEEP-4
+  function inherited({ cluster }: ReturnType<typeof undone>) {
+    say(cluster, ROUTER, { protocol: 3 });
+    return routeOf(cluster, "read-write").inherits;
+  }
 
   test("is waited for while a slow target has not reported the end of the log", () => {
     const cluster = switchRows["switch-stopping"]();
@@ -539,6 +547,7 @@ describe("a switch whose primary has been stopped", () => {
     });
     endStall();
     expect(restored(lacking)).toEqual(withPriorPrimary("target-incomplete"));
+    expect(inherited(lacking)).toBe(2);
   });
 
   test("and whose target cannot be promoted opens it again", () => {
@@ -548,7 +557,9 @@ describe("a switch whose primary has been stopped", () => {
           ? { ...failing(command), released: command.epoch, releaseCause: "promotion-failed" }
           : undefined,
     };
-    expect(restored(undone("switch-stopping", refusing))).toEqual(withPriorPrimary("target-lost"));
+    const refused = undone("switch-stopping", refusing);
+    expect(restored(refused)).toEqual(withPriorPrimary("target-lost"));
+    expect(inherited(refused)).toBe(2);
   });
 
   // Spec: OPEN-11

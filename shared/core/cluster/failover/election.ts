@@ -35,7 +35,7 @@ import { awaitTail, beginSalvage, hasLostFetcher, isTailBeingRead, emitTailOutco
 import { orStandIn } from "./stand-in.ts";
 import { ownEpochOf } from "../voucher.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
-import { judgeHandover, STOP_TIMEOUT_MS } from "./handover.ts";
+import { judgeHandover, noteHeir, noteSwitchEnd, STOP_TIMEOUT_MS } from "./handover.ts";
 import { notePossibleLoss } from "../operations/lost-writes.ts";
 import { emitStartProgress } from "../operations/recovery.ts";
 import { resultOf } from "../operations/switchover.ts";
@@ -204,17 +204,14 @@ function awaitCatchUp(ctx: StepContext, phase: PhaseOf<"collecting">, name: Memb
 function handOver(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   const { plan } = ctx.durable;
   if (plan?.kind !== "switch") throw new Error("a handover without its plan");
+  noteSwitchEnd(ctx, plan, phase.epoch);
   const verdict = judgeHandover(ctx, plan);
   const isFinal = ineligible(ctx, phase, plan.target) === null && notFinal(ctx, phase, plan.target) === null;
   const waited = ctx.live.at - ctx.live.phaseAt;
   if (awaitTail(ctx, phase)) return;
   if (verdict === "complete" && isFinal) {
     emitTailOutcome(ctx, phase, plan.target);
-    succeed(ctx, phase, plan.target);
-    // Spec: KEEP-4
-    if (ctx.durable.epoch > phase.epoch)
-      ctx.live = { ...ctx.live, handedOver: { from: phase.epoch, to: ctx.durable.epoch } };
-    return;
+    return succeed(ctx, phase, plan.target);
   }
   // A target whose stream has ended too early fetches the rest.
   const mayFetch = verdict === "waiting" && isFinal;
@@ -406,6 +403,7 @@ function succeed(ctx: StepContext, phase: PhaseOf<"collecting">, winner: MemberN
     proof: phase.proof,
     isLossless: phase.cause === "switch" || keepsAcknowledged(ctx, phase),
   });
+  noteHeir(ctx, phase, winner);
 }
 
 /** A restored coordinator takes an adoption that never reached its agent for released. That server was never stopped. Spec: ID-9 */

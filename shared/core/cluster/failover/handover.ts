@@ -1,6 +1,9 @@
 /** Whether the target of a switch may take over from the stopped primary. */
 import type { MemberServerReport } from "../../../domain/messages.ts";
 import { comparePositions, coversPosition, type Position } from "../../../domain/position.ts";
+import type { MemberName } from "../../../domain/names.ts";
+import type { Epoch } from "../../../domain/reign.ts";
+import type { StepContext } from "../context.ts";
 import type { SwitchFailure } from "../events.ts";
 import { demotedPosition, isDemoted } from "../operations/demotion.ts";
 import type { ClusterState, PhaseOf, SwitchPlan } from "../state.ts";
@@ -35,6 +38,21 @@ export function judgeHandover(
   const isFinal =
     successor.receiver.state !== "streaming" || (phase.kind === "collecting" && hasWholeLog(state, phase, target));
   return isFinal && comparePositions(successor.position, end) === "covers" ? "complete" : "waiting";
+}
+
+/** Remembers where the old primary's log has ended in good order, in case the switch is undone. */
+export function noteSwitchEnd(ctx: StepContext, { op, primary }: SwitchPlan, epoch: Epoch): void {
+  const stopped = ctx.live.hosts[primary]?.poll.server;
+  const position = stopped?.shutdownLsn ? stopped.position : demotedPosition(ctx);
+  if (position) ctx.live = { ...ctx.live, switchEnd: { op, epoch, position } };
+}
+
+/** Saved sessions continue with the winner of the new epoch, if it has all of that log. Spec: KEEP-4 */
+export function noteHeir(ctx: StepContext, { cause, epoch }: PhaseOf<"collecting">, winner: MemberName): void {
+  const [{ switchEnd }, position] = [ctx.live, ctx.live.hosts[winner]?.poll.server?.position];
+  const end = switchEnd?.op === ctx.durable.plan?.op ? switchEnd : null;
+  const from = cause === "switch" ? epoch : end && position && coversPosition(position, end.position) && end.epoch;
+  if (from && ctx.durable.epoch > epoch) ctx.live = { ...ctx.live, handedOver: { from, to: ctx.durable.epoch } };
 }
 
 /** A demoted primary still sends its log. So a replica is not frozen before it has all of that. Spec: SWITCH-4 */
