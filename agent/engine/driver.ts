@@ -45,6 +45,8 @@ export interface Tail {
 /** Those of clients, not the agent's own. */
 export interface OpenTransactions {
   list: () => Promise<Transaction[]>;
+  /** The sessions whose commit is under way, or queued behind another. */
+  committing?: () => Promise<number[]>;
   /** Terminates the session, and does not wait for its end. */
   terminate: (session: number) => Promise<void>;
 }

@@ -23,7 +23,10 @@ export async function prepareSwitch(
   }
   if (order?.kind === "terminate") {
     await driver.withTransactions(deadline, async (open) => {
-      for (const transaction of olderThan(order.minAgeMs, await open.list())) {
+      const old = olderThan(order.minAgeMs, await open.list());
+      // They would be committed all the same, and no sooner, but their clients would get an error.
+      const committing = new Set(await open.committing?.());
+      for (const transaction of old.filter(({ session }) => !committing.has(session))) {
         assertNotCancelled(task);
         await open.terminate(transaction.session);
         terminated.push(transaction);
@@ -54,9 +57,14 @@ function awaitLong(open: OpenTransactions, task: Task, forMs: number): Promise<T
 
 async function awaitRollbacks(open: OpenTransactions, task: Task, sessions: Set<number>, forMs: number): Promise<void> {
   const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(forMs), signal: task.signal };
-  if (await until(patience, async () => !(await open.list()).some(({ session }) => sessions.has(session)))) return;
+  const haveEnded = async (): Promise<boolean> => {
+    const [all, committing] = [await open.list(), new Set(await open.committing?.())];
+    const isLongCommit = ({ session, ageMs }: Transaction) => committing.has(session) && ageMs >= LONG_TRANSACTION_MS;
+    return !all.some((each) => sessions.has(each.session) || isLongCommit(each));
+  };
+  if (await until(patience, haveEnded)) return;
   assertNotCancelled(task);
-  throw new Refusal("sessions-left", "a terminated transaction is still rolling back: switch again after that");
+  throw new Refusal("sessions-left", "a transaction is still rolling back or committing: switch again after that");
 }
 
 function olderThan(ms: number, transactions: Transaction[]): Transaction[] {

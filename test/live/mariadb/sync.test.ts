@@ -7,10 +7,11 @@ import { once } from "node:events";
 import { appendFileSync, chmodSync, readFileSync, renameSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { DEMOTED } from "#shared/domain/messages.ts";
 import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { serverProcesses } from "../../../agent/os/processes.ts";
 import {
   AGENT,
   CLIENT,
@@ -189,6 +190,19 @@ test("a dump thread that hangs is freed, and that acknowledges no commit", async
   await pause(WAIT_MS);
   expect(written.state()).toBe("waits");
   await follow(engines[2]);
+  expect(await written.end).toBe("acknowledged");
+});
+
+// Spec: SWITCH-10
+test("a switch terminates no commit that a replica is still to acknowledge", async () => {
+  const [pid = 0] = serverProcesses((members[2] as RealMember).dataDirectory);
+  process.kill(pid, "SIGSTOP");
+  onTestFinished(() => void process.kill(pid, "SIGCONT"));
+  const written = await write();
+  await untilThere(1, written.id);
+  expect(await engines[0].prepareStop(STEP_MS, { kind: "terminate", minAgeMs: 0 })).toEqual({ ok: true });
+  expect(written.state()).toBe("waits");
+  process.kill(pid, "SIGCONT");
   expect(await written.end).toBe("acknowledged");
 });
 

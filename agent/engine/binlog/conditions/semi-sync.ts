@@ -48,11 +48,14 @@ export class OwnSemiSync {
 export class TooFew {
   #sinceMs: number | null = null;
 
-  after({ syncVariables, semiSync }: Pick<Look, "syncVariables" | "semiSync">): number {
-    const k = Number(syncVariables.wait_for_slave_count?.value ?? 1);
-    this.#sinceMs = Number(semiSync?.["clients"]) < k ? (this.#sinceMs ?? awakeMs()) : null;
+  after(look: Pick<Look, "syncVariables" | "semiSync">): number {
+    this.#sinceMs = lacksReplicas(look) ? (this.#sinceMs ?? awakeMs()) : null;
     return this.#sinceMs === null ? 0 : awakeMs() - this.#sinceMs;
   }
+}
+
+export function lacksReplicas({ syncVariables, semiSync }: Pick<Look, "syncVariables" | "semiSync">): boolean {
+  return Number(semiSync?.["clients"]) < Number(syncVariables.wait_for_slave_count?.value ?? 1);
 }
 
 /** Counts the commits that have ended without an acknowledgement, until a later one is acknowledged. */

@@ -2,8 +2,10 @@
 import type { Transaction } from "#shared/domain/transactions.ts";
 import type { Deadline } from "../../../os/deadline.ts";
 import type { OpenTransactions } from "../../driver.ts";
+import { lacksReplicas, lookAtSemiSync } from "../conditions/semi-sync.ts";
+import type { Ask } from "../conditions/table.ts";
 import { textOf } from "../connection/connection.ts";
-import { endSession, isClientSql, type Sessions, TRANSACTIONS_EVERY_MS } from "./sessions.ts";
+import { AWAITING_REPLICA_SQL, endSession, isClientSql, type Sessions, TRANSACTIONS_EVERY_MS } from "./sessions.ts";
 import { pause } from "../../../os/wait.ts";
 
 /** InnoDB gives the host's local time, whatever the session's time zone is. */
@@ -12,6 +14,9 @@ const LIST_SQL = `
     GREATEST(p.time, COALESCE(TIMESTAMPDIFF(SECOND, t.trx_started, CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', 'SYSTEM')), 0)) AS age
   FROM information_schema.processlist p LEFT JOIN information_schema.innodb_trx t ON t.trx_mysql_thread_id = p.id
   WHERE (p.command IN ('Query', 'Execute', 'Killed') OR t.trx_id IS NOT NULL)`;
+
+/** The states of MariaDB and of MySQL. */
+const COMMITTING_SQL = `${AWAITING_REPLICA_SQL} OR state IN ('Commit', 'waiting for handler commit')`;
 
 /** At most every TRANSACTIONS_EVERY_MS. The server counts whole seconds, so an age is the least that it can be. */
 export async function listTransactions(sessions: Sessions, ms: number): Promise<Transaction[]> {
@@ -41,6 +46,12 @@ export async function withTransactions<T>(
       const found = await listTransactions(sessions, deadline.remainingMs);
       renewed = pause(TRANSACTIONS_EVERY_MS);
       return found;
+    },
+    committing: async () => {
+      const ask: Ask = (sql) => sessions.connection.ask(sql, deadline.remainingMs);
+      // Then they might wait for ever.
+      if (lacksReplicas(await lookAtSemiSync(ask, { isSet: true, isReadOnly: false }))) return [];
+      return (await ask(COMMITTING_SQL)).map(({ id }) => Number(id));
     },
     terminate: (session) => endSession(sessions, session, deadline.remainingMs),
   });
