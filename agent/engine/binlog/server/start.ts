@@ -18,6 +18,9 @@ const POLL_EVERY_MS = 10;
 const LOG_TAIL_BYTES = 4_000;
 const DEFAULTS_MS = 2_000;
 const TOLD_LINES = 3;
+const ROW_EVENT_OPTION = "binlog-row-event-max-size";
+/** The servers' default is 8 kB. */
+const ROW_EVENT_BYTES = 262_144;
 
 /** The server's program, and the arguments of every start beside its place. */
 export interface Program {
@@ -46,7 +49,7 @@ export async function startServer(context: StartContext, program: Program): Prom
   const isGone = () => serverProcesses(options.dataDirectory).length === 0;
   const awaitRunning = () => untilAnswering(context, () => (isGone() ? "the server's process ended" : null));
   if (!isGone()) return awaitRunning();
-  const named = (await program.moreArgs?.(options, deadline)) ?? [];
+  const named = [...((await program.moreArgs?.(options, deadline)) ?? []), ...(await rowEventSize(options, program))];
   // Nothing is awaited from here to the spawn: a fence in between would find no process, and the server would outlive it.
   if (!isGone()) return awaitRunning();
   assertNotCancelled({ signal });
@@ -72,6 +75,12 @@ export async function startServer(context: StartContext, program: Program): Prom
   } finally {
     closeSync(log);
   }
+}
+
+/** A synchronous replica flushes its relay log for each event, while all commits wait. A value in the option files stays. */
+async function rowEventSize(options: BinlogOptions, { name }: Program): Promise<string[]> {
+  const defaults = await readDefaults(options, new Deadline(DEFAULTS_MS), name).catch(() => null);
+  return defaults === null || defaults.has(ROW_EVENT_OPTION) ? [] : [`--${ROW_EVENT_OPTION}=${ROW_EVENT_BYTES}`];
 }
 
 /** The server gets a session of its own, because what ends the agent must not end the database. Spec: FENCE-5 */
