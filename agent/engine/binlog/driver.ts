@@ -181,7 +181,7 @@ class BinlogDriver implements Driver {
       remote: (server) => this.#remote(server),
       timeoutMs: options.probeTimeoutMs,
       onLost: () => supervisor.connectionLost(),
-      isAtRestSince: (ms) => supervisor.isAtRest && supervisor.lastTaskEndMs <= ms,
+      tasks: supervisor,
     });
     this.conditions = watchConditions({
       dialect,
@@ -317,6 +317,7 @@ class BinlogDriver implements Driver {
     const connect = () => new ServerConnection(this.#local());
     this.#blockedFollow.expect(null);
     await this.#fence.demotion.unlock();
+    void this.#warnOf("replicas may need longer to find their position", this.#rotateForReplicas());
     await assertPromotable(control, this.#dialect.engine);
     // The server opens without that lock too: logins that are blocked are then freed.
     const holdAccounts = (k: number) =>
@@ -677,12 +678,19 @@ class BinlogDriver implements Driver {
     return ids.flatMap((id) => id ?? []);
   }
 
+  /** Synchronous commits wait while the server searches for a new replica's position: seconds, in a full file. */
+  async #rotateForReplicas(): Promise<void> {
+    if (await this.#probe.needsNewLogFile("dump-thread"))
+      await this.#apart((connection) => connection.ask("FLUSH LOCAL BINARY LOGS"));
+  }
+
   /** Clean-up that runs in the background after a promotion. Once the server is fenced, its next life is left alone. */
   async #finishPromotion({ signal }: Task): Promise<void> {
     try {
       updateMetadata(this.#options.dataDirectory, { upstream: null });
       // RESET REPLICA waits for the disk several times, and would hold up the first commits and the look that reports the promotion.
-      await Promise.all([this.#probe.observe().catch(() => {}), pause(CLEAN_UP_AFTER_MS)]);
+      await pause(CLEAN_UP_AFTER_MS);
+      await within(this.#probe.settled(), this.#options.probeTimeoutMs, "the probe").catch(() => {});
       if (signal.aborted) return;
       await this.#apart(async (connection) => {
         if (await isReadOnly({ connection, deadline: new Deadline(AFTERWARDS_MS) })) return;

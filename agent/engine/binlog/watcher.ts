@@ -33,7 +33,7 @@ export function binlogWatcher(options: BinlogOptions, dialect: Dialect): Engine 
       remote,
       timeoutMs: options.probeTimeoutMs,
       onLost,
-      isAtRestSince: () => true,
+      tasks: { isAtRest: true, lastTaskEndMs: 0 },
       isWatched: true,
     });
     const conditions = watchConditions({

@@ -35,17 +35,19 @@ export class MariadbLogReader implements LogReader {
   #relay: { state: string; after: number; received: Gtid[] } | null = null;
   /** What the last probe found to be written on this replica. */
   #own: Gtid | null = null;
+  /** The server's life in which it was last seen to receive. */
+  #receivedIn: number | null = null;
 
   constructor(member: string) {
     this.#member = member;
   }
 
   async look(answers: Answers): Promise<LogView> {
-    const { facts, isReadOnly, replica, systemId, dataDirectory, relayIndex } = answers;
+    const { facts, isReadOnly, replica, systemId, dataDirectory, relayIndex, life } = answers;
     const written = parseGtids(textOf(facts["written"]));
     const applied = { written, replicated: parseGtids(textOf(facts["replicated"])) };
     const received =
-      isReadOnly && replica ? await this.#received(replica, { ...applied, dataDirectory, relayIndex }) : [];
+      isReadOnly && replica ? await this.#received(replica, { ...applied, dataDirectory, relayIndex, life }) : [];
     const unlogged = isReadOnly ? unloggedIn(dataDirectory, applied) : null;
     const beyond = unlogged === null ? received : [unlogged, ...received];
     const isReigning = !isReadOnly && reignOf(Number(facts["server_id"])) !== null;
@@ -89,10 +91,13 @@ export class MariadbLogReader implements LogReader {
    * What is received and not applied yet. The server itself knows only the last GTID, and after a restart not even that.
    * If another reign has begun in between, the relay log says where.
    */
-  async #received(replica: Row, at: Applied & { dataDirectory: string; relayIndex: string | null }): Promise<Gtid[]> {
+  async #received(replica: Row, at: Applied & Pick<Answers, "dataDirectory" | "relayIndex" | "life">): Promise<Gtid[]> {
     const reached = lastReceived(replica, at);
     const after = lastOf(at.written)?.sequence ?? 0;
-    const isKnown = replica["Using_Gtid"] !== "No" && !isAtRest(replica);
+    if (replica["Slave_IO_Running"] === "Yes") this.#receivedIn = at.life;
+    // A promotion and a `follow` stop both threads, and a relay log of 1 GB takes seconds to read.
+    const hasAppliedAll = this.#receivedIn === at.life && reached !== null && reached.sequence <= after;
+    const isKnown = replica["Using_Gtid"] !== "No" && (hasAppliedAll || !isAtRest(replica));
     const isOfKnownReign =
       reached === null ||
       (timelineOf(reached) === null

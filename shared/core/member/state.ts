@@ -146,6 +146,8 @@ export interface MemberDurable {
 
 /** The server as last observed by its engine. */
 export interface ServerView {
+  /** It comes from a slow probe that an earlier observation has begun, after the end of the last task. */
+  isLate?: true;
   engine: EngineName;
   report: ServerReport;
   engineVersion: string;

@@ -84,7 +84,7 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
       recordReplacing(ctx, event.taskId);
       break;
     case "observed":
-      ctx.live = { ...ctx.live, lookedAfter: event.after };
+      if (!event.view.isLate) ctx.live = { ...ctx.live, lookedAfter: event.after };
       observe(ctx, event.view);
       break;
     case "replied":

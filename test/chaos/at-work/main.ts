@@ -61,8 +61,11 @@ function untilWell(cluster: RealCluster) {
   });
 }
 
-/** Returns what has gone wrong with the members. */
-async function play(cluster: RealCluster, { play: act, ends, strikes }: Episode): Promise<string[]> {
+/** Returns what has gone wrong with the members, and the events. */
+async function play(
+  cluster: RealCluster,
+  { play: act, ends, strikes }: Episode,
+): Promise<{ wrong: string[]; story: string[] }> {
   const before = await untilWell(cluster);
   let { last } = await cluster.client.events(DATASERVICE, Number.MAX_SAFE_INTEGER);
   const other = cluster.servers.find(({ member }) => member !== before.primary && member !== delayed);
@@ -87,8 +90,7 @@ async function play(cluster: RealCluster, { play: act, ends, strikes }: Episode)
       if (kind === "datasource-changed" && data["to"] === "failed" && !mayFail(data["member"]))
         wrong.push(JSON.stringify(data));
     }
-  if (wrong.length > 0) console.error(story.join("\n"));
-  return wrong;
+  return { wrong, story };
 }
 
 async function checkRows(cluster: RealCluster, acknowledged: number[]): Promise<void> {
@@ -116,7 +118,7 @@ async function run(cluster: RealCluster): Promise<void> {
   for (let turn = 0; minutes === null ? turn < names.length : performance.now() < endMs; turn += 1) {
     const [name, beganMs] = [names[turn % names.length]!, performance.now()];
     const episode = EPISODES[name]!;
-    const wrong = await play(cluster, episode);
+    const { wrong, story } = await play(cluster, episode);
     const waitMs = Math.max(...(await Promise.all(writers.map((each) => each.longestWaitMs()))));
     const [cut, errors] = [await crowd.replenish(), writers.flatMap((each) => each.errors.splice(0))];
     if (episode.ends !== "failover")
@@ -124,6 +126,7 @@ async function run(cluster: RealCluster): Promise<void> {
     console.log(
       `${name}: ${Math.round((performance.now() - beganMs) / 1_000)} s, and a write waited for ${(waitMs / 1_000).toFixed(1)} s`,
     );
+    if (wrong.length > 0) console.error(story.join("\n"));
     for (const text of wrong) fail(`${name}: ${text}`);
   }
   await Promise.all([work.stop(), ...writers.map((each) => each.stop())]);

@@ -33,7 +33,7 @@ test("a probe during which it is told to follow reports its whole log, and a lat
     await meanwhile();
     const [replica] = await ask("SHOW SLAVE STATUS");
     const { dataDirectory } = member;
-    const server = { isReadOnly: true, systemId: "1", dataDirectory, relayIndex: null };
+    const server = { life: 1, isReadOnly: true, systemId: "1", dataDirectory, relayIndex: null };
     return (await reader.look({ ...server, facts, replica, ask, kept: readMetadata(dataDirectory) })).position;
   };
   const follow = async () => {

@@ -55,10 +55,10 @@ export class NewestFile<Held> {
     return (await this.#find(index, dataDirectory))?.readOn() ?? null;
   }
 
-  /** Whether the log could be read within moments if the server stopped now. Rejects when it cannot be found. */
-  async isSoonRead(index: string, dataDirectory: string): Promise<boolean> {
+  /** Whether the rest of the newest file, or all of it, could be read within moments. Rejects when it cannot be found. */
+  async isSoonRead(index: string, dataDirectory: string, isFromStart = false): Promise<boolean> {
     const file = await this.#find(index, dataDirectory);
-    return file === null || (await stat(file.path)).size - file.readTo <= SOON_READ_BYTES;
+    return file === null || (await stat(file.path)).size - (isFromStart ? 0 : file.readTo) <= SOON_READ_BYTES;
   }
 
   /** Where to begin to look for the transactions behind a sequence number; null if that is not known. */

@@ -10,6 +10,8 @@ export type Remote = (server: Endpoint) => ConnectionTarget;
 
 /** What the server has answered. */
 export interface Answers {
+  /** `Probe.life`. */
+  life: number;
   /** The columns of `LogReader.columns`. */
   facts: Row;
   isReadOnly: boolean;

@@ -2,7 +2,8 @@
 import { dirname, resolve } from "node:path";
 import { type LogPoint, MAX_TROUBLES, NOTHING_SAID, type ProblemReport } from "#shared/domain/messages.ts";
 import { lsnBytes, lsnOf, positionNumber, type Position } from "#shared/domain/position.ts";
-import { OutOfTime, within } from "../../../os/deadline.ts";
+import { Deadline, OutOfTime, within } from "../../../os/deadline.ts";
+import type { Supervision } from "../../driver.ts";
 import { type Observation, AWAITS_ITS_DELAY, problemReport } from "../../engine.ts";
 import { bytesMovedBy, diskTroubles } from "../../../os/disks.ts";
 import { processSeen, serverProcesses } from "../../../os/processes.ts";
@@ -67,8 +68,7 @@ export interface ProbeOptions {
   timeoutMs: number;
   /** Called when the server ends the connection. */
   onLost: () => void;
-  /** Whether the agent has run no task on the server since this time of `performance.now`. */
-  isAtRestSince: (ms: number) => boolean;
+  tasks: Pick<Supervision, "isAtRest" | "lastTaskEndMs">;
   /** The server is only watched, and has no table that says what it belongs to. */
   isWatched?: boolean;
 }
@@ -78,6 +78,8 @@ export class Probe {
   readonly #connection: ServerConnection;
   #last: Observation | null = null;
   #pending: Promise<Answer> | null = null;
+  /** When the latest probe began. */
+  #beganMs = 0;
   #systemId: string | null = null;
   readonly #log: LogReader;
   readonly #logStart: LogStart;
@@ -144,13 +146,15 @@ export class Probe {
   }
 
   /**
-   * Whether the server should begin a new file of its log before it stops, because too much of the newest one is not read
-   * yet. Not on a full disk: a server that cannot begin one writes no log any more.
+   * Whether the server should begin a new file of its log, because the newest one would take long to read: for the agent after a stop,
+   * or for a replica's dump thread, which searches it from its beginning. Not on a full disk: a server that cannot begin one writes no
+   * log any more.
    */
-  async needsNewLogFile(): Promise<boolean> {
+  async needsNewLogFile(reader: "agent" | "dump-thread"): Promise<boolean> {
     const { dataDirectory } = this.#options;
     const { logIndex } = readMetadata(dataDirectory);
-    if (logIndex === null || (await this.#log.newest.isSoonRead(logIndex, dataDirectory))) return false;
+    if (logIndex === null || (await this.#log.newest.isSoonRead(logIndex, dataDirectory, reader === "dump-thread")))
+      return false;
     return !diskTroubles([dirname(logIndex)]).some(({ code }) => code === "disk-full");
   }
 
@@ -199,7 +203,10 @@ export class Probe {
 
   /** Answers within the probe timeout and never rejects. While an earlier question hangs, no second one is asked. */
   async observe(): Promise<Observation> {
-    const observation = await this.#observe();
+    const joins = this.#pending !== null && !this.#isOutdated;
+    const seen = await this.#observe();
+    const isLate = joins && seen.report.state !== "stopped";
+    const observation: Observation = isLate ? { ...seen, isLate } : seen;
     if ((observation.health.commitWaitMs ?? 0) >= LONG_COMMIT_MS && !this.isStopping)
       void this.#work.isAtWork().then((isSo) => isSo && this.#commits.progress());
     // The replicas that commits wait for may be unable to log in.
@@ -213,10 +220,17 @@ export class Probe {
     return pid === null || (!this.isStarting && listeningSocketsOf(pid).length > 0) ? null : bytesMovedBy(pid);
   }
 
+  /** Whether a task has ended since the latest probe began. That could call a server read-only which has just been promoted. */
+  get #isOutdated(): boolean {
+    return this.#beganMs < this.#options.tasks.lastTaskEndMs;
+  }
+
   async #observe(): Promise<Observation> {
+    const deadline = new Deadline(this.#options.timeoutMs);
     try {
+      if (this.#pending && this.#isOutdated) await within(this.#pending, deadline.remainingMs, "the server");
       this.#pending ??= this.#question();
-      const answer = await within(this.#pending, this.#options.timeoutMs, "the server");
+      const answer = await within(this.#pending, deadline.remainingMs, "the server");
       return answer.kind === "answered" ? answer.observation : await this.#unanswered(answer.error);
     } catch (error) {
       // A look that fails does not prove that the server has ended.
@@ -227,6 +241,7 @@ export class Probe {
   }
 
   async #question(): Promise<Answer> {
+    this.#beganMs = performance.now();
     try {
       const observation = await this.#lookPastPurges();
       this.#last = observation;
@@ -246,9 +261,8 @@ export class Probe {
   }
 
   async #look(): Promise<Observation> {
-    const { dataDirectory, stateDirectory, dialect } = this.#options;
+    const { dataDirectory, stateDirectory, dialect, tasks } = this.#options;
     if (this.isStopping) throw new Error("the server is being stopped");
-    const beganMs = performance.now();
     const facts = await this.#connection.askOne(`${FACTS_SQL}, ${dialect.columns}, ${this.#log.columns}`);
     const connections = await connectionsOf((sql) => this.#connection.ask(sql), dialect.engine);
     const slave = connections.steered;
@@ -264,7 +278,7 @@ export class Probe {
     this.waiting =
       Number(semiSync?.["wait_sessions"]) > 0 ? { ...(await this.#streams()), areTooFew: tooFewMs > 0 } : null;
     const unacknowledged = this.unacknowledged.after(semiSync);
-    const isAtRest = this.#options.isAtRestSince(beganMs);
+    const isAtRest = tasks.isAtRest && !this.#isOutdated;
     this.look = isAtRest ? { settings: facts, ...sync, unacknowledged, tooFewMs } : null;
     this.replica = slave;
     const relayIndex = relayIndexOf(facts["relay_index"], slave, dataDirectory);
@@ -277,6 +291,7 @@ export class Probe {
     const systemId = this.#systemId;
     const kept = updateMetadata(dataDirectory, { systemId, logIndex, relayIndex, purged: textOf(facts["purged"]) });
     const log = await this.#log.look({
+      life: this.life,
       facts,
       isReadOnly,
       replica: slave,

@@ -64,7 +64,7 @@ export class Fence {
         await this.bufferPool
           .flush(ask, { deadline: new Deadline(deadline.remainingMs * FOR_FLUSHING), signal })
           .catch(this.#warn);
-      if (await probe.needsNewLogFile()) await ask("FLUSH LOCAL BINARY LOGS");
+      if (await probe.needsNewLogFile("agent")) await ask("FLUSH LOCAL BINARY LOGS");
       const [row] = await ask("SELECT @@version AS version");
       if ((await ask(dialect.logStatus(textOf(row?.["version"])))).length === 0)
         throw new Refusal("log-stopped", "the server writes no binary log: others lack what it has written since");
