@@ -27,6 +27,8 @@ const OF_THE_DATABASE = /^(?:character_set|collation)_database$/;
 const IS_GLOBAL = 1_238;
 /** Less than it takes to replace a server by one with other variables, and to switch to it and back. */
 const SHARED_FOR_MS = 20_000;
+/** The server's defaults only tell which values are a session's own. */
+const DEFAULTS_FOR_MS = 250;
 /** Setting one variable may change another. */
 const ROUNDS = 2;
 
@@ -34,12 +36,14 @@ export interface SystemVariables {
   session: ReadonlyMap<string, string | null>;
   /** Those whose value is not the server's default. */
   own: ReadonlySet<string>;
+  /** By member: the statements that the last session with these variables has needed there. */
+  needed: Map<string, string[]>;
 }
 
 interface Scope {
   /** The variables that a session has of its own. */
   names: string[];
-  digestQuery: string;
+  digestQueries: { session: string; global: string };
 }
 
 /**
@@ -49,17 +53,18 @@ interface Scope {
 export class VariableReader {
   readonly #scopes = new SharedAnswers<Scope>(SHARED_FOR_MS);
   readonly #lists = new SharedAnswers<SystemVariables>(SHARED_FOR_MS);
+  readonly #defaults = new SharedAnswers<string | null>(DEFAULTS_FOR_MS);
   /** By the server's version and a variable's name. To try them all would be most of a busy client's pause. */
   readonly #isGlobal = new Map<string, boolean>();
 
   async read(questions: Questions): Promise<SystemVariables> {
     const { member } = questions;
-    const { names, digestQuery } = await this.#scopes.get(member, () => askScope(questions, this.#isGlobal));
-    const [reply] = await questions.attempt([digestQuery]);
-    const digest = reply?.rows[0]?.[0];
+    const { names, digestQueries } = await this.#scopes.get(member, () => askScope(questions, this.#isGlobal));
+    const defaults = await this.#defaults.get(member, () => askDigest(questions, digestQueries.global));
+    const digest = defaults && (await askDigest(questions, digestQueries.session));
     // The account may lack the right to read one of them.
     if (!digest) return listVariables(questions, names);
-    return this.#lists.get(`${member} ${digest}`, () => listVariables(questions, names));
+    return this.#lists.get(`${member} ${defaults} ${digest}`, () => listVariables(questions, names));
   }
 }
 
@@ -78,20 +83,26 @@ async function askScope(questions: Questions, isGlobal: Map<string, boolean>): P
     if (code === undefined || code === IS_GLOBAL) isGlobal.set(keyOf(name), code === IS_GLOBAL);
   }
   const names = all.filter((name) => isGlobal.get(keyOf(name)) !== true);
-  const values = [
-    ...names.map((name) => `@@session.${quoted(name)}`),
-    // The executed GTIDs and the like change all the time.
-    ...names.filter((name) => global?.has(name) && name !== "gtid_owned").map((name) => `@@global.${quoted(name)}`),
-  ];
-  const digestQuery = `SELECT SHA2(CONCAT(_binary ' ', ${values.map((value) => `QUOTE(${value})`).join(",")}), 256)`;
-  return { names, digestQuery };
+  // The executed GTIDs and the like change all the time.
+  const defaults = names.filter((name) => global?.has(name) && name !== "gtid_owned");
+  return { names, digestQueries: { session: digestQuery("session", names), global: digestQuery("global", defaults) } };
+}
+
+function digestQuery(scope: "session" | "global", names: string[]): string {
+  const values = names.map((name) => `QUOTE(@@${scope}.${quoted(name)})`);
+  return `SELECT SHA2(CONCAT(_binary ' ', ${values.join()}), 256) AS digest`;
+}
+
+async function askDigest(questions: Questions, sql: string): Promise<string | null> {
+  const [reply] = await questions.attempt([sql]);
+  return reply?.rows[0]?.[0] ?? null;
 }
 
 async function listVariables(questions: Questions, names: string[]): Promise<SystemVariables> {
   const [all, global] = (await questions.ask("SHOW VARIABLES", SHOW)).map((reply) => valuesIn(reply));
   const session = new Map(names.map((name) => [name, all?.get(name) ?? null]));
   const isOwn = (name: string): boolean => OF_THE_DATABASE.test(name) || session.get(name) !== global?.get(name);
-  return { session, own: new Set(names.filter((name) => isOwn(name))) };
+  return { session, own: new Set(names.filter((name) => isOwn(name))), needed: new Map() };
 }
 
 /** Copies what differs, and reads it back. Only a server's default may give way to the next server's, where it cannot be set. */
@@ -101,6 +112,8 @@ export async function restoreSystemVariables(
   was: SystemVariables,
 ): Promise<void> {
   const defaults = new Set<string>();
+  // That spares a pool's sessions one reading each. What fails here still differs below.
+  await questions.attempt(was.needed.get(questions.member) ?? []);
   for (let round = 0; ; round += 1) {
     const now = await reader.read(questions);
     const matters = (name: string): boolean =>
@@ -111,9 +124,9 @@ export async function restoreSystemVariables(
       .toSorted(([one], [other]) => (one < other ? -1 : 1));
     if (!differing[0]) return;
     if (round === ROUNDS) throw new Error(`the next server does not take the session's ${differing[0][0]}`);
-    const replies = await questions.attempt(
-      differing.map(([name, value]) => `SET @@session.${quoted(name)} = ${literal(value)}`),
-    );
+    const statements = differing.map(([name, value]) => `SET @@session.${quoted(name)} = ${literal(value)}`);
+    if (!was.needed.has(questions.member)) was.needed.set(questions.member, statements);
+    const replies = await questions.attempt(statements);
     for (const [index, [name]] of differing.entries()) {
       const error = replies[index]?.error;
       if (error && was.own.has(name)) throw failureIn(error.payload, `SET ${name}`);
