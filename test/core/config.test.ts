@@ -329,3 +329,18 @@ test("MySQL's secrets stay masked while only a host without a server has reporte
   const hosts = { app1: { ...heard, poll: { ...heard.poll, server: null } } };
   expect(configView({ ...state, live: { ...state.live, hosts } }).settings).toEqual({ init_connect: "***" });
 });
+
+// Spec: CONFIG-3
+test.each([
+  [2_000, "succeeded"],
+  [61_000, "failed"],
+])("after a primary has missed its probes for %i ms, the change has %s", (ms, state) => {
+  const rig = new Rig();
+  const op = rig.begin({ settings: { work_mem: "64MB" } });
+  const { report } = rig.cluster.polls["db1"]!.server!;
+  rig.until(() => rig.held["db1"] !== undefined);
+  say(rig.cluster, "db1", { server: { report: { state: "unresponsive" } } });
+  rig.run(ms);
+  say(rig.cluster, "db1", { server: { report } });
+  expect(rig.end(op).state).toBe(state);
+});

@@ -84,6 +84,7 @@ function whyLate(ctx: StepContext, { kind, member }: MemberStep | Restarting): s
   const within = `within ${STEP_TIMEOUTS_MS[kind] / 1_000} s`;
   if (kind === "restarting")
     return `it could not be restarted ${within}: another operation or a failover took priority`;
+  if (kind === "verifying" && ctx.live.hosts[member]?.poll.server?.report.state === "unresponsive") return NO_ANSWER;
   if (kind !== "streaming") return `its agent has not applied it ${within}`;
   if (member === livingPrimary(ctx)) return `no replica has replicated from it ${within}`;
   const troubles = ctx.live.hosts[member]?.poll.server?.health.troubles ?? [];
@@ -127,6 +128,7 @@ function awaitTrials(ctx: StepContext, change: ConfigChange, isLate: boolean): v
   nextMember(ctx, { ...change, waiting: members });
 }
 
+const NO_ANSWER = "its server does not answer";
 const NO_TARGET = "no replica can take over while its server is restarted";
 
 /** Spec: CONFIG-3 */
@@ -148,7 +150,9 @@ function awaitApplied(ctx: StepContext, change: ConfigChange, step: MemberStep):
     return fail(ctx, change, faultOf(member, `its server was restarted, and still lacks ${listed(pending)}`));
   if (step.kind === "applying" && (change.mayRestart || !isUndoing))
     return goTo(ctx, change, { ...step, kind: "streaming" });
-  if (state !== "running" && !isUndoing) return fail(ctx, change, faultOf(member, "its server does not answer"));
+  // A busy server misses a probe now and then. The step's timeout applies.
+  if (state === "unresponsive" && !isUndoing) return;
+  if (state !== "running" && !isUndoing) return fail(ctx, change, faultOf(member, NO_ANSWER));
   tell(ctx, { kind: "config-applied", op: change.op, number: wantedBy(ctx, member).number, member });
   if (isUndoing) return nextMember(ctx, { ...change, restored: [...change.restored, member] });
   if (member === livingPrimary(ctx)) commit(ctx, change);
