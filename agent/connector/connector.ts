@@ -198,7 +198,7 @@ export class Connector {
     const { signal } = ended;
     const sessions = [
       ...this.#readWrite.prepare(target.member, signal),
-      ...(this.#readOnly?.prepare(prepareFor.target, signal) ?? []),
+      ...(this.#readOnly?.prepare(prepareFor.target, signal, prepareFor.readersMs) ?? []),
     ];
     const lacksPassword = lacksPasswordIn(this.#moves.passwordFor);
     void prepareSessions(sessions, { readersMs: prepareFor.readersMs, lacksPassword }, signal).finally(() => {

@@ -232,10 +232,12 @@ export class Listener<State, AnyRoute extends Route> {
   }
 
   /** Returns the sessions that a switch is going to move from `member`. Until `signal` is aborted, none is restored unasked. Spec: KEEP-7 */
-  prepare(member: MemberName, signal: AbortSignal): Connection[] {
+  prepare(member: MemberName, signal: AbortSignal, readersMs = Infinity): Connection[] {
     this.#isPreparing = true;
     signal.addEventListener("abort", () => {
       this.#isPreparing = false;
+      // A report that has begun meanwhile may have had its time too.
+      for (const connection of this.#connections) if (connection.idleMs >= readersMs) connection.setOverdue(true);
       this.#queueHeld();
       this.#letIn(LET_IN_AT_A_TIME);
     });

@@ -62,7 +62,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
   },
 );
 
-test("writers continue while a report on the target has its time", { timeout: 300_000 }, async () => {
+test("writers continue while reports on the target have their time", { timeout: 300_000 }, async () => {
   const stage = await Stage.open(() => {}, MARIADB);
   onTestFinished(async () => expect(await stage.end()).toEqual([]));
   const create = { settings: { drainMs: 15_000 } };
@@ -70,8 +70,13 @@ test("writers continue while a report on the target has its time", { timeout: 30
   const reader = await clientAt(MARIADB, cluster.readOnlyPort);
   const report = reader.query("SELECT SLEEP(200)").catch(() => "cut");
   await eventually("its session", async () => (await cluster.status()).routers.some(({ active }) => active > 0));
-  await untilSwitched(cluster, (await cluster.client.command(DATASERVICE, { command: "switch" })).op);
-  expect(await report).toBe("cut");
+  const { op } = await cluster.client.command(DATASERVICE, { command: "switch" });
+  // Another one begins in the middle of that time, and has had its own when the primary's long statement ends.
+  await pause(create.settings.drainMs / 2);
+  const late = (await clientAt(MARIADB, cluster.readOnlyPort)).query("SELECT SLEEP(200)").catch(() => "cut");
+  await (await clientAt(MARIADB, cluster.connectorPort)).query("SELECT SLEEP(17)");
+  await untilSwitched(cluster, op);
+  expect([await report, await late]).toEqual(["cut", "cut"]);
   const events = await eventsOf(cluster);
   const at = (wanted: string) => events.findLast(({ kind }) => kind === wanted)!.wallMs;
   expect(at("savepoint-created") - at("operation-locked")).toBeGreaterThanOrEqual(create.settings.drainMs);
