@@ -369,8 +369,8 @@ class BinlogDriver implements Driver {
   }
 
   async prepareStop(task: Task, stop: StopKind): Promise<void> {
-    await within(this.#events.record(), task.deadline.remainingMs * FOR_EVENTS, "the events").catch(() => {});
-    await this.#fence.prepare(task, stop);
+    const recorded = within(this.#events.record(), task.deadline.remainingMs * FOR_EVENTS, "the events");
+    await Promise.all([recorded.catch(() => {}), this.#fence.prepare(task, stop)]);
   }
 
   withTransactions<T>(deadline: Deadline, use: (open: OpenTransactions) => Promise<T>): Promise<T> {
