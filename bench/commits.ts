@@ -1,5 +1,6 @@
 /** Commits a second under `sync 1`, beside the server's own synchronous replication: see `--help`. */
 import { join } from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { POSTGRES, withClient } from "../harness/database.ts";
 import { median } from "../harness/figures.ts";
@@ -21,6 +22,7 @@ Clients connect directly. Small: 8 clients insert a row each. Bulk: one inserts 
 const PATIENCE = { deadlineMs: 300_000, everyMs: 50 };
 /** Well within what a paused dataservice tolerates. */
 const RUN_MS = 2_000;
+const CALM_MS = 1_500;
 const TEN = `(SELECT 0 AS n${" UNION ALL SELECT 0".repeat(9)})`;
 const LOADS = {
   small: { clients: 8, sql: "INSERT INTO loaded (body) VALUES ('x')" },
@@ -118,6 +120,8 @@ try {
         // Otherwise the bare servers would pay for the agents too.
         const idle = members === bare ? [...cluster.hosts.values()] : [];
         rates.push(await commitsPerSecond(members, load, idle));
+        // Or Interrex would pay for the fast polls after that pause.
+        if (members === bare) await pause(CALM_MS);
       }
     }
     const [ours = 0, own = 0] = series.map(({ rates }) => median(rates));
