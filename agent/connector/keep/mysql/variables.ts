@@ -36,7 +36,7 @@ export interface SystemVariables {
   session: ReadonlyMap<string, string | null>;
   /** Those whose value is not the server's default. */
   own: ReadonlySet<string>;
-  /** By member: the statements that the last session with these variables has needed there. */
+  /** By member: the statements that the first session with these variables has needed there. */
   needed: Map<string, string[]>;
 }
 
