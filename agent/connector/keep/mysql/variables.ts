@@ -27,8 +27,6 @@ const OF_THE_DATABASE = /^(?:character_set|collation)_database$/;
 const IS_GLOBAL = 1_238;
 /** Less than it takes to replace a server by one with other variables, and to switch to it and back. */
 const SHARED_FOR_MS = 20_000;
-/** The server's defaults only tell which values are a session's own. */
-const DEFAULTS_FOR_MS = 250;
 /** Setting one variable may change another. */
 const ROUNDS = 2;
 
@@ -43,7 +41,7 @@ export interface SystemVariables {
 interface Scope {
   /** The variables that a session has of its own. */
   names: string[];
-  digestQueries: { session: string; global: string };
+  digestQuery: string;
 }
 
 /**
@@ -53,18 +51,17 @@ interface Scope {
 export class VariableReader {
   readonly #scopes = new SharedAnswers<Scope>(SHARED_FOR_MS);
   readonly #lists = new SharedAnswers<SystemVariables>(SHARED_FOR_MS);
-  readonly #defaults = new SharedAnswers<string | null>(DEFAULTS_FOR_MS);
   /** By the server's version and a variable's name. To try them all would be most of a busy client's pause. */
   readonly #isGlobal = new Map<string, boolean>();
 
   async read(questions: Questions): Promise<SystemVariables> {
     const { member } = questions;
-    const { names, digestQueries } = await this.#scopes.get(member, () => askScope(questions, this.#isGlobal));
-    const defaults = await this.#defaults.get(member, () => askDigest(questions, digestQueries.global));
-    const digest = defaults && (await askDigest(questions, digestQueries.session));
+    const { names, digestQuery } = await this.#scopes.get(member, () => askScope(questions, this.#isGlobal));
+    const [reply] = await questions.attempt([digestQuery]);
+    const digest = reply?.rows[0]?.[0];
     // The account may lack the right to read one of them.
     if (!digest) return listVariables(questions, names);
-    return this.#lists.get(`${member} ${defaults} ${digest}`, () => listVariables(questions, names));
+    return this.#lists.get(`${member} ${digest}`, () => listVariables(questions, names));
   }
 }
 
@@ -83,19 +80,13 @@ async function askScope(questions: Questions, isGlobal: Map<string, boolean>): P
     if (code === undefined || code === IS_GLOBAL) isGlobal.set(keyOf(name), code === IS_GLOBAL);
   }
   const names = all.filter((name) => isGlobal.get(keyOf(name)) !== true);
-  // The executed GTIDs and the like change all the time.
-  const defaults = names.filter((name) => global?.has(name) && name !== "gtid_owned");
-  return { names, digestQueries: { session: digestQuery("session", names), global: digestQuery("global", defaults) } };
-}
-
-function digestQuery(scope: "session" | "global", names: string[]): string {
-  const values = names.map((name) => `QUOTE(@@${scope}.${quoted(name)})`);
-  return `SELECT SHA2(CONCAT(_binary ' ', ${values.join()}), 256) AS digest`;
-}
-
-async function askDigest(questions: Questions, sql: string): Promise<string | null> {
-  const [reply] = await questions.attempt([sql]);
-  return reply?.rows[0]?.[0] ?? null;
+  const values = [
+    ...names.map((name) => `@@session.${quoted(name)}`),
+    // The executed GTIDs and the like change all the time.
+    ...names.filter((name) => global?.has(name) && name !== "gtid_owned").map((name) => `@@global.${quoted(name)}`),
+  ];
+  const digestQuery = `SELECT SHA2(CONCAT(_binary ' ', ${values.map((value) => `QUOTE(${value})`).join(",")}), 256) AS d`;
+  return { names, digestQuery };
 }
 
 async function listVariables(questions: Questions, names: string[]): Promise<SystemVariables> {
