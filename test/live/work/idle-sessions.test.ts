@@ -62,21 +62,23 @@ test.each([POSTGRES, MARIADB, MYSQL])(
   },
 );
 
-test("writers continue while reports on the target have their time", { timeout: 300_000 }, async () => {
+test.each([1, 2])("writers continue while %i reports have their time", { timeout: 300_000 }, async (count) => {
   const stage = await Stage.open(() => {}, MARIADB);
   onTestFinished(async () => expect(await stage.end()).toEqual([]));
   const create = { settings: { drainMs: 15_000 } };
   const cluster = await clusterForWork(stage, { hasData: false, count: 2, create });
   const reader = await clientAt(MARIADB, cluster.readOnlyPort);
-  const report = reader.query("SELECT SLEEP(200)").catch(() => "cut");
+  const reports = [reader.query("SELECT SLEEP(200)").catch(() => "cut")];
   await eventually("its session", async () => (await cluster.status()).routers.some(({ active }) => active > 0));
   const { op } = await cluster.client.command(DATASERVICE, { command: "switch" });
-  // Another one begins in the middle of that time, and has had its own when the primary's long statement ends.
-  await pause(create.settings.drainMs / 2);
-  const late = (await clientAt(MARIADB, cluster.readOnlyPort)).query("SELECT SLEEP(200)").catch(() => "cut");
-  await (await clientAt(MARIADB, cluster.connectorPort)).query("SELECT SLEEP(17)");
+  if (count === 2) {
+    // Another one begins in the middle of that time, and has had its own when the primary's long statement ends.
+    await pause(create.settings.drainMs / 2);
+    reports.push((await clientAt(MARIADB, cluster.readOnlyPort)).query("SELECT SLEEP(200)").catch(() => "cut"));
+    await (await clientAt(MARIADB, cluster.connectorPort)).query("SELECT SLEEP(17)");
+  }
   await untilSwitched(cluster, op);
-  expect([await report, await late]).toEqual(["cut", "cut"]);
+  for (const report of reports) expect(await report).toBe("cut");
   const events = await eventsOf(cluster);
   const at = (wanted: string) => events.findLast(({ kind }) => kind === wanted)!.wallMs;
   expect(at("savepoint-created") - at("operation-locked")).toBeGreaterThanOrEqual(create.settings.drainMs);
