@@ -272,24 +272,32 @@ test("accounts with READ ONLY ADMIN or SUPER write into a fence, and a replica h
 });
 
 // Spec: PROOF-8
-test("a privileged write that waits for a demotion's lock is not acknowledged when the server is stopped after all", async () => {
-  const [engine] = engines;
-  expect(await engine.prepareStop(STEP_MS, undefined, { mayDemote: true })).toMatchObject({ ok: true });
-  const block = { drainMs: 300, successor: "db3", deadlineMs: STEP_MS };
-  expect(await engine.blockSessions(block)).toMatchObject({ ok: true });
-  expect(await engine.fence({ ...FENCE, fastMs: 15_000 }, true)).toEqual({ ok: true, value: DEMOTED });
-  const [written, agent] = [await write(0, "exempt"), sessionOn(0)];
-  await eventually("its wait", async () =>
-    (await agent.ask("SHOW PROCESSLIST")).some(({ State }) => State === "Waiting for backup lock"),
-  );
-  agent.discard();
-  expect(await engine.fence(FENCE)).toEqual({ ok: true });
-  expect(await written.end).toBe("failed");
-  expect(await engine.start(STEP_MS)).toEqual({ ok: true });
-  expect(await rowsOn(0)).not.toContain(written.id);
-  expect(await engine.promote(5, STEP_MS)).toEqual({ ok: true });
-  for (const replica of engines.slice(1)) await follow(replica);
-});
+test.for([
+  { k: 1, epoch: 5 },
+  { k: 0, epoch: 6 },
+])(
+  "a privileged write that waits for a demotion's lock fails when the server is stopped after all (k = $k)",
+  async ({ k, epoch }) => {
+    const [engine] = engines;
+    await sync(engine, k === 0 ? [] : membersBut(0), k);
+    expect(await engine.prepareStop(STEP_MS, undefined, { mayDemote: true })).toMatchObject({ ok: true });
+    const block = { drainMs: 300, successor: "db3", deadlineMs: STEP_MS };
+    expect(await engine.blockSessions(block)).toMatchObject({ ok: true });
+    expect(await engine.fence({ ...FENCE, fastMs: 15_000 }, true)).toEqual({ ok: true, value: DEMOTED });
+    const [written, agent] = [await write(0, "exempt"), sessionOn(0)];
+    await eventually("its wait", async () =>
+      (await agent.ask("SHOW PROCESSLIST")).some(({ State }) => State === "Waiting for backup lock"),
+    );
+    agent.discard();
+    expect(await engine.fence(FENCE)).toEqual({ ok: true });
+    expect(await written.end).toBe("failed");
+    expect(await engine.start(STEP_MS)).toEqual({ ok: true });
+    expect(await rowsOn(0)).not.toContain(written.id);
+    expect(await engine.promote(epoch, STEP_MS)).toEqual({ ok: true });
+    for (const replica of engines.slice(1)) await follow(replica);
+    await sync(engine, membersBut(0));
+  },
+);
 
 /** Has the primary fail to begin a new file of its log. Returns the first write that its agent holds back then. */
 async function stopLog(): ReturnType<typeof write> {
@@ -321,7 +329,7 @@ test("a primary whose log has stopped serves readers and acknowledges nothing, n
   expect(await written.end).toBe("failed");
   expect(await engines[0].start(STEP_MS)).toEqual({ ok: true });
   expect(await rowsOn(0)).toContain(last.id);
-  expect(await engines[0].promote(6, STEP_MS)).toEqual({ ok: true });
+  expect(await engines[0].promote(7, STEP_MS)).toEqual({ ok: true });
   for (const replica of engines.slice(1)) await follow(replica);
   expect(await (await write()).end).toBe("acknowledged");
 });

@@ -57,7 +57,7 @@ export class Demotion {
   /** Settles when no lock is held. */
   #unlocked: Promise<void> = Promise.resolve();
   #unlock = (): void => {};
-  #isSemiSyncOff = false;
+  #isLogFinal = false;
 
   /** `holder` serves nothing else. */
   constructor(dialect: Dialect, holder: ServerConnection) {
@@ -73,9 +73,9 @@ export class Demotion {
     return this.#unlocked;
   }
 
-  /** Whether only its lock keeps a privileged commit from being acknowledged without a replica. */
+  /** Whether only its lock keeps a privileged commit from being acknowledged, and lost. */
   get holdsCommitsBack(): boolean {
-    return this.#isSemiSyncOff && this.#dialect.demotion.holdsLock;
+    return this.#isLogFinal && this.#dialect.demotion.holdsLock;
   }
 
   /** Resolves when the binary log is final. After a rejection the caller must `abandon`, and stop the server. */
@@ -92,6 +92,7 @@ export class Demotion {
     await endPresentSessions(control);
     // The next statement would tell their clients success.
     if ((await say(AWAITING_REPLICA_SQL)).length > 0) throw new Refusal("writable", "a commit waits for a replica");
+    this.#isLogFinal = true;
     await this.#endSemiSync(control, session);
     this.#assertSession(session);
     if (this.#dialect.demotion.holdsLock) this.#unlocked = this.#holdLock();
@@ -105,7 +106,7 @@ export class Demotion {
   }
 
   abandon(): void {
-    this.#isSemiSyncOff = false;
+    this.#isLogFinal = false;
     this.#holder.discard();
     this.#unlock();
   }
@@ -132,7 +133,6 @@ export class Demotion {
     if (enabled?.value !== "1") return;
     const streams = await streamsOf(control);
     this.#assertSession(session);
-    this.#isSemiSyncOff = true;
     await meanwhile(
       // A timeout ends the session and its lock, so the caller's must come first.
       this.#holder.ask(`SET GLOBAL ${enabled.name} = 0`, deadline.remainingMs + LOCK_MS),
