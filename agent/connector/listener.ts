@@ -25,6 +25,9 @@ import {
 import { SpacedSignal } from "./spaced-signal.ts";
 import { type Choose, Sticky } from "./sticky.ts";
 
+/** A forecast is made often, and each account costs it a reading of the password file. */
+const FORECAST_ACCOUNTS = 100;
+
 export interface ListenerOptions<State, AnyRoute extends Route> {
   /** Named in the log. */
   service: Route["service"];
@@ -266,7 +269,7 @@ export class Listener<State, AnyRoute extends Route> {
   /** What a switch would do to each connection. It ends readers on a replica only by promoting that. Spec: KEEP-6 */
   *fates(): Generator<Fate> {
     const isForReaders = this.#options.service === "read-only";
-    const lacksPassword = lacksPasswordIn(this.#options.moves?.passwordFor);
+    const lacksPassword = lacksPasswordIn(this.#options.moves?.passwordFor, FORECAST_ACCOUNTS);
     // A copy: the count would never end while clients connect faster than they are counted.
     for (const connection of Array.from(this.#connections)) {
       const [reason, { destination }] = [connection.obstacle(lacksPassword), connection];

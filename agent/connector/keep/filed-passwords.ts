@@ -2,17 +2,17 @@
 import type { Upstream } from "#shared/domain/messages.ts";
 import type { Account, KeepingOptions } from "./keeper.ts";
 
-/** Each costs a reading of the file. Of further accounts nothing is said. */
-const MAX_ACCOUNTS = 100;
-
 export type LacksPassword = (account: Account, target: Upstream) => boolean;
 
-/** For one count of the sessions: it looks each account up once. */
-export function lacksPasswordIn(passwordFor: KeepingOptions["passwordFor"] | undefined): LacksPassword {
+/** Looks each account up once, which reads the file. Accounts beyond `maxAccounts` count as having a password. */
+export function lacksPasswordIn(
+  passwordFor: KeepingOptions["passwordFor"] | undefined,
+  maxAccounts = Infinity,
+): LacksPassword {
   const lacks = new Map<string, boolean>();
   return ({ user, database }, target) => {
     const key = `${target.member}\0${user}\0${database}`;
-    if (passwordFor && !lacks.has(key) && lacks.size < MAX_ACCOUNTS)
+    if (passwordFor && !lacks.has(key) && lacks.size < maxAccounts)
       lacks.set(key, passwordFor({ user, database }, { target }) === undefined);
     return lacks.get(key) ?? false;
   };
