@@ -49,9 +49,10 @@ export async function withTransactions<T>(
     },
     committing: async () => {
       const ask: Ask = (sql) => sessions.connection.ask(sql, deadline.remainingMs);
-      // Then they might wait for ever.
-      if (lacksReplicas(await lookAtSemiSync(ask, { isSet: true, isReadOnly: false }))) return [];
-      return (await ask(COMMITTING_SQL)).map(({ id }) => Number(id));
+      const found = (await ask(COMMITTING_SQL)).map(({ id }) => Number(id));
+      if (found.length === 0) return found;
+      // Without replicas they might wait for ever.
+      return lacksReplicas(await lookAtSemiSync(ask, { isSet: true, isReadOnly: false })) ? [] : found;
     },
     terminate: (session) => endSession(sessions, session, deadline.remainingMs),
   });
