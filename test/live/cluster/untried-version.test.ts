@@ -22,7 +22,6 @@ import { MYSQL } from "../../../harness/mysql.ts";
 import { createCluster, demoAccount, demoDirectory, removeDirectory } from "../../../harness/postgres.ts";
 import { startReadOnly } from "../../../harness/server.ts";
 import { Stage } from "../../../harness/stage.ts";
-import { memberOf } from "../versions/serving.ts";
 
 async function open(database: typeof MARIADB): Promise<Stage> {
   const stage = await Stage.open(() => {}, database);
@@ -53,7 +52,7 @@ test.each([
 ])("$needs.engine tells which statements it lacks, and runs none", async ({ database, needs, executed }) => {
   const cluster = await (await open(database)).cluster();
   const { primary } = await cluster.untilOnline();
-  const at = { socketPath: socketPathOf(memberOf(cluster, primary)) };
+  const at = { socketPath: socketPathOf(cluster.member(primary)) };
   const connection = new ServerConnection({ at, user: AGENT, password: () => "" });
   onTestFinished(() => connection.discard());
   const ask = (sql: string) => connection.ask(sql, 20_000);

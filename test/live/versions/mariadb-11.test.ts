@@ -12,7 +12,7 @@ import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
 import { withMariadbOfDebian13 } from "../../../harness/versions.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
-import { clientsOf, expectWritesKept, LOOK, memberOf } from "./serving.ts";
+import { clientsOf, expectWritesKept, LOOK } from "./serving.ts";
 
 Object.assign(process.env, withMariadbOfDebian13());
 
@@ -45,7 +45,7 @@ afterAll(async () => {
 });
 
 async function rowsOn(name: string, sql: string): Promise<RowDataPacket[]> {
-  const connection = await createConnection({ socketPath: socketPathOf(memberOf(cluster, name)), user: AGENT });
+  const connection = await createConnection({ socketPath: socketPathOf(cluster.member(name)), user: AGENT });
   const [rows] = await connection.query<RowDataPacket[]>(sql);
   await connection.end();
   return rows;

@@ -14,7 +14,7 @@ import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
 import { mysqlOfVersion } from "../../../harness/versions.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
-import { clientsOf, expectWritesKept, LOOK, memberOf } from "./serving.ts";
+import { clientsOf, expectWritesKept, LOOK } from "./serving.ts";
 
 const [OLD, NEW] = [mysqlOfVersion("8.0"), mysqlDirectory()];
 
@@ -63,7 +63,7 @@ afterAll(async () => {
 });
 
 async function upgrade(name: string): Promise<void> {
-  appendFileSync(optionFileOf(memberOf(cluster, name)), "loose-mysql-native-password = ON\n");
+  appendFileSync(optionFileOf(cluster.member(name)), "loose-mysql-native-password = ON\n");
   install(name, NEW);
   const words = ["datasource", name, "restart", "--wait", String(UPGRADE_MS / 1_000)];
   const ended = await runRex(words, { environment: cluster.rexEnvironment(), timeoutMs: UPGRADE_MS });
@@ -73,7 +73,7 @@ async function upgrade(name: string): Promise<void> {
   // It has missed all that was written meanwhile.
   const written = clients.ackCount;
   await until(`${written} rows on ${name}`, LOOK, async () => {
-    const where = { port: memberOf(cluster, name).port, deadlineMs: LOOK.deadlineMs };
+    const where = { port: cluster.member(name).port, deadlineMs: LOOK.deadlineMs };
     const { rows } = await withClient(MYSQL, where, (client) => client.query("SELECT n FROM writes"));
     return rows.length >= written ? { found: true } : { missing: `it has ${rows.length}` };
   });

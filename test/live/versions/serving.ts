@@ -2,7 +2,6 @@
 import { expect } from "vitest";
 import { WritingClients } from "../../../harness/clients.ts";
 import { HOLD_TIMEOUT_MS, type RealCluster } from "../../../harness/cluster.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
 import { until } from "../../../harness/until.ts";
 
 export const LOOK = { deadlineMs: 60_000, everyMs: 100 };
@@ -23,10 +22,4 @@ export async function expectWritesKept(clients: WritingClients): Promise<void> {
   const acks = [...clients.perWrite.acks, ...clients.kept.acks];
   const present = await clients.present();
   expect(acks.filter(({ n }) => !present.has(n))).toEqual([]);
-}
-
-export function memberOf(cluster: RealCluster, name: string | null): RealMember {
-  const member = cluster.host(name ?? "").plan.server?.member;
-  if (!member) throw new Error(`${name} has no server`);
-  return member;
 }
