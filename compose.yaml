@@ -1,4 +1,4 @@
-# A whole dataservice on one machine, to try Interrex: docs/install/containers.md. For production see containers/production/.
+# A whole dataservice on one machine, to try Interrex: docs/install/containers.md. For production see packaging/containers/production/.
 #
 #   npm run package -- --format tar.gz --fast
 #   podman-compose up -d                        # PostgreSQL. For another server: REX_BASE=mariadb:11.8, or mysql:8.4
@@ -28,7 +28,7 @@ x-member: &member
 services:
   coordinator:
     image: localhost/interrex/coordinator
-    build: { context: ., dockerfile: containers/coordinator.Containerfile }
+    build: { context: ., dockerfile: packaging/containers/coordinator.Containerfile }
     pull_policy: never
     hostname: coordinator
     restart: unless-stopped
@@ -56,7 +56,7 @@ services:
     <<: *member
     build:
       context: .
-      dockerfile: containers/member.Containerfile
+      dockerfile: packaging/containers/member.Containerfile
       args: { BASE: "docker.io/${REX_BASE:-postgres:17}" }
     hostname: db1
     volumes: ["db1-data:/var/lib/interrex", "db1-join:/run/interrex-join:ro"]
@@ -73,7 +73,7 @@ services:
 
   router:
     image: localhost/interrex/router
-    build: { context: ., dockerfile: containers/router.Containerfile }
+    build: { context: ., dockerfile: packaging/containers/router.Containerfile }
     pull_policy: never
     hostname: router
     cap_add: [SYS_NICE]

@@ -59,6 +59,9 @@ export function stageInterrex(prefix: string, node: PackagedNode, revision: stri
   stage.write("share/zsh/site-functions/_rex", zshCompletion());
   stage.write("share/fish/vendor_completions.d/rex.fish", fishCompletion());
   for (const path of manualFiles()) stage.copy(`share/doc/interrex/${path}`, join(ROOT, path));
+  // Where earlier packages had them.
+  for (const name of readdirSync(join(ROOT, "packaging/ansible")))
+    stage.copy(`share/doc/interrex/ansible/${name}`, join(ROOT, "packaging/ansible", name));
   stage.write("share/doc/interrex/copyright", textOf("LICENSE"));
   const koffi = ["LICENSE.txt", "vendor/node-addon-api/LICENSE.md", "vendor/node-api-headers/LICENSE"];
   stage.write(

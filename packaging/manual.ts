@@ -14,7 +14,14 @@ function filesIn(folder: string): string[] {
 
 /** The pages, their pictures, and the examples that they link to. */
 export function manualFiles(): string[] {
-  return ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", ...filesIn("docs"), ...filesIn("ansible")];
+  return [
+    "README.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "SECURITY.md",
+    ...filesIn("docs"),
+    ...filesIn("packaging/ansible"),
+  ];
 }
 
 /** The other pages in the folder of a README.md. */

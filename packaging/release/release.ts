@@ -104,7 +104,7 @@ function buildFiles(clone: string, version: string, { key, url, maintainer, arch
     say(`Building ${image} ...`);
     run(
       "podman",
-      ["build", "--format=docker", `--file=containers/${kind}.Containerfile`, "--tag", image, ...words, "."],
+      ["build", "--format=docker", `--file=packaging/containers/${kind}.Containerfile`, "--tag", image, ...words, "."],
       clone,
     );
     run("podman", ["save", "--output", join(files, `interrex-${name}-${version}-${process.arch}.image.tar`), image]);

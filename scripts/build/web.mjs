@@ -10,7 +10,7 @@ import { ROOT } from "../bundled.mjs";
 import { isNewer, listingInputs, writeWhole } from "./options.mjs";
 
 const SOURCES = [
-  "web",
+  "worker/web",
   "shared/domain",
   "shared/protocol",
   "cli/render",
@@ -23,7 +23,7 @@ const PAGE = join(ROOT, "dist", "web", "page.js");
 async function build() {
   const { outputFiles } = await esbuild.build({
     absWorkingDir: ROOT,
-    entryPoints: ["web/main.tsx", "web/style.css"],
+    entryPoints: ["worker/web/main.tsx", "worker/web/style.css"],
     outdir: "dist/web",
     write: false,
     bundle: true,

@@ -5,7 +5,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { UNSEEN } from "#shared/core/member/state.ts";
 import { judgeHook } from "../../agent/check/hooks.ts";
 import { RoleHook, roleOf } from "../../agent/hooks.ts";
-import { makeTempdir, processesIn } from "../../harness/tempdir.ts";
+import { makeTempdir, processesIn } from "../harness/tempdir.ts";
 import { clocksAt, STOPPED } from "../core/builders.ts";
 import { finished, give, type Member, memberPhases, observed } from "../core/member-events.ts";
 

@@ -1,8 +1,8 @@
 /** What an operator does in a year. Each act is typed as the manual has it, and again if a fault has interrupted it. */
-import type { HostName } from "../../harness/hosts/hosts.ts";
-import type { Machine } from "../../harness/hosts/machine.ts";
-import { startMysql } from "../../harness/hosts/mysql.ts";
-import { until } from "../../harness/until.ts";
+import type { HostName } from "../harness/hosts/hosts.ts";
+import type { Machine } from "../harness/hosts/machine.ts";
+import { startMysql } from "../harness/hosts/mysql.ts";
+import { until } from "../harness/until.ts";
 import { backupLines } from "./backups.ts";
 import type { Dataservice } from "./dataservice.ts";
 import { OWN_RULE, SETTINGS } from "./settings.ts";

@@ -1,5 +1,5 @@
 /** What the receiver of webhooks knew, and when. */
-import { outlastsRepair } from "../../harness/problems.ts";
+import { outlastsRepair } from "../harness/problems.ts";
 import { type Alarm, entriesOf, type Entry } from "./history.ts";
 
 /** The only problem that outlasts its cause: it stands until a person acknowledges it. */

@@ -1,15 +1,15 @@
 /** What a run does with the data between episodes and after them: writes that no fault may meet, and recoveries to a time. */
 import type { Restored } from "#shared/domain/recovery.ts";
-import type { Machine } from "../../harness/hosts/machine.ts";
-import { administer } from "../../harness/hosts/mysql.ts";
-import { until } from "../../harness/until.ts";
-import type { Random } from "../../sim/random.ts";
+import type { Machine } from "../harness/hosts/machine.ts";
+import { administer } from "../harness/hosts/mysql.ts";
+import { until } from "../harness/until.ts";
+import type { Random } from "../simulator/random.ts";
 import { RETENTION_MS } from "./backups.ts";
 import { contentsOf } from "./contents.ts";
 import { DATABASES, insert } from "./database.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Entry, Span, Write } from "./history.ts";
-import { identify, type Query, withSession } from "../../harness/hosts/session.ts";
+import { identify, type Query, withSession } from "../harness/hosts/session.ts";
 
 interface Means {
   random: Random;

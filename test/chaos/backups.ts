@@ -1,6 +1,6 @@
 /** Gives the dataservice of a run its keys, its backups and its archive, as docs/operate/backups.md has it. */
 import type { EngineName } from "#shared/domain/position.ts";
-import { STORAGE } from "../../harness/hosts/storage.ts";
+import { STORAGE } from "../harness/hosts/storage.ts";
 
 /** The shortest that there is. A longer run deletes backups and archive. */
 export const RETENTION_MS = 3_600_000;

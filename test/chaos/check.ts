@@ -1,5 +1,5 @@
 /** Judges a history. It imports nothing of the product, and reads none of its logs. */
-import { harmsOf } from "../../harness/hosts/disturbances/harm.ts";
+import { harmsOf } from "../harness/hosts/disturbances/harm.ts";
 import { alarmsOf, standingAt, WRITES_LOST } from "./alarms.ts";
 import { failedCommands, unequalMembers, unrecoverable, wrongRecoveries } from "./check-data.ts";
 import { changedSessions, refusedLogins } from "./check-sessions.ts";

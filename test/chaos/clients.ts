@@ -11,7 +11,7 @@ import { contentsOf } from "./contents.ts";
 import { awkwardWrite } from "./database.ts";
 import { type Contents, monotonicMs, type Entry, type SessionSettings } from "./history.ts";
 import { SETTINGS } from "./settings.ts";
-import { identify, type Query, withSession } from "../../harness/hosts/session.ts";
+import { identify, type Query, withSession } from "../harness/hosts/session.ts";
 
 export interface ClientOptions {
   engine: EngineName;

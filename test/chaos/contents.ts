@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { Contents } from "./history.ts";
-import type { Query } from "../../harness/hosts/session.ts";
+import type { Query } from "../harness/hosts/session.ts";
 
 /** Without those whose rows may be lost, and without sequences, which a replica has ahead of its primary. */
 const TABLES = {

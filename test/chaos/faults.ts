@@ -1,8 +1,8 @@
 /** What can happen to a host. Each fault returns its repair, if it needs one. */
 import { basename } from "node:path";
-import { makeClockShiftable } from "../../harness/hosts/disturbances/kinds.ts";
-import type { Machine } from "../../harness/hosts/machine.ts";
-import { STORAGE } from "../../harness/hosts/storage.ts";
+import { makeClockShiftable } from "../harness/hosts/disturbances/kinds.ts";
+import type { Machine } from "../harness/hosts/machine.ts";
+import { STORAGE } from "../harness/hosts/storage.ts";
 import { ACTS } from "./acts.ts";
 import type { Dataservice } from "./dataservice.ts";
 import { command, type Repair, type Strike } from "./strike.ts";

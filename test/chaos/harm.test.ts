@@ -1,6 +1,6 @@
 /** Spec: CALM-1 */
 import { expect, test } from "vitest";
-import { type Cost, harmsOf, type Seen, type SessionSeen } from "../../harness/hosts/disturbances/harm.ts";
+import { type Cost, harmsOf, type Seen, type SessionSeen } from "../harness/hosts/disturbances/harm.ts";
 
 const PAUSED = { droppedMs: 10_000, waiting: ["db1"] };
 

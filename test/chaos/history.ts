@@ -1,6 +1,6 @@
 /** What a run writes down, a line of JSON for each entry. Times are milliseconds since the start of the clients. */
 import { readFileSync } from "node:fs";
-import type { Cost, Seen } from "../../harness/hosts/disturbances/harm.ts";
+import type { Cost, Seen } from "../harness/hosts/disturbances/harm.ts";
 
 /** A write that was acknowledged. `life` tells the starts of a server apart. */
 export interface Write {

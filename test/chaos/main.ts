@@ -6,7 +6,7 @@ import { join, resolve } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { Command, InvalidArgumentError, Option } from "commander";
 import type { EngineName } from "#shared/domain/position.ts";
-import { provide } from "../../harness/provide.ts";
+import { provide } from "../harness/provide.ts";
 import type { Check } from "./check.ts";
 import { Dataservice, type Layout, whyNoChaos } from "./dataservice.ts";
 import { readHistory, type Entry } from "./history.ts";

@@ -1,7 +1,7 @@
 /** Which faults a seed has, and in which order. An episode begins with a dataservice that is well. */
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { type Disturbance, DISTURBANCES } from "../../harness/hosts/disturbances/kinds.ts";
-import { seededRandom, type Random } from "../../sim/random.ts";
+import { type Disturbance, DISTURBANCES } from "../harness/hosts/disturbances/kinds.ts";
+import { seededRandom, type Random } from "../simulator/random.ts";
 import type { FaultName } from "./faults.ts";
 
 /** Which host that is, is decided when the fault strikes. `coordinator`: the one that decides. `storage`: that of backups and archive. */

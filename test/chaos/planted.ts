@@ -3,7 +3,7 @@ import { execFileSync } from "node:child_process";
 import { cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { EngineName } from "#shared/domain/position.ts";
-import { ROOT } from "../../harness/hosts/page.ts";
+import { ROOT } from "../harness/hosts/page.ts";
 import { plant, type Patch } from "../mutants/fault.ts";
 import type { Check } from "./check.ts";
 

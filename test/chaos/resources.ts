@@ -1,5 +1,5 @@
 /** Whether agents and coordinators use more and more of something. */
-import { median } from "../../harness/figures.ts";
+import { median } from "../harness/figures.ts";
 import type { Sample } from "./history.ts";
 
 /** In less time, warming up cannot be told from a leak. */

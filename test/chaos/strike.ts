@@ -1,6 +1,6 @@
 /** What a fault or an operator's act is, and what it may use. */
-import type { Machine } from "../../harness/hosts/machine.ts";
-import type { Random } from "../../sim/random.ts";
+import type { Machine } from "../harness/hosts/machine.ts";
+import type { Random } from "../simulator/random.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Entry } from "./history.ts";
 

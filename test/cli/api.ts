@@ -22,7 +22,7 @@ import {
 } from "#shared/protocol/api.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { problem } from "#shared/protocol/errors.ts";
-import { QUICK_REX, REX } from "../../harness/rex.ts";
+import { QUICK_REX, REX } from "../harness/rex.ts";
 
 export const TOKEN = "rex_operator_alpha_k1_sesame";
 

@@ -3,7 +3,7 @@ import { expect, it } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { PLAIN_LS, renderLs } from "../../cli/render/ls.ts";
 import { renderBeside } from "../../cli/render/problems.ts";
-import { verdictOf } from "../../web/verdict.ts";
+import { verdictOf } from "../../worker/web/verdict.ts";
 import { RECOVERED } from "./statuses.ts";
 
 const WATCH: NonNullable<Status["watch"]> = {

@@ -1,16 +1,16 @@
 import { cpSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { ROOT } from "../../harness/hosts/page.ts";
-import { allowSsh } from "../../harness/hosts/ssh.ts";
+import { ROOT } from "../harness/hosts/page.ts";
+import { allowSsh } from "../harness/hosts/ssh.ts";
 import { onHosts } from "./story.ts";
 
 onHosts("the example for Ansible", "postgres", (get) => {
   test("installs five hosts over ssh, and changes nothing the second time", async () => {
     const company = get();
     const { mon1 } = company.at;
-    cpSync(join(ROOT, "ansible"), join(company.hosts.share, "ansible"), { recursive: true });
-    await mon1.type("apt-get install ansible-core; cp -r /share/ansible .");
+    cpSync(join(ROOT, "packaging/ansible"), join(company.hosts.share, "ansible"), { recursive: true });
+    await mon1.type("apt-get install ansible-core; mkdir packaging; cp -r /share/ansible packaging");
     await allowSsh(mon1, company.hosts.all);
     await Promise.all(company.hosts.all.map((host) => host.type("apt-get install python3")));
     // One command installs five hosts, which share this machine's cores.

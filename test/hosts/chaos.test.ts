@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { text } from "node:stream/consumers";
 import { expect, test } from "vitest";
-import { ROOT } from "../../harness/hosts/page.ts";
+import { ROOT } from "../harness/hosts/page.ts";
 import { whyNoChaos } from "../chaos/dataservice.ts";
 import { readHistory } from "../chaos/history.ts";
 import { reportOf } from "../chaos/report.ts";

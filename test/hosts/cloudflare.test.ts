@@ -2,9 +2,9 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { MAX_EXTRA_MS } from "#shared/core/member/long-promises.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { whyNoHosts } from "../../harness/hosts/hosts.ts";
-import { blocksOf } from "../../harness/hosts/page.ts";
-import { until } from "../../harness/until.ts";
+import { whyNoHosts } from "../harness/hosts/hosts.ts";
+import { blocksOf } from "../harness/hosts/page.ts";
+import { until } from "../harness/until.ts";
 import { Company } from "./company.ts";
 import { Desk, DESK_ADDRESS } from "./desk.ts";
 

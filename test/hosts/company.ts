@@ -3,12 +3,12 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { Hosts, type HostName, type HostOptions } from "../../harness/hosts/hosts.ts";
-import { Installation } from "../../harness/hosts/installation.ts";
-import type { Machine } from "../../harness/hosts/machine.ts";
-import { outlastsRepair } from "../../harness/problems.ts";
-import { until } from "../../harness/until.ts";
-import { ROOT } from "../../harness/hosts/page.ts";
+import { Hosts, type HostName, type HostOptions } from "../harness/hosts/hosts.ts";
+import { Installation } from "../harness/hosts/installation.ts";
+import type { Machine } from "../harness/hosts/machine.ts";
+import { outlastsRepair } from "../harness/problems.ts";
+import { until } from "../harness/until.ts";
+import { ROOT } from "../harness/hosts/page.ts";
 
 export type Engine = "postgres" | "mariadb" | "mysql";
 const LOOK = { deadlineMs: 120_000, everyMs: 300 };

@@ -6,11 +6,11 @@ import { execFile } from "node:child_process";
 import { mkdirSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
-import { OwnedChild } from "../../harness/child.ts";
-import type { Hosts } from "../../harness/hosts/hosts.ts";
-import { ip } from "../../harness/hosts/machine.ts";
-import { ROOT } from "../../harness/hosts/page.ts";
-import { until } from "../../harness/until.ts";
+import { OwnedChild } from "../harness/child.ts";
+import type { Hosts } from "../harness/hosts/hosts.ts";
+import { ip } from "../harness/hosts/machine.ts";
+import { ROOT } from "../harness/hosts/page.ts";
+import { until } from "../harness/until.ts";
 
 export const DESK_ADDRESS = "10.77.0.1";
 const COMMAND_MS = 600_000;

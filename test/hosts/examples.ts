@@ -1,9 +1,9 @@
 /** Does with a named block of the manual what its reader would do, on the hosts that the block names. */
 import { parse, stringify, type TomlTable } from "smol-toml";
 import { expect } from "vitest";
-import type { HostName } from "../../harness/hosts/hosts.ts";
-import type { Machine } from "../../harness/hosts/machine.ts";
-import { example } from "../../harness/hosts/page.ts";
+import type { HostName } from "../harness/hosts/hosts.ts";
+import type { Machine } from "../harness/hosts/machine.ts";
+import { example } from "../harness/hosts/page.ts";
 import type { Company } from "./company.ts";
 
 const AGENT_TOML = "/etc/interrex/agent.toml";

@@ -1,8 +1,8 @@
 /** The pages about hooks and the virtual IP address, typed on hosts with systemd under a writing client. */
 import { expect, test } from "vitest";
-import type { Machine } from "../../harness/hosts/machine.ts";
-import { blocksOf } from "../../harness/hosts/page.ts";
-import { until } from "../../harness/until.ts";
+import type { Machine } from "../harness/hosts/machine.ts";
+import { blocksOf } from "../harness/hosts/page.ts";
+import { until } from "../harness/until.ts";
 import type { Company } from "./company.ts";
 import { onHosts } from "./story.ts";
 

@@ -7,7 +7,7 @@
  */
 import { existsSync, writeFileSync } from "node:fs";
 import { afterAll, expect, test } from "vitest";
-import { until } from "../../harness/until.ts";
+import { until } from "../harness/until.ts";
 import type { Company, Engine } from "./company.ts";
 import { changeAddresses, moveCoordinator } from "./life/address.ts";
 import { removeInterrex } from "./life/remove.ts";

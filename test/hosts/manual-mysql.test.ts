@@ -1,6 +1,6 @@
 /** The manual's examples for MySQL, beginning with its installation page. */
 import { expect, test } from "vitest";
-import { installMysql, installMysqlClients } from "../../harness/hosts/mysql.ts";
+import { installMysql, installMysqlClients } from "../harness/hosts/mysql.ts";
 import { feed, run } from "./examples.ts";
 import { onHosts } from "./story.ts";
 

@@ -1,8 +1,8 @@
 /** The manual's examples for the daily work with a dataservice of PostgreSQL that is fit for production. */
 import { expect, test } from "vitest";
 import type { Restored } from "#shared/domain/recovery.ts";
-import { RECEIVER_URL, startReceiver } from "../../harness/hosts/production.ts";
-import { allowSsh } from "../../harness/hosts/ssh.ts";
+import { RECEIVER_URL, startReceiver } from "../harness/hosts/production.ts";
+import { allowSsh } from "../harness/hosts/ssh.ts";
 import { configure, expectSample, feed, psql, returnToDb1, run, textOf } from "./examples.ts";
 import { installOnly, installPackages } from "./life/install.ts";
 import { onHosts } from "./story.ts";

@@ -1,7 +1,7 @@
 /** Types the page on watching beside Debian's Patroni, under a writing client: the trial, the takeover, and the way back. */
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { whyNoHosts } from "../../harness/hosts/hosts.ts";
-import type { Machine } from "../../harness/hosts/machine.ts";
+import { whyNoHosts } from "../harness/hosts/hosts.ts";
+import type { Machine } from "../harness/hosts/machine.ts";
 import { PATRONICTL, PatroniCompany, sql, UNIT } from "./patroni.ts";
 
 const PAGE = "install/watching.md";

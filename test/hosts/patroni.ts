@@ -3,10 +3,10 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { cpSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import type { Machine } from "../../harness/hosts/machine.ts";
-import { ROOT } from "../../harness/hosts/page.ts";
-import { ETCD, patroniInstallation, patroniPackages } from "../../harness/hosts/patroni.ts";
-import { until } from "../../harness/until.ts";
+import type { Machine } from "../harness/hosts/machine.ts";
+import { ROOT } from "../harness/hosts/page.ts";
+import { ETCD, patroniInstallation, patroniPackages } from "../harness/hosts/patroni.ts";
+import { until } from "../harness/until.ts";
 import { Company } from "./company.ts";
 
 export const PATRONICTL = "patronictl -c /etc/patroni/17-main.yml";

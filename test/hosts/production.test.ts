@@ -1,6 +1,6 @@
 /** From the installation to a dataservice that lacks nothing, by the commands that `validate --production` prints. Spec: VALIDATE-3 */
 import { expect, onTestFinished, test } from "vitest";
-import { ALLOW_RECEIVER, makeFit, RECEIVER_URL, startReceiver } from "../../harness/hosts/production.ts";
+import { ALLOW_RECEIVER, makeFit, RECEIVER_URL, startReceiver } from "../harness/hosts/production.ts";
 import type { Engine } from "./company.ts";
 import { installOnly } from "./life/install.ts";
 import { onHosts } from "./story.ts";

@@ -1,6 +1,6 @@
 /** The pages about sites and disaster recovery, typed on hosts with systemd under a writing client. */
 import { expect, test } from "vitest";
-import type { Machine } from "../../harness/hosts/machine.ts";
+import type { Machine } from "../harness/hosts/machine.ts";
 import type { Company } from "./company.ts";
 import { onHosts } from "./story.ts";
 

@@ -4,9 +4,9 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { type HostOptions, whyNoHosts } from "../../harness/hosts/hosts.ts";
+import { type HostOptions, whyNoHosts } from "../harness/hosts/hosts.ts";
 import { Company, type Engine } from "./company.ts";
-import { ROOT } from "../../harness/hosts/page.ts";
+import { ROOT } from "../harness/hosts/page.ts";
 
 const ENGINES = {
   postgres: { page: "install/postgresql.md", service: "postgresql", package: "postgresql-17", program: "postgres" },
@@ -31,7 +31,7 @@ export function onHosts(
     let hasFailed = false;
     beforeAll(async () => {
       // In a process of its own, so that this one keeps answering.
-      const image = [join(ROOT, "scripts/run.mjs"), join(ROOT, "harness/hosts/make-image.ts")];
+      const image = [join(ROOT, "scripts/run.mjs"), join(ROOT, "test/harness/hosts/make-image.ts")];
       await promisify(execFile)(process.execPath, image, { maxBuffer: 2 ** 26 });
       company = new Company(engine, options);
       await company.powerOn();

@@ -4,7 +4,7 @@ import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { expect, test } from "vitest";
-import { ROOT } from "../../harness/hosts/page.ts";
+import { ROOT } from "../harness/hosts/page.ts";
 import { replicateByHand } from "./servers.ts";
 import { onHosts } from "./story.ts";
 

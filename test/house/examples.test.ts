@@ -2,7 +2,7 @@
 import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { type Block, operatorsBlocks, ROOT } from "../../harness/hosts/page.ts";
+import { type Block, operatorsBlocks, ROOT } from "../harness/hosts/page.ts";
 
 /** The tests that follow a page section by section. */
 const FOLLOWED: Record<string, string> = {

@@ -2,9 +2,9 @@
 import { chmodSync, existsSync, mkdirSync, mkdtempSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { mysqlDirectory, NotInstalled } from "../../harness/binaries.ts";
-import { cached, cacheDirectory, fetchOnce, NotFetched } from "../../harness/fetch/cache.mjs";
-import { fromConda } from "../../harness/fetch/conda.mjs";
+import { mysqlDirectory, NotInstalled } from "../harness/binaries.ts";
+import { cached, cacheDirectory, fetchOnce, NotFetched } from "../harness/fetch/cache.mjs";
+import { fromConda } from "../harness/fetch/conda.mjs";
 
 let directory: string;
 

@@ -9,17 +9,15 @@ import { ROOT } from "../runner/suites.ts";
  * by `|` do not import each other. A file belongs to the longest path of a row that it begins with, or is not affected.
  */
 const LAYERS: [folder: string, layers: string][] = [
-  ["", "shared  agent|worker|cli|sim  selfhost  harness  demo|test"],
-  ["", "harness  bench"],
-  ["", "shared  agent|worker|sim|web"],
-  ["", "cli  web"],
+  ["", "shared  agent|worker|cli|test/simulator  selfhost|worker/web  test/harness  scripts/demo|test"],
+  ["", "shared  agent|worker|test/simulator|worker/web"],
   ["", "shared/core|cli"],
-  ["", "shared/core|web"],
+  ["", "shared/core|worker/web"],
   ["", "shared/net|worker"],
   ["", "shared/core/cluster|agent"],
-  // Planted faults are hunted in a copy that has only shared/ and sim/ beside these tests.
+  // Planted faults are hunted in a copy that has only shared/ and test/simulator/ beside these tests.
   ["", "test/core|test/domain|agent|worker|cli"],
-  ["", "test/core|test/domain|harness"],
+  ["", "test/core|test/domain|test/harness"],
   ["shared/", "domain  core|protocol|net|x509"],
   ["shared/core/", "cluster|member"],
   ["shared/core/", "member  shell|cluster"],
@@ -43,7 +41,7 @@ function importsOf(file: string): string[] {
   return [...specifiers].map(([, path = ""]) => (path.startsWith("#") ? path.slice(1) : join(dirname(file), path)));
 }
 
-const IMPORTS = globSync("{agent,bench,cli,demo,harness,selfhost,shared,sim,test,web,worker}/**/*.{ts,tsx}", {
+const IMPORTS = globSync("{agent,cli,scripts,selfhost,shared,test,worker}/**/*.{ts,tsx}", {
   cwd: ROOT,
 }).flatMap((file) => importsOf(file).map((imported) => ({ file, imported })));
 

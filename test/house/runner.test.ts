@@ -2,9 +2,9 @@
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { addWitness } from "../../harness/evidence.ts";
-import { makeTempdir } from "../../harness/tempdir.ts";
-import { until } from "../../harness/until.ts";
+import { addWitness } from "../harness/evidence.ts";
+import { makeTempdir } from "../harness/tempdir.ts";
+import { until } from "../harness/until.ts";
 import { type Job, JOB_PATTERNS, queueOf } from "../runner/jobs.ts";
 import { Journal } from "../runner/journal.ts";
 import { runInLanes } from "../runner/lanes.ts";

@@ -61,7 +61,7 @@ test.each(DOCUMENTS)("%s names paths that exist", (path) => {
 });
 
 test.each(DOCUMENTS)("%s names source files that exist, also without their folder", (path) => {
-  const sources = globSync("{agent,cli,demo,harness,scripts,selfhost,shared,sim,test,worker}/**/*.{ts,mjs}", {
+  const sources = globSync("{agent,cli,scripts,selfhost,shared,test,worker}/**/*.{ts,mjs}", {
     cwd: ROOT,
   }).map((file) => `/${file}`);
   const named = [...read(path).matchAll(/`([a-z][a-z/-]*\.(?:ts|mjs))`/g)].map(([, name = ""]) => name);

@@ -11,7 +11,7 @@ import { USER_AGENT } from "#shared/domain/version.ts";
 import packageJson from "../../package.json" with { type: "json" };
 import { majorOfCluster, mustBeSupported } from "../../agent/engine/postgres/server/version.ts";
 import { TRIED } from "../../agent/engine/versions.ts";
-import { allPostgres, BIN_VARIABLE, findPostgres, namedPostgres } from "../../harness/binaries.ts";
+import { allPostgres, BIN_VARIABLE, findPostgres, namedPostgres } from "../harness/binaries.ts";
 import { BINLOG_VERSIONS } from "../versions/binlog.ts";
 import {
   outcomeOfFile,

@@ -4,8 +4,8 @@
  *   node test/mutants/hunt.ts --seeds N --other-seeds M [--first WORLD]
  */
 import { parseArgs } from "node:util";
-import { runSeed } from "../../sim/run.ts";
-import { OWN_WORLD, WORLDS } from "../../sim/worlds.ts";
+import { runSeed } from "../simulator/run.ts";
+import { OWN_WORLD, WORLDS } from "../simulator/worlds.ts";
 
 export interface Catch {
   world: string;

@@ -22,7 +22,7 @@ const COPIED = [
   "package.json",
   "tsconfig.base.json",
   "shared",
-  "sim",
+  "test/simulator",
   "test/core",
   "test/domain",
   "test/mutants",
@@ -32,15 +32,14 @@ const COPIED = [
 const COPIED_FOR_TESTS = [
   "agent",
   "cli",
-  "demo",
-  "harness",
+  "test/harness",
   "scripts",
   "selfhost",
   "test/agent",
   "test/live",
   "test/tsconfig.json",
   "packaging/tsconfig.json",
-  "web/tsconfig.json",
+  "worker/web/tsconfig.json",
 ];
 const FINDINGS = join(ROOT, "test", "mutants", "findings.json");
 const QUICK_SEEDS = 150;

@@ -1,5 +1,5 @@
 /** The table of planted faults that `npm run -s mutants` prints. */
-import { OWN_WORLD } from "../../sim/worlds.ts";
+import { OWN_WORLD } from "../simulator/worlds.ts";
 import type { Fault } from "./fault.ts";
 import type { Catch } from "./hunt.ts";
 

@@ -24,8 +24,8 @@ import { promisify } from "node:util";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { Created, Status } from "#shared/protocol/api.ts";
 import { LAYOUT } from "../../agent/connector/carrier/slots.ts";
-import { findConda, fromConda } from "../../harness/fetch/conda.mjs";
-import { until } from "../../harness/until.ts";
+import { findConda, fromConda } from "../harness/fetch/conda.mjs";
+import { until } from "../harness/until.ts";
 
 const ROOT = join(import.meta.dirname, "..", "..");
 const MAJORS = [20, 22, 24];

@@ -1,7 +1,7 @@
 /** What some tests need beside the database servers, and are skipped without. */
 import { existsSync } from "node:fs";
-import { isOnPath } from "../../harness/binaries.ts";
-import { findConda } from "../../harness/fetch/conda.mjs";
+import { isOnPath } from "../harness/binaries.ts";
+import { findConda } from "../harness/fetch/conda.mjs";
 
 /** The clients of `test/live/applications/`. */
 const DRIVERS = [

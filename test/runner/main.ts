@@ -5,9 +5,9 @@
  * With `--continue`, a suite leaves out the files that passed in their last run.
  */
 import { delimiter, dirname } from "node:path";
-import { BinariesError } from "../../harness/binaries.ts";
-import { FETCH_VARIABLE, provideAll } from "../../harness/provide.ts";
-import { BUNDLED_VARIABLE } from "../../harness/rex.ts";
+import { BinariesError } from "../harness/binaries.ts";
+import { FETCH_VARIABLE, provideAll } from "../harness/provide.ts";
+import { BUNDLED_VARIABLE } from "../harness/rex.ts";
 import { type Job, queueOf } from "./jobs.ts";
 import { Journal } from "./journal.ts";
 import { isOldNode, lackingTools } from "./lacking.ts";

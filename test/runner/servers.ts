@@ -1,5 +1,5 @@
 /** Runs once before vitest's tests of real servers, also when only one file is asked for. */
-import { provideAll } from "../../harness/provide.ts";
+import { provideAll } from "../harness/provide.ts";
 
 export function setup(): void {
   for (const line of provideAll()) console.error(line);

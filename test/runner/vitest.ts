@@ -4,7 +4,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "no
 import { setPriority, tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { TEMPLATES_VARIABLE } from "../../harness/members.ts";
+import { TEMPLATES_VARIABLE } from "../harness/members.ts";
 import { ROOT } from "./suites.ts";
 import { failureOf, type FileOutcome, REPORT_VARIABLE } from "./summary.ts";
 

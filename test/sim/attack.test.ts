@@ -1,7 +1,7 @@
 /** A simulator that attacks nothing proves nothing: what its seeds must hold. */
 import { describe, expect, test } from "vitest";
-import { runSeed, type Outcome } from "../../sim/run.ts";
-import type { Scenario } from "../../sim/scenario.ts";
+import { runSeed, type Outcome } from "../simulator/run.ts";
+import type { Scenario } from "../simulator/scenario.ts";
 
 const BY_FORCE: Partial<Scenario> = {
   faults: [

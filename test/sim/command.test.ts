@@ -2,9 +2,9 @@
 import { spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
-import { WORLDS } from "../../sim/worlds.ts";
+import { WORLDS } from "../simulator/worlds.ts";
 
-const MAIN = fileURLToPath(new URL("../../sim/main.ts", import.meta.url));
+const MAIN = fileURLToPath(new URL("../simulator/main.ts", import.meta.url));
 const simulate = (...options: string[]) => spawnSync(process.execPath, [MAIN, ...options], { encoding: "utf8" });
 
 test("plays a seed in the world that is named, and says so", () => {

@@ -1,8 +1,8 @@
 /** A command that never succeeds in the simulator is not checked there. Spec: COMMAND-1 */
 import { expect, test } from "vitest";
 import { OPERATOR_CHANGES, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
-import { runSeed } from "../../sim/run.ts";
-import { WORLDS } from "../../sim/worlds.ts";
+import { runSeed } from "../simulator/run.ts";
+import { WORLDS } from "../simulator/worlds.ts";
 
 const SEEDS = {
   // A restore succeeds in one of eleven.

@@ -1,7 +1,7 @@
 /** A step at which nothing ever fails in the simulator is not checked there. Spec: CONFIG-4 */
 import { expect, test } from "vitest";
-import { runSeed } from "../../sim/run.ts";
-import { WORLDS } from "../../sim/worlds.ts";
+import { runSeed } from "../simulator/run.ts";
+import { WORLDS } from "../simulator/worlds.ts";
 
 const MAX_SEEDS = 400;
 /** Tried first, to save time: the coordinator restarts while the primary does. */

@@ -3,9 +3,9 @@
  * memory too, that speaks in its name. No two servers write but the two of one copy of an open one.
  */
 import { expect, test } from "vitest";
-import { COPIED_MACHINES } from "../../sim/copied-machines.ts";
-import { REAL_MACHINES, type Machines } from "../../sim/machines.ts";
-import { runSeed } from "../../sim/run.ts";
+import { COPIED_MACHINES } from "../simulator/copied-machines.ts";
+import { REAL_MACHINES, type Machines } from "../simulator/machines.ts";
+import { runSeed } from "../simulator/run.ts";
 
 const { cluster, member } = REAL_MACHINES;
 const SEEDS = 25;

@@ -3,8 +3,8 @@
  * have it is on every later primary.
  */
 import { expect, test } from "vitest";
-import { CHANGING_DURABILITY } from "../../sim/changing-durability.ts";
-import { runSeed } from "../../sim/run.ts";
+import { CHANGING_DURABILITY } from "../simulator/changing-durability.ts";
+import { runSeed } from "../simulator/run.ts";
 
 const SEEDS = 25;
 

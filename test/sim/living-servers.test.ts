@@ -1,11 +1,11 @@
 /** Servers that live and are in trouble: what the simulated ones do and say, and that their worlds attack with it. */
 import { describe, expect, test } from "vitest";
-import { FAIR_WEATHER, Network } from "../../sim/network.ts";
-import { seededRandom } from "../../sim/random.ts";
-import { runSeed } from "../../sim/run.ts";
-import { Server } from "../../sim/server.ts";
-import { World } from "../../sim/world.ts";
-import { WORLDS } from "../../sim/worlds.ts";
+import { FAIR_WEATHER, Network } from "../simulator/network.ts";
+import { seededRandom } from "../simulator/random.ts";
+import { runSeed } from "../simulator/run.ts";
+import { Server } from "../simulator/server.ts";
+import { World } from "../simulator/world.ts";
+import { WORLDS } from "../simulator/worlds.ts";
 
 /** A primary and a replica that streams from it, some seconds old. */
 function twoServers() {

@@ -1,9 +1,9 @@
 /** The power of the checkers: whatever lacks a rule is caught, and by which of them is said here. */
 import { describe, expect, test } from "vitest";
-import { LIVING_SERVERS } from "../../sim/living-servers.ts";
-import { FAIR_WEATHER } from "../../sim/network.ts";
-import type { Alterations } from "../../sim/run.ts";
-import type { Scenario } from "../../sim/scenario.ts";
+import { LIVING_SERVERS } from "../simulator/living-servers.ts";
+import { FAIR_WEATHER } from "../simulator/network.ts";
+import type { Alterations } from "../simulator/run.ts";
+import type { Scenario } from "../simulator/scenario.ts";
 import { MUTANTS } from "./mutants.ts";
 import { firstBroken } from "./sound.ts";
 

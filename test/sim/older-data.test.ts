@@ -4,10 +4,10 @@
  * Spec: ID-14
  */
 import { expect, test } from "vitest";
-import type { Machines } from "../../sim/machines.ts";
-import { REAL_MACHINES } from "../../sim/machines.ts";
-import { olderData } from "../../sim/older-data.ts";
-import { runSeed } from "../../sim/run.ts";
+import type { Machines } from "../simulator/machines.ts";
+import { REAL_MACHINES } from "../simulator/machines.ts";
+import { olderData } from "../simulator/older-data.ts";
+import { runSeed } from "../simulator/run.ts";
 
 const { cluster, member } = REAL_MACHINES;
 const SEEDS = 60;

@@ -3,10 +3,10 @@
  * Spec: ALONE-4
  */
 import { expect, test } from "vitest";
-import { FAIR_WEATHER } from "../../sim/network.ts";
-import { REAL_MACHINES, type Machines } from "../../sim/machines.ts";
-import { runSeed } from "../../sim/run.ts";
-import type { Scenario } from "../../sim/scenario.ts";
+import { FAIR_WEATHER } from "../simulator/network.ts";
+import { REAL_MACHINES, type Machines } from "../simulator/machines.ts";
+import { runSeed } from "../simulator/run.ts";
+import type { Scenario } from "../simulator/scenario.ts";
 
 const { cluster, member } = REAL_MACHINES;
 const SEEDS = 15;

@@ -1,7 +1,7 @@
 /** Operators who make leases and polls longer and shorter at any moment: nobody writes beside another, and nobody healthy falls. */
 import { expect, test } from "vitest";
-import { CHANGING_SETTINGS } from "../../sim/changing-settings.ts";
-import { runSeed } from "../../sim/run.ts";
+import { CHANGING_SETTINGS } from "../simulator/changing-settings.ts";
+import { runSeed } from "../simulator/run.ts";
 
 const SEEDS = 25;
 

@@ -1,8 +1,8 @@
 /** Primaries that die with much that they have sent to nobody, under agents that live. */
 import { beforeAll, describe, expect, test } from "vitest";
-import { FAIR_WEATHER } from "../../sim/network.ts";
-import { runSeed, type Outcome } from "../../sim/run.ts";
-import type { Scenario } from "../../sim/scenario.ts";
+import { FAIR_WEATHER } from "../simulator/network.ts";
+import { runSeed, type Outcome } from "../simulator/run.ts";
+import type { Scenario } from "../simulator/scenario.ts";
 
 const SEEDS = 40;
 const CRASHES: Partial<Scenario> = {

@@ -1,7 +1,7 @@
 /** The world `takeover` is of use only while its seeds get to the takeover. Spec: FENCE-9 */
 import { expect, test } from "vitest";
-import { runSeed } from "../../sim/run.ts";
-import { WORLDS } from "../../sim/worlds.ts";
+import { runSeed } from "../simulator/run.ts";
+import { WORLDS } from "../simulator/worlds.ts";
 
 /** Each of these once ended with a primary that could not commit, beside a neighbour that could. */
 const ONCE_STUCK = [23, 25, 29, 30, 43, 70, 113, 177, 234];

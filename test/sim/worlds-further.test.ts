@@ -1,6 +1,6 @@
 /** The seeds of the named worlds for which the gate has no time. */
 import { expect, test } from "vitest";
-import { WORLDS } from "../../sim/worlds.ts";
+import { WORLDS } from "../simulator/worlds.ts";
 import { violationsIn } from "./violations.ts";
 
 const SEEDS = [5, 6, 7, 8, 9, 10, 11, 12];

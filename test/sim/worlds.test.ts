@@ -1,6 +1,6 @@
 /** In the worlds that have a name the whole machines hold: a fault that is caught there is caught for itself. */
 import { expect, test } from "vitest";
-import { WORLDS } from "../../sim/worlds.ts";
+import { WORLDS } from "../simulator/worlds.ts";
 import { violationsIn } from "./violations.ts";
 
 /** worlds-further.test.ts has more. */

@@ -7,8 +7,8 @@ import { join } from "node:path";
 import { lineAt } from "./rules.ts";
 
 const SOURCE = ["agent", "cli", "selfhost", "shared", "worker"];
-/** The simulator, the harness and the benchmarks check what they run. */
-const TESTS = ["bench", "demo", "harness", "sim", "test"];
+/** The demo checks what it runs. */
+const TESTS = ["scripts/demo", "test"];
 
 export interface Tag {
   rule: string;

@@ -2,8 +2,8 @@
 import { execFileSync } from "node:child_process";
 import { join } from "node:path";
 import { TRIED, type Tried } from "../../agent/engine/versions.ts";
-import { MYSQL_VARIABLE, mariadbDirectory, mysqlDirectory } from "../../harness/binaries.ts";
-import { mysqlOfUnstable, mysqlOfVersion, withMariadbOfDebian13 } from "../../harness/versions.ts";
+import { MYSQL_VARIABLE, mariadbDirectory, mysqlDirectory } from "../harness/binaries.ts";
+import { mysqlOfUnstable, mysqlOfVersion, withMariadbOfDebian13 } from "../harness/versions.ts";
 
 export interface BinlogVersion {
   /** As it is typed, and as its column is headed. */

@@ -9,7 +9,7 @@ import { tmpdir } from "node:os";
 import { basename, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
-import { BIN_VARIABLE, findPostgres } from "../../harness/binaries.ts";
+import { BIN_VARIABLE, findPostgres } from "../harness/binaries.ts";
 import { BINLOG_VERSIONS, type BinlogVersion, versionOf } from "./binlog.ts";
 import { binDirectoryOf, isPrerelease, MAJORS, ON_PRERELEASE } from "./packages.ts";
 import {
@@ -189,7 +189,7 @@ function testFile(major: Version, file: string, environment: NodeJS.ProcessEnv):
 }
 
 function playScenario(major: number, environment: NodeJS.ProcessEnv): Outcome {
-  const { status, stdout, stderr } = spawnSync(NODE, ["demo/main.ts", "--scenario", SCENARIO, "--json"], {
+  const { status, stdout, stderr } = spawnSync(NODE, ["scripts/demo/main.ts", "--scenario", SCENARIO, "--json"], {
     cwd: ROOT,
     env: environment,
     encoding: "utf8",

@@ -1,9 +1,9 @@
 /** Where the servers of each version come from: what is installed with all its programs, else what the list of tried versions names. */
 import { join } from "node:path";
 import { TRIED } from "../../agent/engine/versions.ts";
-import { allPostgres } from "../../harness/binaries.ts";
-import { fromConda } from "../../harness/fetch/conda.mjs";
-import { postgresOfUnstable } from "../../harness/versions.ts";
+import { allPostgres } from "../harness/binaries.ts";
+import { fromConda } from "../harness/fetch/conda.mjs";
+import { postgresOfUnstable } from "../harness/versions.ts";
 
 const VERSIONS = TRIED.filter(({ engine }) => engine === "postgres");
 

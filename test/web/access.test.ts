@@ -1,6 +1,6 @@
 /** What the page reads from a token's text. */
 import { expect, it } from "vitest";
-import { accessOf } from "../../web/access.ts";
+import { accessOf } from "../../worker/web/access.ts";
 
 it.each(["alpha", "shop-1", "shop.example.com"])("a token of %s opens that dataservice", (dataservice) => {
   const token = `rex_viewer_${dataservice}_0123456789ab_${"4eac".repeat(16)}`;

@@ -2,7 +2,7 @@
 import { expect, it } from "vitest";
 import type { EngineName, Position } from "#shared/domain/position.ts";
 import type { DatasourceStatus } from "#shared/protocol/api.ts";
-import { figuresOf } from "../../web/format.ts";
+import { figuresOf } from "../../worker/web/format.ts";
 import { datasource, status } from "../cli/statuses.ts";
 
 function figures(given: Partial<DatasourceStatus>): Record<string, string> {

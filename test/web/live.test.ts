@@ -1,8 +1,8 @@
 /** What an open page asks of the coordinator. */
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import type { EventLine } from "#shared/protocol/api.ts";
-import { createApi } from "../../web/api.ts";
-import { EMPTY, Live, type Snapshot } from "../../web/live.ts";
+import { createApi } from "../../worker/web/api.ts";
+import { EMPTY, Live, type Snapshot } from "../../worker/web/live.ts";
 import { RECOVERED } from "../cli/statuses.ts";
 
 const event = (id: number): EventLine => ({ id, wallMs: id, kind: "policy-changed", data: {} });

@@ -1,8 +1,8 @@
 /** What the page offers: each command as the console types it, and none that forces anything. */
 import { describe, expect, it } from "vitest";
 import { zOperatorCommand, type Status } from "#shared/protocol/api.ts";
-import { memberOrders, orderOf, serviceOrders } from "../../web/orders.ts";
-import { verdictOf } from "../../web/verdict.ts";
+import { memberOrders, orderOf, serviceOrders } from "../../worker/web/orders.ts";
+import { verdictOf } from "../../worker/web/verdict.ts";
 import { datasource, FAILOVER_ABORTED, router, status } from "../cli/statuses.ts";
 
 const HEALTHY = status({

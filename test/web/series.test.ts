@@ -1,7 +1,7 @@
 /** What the charts draw. */
 import { describe, expect, it } from "vitest";
 import type { Sample } from "#shared/protocol/api.ts";
-import { logGrowth, successionTimes } from "../../web/series.ts";
+import { logGrowth, successionTimes } from "../../worker/web/series.ts";
 
 const sample = (seconds: number, logBytes: number | null, primary: string | null = "db1"): Sample => ({
   wallMs: seconds * 1_000,

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { describe, expect, it } from "vitest";
 import type { EventLine } from "#shared/protocol/api.ts";
-import { successionsOf } from "../../web/successions.ts";
+import { successionsOf } from "../../worker/web/successions.ts";
 
 const RECORDED = new URL("../fixtures/released/1/api.json", import.meta.url);
 const { dataservices } = JSON.parse(readFileSync(RECORDED, "utf8")) as { dataservices: { events: EventLine[] }[] };

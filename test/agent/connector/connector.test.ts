@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { Client } from "pg";
-import { fixedPorts } from "../../../harness/ports.ts";
+import { fixedPorts } from "../../harness/ports.ts";
 import {
   CANCEL_REQUEST,
   type Counterparty,

@@ -2,17 +2,11 @@
 import { readFileSync } from "node:fs";
 import { Client } from "pg";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
-import { findPostgres } from "../../../harness/binaries.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import {
-  createCluster,
-  demoAccount,
-  demoDirectory,
-  type RealMember,
-  removeDirectory,
-} from "../../../harness/postgres.ts";
-import { launchServer, type ServerSoftware, stopServer } from "../../../harness/server.ts";
-import { withSession } from "../../../harness/session.ts";
+import { findPostgres } from "../../harness/binaries.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { createCluster, demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
+import { launchServer, type ServerSoftware, stopServer } from "../../harness/server.ts";
+import { withSession } from "../../harness/session.ts";
 import { eventually } from "../../live/support/eventually.ts";
 import { CANCEL_REQUEST, holding, inTime, request, route, Stage } from "./peers.ts";
 

@@ -19,7 +19,7 @@ import { Probe } from "../../../agent/engine/postgres/probe/probe.ts";
 import { CannotSeeProcesses, isAlive, isServerOf, serverProcesses } from "../../../agent/os/processes.ts";
 import { livingPostmaster, postmasterSeen, readLockFile } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { killAll } from "../../../agent/guardian/kill.ts";
-import { until } from "../../../harness/until.ts";
+import { until } from "../../harness/until.ts";
 
 const FENCE = { fastMs: 100, killMs: 200, deadlineMs: 20_000 };
 

@@ -8,7 +8,7 @@ import { keysToPassOn } from "../../../agent/legacy.ts";
 import { thisHost } from "../../../agent/setup/host.ts";
 import { inherit } from "../../../agent/setup/inherit.ts";
 import { movedTo } from "../../../agent/setup/new-address.ts";
-import { makeTempdir } from "../../../harness/tempdir.ts";
+import { makeTempdir } from "../../harness/tempdir.ts";
 
 const HOST = thisHost("rex");
 

@@ -23,7 +23,7 @@ import { lockHost } from "../../../agent/setup/host-lock.ts";
 import { removeMain, setupMain } from "../../../agent/setup/main.ts";
 import { setupCoordinatorMain } from "../../../selfhost/main.ts";
 import { StateFile } from "../../../agent/state/state-file.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
+import { fixedPorts } from "../../harness/ports.ts";
 import { fileHost, layOutRedHat, type FileHost } from "./fixtures.ts";
 
 const APPLY = { apply: true, json: false };

@@ -10,7 +10,7 @@ import { filesOf, giveSettingsBack, withoutPasswords } from "../../../agent/engi
 import * as units from "../../../agent/setup/units.ts";
 import { COORDINATOR_UNIT, coordinatorUnit } from "../../../selfhost/setup/unit.ts";
 import { settle } from "../../../agent/engine/postgres/files/configuration.ts";
-import { REX } from "../../../harness/rex.ts";
+import { REX } from "../../harness/rex.ts";
 import { isOnlyFor } from "../../../agent/engine/postgres/files/socket-rules.ts";
 import { withBlock, withoutBlock } from "../../../agent/setup/blocks.ts";
 import { fileHost, type FileHost } from "./fixtures.ts";

@@ -1,7 +1,7 @@
 /** What is done to the database at work. Each episode begins when all members are ONLINE. */
 import { setTimeout as pause } from "node:timers/promises";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import type { RealHost } from "../../../harness/host.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import type { RealHost } from "../../harness/host.ts";
 
 export interface Scene {
   cluster: RealCluster;

@@ -1,16 +1,16 @@
 /** `npm run chaos:work`: docs/internals/chaos.md describes it. */
 import { setTimeout as pause } from "node:timers/promises";
 import { Command, Option } from "commander";
-import { buildAgent } from "../../../harness/build-agent.ts";
-import { chosen, databaseNamed, wholeNumber } from "../../../harness/options.ts";
-import { DATASERVICE, MANY_FAILOVERS, type RealCluster } from "../../../harness/cluster.ts";
-import { withClient } from "../../../harness/database.ts";
-import { runRex } from "../../../harness/rex.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
-import { Crowd, Writer } from "../../../harness/work/clients.ts";
-import { Work } from "../../../harness/work/jobs.ts";
-import { administer, clusterForWork } from "../../../harness/work/servers.ts";
+import { buildAgent } from "../../harness/build-agent.ts";
+import { chosen, databaseNamed, wholeNumber } from "../../harness/options.ts";
+import { DATASERVICE, MANY_FAILOVERS, type RealCluster } from "../../harness/cluster.ts";
+import { withClient } from "../../harness/database.ts";
+import { runRex } from "../../harness/rex.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
+import { Crowd, Writer } from "../../harness/work/clients.ts";
+import { Work } from "../../harness/work/jobs.ts";
+import { administer, clusterForWork } from "../../harness/work/servers.ts";
 import { type Episode, EPISODES } from "./episodes.ts";
 
 /** What takes longer hangs. */

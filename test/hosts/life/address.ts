@@ -1,6 +1,6 @@
 /** Hosts get other addresses: afterwards, beforehand, and in another network. Spec: HOSTS-4 */
 import { expect } from "vitest";
-import type { Machine } from "../../../harness/hosts/machine.ts";
+import type { Machine } from "../../harness/hosts/machine.ts";
 import type { Company } from "../company.ts";
 import { run, textOf } from "../examples.ts";
 

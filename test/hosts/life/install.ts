@@ -1,6 +1,6 @@
 /** Installs a dataservice of any engine by the manual, and starts the application. */
-import type { Machine } from "../../../harness/hosts/machine.ts";
-import { administer, installMysql, startMysql } from "../../../harness/hosts/mysql.ts";
+import type { Machine } from "../../harness/hosts/machine.ts";
+import { administer, installMysql, startMysql } from "../../harness/hosts/mysql.ts";
 import type { Company } from "../company.ts";
 
 const PAGES = { postgres: "install/postgresql.md", mariadb: "install/mariadb.md" };

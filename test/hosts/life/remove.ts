@@ -1,9 +1,9 @@
 /** Interrex is removed by its page. After a reboot the plain servers replicate, and nothing of it is left. Spec: FOUND-12 */
 import { createConnection } from "mysql2/promise";
 import { expect } from "vitest";
-import type { Machine } from "../../../harness/hosts/machine.ts";
-import { blocksOf } from "../../../harness/hosts/page.ts";
-import { until } from "../../../harness/until.ts";
+import type { Machine } from "../../harness/hosts/machine.ts";
+import { blocksOf } from "../../harness/hosts/page.ts";
+import { until } from "../../harness/until.ts";
 import type { Company } from "../company.ts";
 
 const [PREPARE = [], ON_HOSTS = [], ON_COORDINATOR = []] = blocksOf("operate/removing.md", "From a whole").map(

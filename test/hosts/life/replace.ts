@@ -1,6 +1,6 @@
 /** The primary's host is lost, a new one takes its name, and the old one comes back. Spec: HOSTS-3 */
 import { expect } from "vitest";
-import { blocksOf } from "../../../harness/hosts/page.ts";
+import { blocksOf } from "../../harness/hosts/page.ts";
 import type { Company } from "../company.ts";
 import { installPackages } from "./install.ts";
 

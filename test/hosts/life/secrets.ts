@@ -1,6 +1,6 @@
 /** A router's account, join lines, and the rotation of all secrets after a theft. */
 import { expect } from "vitest";
-import type { Machine } from "../../../harness/hosts/machine.ts";
+import type { Machine } from "../../harness/hosts/machine.ts";
 import type { Company } from "../company.ts";
 import { run } from "../examples.ts";
 

@@ -3,7 +3,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { until } from "../../../harness/until.ts";
+import { until } from "../../harness/until.ts";
 
 export const WORKERS = 4;
 /** Between two orders of a worker. */

@@ -3,9 +3,9 @@ import { execFile } from "node:child_process";
 import { appendFileSync, cpSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { OwnedChild } from "../../../harness/child.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { until } from "../../../harness/until.ts";
+import { OwnedChild } from "../../harness/child.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { until } from "../../harness/until.ts";
 import { ROOT } from "../../runner/suites.ts";
 import { Program, type ProgramOptions, THINK_MS, WAIT, WORKERS } from "./application.ts";
 

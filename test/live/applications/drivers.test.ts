@@ -1,12 +1,12 @@
 /** Common drivers and pools, all at once, through switches and a failover. The environment can ask for more switches and sessions. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { DATASERVICE } from "../../../harness/cluster.ts";
-import { POSTGRES } from "../../../harness/database.ts";
-import { median } from "../../../harness/figures.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { Stage } from "../../../harness/stage.ts";
+import { DATASERVICE } from "../../harness/cluster.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import { median } from "../../harness/figures.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { Stage } from "../../harness/stage.ts";
 import { hasDrivers } from "../../runner/lacking.ts";
 import { type Application, WAIT } from "./application.ts";
 import { EXAMPLES } from "./clients.ts";

@@ -2,10 +2,10 @@
 import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import type { RowDataPacket } from "mysql2/promise";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import { optionFileOf } from "../../../harness/mariadb.ts";
-import { withSession } from "../../../harness/session.ts";
-import type { Stage } from "../../../harness/stage.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import { optionFileOf } from "../../harness/mariadb.ts";
+import { withSession } from "../../harness/session.ts";
+import type { Stage } from "../../harness/stage.ts";
 import * as mysql from "../connector/keeping-mysql.ts";
 import * as postgres from "../connector/keeping.ts";
 import { type Application, WAIT } from "./application.ts";

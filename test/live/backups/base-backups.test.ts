@@ -12,7 +12,7 @@ import { Backups } from "../../../agent/backup/backups.ts";
 import { zServer } from "../../../agent/config-keys.ts";
 import { UNWATCHED } from "../../../agent/engine/engine.ts";
 import { UNFOUNDED } from "../../../agent/engine/conditions.ts";
-import { launchServer } from "../../../harness/server.ts";
+import { launchServer } from "../../harness/server.ts";
 import { mustBeOk, type Node, Replicated, STEP_MS } from "../postgres/replicated.ts";
 import { server } from "../support/servers.ts";
 

@@ -9,8 +9,8 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { BackupDirectory } from "../../../agent/backup/directory.ts";
 import { jobOf } from "../../../agent/backup/job.ts";
 import { Archive } from "../../../agent/engine/binlog/archive/read.ts";
-import type { Database } from "../../../harness/database.ts";
-import { Stage } from "../../../harness/stage.ts";
+import type { Database } from "../../harness/database.ts";
+import { Stage } from "../../harness/stage.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 import { Story, untilSo } from "./story.ts";
 

@@ -12,12 +12,12 @@ import { type Copying, type Engine, type EngineOutcome, UNWATCHED } from "../../
 import { assertOk } from "../../../agent/engine/refusal.ts";
 import { makeCopySource } from "../../../agent/engine/registry.ts";
 import { PeerChannel } from "../../../agent/peer/channel.ts";
-import { agentConfig } from "../../../harness/agent-config.ts";
-import type { Database } from "../../../harness/database.ts";
-import { giveKeyring, withKeyring } from "../../../harness/keyring.ts";
-import { optionFileOf, REPLICATOR } from "../../../harness/mariadb.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../../harness/postgres.ts";
+import { agentConfig } from "../../harness/agent-config.ts";
+import type { Database } from "../../harness/database.ts";
+import { giveKeyring, withKeyring } from "../../harness/keyring.ts";
+import { optionFileOf, REPLICATOR } from "../../harness/mariadb.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
 import { KILL, STEP_MS } from "../binlog/pair.ts";
 import { connect } from "./binlog.ts";
 

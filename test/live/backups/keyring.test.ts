@@ -4,7 +4,7 @@
  */
 import { expect, test } from "vitest";
 import { verifyBackup } from "../../../agent/backup/verify.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import { KILL, STEP_MS } from "../binlog/pair.ts";
 import { sql, withCopies } from "./copies.ts";
 

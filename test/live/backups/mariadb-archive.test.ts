@@ -1,5 +1,5 @@
 /** The archive of MariaDB's binary log, compressed. */
-import { MARIADB } from "../../../harness/mariadb.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
 import { tellArchiveStory } from "./binlog-archive.ts";
 
 tellArchiveStory({

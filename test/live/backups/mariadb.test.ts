@@ -1,6 +1,6 @@
 /** Backups by mariadb-backup. */
 import { expect, onTestFinished, test } from "vitest";
-import { AGENT, MARIADB } from "../../../harness/mariadb.ts";
+import { AGENT, MARIADB } from "../../harness/mariadb.ts";
 import { backupsOf, connect, hasSession, tellBinlogStory } from "./binlog.ts";
 import { untilSo } from "./story.ts";
 

@@ -7,8 +7,8 @@
 import { expect, test } from "vitest";
 import type { Restored } from "#shared/domain/recovery.ts";
 import { shellWord } from "../../../agent/os/shell-words.ts";
-import { AGENT } from "../../../harness/mariadb.ts";
-import { seededRandom } from "../../../sim/random.ts";
+import { AGENT } from "../../harness/mariadb.ts";
+import { seededRandom } from "../../simulator/random.ts";
 import { type Tool, withSingle } from "./single.ts";
 
 const SEED = Number(process.env["MISTAKE_SEED"] ?? 1);

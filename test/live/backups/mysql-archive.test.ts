@@ -1,8 +1,8 @@
 /** The archive of MySQL's binary log. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { NotInstalled } from "../../../harness/binaries.ts";
-import { MYSQL, mysqlDirectory } from "../../../harness/mysql.ts";
+import { NotInstalled } from "../../harness/binaries.ts";
+import { MYSQL, mysqlDirectory } from "../../harness/mysql.ts";
 import { tellArchiveStory } from "./binlog-archive.ts";
 
 const CLIENTS = "/opt/interrex-mysql-client";

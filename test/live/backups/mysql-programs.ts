@@ -1,7 +1,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { NotInstalled } from "../../../harness/binaries.ts";
-import { mysqlDirectory } from "../../../harness/mysql.ts";
+import { NotInstalled } from "../../harness/binaries.ts";
+import { mysqlDirectory } from "../../harness/mysql.ts";
 
 const CLIENTS = "/opt/interrex-mysql-client";
 

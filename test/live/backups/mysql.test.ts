@@ -1,5 +1,5 @@
 /** Backups by MySQL's clone plugin. */
-import { MYSQL } from "../../../harness/mysql.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 import { tellBinlogStory } from "./binlog.ts";
 import { mysqlClients } from "./mysql-programs.ts";

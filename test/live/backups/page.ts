@@ -2,9 +2,9 @@
 import type { Restored } from "#shared/domain/recovery.ts";
 import { jobOf } from "../../../agent/backup/job.ts";
 import { shellWord } from "../../../agent/os/shell-words.ts";
-import { example } from "../../../harness/hosts/page.ts";
-import { demoAccount } from "../../../harness/postgres.ts";
-import { QUICK_REX, runToEnd } from "../../../harness/rex.ts";
+import { example } from "../../harness/hosts/page.ts";
+import { demoAccount } from "../../harness/postgres.ts";
+import { QUICK_REX, runToEnd } from "../../harness/rex.ts";
 
 const TIMEOUT_MS = 180_000;
 

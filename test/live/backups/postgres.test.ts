@@ -1,12 +1,12 @@
 /** Backups by pgBackRest. A distribution's pgBackRest may know no newer server than the distribution's own, so this runs the oldest. */
 import { appendFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { isOnPath, NotInstalled } from "../../../harness/binaries.ts";
-import { POSTGRES, withClient } from "../../../harness/database.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
-import { startReadOnly } from "../../../harness/server.ts";
+import { isOnPath, NotInstalled } from "../../harness/binaries.ts";
+import { POSTGRES, withClient } from "../../harness/database.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import { startReadOnly } from "../../harness/server.ts";
 import { oldest } from "../support/servers.ts";
-import { example } from "../../../harness/hosts/page.ts";
+import { example } from "../../harness/hosts/page.ts";
 import { restoreByThePage, type, typeAsOperator } from "./page.ts";
 import { tellStory, untilSo } from "./story.ts";
 

@@ -1,4 +1,4 @@
-import { MYSQL } from "../../../harness/mysql.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import { tellRecoveries } from "./binlog-recovery.ts";
 import { mysqlClients } from "./mysql-programs.ts";
 

@@ -23,12 +23,12 @@ import { discardVerification, scratchOf, verifyBackup } from "../../../agent/bac
 import { readServerConfig } from "../../../agent/config.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { isAlive, serverProcesses, titleOf } from "../../../agent/os/processes.ts";
-import { isOnPath } from "../../../harness/binaries.ts";
-import { POSTGRES, withClient } from "../../../harness/database.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { createCluster, demoAccount, type RealMember } from "../../../harness/postgres.ts";
-import { QUICK_REX, runRex } from "../../../harness/rex.ts";
-import { clearDirectory, makeTempdir } from "../../../harness/tempdir.ts";
+import { isOnPath } from "../../harness/binaries.ts";
+import { POSTGRES, withClient } from "../../harness/database.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { createCluster, demoAccount, type RealMember } from "../../harness/postgres.ts";
+import { QUICK_REX, runRex } from "../../harness/rex.ts";
+import { clearDirectory, makeTempdir } from "../../harness/tempdir.ts";
 import { oldest, server as newest } from "../support/servers.ts";
 import { type, typeAsOperator } from "./page.ts";
 import { untilSo } from "./story.ts";

@@ -8,9 +8,9 @@ import { existsSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { NotInstalled } from "../../../harness/binaries.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { until } from "../../../harness/until.ts";
+import { NotInstalled } from "../../harness/binaries.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { until } from "../../harness/until.ts";
 import { GOOD } from "../../agent/certificates.ts";
 import { Stanza } from "./stanza.ts";
 

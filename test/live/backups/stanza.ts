@@ -6,7 +6,7 @@ import { Backups } from "../../../agent/backup/backups.ts";
 import { readConfig } from "../../../agent/config.ts";
 import type { Copying } from "../../../agent/engine/engine.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
-import { isOnPath, NotInstalled } from "../../../harness/binaries.ts";
+import { isOnPath, NotInstalled } from "../../harness/binaries.ts";
 import { accountName } from "../postgres/members.ts";
 import { mustBeOk, type Node, Replicated, STEP_MS } from "../postgres/replicated.ts";
 import { oldest } from "../support/servers.ts";

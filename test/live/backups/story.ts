@@ -10,12 +10,12 @@ import { DUE_FILE } from "../../../agent/backup/config.ts";
 import { readRun } from "../../../agent/jobs/record.ts";
 import { agentChecks } from "../../../agent/check/check.ts";
 import { readConfig } from "../../../agent/config.ts";
-import { DATASERVICE, type RealCluster, type StartOptions } from "../../../harness/cluster.ts";
-import { type Database, withClient } from "../../../harness/database.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
-import { emptyDirectory, MEMBERS, type Pristine } from "../../../harness/pristine.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { DATASERVICE, type RealCluster, type StartOptions } from "../../harness/cluster.ts";
+import { type Database, withClient } from "../../harness/database.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import { emptyDirectory, MEMBERS, type Pristine } from "../../harness/pristine.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 
 /** Backups run at a low priority, beside other tests. */
 const LOOK = { deadlineMs: 180_000, everyMs: 100 };

@@ -18,10 +18,10 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Backup } from "#shared/protocol/backups.ts";
 import { readRun } from "../../../agent/jobs/record.ts";
-import { DATASERVICE } from "../../../harness/cluster.ts";
-import { POSTGRES } from "../../../harness/database.ts";
-import { startReadOnly } from "../../../harness/server.ts";
-import { Stage } from "../../../harness/stage.ts";
+import { DATASERVICE } from "../../harness/cluster.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import { startReadOnly } from "../../harness/server.ts";
+import { Stage } from "../../harness/stage.ts";
 import { Story, untilSo } from "./story.ts";
 
 const story = new Story();

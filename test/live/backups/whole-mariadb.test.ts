@@ -20,7 +20,7 @@ import {
 } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { MARIADB, optionFileOf } from "../../../harness/mariadb.ts";
+import { MARIADB, optionFileOf } from "../../harness/mariadb.ts";
 import { asReleased, ROWS, sql, withCopies } from "./copies.ts";
 import { mariadbPlugins } from "./single.ts";
 

@@ -8,7 +8,7 @@ import { expect, test } from "vitest";
 import { restoreTo } from "../../../agent/backup/recovery/recover.ts";
 import { sourceOfMember } from "../../../agent/backup/recovery/source.ts";
 import { verifyBackup } from "../../../agent/backup/verify.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import { STEP_MS } from "../binlog/pair.ts";
 import { asReleased, ROWS, sql, withCopies } from "./copies.ts";
 import { typeAsOperator } from "./page.ts";

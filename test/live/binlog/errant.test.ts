@@ -9,7 +9,7 @@ import type { Errant } from "#shared/domain/errant.ts";
 import { coversPosition } from "#shared/domain/position.ts";
 import { UNFOUNDED } from "../../../agent/engine/conditions.ts";
 import { type EngineOutcome, UNWATCHED } from "../../../agent/engine/engine.ts";
-import { giveKeyring, withKeyring } from "../../../harness/keyring.ts";
+import { giveKeyring, withKeyring } from "../../harness/keyring.ts";
 import { eventually } from "../support/eventually.ts";
 import { follow, KILL, makePair, OK, open, type Pair, type Server, STEP_MS, untilLevel, untilSeen } from "./pair.ts";
 

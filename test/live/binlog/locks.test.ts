@@ -2,7 +2,7 @@
 import { createConnection } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { AGENT } from "../../../harness/mariadb.ts";
+import { AGENT } from "../../harness/mariadb.ts";
 import { eventually } from "../support/eventually.ts";
 import { makePair, OK, open, type Pair, type Server, STEP_MS } from "./pair.ts";
 

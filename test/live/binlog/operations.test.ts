@@ -11,8 +11,8 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import { type TailRange, UNWATCHED } from "../../../agent/engine/engine.ts";
 import { bytesMovedBy } from "../../../agent/os/disks.ts";
 import { processSeen, signal } from "../../../agent/os/processes.ts";
-import { optionFileOf, REPLICATOR } from "../../../harness/mariadb.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
+import { optionFileOf, REPLICATOR } from "../../harness/mariadb.ts";
+import { fixedPorts } from "../../harness/ports.ts";
 import { follow, KILL, OK, type Server, sharePair, STEP_MS, STOP, untilLevel, untilSeen } from "./pair.ts";
 import { eventually } from "../support/eventually.ts";
 

@@ -9,16 +9,10 @@ import type { Row } from "../../../agent/engine/binlog/connection/connection.ts"
 import { MARIADB as MARIADB_DIALECT } from "../../../agent/engine/mariadb/engine.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { MYSQL as MYSQL_DIALECT } from "../../../agent/engine/mysql/engine.ts";
-import { AGENT, engineOptionsOf, MARIADB, mariadbDirectory } from "../../../harness/mariadb.ts";
-import { MYSQL, mysqlDirectory } from "../../../harness/mysql.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import {
-  type Account,
-  demoAccount,
-  demoDirectory,
-  type RealMember,
-  removeDirectory,
-} from "../../../harness/postgres.ts";
+import { AGENT, engineOptionsOf, MARIADB, mariadbDirectory } from "../../harness/mariadb.ts";
+import { MYSQL, mysqlDirectory } from "../../harness/mysql.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { type Account, demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
 import { eventually } from "../support/eventually.ts";
 import { binlogEngine } from "../../../agent/engine/binlog/driver.ts";
 

@@ -5,11 +5,11 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Engine } from "../../../agent/engine/engine.ts";
 import { mariadbEngine } from "../../../agent/engine/mariadb/engine.ts";
 import { mysqlEngine } from "../../../agent/engine/mysql/engine.ts";
-import { engineOptionsOf, MARIADB, optionFileOf } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../../harness/postgres.ts";
-import { until } from "../../../harness/until.ts";
+import { engineOptionsOf, MARIADB, optionFileOf } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
+import { until } from "../../harness/until.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 import { KILL, LOOK, STEP_MS } from "./watched.ts";
 

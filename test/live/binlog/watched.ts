@@ -3,12 +3,12 @@ import { expect, onTestFinished } from "vitest";
 import type { SyncSet, ProblemReport } from "#shared/domain/messages.ts";
 import type { Engine, Observation } from "../../../agent/engine/engine.ts";
 import { type Orders, UNFOUNDED } from "../../../agent/engine/conditions.ts";
-import type { Database } from "../../../harness/database.ts";
-import { CLIENT } from "../../../harness/mariadb.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../../harness/postgres.ts";
-import type { ServerSoftware } from "../../../harness/server.ts";
-import { until } from "../../../harness/until.ts";
+import type { Database } from "../../harness/database.ts";
+import { CLIENT } from "../../harness/mariadb.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
+import type { ServerSoftware } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 
 export const STEP_MS = 60_000;

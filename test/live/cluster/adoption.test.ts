@@ -2,9 +2,9 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, expect } from "vitest";
-import { type RealCluster, FIRST_PRIMARY } from "../../../harness/cluster.ts";
-import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { type RealCluster, FIRST_PRIMARY } from "../../harness/cluster.ts";
+import { withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { KeptSession, startServing } from "../support/serving-cluster.ts";
 import { test } from "../support/fixtures.ts";
 

@@ -7,12 +7,12 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 import { join } from "node:path";
 import { expect } from "vitest";
-import { conclude, now, untilQuiet, untilWritesSince } from "../../../harness/scenarios/actors.ts";
-import { WritingClients } from "../../../harness/clients.ts";
-import { DATASERVICE, HOLD_TIMEOUT_MS, SHORTER_TIMING } from "../../../harness/cluster.ts";
-import { Probe } from "../../../harness/probe.ts";
-import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { conclude, now, untilQuiet, untilWritesSince } from "../../harness/scenarios/actors.ts";
+import { WritingClients } from "../../harness/clients.ts";
+import { DATASERVICE, HOLD_TIMEOUT_MS, SHORTER_TIMING } from "../../harness/cluster.ts";
+import { Probe } from "../../harness/probe.ts";
+import { withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 const AWAY_MS = 3 * SHORTER_TIMING.ttlMs;

@@ -2,13 +2,13 @@
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, expect, onTestFinished, test } from "vitest";
-import { WritingClients } from "../../../harness/clients.ts";
-import { DATASERVICE } from "../../../harness/cluster.ts";
-import { POSTGRES } from "../../../harness/database.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { WritingClients } from "../../harness/clients.ts";
+import { DATASERVICE } from "../../harness/cluster.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 import { ask, crashWithOwnCommit, insertHanging } from "../support/own-commit.ts";
 
 const SOON = { deadlineMs: 120_000, everyMs: 100 };

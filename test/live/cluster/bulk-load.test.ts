@@ -1,6 +1,6 @@
 /** A dataservice whose primary crashes during a bulk load: its server admits nobody when it starts. */
 import { expect } from "vitest";
-import type { RealCluster } from "../../../harness/cluster.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
 import { test } from "../support/fixtures.ts";
 import { killServer } from "../postgres/kill-server.ts";
 import { connect, query } from "../postgres/members.ts";

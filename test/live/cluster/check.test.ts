@@ -2,8 +2,8 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "vitest";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import { runRex, type Ended } from "../../../harness/rex.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import { runRex, type Ended } from "../../harness/rex.ts";
 import { test } from "../support/fixtures.ts";
 
 let cluster: RealCluster;

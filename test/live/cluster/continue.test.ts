@@ -2,14 +2,14 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { WritingClients } from "../../../harness/clients.ts";
-import { HOLD_TIMEOUT_MS } from "../../../harness/cluster.ts";
-import { POSTGRES } from "../../../harness/database.ts";
-import { byServer, dualWrites, lostNumbers } from "../../../harness/figures.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { WritingClients } from "../../harness/clients.ts";
+import { HOLD_TIMEOUT_MS } from "../../harness/cluster.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import { byServer, dualWrites, lostNumbers } from "../../harness/figures.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 
 const LOOK = { deadlineMs: 120_000, everyMs: 100 };
 

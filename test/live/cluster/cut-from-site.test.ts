@@ -1,10 +1,10 @@
 /** With `sync_site remote`, only the primary is cut off from the other site. Spec: FENCE-9 */
 import { spawnSync } from "node:child_process";
 import { expect, onTestFinished } from "vitest";
-import { WritingClients } from "../../../harness/clients.ts";
-import { DATASERVICE, HOLD_TIMEOUT_MS } from "../../../harness/cluster.ts";
-import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { WritingClients } from "../../harness/clients.ts";
+import { DATASERVICE, HOLD_TIMEOUT_MS } from "../../harness/cluster.ts";
+import { withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 const LOOK = { deadlineMs: 90_000, everyMs: 200 };

@@ -4,11 +4,11 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import type { Readiness } from "#shared/protocol/readiness.ts";
 import { ServerConnection } from "../../../agent/engine/postgres/connection/connection.ts";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import { type Database, POSTGRES } from "../../../harness/database.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { Stage } from "../../../harness/stage.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import { type Database, POSTGRES } from "../../harness/database.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { Stage } from "../../harness/stage.ts";
 import { openClient } from "../sweep/client.ts";
 
 const LONG = { timeout: 300_000 };

@@ -3,9 +3,9 @@
  * acknowledged is lost, and when it has been withdrawn no commit waits for anybody.
  */
 import { afterEach, expect } from "vitest";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import { withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { Writers } from "../support/writers.ts";
 import { test } from "../support/fixtures.ts";
 

@@ -4,10 +4,10 @@ import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { signal } from "../../../agent/os/processes.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
-import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
-import { POSTGRES, withClient } from "../../../harness/database.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { DATASERVICE, type RealCluster } from "../../harness/cluster.ts";
+import { POSTGRES, withClient } from "../../harness/database.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 
 const STEP_MS = 60_000;
 /** Holds the state that the tests examine: the lease still runs while a reply is held up, and while a host boots. */

@@ -9,9 +9,9 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import type { HeldLease } from "#shared/core/member/state.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import type { RealHost } from "../../../harness/host.ts";
-import { until } from "../../../harness/until.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import type { RealHost } from "../../harness/host.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 const LEASE_MS = DEFAULT_SETTINGS.ttlMs;

@@ -3,12 +3,12 @@
  * Spec: FENCE-2
  */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../../harness/cluster.ts";
-import { POSTGRES, withClient } from "../../../harness/database.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { startReadOnly } from "../../../harness/server.ts";
-import { Stage } from "../../../harness/stage.ts";
+import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../harness/cluster.ts";
+import { POSTGRES, withClient } from "../../harness/database.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { startReadOnly } from "../../harness/server.ts";
+import { Stage } from "../../harness/stage.ts";
 import { moveToDisk, run } from "../support/disks.ts";
 import { clientAt } from "../work/cluster.ts";
 

@@ -4,10 +4,10 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect, onTestFinished, test } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { POSTGRES } from "../../../harness/database.ts";
-import { runScenario } from "../../../harness/scenarios/scenario.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { processesIn } from "../../../harness/tempdir.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import { runScenario } from "../../harness/scenarios/scenario.ts";
+import { Stage } from "../../harness/stage.ts";
+import { processesIn } from "../../harness/tempdir.ts";
 
 const WAIT = { timeout: 60_000, interval: 200 };
 const SCRIPT = `#!/bin/sh

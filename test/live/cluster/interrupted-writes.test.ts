@@ -1,9 +1,9 @@
 /** The primary changes while its server is in the middle of a WAL record, or of its shutdown checkpoint. */
 import { readFileSync } from "node:fs";
 import { expect } from "vitest";
-import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
-import { startReadOnly } from "../../../harness/server.ts";
+import { DATASERVICE, type RealCluster } from "../../harness/cluster.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import { startReadOnly } from "../../harness/server.ts";
 import { sendPartialRecord, stallCheckpoint } from "../postgres/interrupted.ts";
 import { killServer } from "../postgres/kill-server.ts";
 import { configure, query } from "../postgres/members.ts";

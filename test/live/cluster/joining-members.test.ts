@@ -1,7 +1,7 @@
 /** Members that join and leave a dataservice while clients write. */
 import { expect } from "vitest";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import { until } from "../../../harness/until.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 let cluster: RealCluster;

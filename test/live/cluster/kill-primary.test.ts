@@ -1,12 +1,12 @@
 /** The primary's server is killed under load: a replica takes over, and no two servers ever take writes at one time. */
 import { expect, onTestFinished, test } from "vitest";
 import { PLAIN_LS, renderLs } from "../../../cli/render/ls.ts";
-import { FIRST_PRIMARY } from "../../../harness/cluster.ts";
-import { POSTGRES } from "../../../harness/database.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { runScenario } from "../../../harness/scenarios/scenario.ts";
-import { Stage } from "../../../harness/stage.ts";
+import { FIRST_PRIMARY } from "../../harness/cluster.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { runScenario } from "../../harness/scenarios/scenario.ts";
+import { Stage } from "../../harness/stage.ts";
 
 test.each([POSTGRES, MARIADB, MYSQL])(
   "$title: a killed primary is succeeded, and its datasource says by whom",

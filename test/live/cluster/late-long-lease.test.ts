@@ -6,8 +6,8 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { RESTART_LEASE_MS } from "#shared/domain/short-lease.ts";
 import { thisHost } from "../../../agent/setup/host.ts";
 import { keepLease, leaseLeftMs } from "../../../agent/setup/keep-lease.ts";
-import { FIRST_PRIMARY, ROUTER } from "../../../harness/cluster.ts";
-import { until } from "../../../harness/until.ts";
+import { FIRST_PRIMARY, ROUTER } from "../../harness/cluster.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 const DELAY_MS = 2_000;

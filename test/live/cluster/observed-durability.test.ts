@@ -5,12 +5,12 @@ import { join } from "node:path";
 import { expect, onTestFinished } from "vitest";
 import { MEMBER_FILE } from "../../../agent/engine/postgres/files/configuration.ts";
 import type { Status } from "#shared/protocol/api.ts";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import { freezeAll, thawAll } from "../../../harness/freeze.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
-import { launchServer, stopServer } from "../../../harness/server.ts";
-import { until } from "../../../harness/until.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import { freezeAll, thawAll } from "../../harness/freeze.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import { launchServer, stopServer } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 import { connect, query, reload } from "../postgres/members.ts";
 

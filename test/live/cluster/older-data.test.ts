@@ -8,7 +8,7 @@ import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, expect } from "vitest";
 import { lsnBytes } from "#shared/domain/position.ts";
-import { WritingClients } from "../../../harness/clients.ts";
+import { WritingClients } from "../../harness/clients.ts";
 import {
   DATASERVICE,
   FIRST_PRIMARY,
@@ -16,10 +16,10 @@ import {
   MANY_FAILOVERS,
   type RealCluster,
   SHORTER_TIMING,
-} from "../../../harness/cluster.ts";
-import type { RealHost } from "../../../harness/host.ts";
-import { lostNumbers } from "../../../harness/figures.ts";
-import { until } from "../../../harness/until.ts";
+} from "../../harness/cluster.ts";
+import type { RealHost } from "../../harness/host.ts";
+import { lostNumbers } from "../../harness/figures.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 const LOOK = { deadlineMs: 60_000, everyMs: 20 };

@@ -7,9 +7,9 @@ import { lsnBytes } from "#shared/domain/position.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { signal, titleOf } from "../../../agent/os/processes.ts";
-import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../../harness/cluster.ts";
-import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../harness/cluster.ts";
+import { withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 const LOOK = { deadlineMs: 60_000, everyMs: 100 };

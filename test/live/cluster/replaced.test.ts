@@ -2,11 +2,11 @@
 import { readFileSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { parseJoin } from "#shared/protocol/join.ts";
-import { DATASERVICE } from "../../../harness/cluster.ts";
-import { POSTGRES, withClient } from "../../../harness/database.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { Stage } from "../../../harness/stage.ts";
+import { DATASERVICE } from "../../harness/cluster.ts";
+import { POSTGRES, withClient } from "../../harness/database.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { Stage } from "../../harness/stage.ts";
 import { ask, insertHanging } from "../support/own-commit.ts";
 
 const SOON = { timeout: 60_000, interval: 200 };

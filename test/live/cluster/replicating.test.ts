@@ -5,9 +5,9 @@
 import { describe, expect } from "vitest";
 import { signal } from "../../../agent/os/processes.ts";
 import type { Status } from "#shared/protocol/api.ts";
-import { FIRST_PRIMARY, type RealCluster, SHORTER_TIMING } from "../../../harness/cluster.ts";
-import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { FIRST_PRIMARY, type RealCluster, SHORTER_TIMING } from "../../harness/cluster.ts";
+import { withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 const LOOK = { deadlineMs: 60_000, everyMs: 50 };

@@ -3,11 +3,11 @@
  * the primary writes on, on their promises, for as long as the coordinator stays away.
  */
 import { expect } from "vitest";
-import { conclude, now, untilQuiet, untilWritesSince, type Actors } from "../../../harness/scenarios/actors.ts";
-import { WritingClients } from "../../../harness/clients.ts";
-import { DATASERVICE, HOLD_TIMEOUT_MS, ROUTER, type RealCluster } from "../../../harness/cluster.ts";
-import { Probe } from "../../../harness/probe.ts";
-import { until } from "../../../harness/until.ts";
+import { conclude, now, untilQuiet, untilWritesSince, type Actors } from "../../harness/scenarios/actors.ts";
+import { WritingClients } from "../../harness/clients.ts";
+import { DATASERVICE, HOLD_TIMEOUT_MS, ROUTER, type RealCluster } from "../../harness/cluster.ts";
+import { Probe } from "../../harness/probe.ts";
+import { until } from "../../harness/until.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { test } from "../support/fixtures.ts";
 

@@ -16,15 +16,15 @@ import {
   type Quiet,
   untilQuiet,
   untilWritesSince,
-} from "../../../harness/scenarios/actors.ts";
-import { WritingClients } from "../../../harness/clients.ts";
-import { type CreateOptions, DATASERVICE, HOLD_TIMEOUT_MS } from "../../../harness/cluster.ts";
-import { Probe } from "../../../harness/probe.ts";
-import type { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+} from "../../harness/scenarios/actors.ts";
+import { WritingClients } from "../../harness/clients.ts";
+import { type CreateOptions, DATASERVICE, HOLD_TIMEOUT_MS } from "../../harness/cluster.ts";
+import { Probe } from "../../harness/probe.ts";
+import type { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
-/** `bench/agent-start.ts` measures how long a start takes on busier hosts. */
+/** `test/bench/agent-start.ts` measures how long a start takes on busier hosts. */
 const SPINNERS = 2;
 const RESTARTS = 3;
 const DEADLINE_MS = 60_000;

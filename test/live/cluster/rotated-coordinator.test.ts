@@ -6,10 +6,10 @@ import { handshake } from "#shared/net/certificates.ts";
 import { wayTo } from "#shared/net/way.ts";
 import { zStatus } from "#shared/protocol/api.ts";
 import { readConfig } from "../../../agent/config.ts";
-import { OwnedChild } from "../../../harness/child.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { QUICK_REX, runRex } from "../../../harness/rex.ts";
-import { until } from "../../../harness/until.ts";
+import { OwnedChild } from "../../harness/child.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { QUICK_REX, runRex } from "../../harness/rex.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 import { Writers } from "../support/writers.ts";
 

@@ -10,12 +10,12 @@ import { readConfig } from "../../../agent/config.ts";
 import { mysqlPassword } from "../../../agent/engine/binlog/replication/login-password.ts";
 import { LOGIN_BLOCK } from "../../../agent/engine/replication-login.ts";
 import { withBlock } from "../../../agent/setup/blocks.ts";
-import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
-import { POSTGRES } from "../../../harness/database.ts";
-import { AGENT, MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { DATASERVICE, type RealCluster } from "../../harness/cluster.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import { AGENT, MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 
 const LOOK = { deadlineMs: 60_000, everyMs: 50 };
 const MEMBERS = ["db1", "db2", "db3"];

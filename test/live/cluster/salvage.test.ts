@@ -4,11 +4,11 @@
  * Spec: CHOOSE-10
  */
 import { afterAll, expect } from "vitest";
-import { WritingClients } from "../../../harness/clients.ts";
-import { DATASERVICE, FIRST_PRIMARY, HOLD_TIMEOUT_MS, type RealCluster } from "../../../harness/cluster.ts";
-import { lostNumbers } from "../../../harness/figures.ts";
-import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { WritingClients } from "../../harness/clients.ts";
+import { DATASERVICE, FIRST_PRIMARY, HOLD_TIMEOUT_MS, type RealCluster } from "../../harness/cluster.ts";
+import { lostNumbers } from "../../harness/figures.ts";
+import { withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 const ANSWER_MS = 20_000;

@@ -1,13 +1,13 @@
 /** Two sites on real servers, by the console's commands in the manual. Spec: SITE-1, SITE-2, SITE-3, SITE-4, SITE-5 */
 import { expect, onTestFinished, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
-import { WritingClients } from "../../../harness/clients.ts";
-import { DATASERVICE, type RealCluster, HOLD_TIMEOUT_MS } from "../../../harness/cluster.ts";
-import { POSTGRES, withClient } from "../../../harness/database.ts";
-import { blocksOf } from "../../../harness/hosts/page.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { WritingClients } from "../../harness/clients.ts";
+import { DATASERVICE, type RealCluster, HOLD_TIMEOUT_MS } from "../../harness/cluster.ts";
+import { POSTGRES, withClient } from "../../harness/database.ts";
+import { blocksOf } from "../../harness/hosts/page.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 
 const LOOK = { deadlineMs: 90_000, everyMs: 200 };
 

@@ -4,11 +4,11 @@
  * Spec: SYNC-1, SYNC-3
  */
 import { afterEach, describe, expect, onTestFinished } from "vitest";
-import { type CreateOptions, type RealCluster, SHORTER_TIMING } from "../../../harness/cluster.ts";
-import { openSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { type CreateOptions, type RealCluster, SHORTER_TIMING } from "../../harness/cluster.ts";
+import { openSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { Writers, WRITERS } from "../support/writers.ts";
-import type { Stage } from "../../../harness/stage.ts";
+import type { Stage } from "../../harness/stage.ts";
 import { test } from "../support/fixtures.ts";
 
 let writers: Writers | null = null;

@@ -15,13 +15,13 @@ import {
   requiredSettings,
 } from "../../../agent/engine/postgres/files/control-file.ts";
 import { askControldata, useControldataOf } from "../../../agent/engine/postgres/files/controldata.ts";
-import { findPostgres } from "../../../harness/binaries.ts";
-import { FIRST_PRIMARY } from "../../../harness/cluster.ts";
-import { AGENT, MARIADB, optionFileOf } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { createCluster, demoAccount, demoDirectory, removeDirectory } from "../../../harness/postgres.ts";
-import { startReadOnly } from "../../../harness/server.ts";
-import { Stage } from "../../../harness/stage.ts";
+import { findPostgres } from "../../harness/binaries.ts";
+import { FIRST_PRIMARY } from "../../harness/cluster.ts";
+import { AGENT, MARIADB, optionFileOf } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { createCluster, demoAccount, demoDirectory, removeDirectory } from "../../harness/postgres.ts";
+import { startReadOnly } from "../../harness/server.ts";
+import { Stage } from "../../harness/stage.ts";
 
 async function open(database: typeof MARIADB): Promise<Stage> {
   const stage = await Stage.open(() => {}, database);

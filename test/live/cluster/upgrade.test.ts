@@ -7,10 +7,10 @@ import { chownSync, copyFileSync, existsSync, mkdirSync, renameSync, rmSync } fr
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { expect, vi } from "vitest";
-import { BIN_VARIABLE } from "../../../harness/binaries.ts";
-import { demoAccount, type Account, type RealMember } from "../../../harness/postgres.ts";
-import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { BIN_VARIABLE } from "../../harness/binaries.ts";
+import { demoAccount, type Account, type RealMember } from "../../harness/postgres.ts";
+import { withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 import { oldest, server } from "../support/servers.ts";
 

@@ -4,10 +4,10 @@ import { join } from "node:path";
 import { createConnection } from "mysql2/promise";
 import { expect } from "vitest";
 import type { Readiness } from "#shared/protocol/readiness.ts";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import { AGENT, MARIADB, optionFileOf } from "../../../harness/mariadb.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import { AGENT, MARIADB, optionFileOf } from "../../harness/mariadb.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 import { query, reload } from "../postgres/members.ts";
 

@@ -7,15 +7,15 @@ import { NO_CONFIG } from "#shared/domain/server-config.ts";
 import { leaveManagedAsPlain } from "../../../agent/engine/binlog/config/files.ts";
 import { type BinlogOptions, socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
-import { AGENT, engineOptionsOf, optionFileOf } from "../../../harness/mariadb.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
+import { AGENT, engineOptionsOf, optionFileOf } from "../../harness/mariadb.ts";
+import { fixedPorts } from "../../harness/ports.ts";
 import {
   type ClusterPlan,
   demoAccount,
   demoDirectory,
   type RealMember,
   removeDirectory,
-} from "../../../harness/postgres.ts";
+} from "../../harness/postgres.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 import { mustSucceed } from "../postgres/members.ts";
 import { applyOn, documentOf, FENCE, IN_FORCE, STEP_MS, tryOn } from "./documents.ts";

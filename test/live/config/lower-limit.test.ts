@@ -3,9 +3,9 @@ import { execFileSync } from "node:child_process";
 import { chownSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { POSTGRES, withClient } from "../../../harness/database.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { POSTGRES, withClient } from "../../harness/database.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 
 const LOWER = ["config", "set", "max_connections", "80", "--restart"];
 

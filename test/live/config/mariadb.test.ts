@@ -1,5 +1,5 @@
 import { mariadbEngine } from "../../../agent/engine/mariadb/engine.ts";
-import { createMariadbCluster, mariadbDirectory } from "../../../harness/mariadb.ts";
+import { createMariadbCluster, mariadbDirectory } from "../../harness/mariadb.ts";
 import { testConfig } from "./binlog.ts";
 
 testConfig({

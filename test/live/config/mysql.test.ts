@@ -1,5 +1,5 @@
 import { mysqlEngine } from "../../../agent/engine/mysql/engine.ts";
-import { MYSQL, mysqlDirectory } from "../../../harness/mysql.ts";
+import { MYSQL, mysqlDirectory } from "../../harness/mysql.ts";
 import { testConfig } from "./binlog.ts";
 
 testConfig({

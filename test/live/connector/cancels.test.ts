@@ -9,13 +9,13 @@ import { int32, message, textAt } from "../../../agent/connector/keep/postgres/m
 import { Signals } from "../../../agent/connector/keep/postgres/signals.ts";
 import { SessionIds } from "../../../agent/connector/keep/session-ids.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { POSTGRES } from "../../../harness/database.ts";
-import { AGENT, CLIENT, MARIADB, optionFileOf } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
-import { openSession } from "../../../harness/session.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import { AGENT, CLIENT, MARIADB, optionFileOf } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import { openSession } from "../../harness/session.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 import { Rig, startServer } from "../histories/rig.ts";
 
 const PASSWORD = "Wasser-und-Brot";

@@ -9,12 +9,12 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vit
 import { keepingOf } from "../../../agent/connector/keep/configure.ts";
 import { MYSQL_PROTOCOL } from "../../../agent/connector/protocol/mysql.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { isOnPath } from "../../../harness/binaries.ts";
-import { AGENT, CLIENT, MARIADB, optionFileOf } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { isOnPath } from "../../harness/binaries.ts";
+import { AGENT, CLIENT, MARIADB, optionFileOf } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 import { AUTHORITY, GOOD, STRANGER } from "../../agent/certificates.ts";
 import { route, Stage as Peers } from "../../agent/connector/peers.ts";
 import { Rig, startServer } from "../histories/rig.ts";

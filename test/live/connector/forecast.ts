@@ -1,5 +1,5 @@
-import { type RealCluster, ROUTER } from "../../../harness/cluster.ts";
-import { until } from "../../../harness/until.ts";
+import { type RealCluster, ROUTER } from "../../harness/cluster.ts";
+import { until } from "../../harness/until.ts";
 
 type Counts = Record<string, number>;
 

@@ -2,11 +2,11 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished } from "vitest";
-import { thawAll } from "../../../harness/freeze.ts";
-import { openSession } from "../../../harness/session.ts";
+import { thawAll } from "../../harness/freeze.ts";
+import { openSession } from "../../harness/session.ts";
 import { eventually } from "../support/eventually.ts";
 import { test } from "../support/fixtures.ts";
-import { SHORTER_TIMING } from "../../../harness/cluster.ts";
+import { SHORTER_TIMING } from "../../harness/cluster.ts";
 
 // Spec: DOOR-2, DOOR-3
 describe.each(["quiet", "busy"])("of a %s connector", (load) => {

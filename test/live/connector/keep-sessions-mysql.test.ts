@@ -4,11 +4,11 @@ import { join } from "node:path";
 import { Readable } from "node:stream";
 import { type Connection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ROUTER } from "../../../harness/cluster.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { ROUTER } from "../../harness/cluster.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 import { untilForecast } from "./forecast.ts";
 import { type Keeping, PASSWORD, startKeeping } from "./keeping-mysql.ts";
 

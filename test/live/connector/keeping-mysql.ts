@@ -3,9 +3,9 @@ import { appendFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Connection, type ConnectionOptions, createConnection } from "mysql2/promise";
 import { expect } from "vitest";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import { AGENT, CLIENT, optionFileOf } from "../../../harness/mariadb.ts";
-import type { Stage } from "../../../harness/stage.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import { AGENT, CLIENT, optionFileOf } from "../../harness/mariadb.ts";
+import type { Stage } from "../../harness/stage.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 
 export const PASSWORD = "Wasser:Brot-täglich";

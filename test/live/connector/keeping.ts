@@ -3,10 +3,10 @@ import { appendFileSync, chownSync, readFileSync, statSync, writeFileSync } from
 import { join } from "node:path";
 import type { Client } from "pg";
 import { expect } from "vitest";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import { type Login, openSession, withSession } from "../../../harness/session.ts";
-import type { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import { type Login, openSession, withSession } from "../../harness/session.ts";
+import type { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 import { AUTHORITY, GOOD } from "../../agent/certificates.ts";
 
 export const PASSWORD = "Wasser:Brot\\täglich";

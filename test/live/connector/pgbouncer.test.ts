@@ -2,11 +2,11 @@
 import { chmodSync, existsSync, mkdtempSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished } from "vitest";
-import { OwnedChild } from "../../../harness/child.ts";
-import { POSTGRES } from "../../../harness/database.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { OwnedChild } from "../../harness/child.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { GOOD } from "../../agent/certificates.ts";
 import { Rig, startServer } from "../histories/rig.ts";
 import { test as base } from "../support/fixtures.ts";

@@ -4,9 +4,9 @@ import { Socket } from "node:net";
 import { join } from "node:path";
 import { Client } from "pg";
 import { describe, expect } from "vitest";
-import { OwnedChild } from "../../../harness/child.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { until } from "../../../harness/until.ts";
+import { OwnedChild } from "../../harness/child.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { until } from "../../harness/until.ts";
 import { route, Stage, startup } from "../../agent/connector/peers.ts";
 import { test } from "../support/fixtures.ts";
 

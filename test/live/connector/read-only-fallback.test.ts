@@ -1,7 +1,7 @@
 /** The port for readers, where it may lead to the primary: no replica may be read from, with the coordinator and without it. */
 import { expect } from "vitest";
-import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { test } from "../support/fixtures.ts";
 

@@ -5,7 +5,7 @@ import { type Connection, type ConnectionOptions, createConnection } from "mysql
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { MYSQL_PROTOCOL } from "../../../agent/connector/protocol/mysql.ts";
 import { HEADER_BYTES, packetOf } from "../../../agent/connector/protocol/mysql-packets.ts";
-import { CLIENT } from "../../../harness/mariadb.ts";
+import { CLIENT } from "../../harness/mariadb.ts";
 import { route, Stage } from "../../agent/connector/peers.ts";
 import { makePair, type Pair, STEP_MS } from "../binlog/pair.ts";
 import { eventually } from "../support/eventually.ts";

@@ -1,9 +1,9 @@
 /** Saved sessions whose turn has not come when the primary changes again. Spec: KEEP-4 */
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
-import { POSTGRES } from "../../../harness/database.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
-import { openSession } from "../../../harness/session.ts";
-import { Stage } from "../../../harness/stage.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import { openSession } from "../../harness/session.ts";
+import { Stage } from "../../harness/stage.ts";
 import { Rig, startServer } from "../histories/rig.ts";
 
 /** More than are let in at a time. */

@@ -1,9 +1,9 @@
 /** The jobs of a parallel dump share a snapshot, which only one server has. */
 import { join } from "node:path";
 import { expect } from "vitest";
-import { findPostgres } from "../../../harness/binaries.ts";
-import { runToEnd } from "../../../harness/rex.ts";
-import { withSession } from "../../../harness/session.ts";
+import { findPostgres } from "../../harness/binaries.ts";
+import { runToEnd } from "../../harness/rex.ts";
+import { withSession } from "../../harness/session.ts";
 import { eventually } from "../support/eventually.ts";
 import { test } from "../support/fixtures.ts";
 

@@ -4,10 +4,10 @@ import { appendFileSync, chownSync, readFileSync, statSync, writeFileSync } from
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { expect, onTestFinished } from "vitest";
-import { POSTGRES } from "../../../harness/database.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
-import { type Login, openSession, withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import { type Login, openSession, withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { AUTHORITY, GOOD, STRANGER } from "../../agent/certificates.ts";
 import { Rig, startServer } from "../histories/rig.ts";
 import { test as base } from "../support/fixtures.ts";

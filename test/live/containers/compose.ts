@@ -3,9 +3,9 @@ import { cpSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
-import { Podman } from "../../../harness/containers/podman.ts";
-import { addWitness } from "../../../harness/evidence.ts";
-import { until } from "../../../harness/until.ts";
+import { Podman } from "../../harness/containers/podman.ts";
+import { addWitness } from "../../harness/evidence.ts";
+import { until } from "../../harness/until.ts";
 import { BASES, blocksBelow, commandsBelow, LOOK, Observer, prepare, Project, Writer } from "./project.ts";
 
 const MEMBERS = ["db1", "db2", "db3"];
@@ -44,7 +44,7 @@ function untilAnswers(project: Project, line: string, wanted: RegExp): Promise<s
 export function composeFiles(): void {
   test.each([
     "compose.yaml",
-    ...["coordinator", "member", "router"].map((each) => `containers/production/${each}.yaml`),
+    ...["coordinator", "member", "router"].map((each) => `packaging/containers/production/${each}.yaml`),
   ])("Docker Compose understands %s", async (file) => {
     const checked = await podman.attempt(`${DOCKER_COMPOSE} --file ${file} config --quiet`, {
       env: { REX_ADDRESS: "10.77.0.11", REX_COORDINATOR: "10.77.0.10" },
@@ -234,7 +234,10 @@ export function production(): void {
     for (const [host, file] of Object.entries(files)) {
       await podman.type(`ip address add ${addressOfHost(host)}/32 dev lo`);
       mkdirSync(directoryOf(host));
-      cpSync(join(checkout, "containers/production", `${file}.yaml`), join(directoryOf(host), "compose.yaml"));
+      cpSync(
+        join(checkout, "packaging/containers/production", `${file}.yaml`),
+        join(directoryOf(host), "compose.yaml"),
+      );
       if (file === "member") writeFileSync(join(directoryOf(host), "password"), "secret\n");
     }
 

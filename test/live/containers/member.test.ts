@@ -4,11 +4,11 @@ import { cpSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { baseImage } from "../../../harness/containers/bases.ts";
-import { Podman } from "../../../harness/containers/podman.ts";
-import { addWitness } from "../../../harness/evidence.ts";
-import { ROOT } from "../../../harness/hosts/page.ts";
-import { until } from "../../../harness/until.ts";
+import { baseImage } from "../../harness/containers/bases.ts";
+import { Podman } from "../../harness/containers/podman.ts";
+import { addWitness } from "../../harness/evidence.ts";
+import { ROOT } from "../../harness/hosts/page.ts";
+import { until } from "../../harness/until.ts";
 
 const LOOK = { deadlineMs: 180_000, everyMs: 500 };
 const COORDINATOR = "10.99.0.1";
@@ -41,7 +41,7 @@ beforeAll(async () => {
   podman = await Podman.open();
   addWitness("containers", () => type("for each in $(podman ps -aq); do podman logs --tail 40 $each 2>&1; done"));
   const context = join(podman.directory, "context");
-  cpSync(join(ROOT, "containers"), join(context, "containers"), { recursive: true });
+  cpSync(join(ROOT, "packaging/containers"), join(context, "packaging/containers"), { recursive: true });
   const { archive, changes } = baseImage("postgres");
   const packaging = `npm run -s package -- --format tar.gz --only interrex --fast --out ${context}/dist/packages`;
   await Promise.all([

@@ -5,10 +5,10 @@ import { createInterface } from "node:readline";
 import { promisify, stripVTControlCharacters } from "node:util";
 import { execFile } from "node:child_process";
 import { type Status, zStatus } from "#shared/protocol/api.ts";
-import { baseImage } from "../../../harness/containers/bases.ts";
-import type { Podman } from "../../../harness/containers/podman.ts";
-import { blocksOf, ROOT } from "../../../harness/hosts/page.ts";
-import { until } from "../../../harness/until.ts";
+import { baseImage } from "../../harness/containers/bases.ts";
+import type { Podman } from "../../harness/containers/podman.ts";
+import { blocksOf, ROOT } from "../../harness/hosts/page.ts";
+import { until } from "../../harness/until.ts";
 
 export const BASES = { debian: "debian:13-slim", postgres: "postgres:17", mariadb: "mariadb:11.8" };
 export const LOOK = { deadlineMs: 180_000, everyMs: 500 };
@@ -19,7 +19,7 @@ export const commandsBelow = (heading: string): string[] => blocksBelow(heading)
 /** Gives the stand-ins the names of the official images, and makes the checkout with its packages. Returns its directory. */
 export async function prepare(podman: Podman): Promise<string> {
   const checkout = join(podman.directory, "interrex");
-  for (const path of ["compose.yaml", ".dockerignore", "containers"])
+  for (const path of ["compose.yaml", ".dockerignore", "packaging/containers"])
     cpSync(join(ROOT, path), join(checkout, path), { recursive: true });
   const importing = async (): Promise<void> => {
     for (const [name, image] of Object.entries(BASES)) {

@@ -10,7 +10,7 @@ import { comparePositions, coversPosition, type Position } from "#shared/domain/
 import { parseBlockResult } from "#shared/domain/session-block.ts";
 import type { Observation, TailRange } from "../../../agent/engine/engine.ts";
 import { serverProcesses, signal } from "../../../agent/os/processes.ts";
-import { demoDirectory, removeDirectory } from "../../../harness/postgres.ts";
+import { demoDirectory, removeDirectory } from "../../harness/postgres.ts";
 import type { Lab, LabSession, Node } from "./lab.ts";
 import { stallingLinkTo } from "./stalling-link.ts";
 import { eventually } from "../support/eventually.ts";

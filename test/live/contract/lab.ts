@@ -1,6 +1,6 @@
 /** What the engine's contract needs of a database, beside the engine itself: real servers, and clients of them. */
 import type { Engine, EngineHint } from "../../../agent/engine/engine.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
+import type { RealMember } from "../../harness/postgres.ts";
 
 /** A client's session on one server. */
 export interface LabSession {

@@ -1,13 +1,13 @@
 /** MariaDB keeps the engine's contract. */
-import { demoAccount } from "../../../harness/postgres.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
+import { demoAccount } from "../../harness/postgres.ts";
+import { fixedPorts } from "../../harness/ports.ts";
 import {
   CLIENT,
   createMariadbCluster,
   launchMariadb,
   mariadbDirectory,
   mariadbEngineOf,
-} from "../../../harness/mariadb.ts";
+} from "../../harness/mariadb.ts";
 import { describeContract } from "./contract.ts";
 import { connect, delayOf, runAsAgent } from "./mysql-clients.ts";
 

@@ -1,8 +1,8 @@
 /** Clients of the servers that speak MySQL's protocol, for the contract's tests. */
 import { type Connection, createConnection, type RowDataPacket } from "mysql2/promise";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { AGENT, CLIENT } from "../../../harness/mariadb.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
+import { AGENT, CLIENT } from "../../harness/mariadb.ts";
+import type { RealMember } from "../../harness/postgres.ts";
 import type { LabSession } from "./lab.ts";
 
 function asAgent(member: RealMember): Promise<Connection> {

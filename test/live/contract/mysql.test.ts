@@ -1,8 +1,8 @@
 /** MySQL keeps the engine's contract. */
-import { CLIENT } from "../../../harness/mariadb.ts";
-import { launchMysql, MYSQL, mysqlDirectory, mysqlEngineOf } from "../../../harness/mysql.ts";
-import { demoAccount } from "../../../harness/postgres.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
+import { CLIENT } from "../../harness/mariadb.ts";
+import { launchMysql, MYSQL, mysqlDirectory, mysqlEngineOf } from "../../harness/mysql.ts";
+import { demoAccount } from "../../harness/postgres.ts";
+import { fixedPorts } from "../../harness/ports.ts";
 import { describeContract } from "./contract.ts";
 import { connect, delayOf, runAsAgent } from "./mysql-clients.ts";
 

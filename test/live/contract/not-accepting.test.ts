@@ -11,14 +11,14 @@ import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import type { Engine } from "../../../agent/engine/engine.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
-import { POSTGRES, type SqlSession } from "../../../harness/database.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { demoAccount, type RealMember } from "../../../harness/postgres.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { makeDirectory } from "../../../harness/pristine.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { POSTGRES, type SqlSession } from "../../harness/database.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { demoAccount, type RealMember } from "../../harness/postgres.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { makeDirectory } from "../../harness/pristine.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 
 const STEP_MS = 60_000;
 /** The longest pause between two of the agent's connections. */

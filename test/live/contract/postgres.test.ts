@@ -1,9 +1,9 @@
 /** PostgreSQL keeps the engine's contract. */
 import { Client } from "pg";
-import { demoAccount, createCluster, removeLeftovers, sharedMemoryOf } from "../../../harness/postgres.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import type { RealMember, SharedMemory } from "../../../harness/postgres.ts";
-import { engineOf, launchServer } from "../../../harness/server.ts";
+import { demoAccount, createCluster, removeLeftovers, sharedMemoryOf } from "../../harness/postgres.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import type { RealMember, SharedMemory } from "../../harness/postgres.ts";
+import { engineOf, launchServer } from "../../harness/server.ts";
 import { eventually } from "../support/eventually.ts";
 import { server } from "../support/servers.ts";
 import { describeContract } from "./contract.ts";

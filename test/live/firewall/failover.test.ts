@@ -6,11 +6,11 @@ import { describe, expect } from "vitest";
 import { LeaseFirewall, listFirewalls } from "../../../agent/firewall/lease-firewall.ts";
 import { firewallTable } from "../../../agent/firewall/ruleset.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
-import { DATASERVICE, type RealCluster, SHORTER_TIMING } from "../../../harness/cluster.ts";
-import { POSTGRES } from "../../../harness/database.ts";
-import type { RealHost } from "../../../harness/host.ts";
-import { runScenario } from "../../../harness/scenarios/scenario.ts";
-import { until } from "../../../harness/until.ts";
+import { DATASERVICE, type RealCluster, SHORTER_TIMING } from "../../harness/cluster.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import type { RealHost } from "../../harness/host.ts";
+import { runScenario } from "../../harness/scenarios/scenario.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 const DEADLINE_MS = 30_000;

@@ -12,11 +12,11 @@ import { readConfig, type ServerConfig } from "../../../agent/config.ts";
 import { judgeFirewall, findFirewall } from "../../../agent/firewall/find.ts";
 import { LeaseFirewall, removeFirewall } from "../../../agent/firewall/lease-firewall.ts";
 import { firewallTable } from "../../../agent/firewall/ruleset.ts";
-import type { Database } from "../../../harness/database.ts";
-import { CLIENT, MARIADB, optionFileOf } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../../harness/postgres.ts";
+import type { Database } from "../../harness/database.ts";
+import { CLIENT, MARIADB, optionFileOf } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 
 const LEASE_MS = 3_000;

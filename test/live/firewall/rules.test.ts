@@ -14,7 +14,7 @@ import { nft, SpareNft } from "../../../agent/firewall/nft.ts";
 import { NftSession } from "../../../agent/firewall/nft-session.ts";
 import { orphansOf } from "../../../agent/firewall/listeners.ts";
 import { claimScript, firewallTable, makeScript, refreshScript } from "../../../agent/firewall/ruleset.ts";
-import { until } from "../../../harness/until.ts";
+import { until } from "../../harness/until.ts";
 
 const DEADLINE_MS = 10_000;
 const LOOK = { deadlineMs: DEADLINE_MS, everyMs: 5 };

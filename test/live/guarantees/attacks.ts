@@ -8,14 +8,14 @@ import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test 
 import type { Status } from "#shared/protocol/api.ts";
 import { LeaseFirewall } from "../../../agent/firewall/lease-firewall.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
-import { WritingClients } from "../../../harness/clients.ts";
-import { HOLD_TIMEOUT_MS, type RealCluster, SHORTER_TIMING } from "../../../harness/cluster.ts";
-import { type Database, withClient } from "../../../harness/database.ts";
-import { type Ack, byServer, dualWrites, errorsOpened, lostNumbers } from "../../../harness/figures.ts";
-import { Probe } from "../../../harness/probe.ts";
-import { DirectWriters } from "../../../harness/scenarios/direct-writers.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { WritingClients } from "../../harness/clients.ts";
+import { HOLD_TIMEOUT_MS, type RealCluster, SHORTER_TIMING } from "../../harness/cluster.ts";
+import { type Database, withClient } from "../../harness/database.ts";
+import { type Ack, byServer, dualWrites, errorsOpened, lostNumbers } from "../../harness/figures.ts";
+import { Probe } from "../../harness/probe.ts";
+import { DirectWriters } from "../../harness/scenarios/direct-writers.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 import { ask, crashWithOwnCommit } from "../support/own-commit.ts";
 
 const LOOK = { deadlineMs: 120_000, everyMs: 100 };

@@ -1,6 +1,6 @@
 /** Runs a history directly on the server, and again through the connector with a move after each step. Spec: KEEP-1, KEEP-3 */
 import { isDeepStrictEqual } from "node:util";
-import { seededRandom } from "../../../sim/random.ts";
+import { seededRandom } from "../../simulator/random.ts";
 import type { Answer, Subject } from "./history.ts";
 
 export type Verdict<Step = unknown> = { moves: number } & (

@@ -1,7 +1,7 @@
 /** What an engine supplies to the comparison. A history is a list of steps, which are plain data. */
-import type { RealMember } from "../../../harness/postgres.ts";
-import type { Stage } from "../../../harness/stage.ts";
-import type { Random } from "../../../sim/random.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import type { Stage } from "../../harness/stage.ts";
+import type { Random } from "../../simulator/random.ts";
 import type { Rig } from "./rig.ts";
 
 /** What a client sees of one step. `error` is a code. `lost`: the connection has ended. */

@@ -1,6 +1,6 @@
 /** `npm run -s histories`: see `ABOUT`. */
 import { Command, InvalidArgumentError, Option } from "commander";
-import { Stage } from "../../../harness/stage.ts";
+import { Stage } from "../../harness/stage.ts";
 import { compare, differenceText, historyOf, shrink, Tally } from "./compare.ts";
 import type { Subject } from "./history.ts";
 import { SUBJECTS } from "./subjects.ts";

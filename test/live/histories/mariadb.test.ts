@@ -1,5 +1,5 @@
 /** A moved session of MariaDB is the same, or is cut: each kind that the comparison has found, and a sample of its histories. */
-import { MARIADB } from "../../../harness/mariadb.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
 import { LATER, prepared, testHistories } from "./mysql/found.ts";
 
 testHistories(

@@ -1,5 +1,5 @@
 /** A moved session of MySQL is the same, or is cut: each kind that the comparison has found, and a sample of its histories. */
-import { MYSQL } from "../../../harness/mysql.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import type { Step } from "./mysql/generate.ts";
 import { LATER, prepared, testHistories } from "./mysql/found.ts";
 

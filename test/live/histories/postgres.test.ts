@@ -1,6 +1,6 @@
 /** A moved session of PostgreSQL is the same, or is cut: each kind that the comparison has found, and a sample of its histories. */
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { Stage } from "../../../harness/stage.ts";
+import { Stage } from "../../harness/stage.ts";
 import { compare, differenceText, sample } from "./compare.ts";
 import type { Subject } from "./history.ts";
 import { bound, type Step } from "./postgres/steps.ts";

@@ -12,12 +12,12 @@ import { keepingOf } from "../../../agent/connector/keep/configure.ts";
 import type { Keeper } from "../../../agent/connector/keep/keeper.ts";
 import { MYSQL_PROTOCOL } from "../../../agent/connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "../../../agent/connector/protocol/postgres.ts";
-import type { Database } from "../../../harness/database.ts";
-import { optionFileOf } from "../../../harness/mariadb.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { demoAccount, type RealMember } from "../../../harness/postgres.ts";
-import type { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import type { Database } from "../../harness/database.ts";
+import { optionFileOf } from "../../harness/mariadb.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { demoAccount, type RealMember } from "../../harness/postgres.ts";
+import type { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 
 const DEADLINE_MS = 60_000;
 const DAY_MS = 86_400_000;

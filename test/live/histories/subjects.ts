@@ -1,6 +1,6 @@
 import type { EngineName } from "#shared/domain/position.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import type { StartSubject } from "./history.ts";
 import { startMysqlSubject } from "./mysql/subject.ts";
 import { startPostgres } from "./postgres/subject.ts";

@@ -11,8 +11,8 @@ import { checkName } from "#shared/domain/coordinator-check.ts";
 import type { Dataservices } from "#shared/protocol/api.ts";
 import type { CheckReport } from "../../../cli/check/render.ts";
 import type { Client } from "../../../cli/client.ts";
-import { clientFor, RealCoordinator } from "../../../harness/coordinator.ts";
-import { QUICK_REX, runRex } from "../../../harness/rex.ts";
+import { clientFor, RealCoordinator } from "../../harness/coordinator.ts";
+import { QUICK_REX, runRex } from "../../harness/rex.ts";
 
 const LONG_MS = 180_000;
 const SOON = { timeout: 60_000, interval: 100 };

@@ -2,12 +2,12 @@
 import { appendFileSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
-import { POSTGRES, withClient } from "../../../harness/database.ts";
-import { CLIENT, MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { DATASERVICE, type RealCluster } from "../../harness/cluster.ts";
+import { POSTGRES, withClient } from "../../harness/database.ts";
+import { CLIENT, MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 import { LOOK, STEP_MS } from "../binlog/watched.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 

@@ -8,8 +8,8 @@ import { transformSync } from "esbuild";
 import { generateApi } from "swagger-typescript-api";
 import { expect } from "vitest";
 import type { OperationStatus, Status } from "#shared/protocol/api.ts";
-import { DATASERVICE } from "../../../harness/cluster.ts";
-import { until } from "../../../harness/until.ts";
+import { DATASERVICE } from "../../harness/cluster.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 const TSC = fileURLToPath(new URL("../../../node_modules/typescript/bin/tsc", import.meta.url));

@@ -2,11 +2,11 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect } from "vitest";
-import { OwnedChild } from "../../../harness/child.ts";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { OwnedChild } from "../../harness/child.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 const HAPROXY = "/usr/sbin/haproxy";

@@ -1,6 +1,6 @@
 /** `npm run screenshots`: the manual's picture of the status page, from a failover of real servers. */
 import { join } from "node:path";
-import { Stage } from "../../../harness/stage.ts";
+import { Stage } from "../../harness/stage.ts";
 import { ROOT } from "../../runner/suites.ts";
 import { hasBrowser, launchBrowser, Visitor } from "./browser.ts";
 

@@ -4,7 +4,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import type { Browser } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, onTestFinished } from "vitest";
 import { LONG_TRANSACTION_MS } from "#shared/domain/transactions.ts";
-import { POSTGRES } from "../../../harness/database.ts";
+import { POSTGRES } from "../../harness/database.ts";
 import { hasBrowser, launchBrowser, Visitor } from "./browser.ts";
 import { rexAt, untilShown } from "../support/coordinators.ts";
 import { test as base } from "../support/fixtures.ts";

@@ -12,7 +12,7 @@ import { readClocks } from "../../../agent/os/clocks.ts";
 import { lastOf, parseGtids } from "../../../agent/engine/mariadb/gtid.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { LeaseFirewall } from "../../../agent/firewall/lease-firewall.ts";
-import { WritingClients } from "../../../harness/clients.ts";
+import { WritingClients } from "../../harness/clients.ts";
 import {
   DATASERVICE,
   FIRST_PRIMARY,
@@ -20,12 +20,12 @@ import {
   MANY_FAILOVERS,
   type RealCluster,
   SHORTER_TIMING,
-} from "../../../harness/cluster.ts";
-import { withClient } from "../../../harness/database.ts";
-import { AGENT, CLIENT, MARIADB, optionFileOf, REPLICATOR } from "../../../harness/mariadb.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+} from "../../harness/cluster.ts";
+import { withClient } from "../../harness/database.ts";
+import { AGENT, CLIENT, MARIADB, optionFileOf, REPLICATOR } from "../../harness/mariadb.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 import { wordsForEmpty } from "../remedies/printed.ts";
 import { OUTLASTED_MS, slowTransaction } from "./slow-transaction.ts";
 import { statementsIn } from "../binlog/watched.ts";

@@ -5,9 +5,9 @@ import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { AGENT, CLIENT, MARIADB, optionFileOf } from "../../../harness/mariadb.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
-import { until } from "../../../harness/until.ts";
+import { AGENT, CLIENT, MARIADB, optionFileOf } from "../../harness/mariadb.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import { until } from "../../harness/until.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 import { LOOK, statementsIn, STEP_MS, watched, type Watched, type WatchedServer } from "../binlog/watched.ts";
 

@@ -8,10 +8,10 @@ import { createConnection } from "mysql2/promise";
 import { afterAll, expect, test } from "vitest";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { backupProgram } from "../../../agent/engine/mariadb/copy-source.ts";
-import { FIRST_PRIMARY, type RealCluster } from "../../../harness/cluster.ts";
-import { AGENT, MARIADB, mariadbDirectory, REPLICATOR } from "../../../harness/mariadb.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { FIRST_PRIMARY, type RealCluster } from "../../harness/cluster.ts";
+import { AGENT, MARIADB, mariadbDirectory, REPLICATOR } from "../../harness/mariadb.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 import { LOOK } from "../binlog/watched.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 

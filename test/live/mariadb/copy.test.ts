@@ -20,10 +20,10 @@ import { makeCopySource } from "../../../agent/engine/registry.ts";
 import { PeerChannel } from "../../../agent/peer/channel.ts";
 import { fetchCopy } from "../../../agent/peer/copy.ts";
 import { lockData, unlockData } from "../../../agent/state/lock.ts";
-import { agentConfig } from "../../../harness/agent-config.ts";
-import { AGENT, MARIADB, mariadbDirectory, REPLICATOR } from "../../../harness/mariadb.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../../harness/postgres.ts";
+import { agentConfig } from "../../harness/agent-config.ts";
+import { AGENT, MARIADB, mariadbDirectory, REPLICATOR } from "../../harness/mariadb.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
 import { KILL, OK, STEP_MS } from "../binlog/pair.ts";
 
 const KEY = "the key of alpha";

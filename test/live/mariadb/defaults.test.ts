@@ -4,10 +4,10 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Engine } from "../../../agent/engine/engine.ts";
 import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { AGENT, MARIADB, optionFileOf, REPLICATOR } from "../../../harness/mariadb.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
-import { startReadOnly } from "../../../harness/server.ts";
-import { Stage } from "../../../harness/stage.ts";
+import { AGENT, MARIADB, optionFileOf, REPLICATOR } from "../../harness/mariadb.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import { startReadOnly } from "../../harness/server.ts";
+import { Stage } from "../../harness/stage.ts";
 
 const STEP_MS = 60_000;
 

@@ -29,9 +29,9 @@ import {
   mariadbDirectory,
   mariadbEngineOf,
   optionFileOf,
-} from "../../../harness/mariadb.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../../harness/postgres.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
+} from "../../harness/mariadb.ts";
+import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
+import { fixedPorts } from "../../harness/ports.ts";
 import { eventually } from "../support/eventually.ts";
 import { printedRemedy } from "../remedies/printed.ts";
 import { OUTLASTED_MS, slowTransaction } from "./slow-transaction.ts";

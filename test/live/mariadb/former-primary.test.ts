@@ -5,9 +5,9 @@ import type { Row } from "../../../agent/engine/binlog/connection/connection.ts"
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { readMetadata } from "../../../agent/engine/binlog/server/metadata.ts";
 import { MariadbLogReader } from "../../../agent/engine/mariadb/log-reader.ts";
-import { AGENT, CLIENT, createMariadbCluster, mariadbDirectory, mariadbEngineOf } from "../../../harness/mariadb.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { demoAccount, demoDirectory, removeDirectory } from "../../../harness/postgres.ts";
+import { AGENT, CLIENT, createMariadbCluster, mariadbDirectory, mariadbEngineOf } from "../../harness/mariadb.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { demoAccount, demoDirectory, removeDirectory } from "../../harness/postgres.ts";
 
 const STEP_MS = 30_000;
 

@@ -5,16 +5,10 @@ import { expect, onTestFinished, test } from "vitest";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import {
-  AGENT,
-  createMariadbCluster,
-  mariadbDirectory,
-  mariadbEngineOf,
-  REPLICATOR,
-} from "../../../harness/mariadb.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { demoAccount, demoDirectory, removeDirectory } from "../../../harness/postgres.ts";
-import { until } from "../../../harness/until.ts";
+import { AGENT, createMariadbCluster, mariadbDirectory, mariadbEngineOf, REPLICATOR } from "../../harness/mariadb.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { demoAccount, demoDirectory, removeDirectory } from "../../harness/postgres.ts";
+import { until } from "../../harness/until.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
 /** Also the probe timeout, so that a slow machine changes nothing. */

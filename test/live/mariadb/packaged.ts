@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { createConnection } from "mysql2/promise";
 import { processSeen } from "../../../agent/os/processes.ts";
-import { until } from "../../../harness/until.ts";
+import { until } from "../../harness/until.ts";
 
 const run = promisify(execFile);
 

@@ -1,5 +1,5 @@
 /** A transaction that MariaDB's primary writes at once, and its replicas take long to apply, however fast the machine is. */
-import { CLIENT } from "../../../harness/mariadb.ts";
+import { CLIENT } from "../../harness/mariadb.ts";
 
 /** A deadline that such a transaction outlasts. Each other step has this long, also on a busy machine. */
 export const OUTLASTED_MS = 4_000;

@@ -20,10 +20,10 @@ import {
   mariadbEngineOf,
   optionFileOf,
   REPLICATOR,
-} from "../../../harness/mariadb.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../../harness/postgres.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { until } from "../../../harness/until.ts";
+} from "../../harness/mariadb.ts";
+import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { until } from "../../harness/until.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 import { eventually } from "../support/eventually.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";

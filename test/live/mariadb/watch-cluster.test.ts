@@ -3,11 +3,11 @@ import { createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
-import { withClient } from "../../../harness/database.ts";
-import { AGENT, CLIENT, MARIADB } from "../../../harness/mariadb.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { DATASERVICE, type RealCluster } from "../../harness/cluster.ts";
+import { withClient } from "../../harness/database.ts";
+import { AGENT, CLIENT, MARIADB } from "../../harness/mariadb.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 import { LOOK, statementsIn, STEP_MS } from "../binlog/watched.ts";
 

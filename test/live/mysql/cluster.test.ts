@@ -1,10 +1,10 @@
 /** A MySQL cluster is switched, restarted and made synchronous while applications write through the connector. */
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { WritingClients } from "../../../harness/clients.ts";
-import { HOLD_TIMEOUT_MS, type RealCluster } from "../../../harness/cluster.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { WritingClients } from "../../harness/clients.ts";
+import { HOLD_TIMEOUT_MS, type RealCluster } from "../../harness/cluster.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 
 const WRITES_MS = 60_000;
 const POLL_EVERY_MS = 20;

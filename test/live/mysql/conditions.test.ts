@@ -3,8 +3,8 @@ import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { comparePersisted } from "../../../agent/engine/mysql/start.ts";
-import { CLIENT, optionFileOf } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
+import { CLIENT, optionFileOf } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import { type, type Phrase } from "../remedies/typist.ts";
 import { KILL, statementsIn, STEP_MS, watched, type Watched, type WatchedServer } from "../binlog/watched.ts";
 

@@ -2,10 +2,10 @@
 import { readdirSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { CLIENT } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { demoAccount, demoDirectory, removeDirectory } from "../../../harness/postgres.ts";
+import { CLIENT } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { demoAccount, demoDirectory, removeDirectory } from "../../harness/postgres.ts";
 import { KILL, STEP_MS } from "../binlog/watched.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 import { comparePersisted } from "../../../agent/engine/mysql/start.ts";

@@ -4,11 +4,11 @@ import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { fenceLimits } from "../../../agent/engine/carry-out.ts";
-import { AGENT, optionFileOf } from "../../../harness/mariadb.ts";
-import { MYSQL, mysqlDirectory, mysqlEngineOf } from "../../../harness/mysql.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../../harness/postgres.ts";
-import { until } from "../../../harness/until.ts";
+import { AGENT, optionFileOf } from "../../harness/mariadb.ts";
+import { MYSQL, mysqlDirectory, mysqlEngineOf } from "../../harness/mysql.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
+import { until } from "../../harness/until.ts";
 import { STOP_TIMEOUT_MS } from "../../../shared/core/cluster/failover/handover.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 

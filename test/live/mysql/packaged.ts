@@ -5,8 +5,8 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { createConnection } from "mysql2/promise";
 import { processSeen } from "../../../agent/os/processes.ts";
-import { mysqlDirectory } from "../../../harness/binaries.ts";
-import { until } from "../../../harness/until.ts";
+import { mysqlDirectory } from "../../harness/binaries.ts";
+import { until } from "../../harness/until.ts";
 import { ACCOUNT } from "../mariadb/packaged.ts";
 
 const run = promisify(execFile);

@@ -2,9 +2,9 @@
 import { createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { AGENT, CLIENT } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { until } from "../../../harness/until.ts";
+import { AGENT, CLIENT } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { until } from "../../harness/until.ts";
 import { KILL, LOOK, STEP_MS, watched, type Watched, type WatchedServer } from "../binlog/watched.ts";
 import { stallingLinkTo } from "../contract/stalling-link.ts";
 

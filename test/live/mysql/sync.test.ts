@@ -9,11 +9,11 @@ import { UNFOUNDED } from "../../../agent/engine/conditions.ts";
 import { compareWithPrimary } from "../../../agent/engine/binlog/errant/find.ts";
 import { MYSQL_GTIDS } from "../../../agent/engine/mysql/errant.ts";
 import { assertOk } from "../../../agent/engine/refusal.ts";
-import { AGENT, CLIENT, optionFileOf, REPLICATOR } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { demoAccount, demoDirectory, removeDirectory } from "../../../harness/postgres.ts";
-import { until } from "../../../harness/until.ts";
+import { AGENT, CLIENT, optionFileOf, REPLICATOR } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { demoAccount, demoDirectory, removeDirectory } from "../../harness/postgres.ts";
+import { until } from "../../harness/until.ts";
 import { LOOK, statementsIn, STEP_MS, WatchedServer } from "../binlog/watched.ts";
 
 const OK = { ok: true };

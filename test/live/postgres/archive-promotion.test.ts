@@ -12,7 +12,7 @@ import {
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { openArchive } from "../../../agent/engine/postgres/archive/restore-command.ts";
-import { engineOf, launchServer } from "../../../harness/server.ts";
+import { engineOf, launchServer } from "../../harness/server.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { servers } from "../support/servers.ts";
 

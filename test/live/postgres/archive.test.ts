@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, chownSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { lsnBytes } from "#shared/domain/position.ts";
-import { until } from "../../../harness/until.ts";
+import { until } from "../../harness/until.ts";
 import {
   configure,
   query,

@@ -3,7 +3,7 @@ import { execFile } from "node:child_process";
 import { renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import type { RealMember } from "../../../harness/postgres.ts";
+import type { RealMember } from "../../harness/postgres.ts";
 
 const run = promisify(execFile);
 

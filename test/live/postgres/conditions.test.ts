@@ -5,8 +5,8 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import type { ServerHealth } from "#shared/domain/messages.ts";
 import { type Orders, UNFOUNDED } from "../../../agent/engine/conditions.ts";
 import { configuredConninfo, configuredSetting } from "../../../agent/engine/postgres/files/configuration.ts";
-import { engineOf, launchServer, stopServer } from "../../../harness/server.ts";
-import { until } from "../../../harness/until.ts";
+import { engineOf, launchServer, stopServer } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
 import {
   configure,
   connect,

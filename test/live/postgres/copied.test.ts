@@ -3,7 +3,7 @@ import { existsSync, readdirSync } from "node:fs";
 import { dirname } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
-import { emptyDirectory } from "../../../harness/pristine.ts";
+import { emptyDirectory } from "../../harness/pristine.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { UNWATCHED } from "../../../agent/engine/engine.ts";
 import { server } from "../support/servers.ts";

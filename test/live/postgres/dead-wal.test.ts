@@ -12,7 +12,7 @@ import { useControldataOf } from "../../../agent/engine/postgres/files/controlda
 import { LogPages, segmentFile } from "../../../agent/engine/postgres/wal/pages.ts";
 import { walkedLsn, walkFrom, walkOn } from "../../../agent/engine/postgres/wal/walk.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
+import { fixedPorts } from "../../harness/ports.ts";
 import {
   createCluster,
   demoAccount,
@@ -23,10 +23,10 @@ import {
   type Account,
   type RealMember,
   type SharedMemory,
-} from "../../../harness/postgres.ts";
-import { launchServer } from "../../../harness/server.ts";
-import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+} from "../../harness/postgres.ts";
+import { launchServer } from "../../harness/server.ts";
+import { withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { servers } from "../support/servers.ts";
 import { killServer } from "./kill-server.ts";
 

@@ -13,7 +13,7 @@ import { parseControlFile, readControlFile } from "../../../agent/engine/postgre
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal, titleOf } from "../../../agent/os/processes.ts";
 import { remainsOf, type Remains } from "../../../agent/engine/postgres/server/old-processes.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
+import { fixedPorts } from "../../harness/ports.ts";
 import {
   createCluster,
   demoAccount,
@@ -24,9 +24,9 @@ import {
   type Account,
   type RealMember,
   type SharedMemory,
-} from "../../../harness/postgres.ts";
-import { engineOf } from "../../../harness/server.ts";
-import { until } from "../../../harness/until.ts";
+} from "../../harness/postgres.ts";
+import { engineOf } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
 import { server } from "../support/servers.ts";
 import { killServer } from "./kill-server.ts";
 import { eventually } from "../support/eventually.ts";

@@ -10,7 +10,7 @@ import { comparePositions, type Position } from "#shared/domain/position.ts";
 import type { EngineHint, Observation, Engine } from "../../../agent/engine/engine.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal } from "../../../agent/os/processes.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
+import { fixedPorts } from "../../harness/ports.ts";
 import {
   createCluster,
   demoAccount,
@@ -21,8 +21,8 @@ import {
   type Account,
   type RealMember,
   type SharedMemory,
-} from "../../../harness/postgres.ts";
-import { engineOf } from "../../../harness/server.ts";
+} from "../../harness/postgres.ts";
+import { engineOf } from "../../harness/server.ts";
 import { server } from "../support/servers.ts";
 import { killServer } from "./kill-server.ts";
 import { eventually } from "../support/eventually.ts";

@@ -3,8 +3,8 @@ import { readdirSync, readlinkSync } from "node:fs";
 import { lsnBytes } from "#shared/domain/position.ts";
 import { readControlFile } from "../../../agent/engine/postgres/files/control-file.ts";
 import { isAlive, isGone, signal } from "../../../agent/os/processes.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
-import { until } from "../../../harness/until.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import { until } from "../../harness/until.ts";
 import { connect, postmasterOf, query, STEP_MS } from "./members.ts";
 
 const PAGE_BYTES = 8_192;

@@ -6,7 +6,7 @@ import { pino } from "pino";
 import type { Observation, Engine } from "../../../agent/engine/engine.ts";
 import { codeOf } from "../../../agent/engine/postgres/connection/connection.ts";
 import type { PostgresOptions } from "../../../agent/engine/postgres/options.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
+import { fixedPorts } from "../../harness/ports.ts";
 import {
   createCluster,
   demoAccount,
@@ -16,9 +16,9 @@ import {
   sharedMemoryOf,
   type Account,
   type RealMember,
-} from "../../../harness/postgres.ts";
-import { engineOf, PROBE_TIMEOUT_MS } from "../../../harness/server.ts";
-import { until } from "../../../harness/until.ts";
+} from "../../harness/postgres.ts";
+import { engineOf, PROBE_TIMEOUT_MS } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
 import { STRANGER } from "../../agent/certificates.ts";
 import type { TestedServer } from "../support/servers.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";

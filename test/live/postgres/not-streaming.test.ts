@@ -2,7 +2,7 @@
 import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { stopServer } from "../../../harness/server.ts";
+import { stopServer } from "../../harness/server.ts";
 import { mustSucceed, query, replicate, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
 import { newestOnly } from "../support/servers.ts";
 

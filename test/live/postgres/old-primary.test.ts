@@ -5,12 +5,12 @@
 import { pino } from "pino";
 import { afterAll, beforeAll, describe, expect } from "vitest";
 import type { EngineOutcome } from "../../../agent/engine/engine.ts";
-import type { StartServers } from "../../../harness/cluster.ts";
-import { type Database, POSTGRES, withClient } from "../../../harness/database.ts";
-import { Probe } from "../../../harness/probe.ts";
-import { startReadOnly } from "../../../harness/server.ts";
-import { openSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import type { StartServers } from "../../harness/cluster.ts";
+import { type Database, POSTGRES, withClient } from "../../harness/database.ts";
+import { Probe } from "../../harness/probe.ts";
+import { startReadOnly } from "../../harness/server.ts";
+import { openSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 import {
   configure,

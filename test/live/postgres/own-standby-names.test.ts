@@ -1,6 +1,6 @@
 /** An operator's own `synchronous_standby_names`: no member streams under such names, and every commit would wait. */
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { until } from "../../../harness/until.ts";
+import { until } from "../../harness/until.ts";
 import {
   connect,
   mustSucceed,

@@ -6,7 +6,7 @@ import { commonPoint, type Position } from "#shared/domain/position.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 import { hasPackages, PackagedServer, STEP_MS } from "./packaged.ts";
 import { mustBeOk } from "./replicated.ts";
-import { until } from "../../../harness/until.ts";
+import { until } from "../../harness/until.ts";
 
 const LOOK = { deadlineMs: STEP_MS, everyMs: 10 };
 const FENCE = { fastMs: 5_000, killMs: 10_000, deadlineMs: 20_000 };

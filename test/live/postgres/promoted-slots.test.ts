@@ -3,7 +3,7 @@ import { statfsSync } from "node:fs";
 import { join } from "node:path";
 import { Client } from "pg";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { until } from "../../../harness/until.ts";
+import { until } from "../../harness/until.ts";
 import { moveToDisk, run } from "../support/disks.ts";
 import { mustSucceed, query, setOptions, setStage, STEP_MS, type Node, type Stage } from "./members.ts";
 import { printedRemedy } from "../remedies/printed.ts";

@@ -36,7 +36,7 @@ import {
   type Segment,
   type SegmentHead,
 } from "../../../agent/engine/postgres/wal/segments.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
+import { fixedPorts } from "../../harness/ports.ts";
 import {
   createCluster,
   demoAccount,
@@ -47,10 +47,10 @@ import {
   type Account,
   type RealMember,
   type SharedMemory,
-} from "../../../harness/postgres.ts";
-import { PROBE_TIMEOUT_MS } from "../../../harness/server.ts";
-import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+} from "../../harness/postgres.ts";
+import { PROBE_TIMEOUT_MS } from "../../harness/server.ts";
+import { withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { giveCertificate, setLogins, untilSeen } from "./members.ts";
 import { killServer } from "./kill-server.ts";
 import { Replicated, type Node } from "./replicated.ts";

@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync 
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { writeDurably } from "../../../agent/os/files.ts";
-import { launchServer, stopServer } from "../../../harness/server.ts";
+import { launchServer, stopServer } from "../../harness/server.ts";
 import { takeBaseBackup } from "./base-backup.ts";
 import { eventually } from "../support/eventually.ts";
 import { killServer } from "./kill-server.ts";

@@ -8,7 +8,7 @@ import { ServerConnection } from "../../../agent/engine/postgres/connection/conn
 import type { Control } from "../../../agent/engine/postgres/connection/control.ts";
 import { Deadline } from "../../../agent/os/deadline.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
+import { fixedPorts } from "../../harness/ports.ts";
 import {
   createCluster,
   demoAccount,
@@ -19,9 +19,9 @@ import {
   type Account,
   type RealMember,
   type SharedMemory,
-} from "../../../harness/postgres.ts";
-import { engineOf, PROBE_TIMEOUT_MS } from "../../../harness/server.ts";
-import { until } from "../../../harness/until.ts";
+} from "../../harness/postgres.ts";
+import { engineOf, PROBE_TIMEOUT_MS } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
 import type { TestedServer } from "../support/servers.ts";
 import { killServer } from "./kill-server.ts";
 

@@ -4,7 +4,7 @@
  */
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { EngineOutcome } from "../../../agent/engine/engine.ts";
-import { launchServer } from "../../../harness/server.ts";
+import { launchServer } from "../../harness/server.ts";
 import { Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server } from "../support/servers.ts";
 

@@ -1,7 +1,7 @@
 /** Each member keeps the log that the others need, and no disk is filled for one that is gone. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { stopServer } from "../../../harness/server.ts";
-import { until } from "../../../harness/until.ts";
+import { stopServer } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
 import {
   configure,
   mustSucceed,

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { lsnDistance } from "#shared/domain/position.ts";
 import { serverProcesses, signal, titleOf } from "../../../agent/os/processes.ts";
-import { until } from "../../../harness/until.ts";
+import { until } from "../../harness/until.ts";
 import { moveToDisk, run } from "../support/disks.ts";
 import { query, replicate, setOptions, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
 import { newestOnly } from "../support/servers.ts";

@@ -1,8 +1,8 @@
 /** With hot_standby_feedback a slot keeps dead rows for the queries of its member, and for none that is long over. */
 import { afterAll, afterEach, beforeAll, describe, expect, test, vi } from "vitest";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
-import { stopServer } from "../../../harness/server.ts";
-import { until } from "../../../harness/until.ts";
+import { stopServer } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
 import { mustSucceed, query, replicate, setOptions, setStage, STEP_MS, type Node, type Stage } from "./members.ts";
 import { newestOnly } from "../support/servers.ts";
 

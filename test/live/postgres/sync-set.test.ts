@@ -1,6 +1,6 @@
 /** Who must acknowledge a commit, changed while others stream, and while every connection waits for a replica that is gone. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { stopServer } from "../../../harness/server.ts";
+import { stopServer } from "../../harness/server.ts";
 import { eventually } from "../support/eventually.ts";
 import {
   connect,

@@ -3,8 +3,8 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { lsnBytes, lsnOf } from "#shared/domain/position.ts";
 import type { Observation } from "../../../agent/engine/engine.ts";
 import { segmentFile } from "../../../agent/engine/postgres/wal/pages.ts";
-import { stopServer } from "../../../harness/server.ts";
-import { until } from "../../../harness/until.ts";
+import { stopServer } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
 import {
   mustSucceed,
   query,

@@ -5,9 +5,9 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect } from "vitest";
-import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../../harness/cluster.ts";
-import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../harness/cluster.ts";
+import { withSession } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 import { commitOf } from "../../fixtures/released/read.ts";
 import { checkOutAgent } from "./code.ts";
 import { test } from "../support/fixtures.ts";

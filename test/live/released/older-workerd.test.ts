@@ -4,8 +4,8 @@ import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import type { EventLine, SettingsInForce, TokenLine } from "#shared/protocol/api.ts";
-import { clientFor, RealCoordinator } from "../../../harness/coordinator.ts";
-import { clearDirectory, makeTempdir } from "../../../harness/tempdir.ts";
+import { clientFor, RealCoordinator } from "../../harness/coordinator.ts";
+import { clearDirectory, makeTempdir } from "../../harness/tempdir.ts";
 
 const RECORDINGS = join(import.meta.dirname, "../../fixtures/workerd");
 const VERSIONS = readdirSync(RECORDINGS).flatMap((file) => /^(.*)\.tar\.gz$/.exec(file)?.[1] ?? []);

@@ -5,8 +5,8 @@ import { z } from "zod";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import type { Deliveries, Status } from "#shared/protocol/api.ts";
 import type { Client } from "../../../cli/client.ts";
-import { clientFor, RealCoordinator } from "../../../harness/coordinator.ts";
-import { clearDirectory, makeTempdir } from "../../../harness/tempdir.ts";
+import { clientFor, RealCoordinator } from "../../harness/coordinator.ts";
+import { clearDirectory, makeTempdir } from "../../harness/tempdir.ts";
 import { readApi, readExchanges, RELEASED, releasedPath, replySchema } from "../../fixtures/released/read.ts";
 
 const ANSWER_MS = 20_000;

@@ -20,11 +20,11 @@ import {
   optionFileOf,
   REPLICATOR,
   stopMariadb,
-} from "../../../harness/mariadb.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { demoAccount, demoDirectory, removeDirectory, type RealMember } from "../../../harness/postgres.ts";
-import type { ServerSoftware } from "../../../harness/server.ts";
-import { until } from "../../../harness/until.ts";
+} from "../../harness/mariadb.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { demoAccount, demoDirectory, removeDirectory, type RealMember } from "../../harness/postgres.ts";
+import type { ServerSoftware } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
 import { printedRemedy } from "./printed.ts";
 import { type, type Phrase } from "./typist.ts";
 import { mariadbEngine } from "../../../agent/engine/mariadb/engine.ts";

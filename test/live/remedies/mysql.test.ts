@@ -9,11 +9,11 @@ import { createConnection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import type { Engine, EngineCheck, Surroundings } from "../../../agent/engine/engine.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { AGENT, CLIENT, optionFileOf, REPLICATOR } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { demoAccount, demoDirectory, removeDirectory, type RealMember } from "../../../harness/postgres.ts";
-import type { ServerSoftware } from "../../../harness/server.ts";
+import { AGENT, CLIENT, optionFileOf, REPLICATOR } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { demoAccount, demoDirectory, removeDirectory, type RealMember } from "../../harness/postgres.ts";
+import type { ServerSoftware } from "../../harness/server.ts";
 import { type, type Phrase } from "./typist.ts";
 
 let directory: string;

@@ -10,7 +10,7 @@ import { dirname, join, resolve } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import type { EngineCheck, Observation } from "../../../agent/engine/engine.ts";
 import type { PostgresOptions } from "../../../agent/engine/postgres/options.ts";
-import { until } from "../../../harness/until.ts";
+import { until } from "../../harness/until.ts";
 import { AUTHORITY, EXPIRED, GOOD } from "../../agent/certificates.ts";
 import { giveCertificate, postmasterOf, reload, setLogins } from "../postgres/members.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "../postgres/replicated.ts";

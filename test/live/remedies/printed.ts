@@ -1,9 +1,9 @@
 /** Remedies as an operator reads them, for tests that have engines and no coordinator. */
 import { serverProblems } from "#shared/core/cluster/problems/server.ts";
 import type { Observation } from "../../../agent/engine/engine.ts";
-import type { Database } from "../../../harness/database.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
-import type { ServerSoftware } from "../../../harness/server.ts";
+import type { Database } from "../../harness/database.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import type { ServerSoftware } from "../../harness/server.ts";
 import { runningCluster } from "../../core/builders.ts";
 
 /** The remedy that `ls` prints for a trouble that an engine has observed. Throws if there is no such trouble. */

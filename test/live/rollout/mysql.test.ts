@@ -1,5 +1,5 @@
 /** `rex config` on MySQL. */
-import { MYSQL } from "../../../harness/mysql.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import { changeConfiguration } from "./story.ts";
 
 changeConfiguration(MYSQL);

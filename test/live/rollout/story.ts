@@ -1,11 +1,11 @@
 /** An operator changes the configuration of a dataservice, while clients write through its connector. */
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
-import { WritingClients } from "../../../harness/clients.ts";
-import { DATASERVICE, HOLD_TIMEOUT_MS, type RealCluster } from "../../../harness/cluster.ts";
-import { type Database, withClient } from "../../../harness/database.ts";
-import { lostNumbers } from "../../../harness/figures.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
+import { WritingClients } from "../../harness/clients.ts";
+import { DATASERVICE, HOLD_TIMEOUT_MS, type RealCluster } from "../../harness/cluster.ts";
+import { type Database, withClient } from "../../harness/database.ts";
+import { lostNumbers } from "../../harness/figures.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
 
 const LOOK = { deadlineMs: 120_000, everyMs: 100 };
 

@@ -1,6 +1,6 @@
 /** The agent of a host without systemd, started by the line that setup has printed. `test/hosts` has hosts with one. */
 import { join } from "node:path";
-import { OwnedChild } from "../../../harness/child.ts";
+import { OwnedChild } from "../../harness/child.ts";
 
 const END_MS = 10_000;
 

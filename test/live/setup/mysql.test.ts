@@ -12,11 +12,11 @@ import { comparePersisted } from "../../../agent/engine/mysql/start.ts";
 import { thisHost, type Host } from "../../../agent/setup/host.ts";
 import { removeMain, setupMain } from "../../../agent/setup/main.ts";
 import type { Client } from "../../../cli/client.ts";
-import { clientFor, RealCoordinator } from "../../../harness/coordinator.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { REX } from "../../../harness/rex.ts";
-import { clearDirectory, makeTempdir } from "../../../harness/tempdir.ts";
-import { until } from "../../../harness/until.ts";
+import { clientFor, RealCoordinator } from "../../harness/coordinator.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { REX } from "../../harness/rex.ts";
+import { clearDirectory, makeTempdir } from "../../harness/tempdir.ts";
+import { until } from "../../harness/until.ts";
 import { type Layout, PackagedMysql } from "../mysql/packaged.ts";
 import { AgentByHand } from "./agent-by-hand.ts";
 

@@ -4,7 +4,7 @@ import { appendFileSync, chownSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { thisHost, type Host } from "../../../agent/setup/host.ts";
-import { REX } from "../../../harness/rex.ts";
+import { REX } from "../../harness/rex.ts";
 import { ACCOUNT } from "../mariadb/packaged.ts";
 
 export class PlainPostgres {

@@ -11,10 +11,10 @@ import { agentPid } from "../../../agent/setup/guards.ts";
 import { runProgram, thisHost, type Host } from "../../../agent/setup/host.ts";
 import { removeMain, setupMain } from "../../../agent/setup/main.ts";
 import type { Client } from "../../../cli/client.ts";
-import { clientFor, RealCoordinator } from "../../../harness/coordinator.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { REX } from "../../../harness/rex.ts";
-import { until } from "../../../harness/until.ts";
+import { clientFor, RealCoordinator } from "../../harness/coordinator.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { REX } from "../../harness/rex.ts";
+import { until } from "../../harness/until.ts";
 import { AgentByHand } from "./agent-by-hand.ts";
 
 const BIN = "/usr/lib/postgresql/15/bin";

@@ -2,9 +2,9 @@
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { rehearseMain } from "../../../agent/setup/main.ts";
-import { allPostgres } from "../../../harness/binaries.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { clearDirectory, makeTempdir } from "../../../harness/tempdir.ts";
+import { allPostgres } from "../../harness/binaries.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { clearDirectory, makeTempdir } from "../../harness/tempdir.ts";
 import { PlainPostgres } from "./plain-postgres.ts";
 
 const installed = allPostgres().toSorted((a, b) => a.major - b.major);

@@ -1,6 +1,6 @@
 /** The stacks that `.ci/install` installs always. */
-import { POSTGRES } from "../../../harness/database.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import { ASYNCPG, DJANGO, MYSQL2, NODE_POSTGRES, ORACLE_CLIENT, POSTGRESJS, PSQL, SQLALCHEMY } from "./stacks.ts";
 import { describeStacks } from "./story.ts";
 

@@ -1,7 +1,7 @@
 /** The stacks of `.ci/install --all`, and all on MariaDB. */
-import { POSTGRES } from "../../../harness/database.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import * as stacks from "./stacks.ts";
 import { describeStacks } from "./story.ts";
 

@@ -3,7 +3,7 @@ import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Server } from "node:net";
 import { createInterface } from "node:readline";
-import { until } from "../../../harness/until.ts";
+import { until } from "../../harness/until.ts";
 import type { Site } from "./sites.ts";
 import { ORDERS_PER_ROUND, type Stack } from "./stacks.ts";
 

@@ -3,12 +3,12 @@ import { appendFileSync, chownSync, readFileSync, statSync, writeFileSync } from
 import { join } from "node:path";
 import { createConnection } from "mysql2/promise";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import type { Database } from "../../../harness/database.ts";
-import { AGENT, optionFileOf } from "../../../harness/mariadb.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
-import { withSession } from "../../../harness/session.ts";
-import type { Stage } from "../../../harness/stage.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import type { Database } from "../../harness/database.ts";
+import { AGENT, optionFileOf } from "../../harness/mariadb.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import { withSession } from "../../harness/session.ts";
+import type { Stage } from "../../harness/stage.ts";
 import { GOOD } from "../../agent/certificates.ts";
 
 const PASSWORD = "Wasser-und-Brot";

@@ -1,7 +1,7 @@
 /** All stacks of an engine work before, between and after two switches. Before the second, a table gets a column. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import type { Database } from "../../../harness/database.ts";
-import { Stage } from "../../../harness/stage.ts";
+import type { Database } from "../../harness/database.ts";
+import { Stage } from "../../harness/stage.ts";
 import { Running } from "./running.ts";
 import { openSite } from "./sites.ts";
 import { isInstalled, ORDERS_PER_ROUND, type Stack } from "./stacks.ts";

@@ -3,8 +3,8 @@
  * The other files of this folder say more about each, on PostgreSQL.
  */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import { tellOfReplicators } from "./replicators.ts";
 import { isIn, Story } from "./story.ts";
 

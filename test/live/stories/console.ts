@@ -3,7 +3,7 @@ import { runWords, type Console } from "../../../cli/run.ts";
 import { parseScript } from "../../../cli/script.ts";
 import { freshState } from "../../../cli/session.ts";
 import { promptOf } from "../../../cli/shell.ts";
-import { DATASERVICE } from "../../../harness/cluster.ts";
+import { DATASERVICE } from "../../harness/cluster.ts";
 
 export interface Typed {
   /** The prompt, what was typed, and everything that came back. */

@@ -4,12 +4,12 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import type { Client } from "../../../cli/client.ts";
-import { clientFor, RealCoordinator } from "../../../harness/coordinator.ts";
-import { RealHost } from "../../../harness/host.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { runRex } from "../../../harness/rex.ts";
-import { until } from "../../../harness/until.ts";
-import { clearDirectory, makeTempdir } from "../../../harness/tempdir.ts";
+import { clientFor, RealCoordinator } from "../../harness/coordinator.ts";
+import { RealHost } from "../../harness/host.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { runRex } from "../../harness/rex.ts";
+import { until } from "../../harness/until.ts";
+import { clearDirectory, makeTempdir } from "../../harness/tempdir.ts";
 import {
   askShop,
   asPostgres,
@@ -22,7 +22,7 @@ import {
 } from "../support/company.ts";
 import { BIN, hasPackages, type PackagedServer } from "../postgres/packaged.ts";
 import { Writers } from "../support/writers.ts";
-import { HOLD_TIMEOUT_MS } from "../../../harness/cluster.ts";
+import { HOLD_TIMEOUT_MS } from "../../harness/cluster.ts";
 
 const SHOP = "shop";
 const LOOK = { deadlineMs: 60_000, everyMs: 50 };

@@ -1,9 +1,9 @@
 /** A switch that meets a long transaction. `INTERREX_ROWS=1000000` makes it a large one. Spec: SWITCH-3, SWITCH-10 */
 import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
-import { POSTGRES } from "../../../harness/database.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { until } from "../../../harness/until.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { until } from "../../harness/until.ts";
 import { ENGINES, Story } from "./story.ts";
 
 const ROWS = Number(process.env["INTERREX_ROWS"] ?? 1_000);

@@ -1,7 +1,7 @@
 /** A replica that is held back: its server continues and looks healthy, and receives nothing. */
 import { titleOf } from "../../../agent/os/processes.ts";
-import { freezeAll, thawAll } from "../../../harness/freeze.ts";
-import type { RealHost } from "../../../harness/host.ts";
+import { freezeAll, thawAll } from "../../harness/freeze.ts";
+import type { RealHost } from "../../harness/host.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 
 /** Holds back a large write, and returns what ends that. MariaDB receives in a thread, which can only be slowed down, in kB/s. */

@@ -1,11 +1,11 @@
 /** A dataservice whose operator's stories are told one after another: each begins with db1 as its primary and all well. */
 import { equal } from "node:assert/strict";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
-import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../../harness/cluster.ts";
-import { type Database, POSTGRES, withClient } from "../../../harness/database.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until, type Look } from "../../../harness/until.ts";
+import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../harness/cluster.ts";
+import { type Database, POSTGRES, withClient } from "../../harness/database.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until, type Look } from "../../harness/until.ts";
 import { OperatorsConsole, type Typed } from "./console.ts";
 import { normalised, readPage } from "./page.ts";
 

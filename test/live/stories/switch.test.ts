@@ -1,11 +1,11 @@
 /** The planned change of the primary, at rest and under two writing applications, and who may order it. */
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import { WritingClients } from "../../../harness/clients.ts";
-import { HOLD_TIMEOUT_MS } from "../../../harness/cluster.ts";
-import { POSTGRES } from "../../../harness/database.ts";
-import { cutsSince, errorsOpened } from "../../../harness/figures.ts";
-import { freezeAll, thawAll } from "../../../harness/freeze.ts";
-import { until } from "../../../harness/until.ts";
+import { WritingClients } from "../../harness/clients.ts";
+import { HOLD_TIMEOUT_MS } from "../../harness/cluster.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import { cutsSince, errorsOpened } from "../../harness/figures.ts";
+import { freezeAll, thawAll } from "../../harness/freeze.ts";
+import { until } from "../../harness/until.ts";
 import { freezeReceiver } from "./receiver.ts";
 import { ENGINES, progressOf, Story } from "./story.ts";
 

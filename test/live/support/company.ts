@@ -6,8 +6,8 @@
 import { execFileSync } from "node:child_process";
 import { chmodSync, chownSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { runToEnd } from "../../../harness/rex.ts";
-import { until } from "../../../harness/until.ts";
+import { runToEnd } from "../../harness/rex.ts";
+import { until } from "../../harness/until.ts";
 import { STRANGER } from "../../agent/certificates.ts";
 import { BIN, PackagedServer } from "../postgres/packaged.ts";
 

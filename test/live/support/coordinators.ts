@@ -5,12 +5,12 @@ import { onTestFinished } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { createClient } from "../../../cli/client.ts";
 import { accessTo } from "../../../cli/copies/client.ts";
-import { OwnedChild } from "../../../harness/child.ts";
-import { DATASERVICE } from "../../../harness/cluster.ts";
-import { isHealthy } from "../../../harness/coordinator.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { runRex } from "../../../harness/rex.ts";
-import { until } from "../../../harness/until.ts";
+import { OwnedChild } from "../../harness/child.ts";
+import { DATASERVICE } from "../../harness/cluster.ts";
+import { isHealthy } from "../../harness/coordinator.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { runRex } from "../../harness/rex.ts";
+import { until } from "../../harness/until.ts";
 import { ROOT } from "../../runner/suites.ts";
 
 export interface Reached {

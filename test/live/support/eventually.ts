@@ -1,4 +1,4 @@
-import { until } from "../../../harness/until.ts";
+import { until } from "../../harness/until.ts";
 
 const EVERY_MS = 5;
 

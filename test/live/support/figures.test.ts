@@ -11,7 +11,7 @@ import {
   outageMs,
   type Ack,
   type ReignAck,
-} from "../../../harness/figures.ts";
+} from "../../harness/figures.ts";
 
 function ack(n: number, server: number, ackedAtMs: number): Ack {
   return { n, server, timeline: server, sentAtMs: ackedAtMs - 2, ackedAtMs };

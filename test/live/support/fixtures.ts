@@ -1,6 +1,6 @@
 /** `test` for whole dataservices: everything that it puts up is taken down again, and a run that leaves something fails. */
 import { test as base } from "vitest";
-import { Stage } from "../../../harness/stage.ts";
+import { Stage } from "../../harness/stage.ts";
 
 export const test = base
   /** One for all tests of a file. */

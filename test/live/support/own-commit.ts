@@ -1,8 +1,8 @@
 /** Makes the primary of a synchronous dataservice diverge: it crashes with a commit that no replica has, in the table `direct`. */
 import { expect } from "vitest";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import { POSTGRES, withClient } from "../../../harness/database.ts";
-import { until } from "../../../harness/until.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import { POSTGRES, withClient } from "../../harness/database.ts";
+import { until } from "../../harness/until.ts";
 
 const SOON = { deadlineMs: 120_000, everyMs: 100 };
 

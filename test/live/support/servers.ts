@@ -1,8 +1,8 @@
 /**
  * Which PostgreSQL a test on real servers runs: the newest that is installed, and for some tests the oldest too; or, where the
- * environment names one, that one alone (`harness/binaries.ts`).
+ * environment names one, that one alone (`test/harness/binaries.ts`).
  */
-import { allPostgres, findPostgres, namedPostgres, type InstalledPostgres } from "../../../harness/binaries.ts";
+import { allPostgres, findPostgres, namedPostgres, type InstalledPostgres } from "../../harness/binaries.ts";
 
 export type TestedServer = InstalledPostgres;
 

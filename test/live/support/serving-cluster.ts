@@ -1,11 +1,11 @@
 /** A replicated cluster that somebody else has set up and that serves already: nothing in it is of our making. */
 import { appendFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import type { RealMember } from "../../../harness/postgres.ts";
-import type { Pristine } from "../../../harness/pristine.ts";
-import { launchServer } from "../../../harness/server.ts";
-import { openSession, withSession, type Session } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import type { RealMember } from "../../harness/postgres.ts";
+import type { Pristine } from "../../harness/pristine.ts";
+import { launchServer } from "../../harness/server.ts";
+import { openSession, withSession, type Session } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 
 const EVERY_MS = 5;
 const READY_MS = 30_000;

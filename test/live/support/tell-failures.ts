@@ -1,6 +1,6 @@
 /** Runs before each file of live tests. A test that fails in any way prints events and logs, as a wait does that runs out. */
 import { afterEach } from "vitest";
-import { gatherEvidence } from "../../../harness/evidence.ts";
+import { gatherEvidence } from "../../harness/evidence.ts";
 
 afterEach(async ({ task }) => {
   const errors = task.result?.errors ?? [];

@@ -1,8 +1,8 @@
 /** Clients that write as fast as they can, and know what was acknowledged to them. */
 import { setTimeout as pause } from "node:timers/promises";
-import { HOLD_TIMEOUT_MS } from "../../../harness/cluster.ts";
-import { openSession, withSession, type Login, type Session } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { HOLD_TIMEOUT_MS } from "../../harness/cluster.ts";
+import { openSession, withSession, type Login, type Session } from "../../harness/session.ts";
+import { until } from "../../harness/until.ts";
 
 export const WRITERS = 8;
 const DEADLINE_MS = HOLD_TIMEOUT_MS + 5_000;

@@ -3,8 +3,8 @@ import type { EngineName } from "#shared/domain/position.ts";
 import { ServerConnection as MariadbConnection } from "../../../agent/engine/binlog/connection/connection.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { ServerConnection as PostgresConnection } from "../../../agent/engine/postgres/connection/connection.ts";
-import { AGENT, CLIENT } from "../../../harness/mariadb.ts";
-import type { RealMember } from "../../../harness/postgres.ts";
+import { AGENT, CLIENT } from "../../harness/mariadb.ts";
+import type { RealMember } from "../../harness/postgres.ts";
 import type { Change } from "./plan.ts";
 import type { Ask } from "./settings.ts";
 

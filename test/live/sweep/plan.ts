@@ -1,6 +1,6 @@
 /** Which values are tried, and which of them together. */
 import type { EngineName } from "#shared/domain/position.ts";
-import { seededRandom } from "../../../sim/random.ts";
+import { seededRandom } from "../../simulator/random.ts";
 import { LEFT_OUT } from "./left-out.ts";
 import type { Setting } from "./settings.ts";
 import { ALWAYS, GIVEN } from "./values.ts";

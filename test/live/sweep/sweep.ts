@@ -1,7 +1,7 @@
 /** Decides for each value of a batch what becomes of it. */
 import { join } from "node:path";
 import type { EngineCheck } from "../../../agent/engine/engine.ts";
-import type { Stage } from "../../../harness/stage.ts";
+import type { Stage } from "../../harness/stage.ts";
 import { bisect } from "./bisect.ts";
 import { type Change, type Plan, planOf, shown } from "./plan.ts";
 import { type BareServer, withBareServer } from "./server.ts";

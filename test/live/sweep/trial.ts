@@ -3,12 +3,12 @@ import { cpSync, existsSync, mkdirSync, statSync, writeFileSync } from "node:fs"
 import { basename, dirname, join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import type { EngineCheck } from "../../../agent/engine/engine.ts";
-import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../../harness/cluster.ts";
-import { runRex } from "../../../harness/rex.ts";
-import { startReadOnly } from "../../../harness/server.ts";
-import type { Stage } from "../../../harness/stage.ts";
-import { clearDirectory } from "../../../harness/tempdir.ts";
-import { until } from "../../../harness/until.ts";
+import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../harness/cluster.ts";
+import { runRex } from "../../harness/rex.ts";
+import { startReadOnly } from "../../harness/server.ts";
+import type { Stage } from "../../harness/stage.ts";
+import { clearDirectory } from "../../harness/tempdir.ts";
+import { until } from "../../harness/until.ts";
 import { openClient } from "./client.ts";
 import { type Change, shown } from "./plan.ts";
 import { configure } from "./server.ts";

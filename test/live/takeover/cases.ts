@@ -1,6 +1,6 @@
 /** What three servers have before Interrex takes them over, drawn from a seed. */
 import type { EngineName } from "#shared/domain/position.ts";
-import { seededRandom } from "../../../sim/random.ts";
+import { seededRandom } from "../../simulator/random.ts";
 
 export const NAMES = ["db1", "db2", "db3"] as const;
 export type Name = (typeof NAMES)[number];

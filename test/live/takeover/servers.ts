@@ -2,9 +2,9 @@
 import { appendFileSync, chownSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { thisHost, type Host } from "../../../agent/setup/host.ts";
-import { findPostgres } from "../../../harness/binaries.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { REX } from "../../../harness/rex.ts";
+import { findPostgres } from "../../harness/binaries.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { REX } from "../../harness/rex.ts";
 import { ACCOUNT, PackagedMariadb } from "../mariadb/packaged.ts";
 import { PackagedMysql } from "../mysql/packaged.ts";
 import { PlainPostgres } from "../setup/plain-postgres.ts";

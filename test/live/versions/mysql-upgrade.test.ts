@@ -2,17 +2,17 @@
 import { appendFileSync, renameSync, symlinkSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
-import type { WritingClients } from "../../../harness/clients.ts";
-import type { RealCluster } from "../../../harness/cluster.ts";
-import { withClient } from "../../../harness/database.ts";
-import { CLIENT, optionFileOf, REPLICATOR } from "../../../harness/mariadb.ts";
-import { MYSQL, mysqlDirectory } from "../../../harness/mysql.ts";
-import { MEMBERS } from "../../../harness/pristine.ts";
-import { runRex } from "../../../harness/rex.ts";
-import { startReadOnly } from "../../../harness/server.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { until } from "../../../harness/until.ts";
-import { mysqlOfVersion } from "../../../harness/versions.ts";
+import type { WritingClients } from "../../harness/clients.ts";
+import type { RealCluster } from "../../harness/cluster.ts";
+import { withClient } from "../../harness/database.ts";
+import { CLIENT, optionFileOf, REPLICATOR } from "../../harness/mariadb.ts";
+import { MYSQL, mysqlDirectory } from "../../harness/mysql.ts";
+import { MEMBERS } from "../../harness/pristine.ts";
+import { runRex } from "../../harness/rex.ts";
+import { startReadOnly } from "../../harness/server.ts";
+import { Stage } from "../../harness/stage.ts";
+import { until } from "../../harness/until.ts";
+import { mysqlOfVersion } from "../../harness/versions.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 import { clientsOf, expectWritesKept, LOOK } from "./serving.ts";
 

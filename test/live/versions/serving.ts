@@ -1,8 +1,8 @@
 /** A dataservice of MariaDB or MySQL to which applications write through the connector. */
 import { expect } from "vitest";
-import { WritingClients } from "../../../harness/clients.ts";
-import { HOLD_TIMEOUT_MS, type RealCluster } from "../../../harness/cluster.ts";
-import { until } from "../../../harness/until.ts";
+import { WritingClients } from "../../harness/clients.ts";
+import { HOLD_TIMEOUT_MS, type RealCluster } from "../../harness/cluster.ts";
+import { until } from "../../harness/until.ts";
 
 export const LOOK = { deadlineMs: 60_000, everyMs: 100 };
 /** On a busy machine a replica applies fewer than 100 transactions a second, and no switch goes to one that stays behind. */

@@ -1,11 +1,11 @@
 /** A dataservice for one test of ordinary, heavy work. */
 import { appendFileSync } from "node:fs";
 import { expect, onTestFinished } from "vitest";
-import { type CreateOptions, DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
-import type { Database, SqlClient } from "../../../harness/database.ts";
-import { startReadOnly } from "../../../harness/server.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { configFileOf } from "../../../harness/work/servers.ts";
+import { type CreateOptions, DATASERVICE, type RealCluster } from "../../harness/cluster.ts";
+import type { Database, SqlClient } from "../../harness/database.ts";
+import { startReadOnly } from "../../harness/server.ts";
+import { Stage } from "../../harness/stage.ts";
+import { configFileOf } from "../../harness/work/servers.ts";
 
 export const SYNC_1: CreateOptions = { durability: "sync", sync: { k: 1, onLoss: "block" } };
 

@@ -1,8 +1,8 @@
 /** Restarts with a replica that is an hour behind on purpose. Spec: RESTART-1, RESTART-2 */
 import { expect, test } from "vitest";
-import { POSTGRES, withClient } from "../../../harness/database.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
+import { POSTGRES, withClient } from "../../harness/database.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 import { query } from "../postgres/members.ts";
 import { eventually } from "../support/eventually.ts";

@@ -2,10 +2,10 @@
 import { appendFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { readMetadata } from "../../../agent/engine/binlog/server/metadata.ts";
-import { DATASERVICE } from "../../../harness/cluster.ts";
-import { MARIADB, optionFileOf } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { untilSwitched } from "../../../harness/scenarios/switch.ts";
+import { DATASERVICE } from "../../harness/cluster.ts";
+import { MARIADB, optionFileOf } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { untilSwitched } from "../../harness/scenarios/switch.ts";
 import { eventually } from "../support/eventually.ts";
 import { clientAt, clusterOf, SYNC_1 } from "./cluster.ts";
 import { hammer, run, switchTo, TABLE, TIMEOUT, untilItHas } from "./switching.ts";

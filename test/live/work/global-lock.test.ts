@@ -1,7 +1,7 @@
 /** A dump's global lock waits behind a long query, and writers wait behind the lock. */
 import { expect, test } from "vitest";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import { statementsIn } from "../binlog/watched.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 import { eventually } from "../support/eventually.ts";

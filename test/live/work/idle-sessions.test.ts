@@ -1,15 +1,15 @@
 /** Catalogs are read, and idle sessions saved, before a switch holds anybody. Spec: KEEP-7 */
 import { setTimeout as pause } from "node:timers/promises";
 import { expect, onTestFinished, test } from "vitest";
-import { DATASERVICE } from "../../../harness/cluster.ts";
-import { POSTGRES } from "../../../harness/database.ts";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
-import { untilSwitched } from "../../../harness/scenarios/switch.ts";
-import { Stage } from "../../../harness/stage.ts";
-import { Crowd, Writer } from "../../../harness/work/clients.ts";
-import { TENANTS } from "../../../harness/work/schema.ts";
-import { administer, clusterForWork } from "../../../harness/work/servers.ts";
+import { DATASERVICE } from "../../harness/cluster.ts";
+import { POSTGRES } from "../../harness/database.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { untilSwitched } from "../../harness/scenarios/switch.ts";
+import { Stage } from "../../harness/stage.ts";
+import { Crowd, Writer } from "../../harness/work/clients.ts";
+import { TENANTS } from "../../harness/work/schema.ts";
+import { administer, clusterForWork } from "../../harness/work/servers.ts";
 import { eventually } from "../support/eventually.ts";
 import { clientAt, eventsOf } from "./cluster.ts";
 

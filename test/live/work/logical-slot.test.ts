@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { runScript } from "../../../cli/run.ts";
 import { parseScript } from "../../../cli/script.ts";
 import { freshState, type Screen } from "../../../cli/session.ts";
-import { POSTGRES } from "../../../harness/database.ts";
+import { POSTGRES } from "../../harness/database.ts";
 import { query } from "../postgres/members.ts";
 import { eventually } from "../support/eventually.ts";
 import { clusterOf } from "./cluster.ts";

@@ -1,7 +1,7 @@
 /** InnoDB updates a FULLTEXT index inside the commit, while the binary log stands still. Spec: FENCE-2 */
 import { expect, test } from "vitest";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import { clientAt, clusterOf, eventsOf, SYNC_1 } from "./cluster.ts";
 
 const STALL_MS = 4_000;

@@ -8,10 +8,10 @@ import {
   mariadbDirectory,
   mariadbEngineOf,
   optionFileOf,
-} from "../../../harness/mariadb.ts";
-import { fixedPorts } from "../../../harness/ports.ts";
-import { demoAccount, demoDirectory, removeDirectory } from "../../../harness/postgres.ts";
-import { administer } from "../../../harness/work/servers.ts";
+} from "../../harness/mariadb.ts";
+import { fixedPorts } from "../../harness/ports.ts";
+import { demoAccount, demoDirectory, removeDirectory } from "../../harness/postgres.ts";
+import { administer } from "../../harness/work/servers.ts";
 import { eventually } from "../support/eventually.ts";
 
 const STEP_MS = 30_000;

@@ -1,7 +1,7 @@
 /** A report on a PostgreSQL replica holds up the replay of an ALTER TABLE, and the primary changes. Spec: SYNC-12 */
 import { expect, test } from "vitest";
-import type { CreateOptions } from "../../../harness/cluster.ts";
-import { POSTGRES, withClient } from "../../../harness/database.ts";
+import type { CreateOptions } from "../../harness/cluster.ts";
+import { POSTGRES, withClient } from "../../harness/database.ts";
 import { eventually } from "../support/eventually.ts";
 import { clientAt, clusterOf, eventsOf, SYNC_1 } from "./cluster.ts";
 

@@ -1,8 +1,8 @@
 /** Writers that get past `read_only`, in a switch. Spec: PROOF-8 */
 import { createConnection } from "mysql2/promise";
 import { expect, test } from "vitest";
-import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
 import { clusterOf } from "./cluster.ts";
 import { hammer, run, switchTo, TABLE, TIMEOUT, untilItHas } from "./switching.ts";
 

@@ -1,9 +1,9 @@
 /** Switches of MariaDB and MySQL among clients that write directly. */
 import { createConnection } from "mysql2/promise";
 import { expect, onTestFinished } from "vitest";
-import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
-import { untilSwitched } from "../../../harness/scenarios/switch.ts";
-import { administer } from "../../../harness/work/servers.ts";
+import { DATASERVICE, type RealCluster } from "../../harness/cluster.ts";
+import { untilSwitched } from "../../harness/scenarios/switch.ts";
+import { administer } from "../../harness/work/servers.ts";
 import { eventually } from "../support/eventually.ts";
 
 export const TIMEOUT = { timeout: 300_000 };

@@ -1,8 +1,8 @@
 /** The kinds of difference that the comparison has found on MariaDB and MySQL, each as a short history. */
 import { setImmediate } from "node:timers/promises";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
-import type { Database } from "../../../../harness/database.ts";
-import { Stage } from "../../../../harness/stage.ts";
+import type { Database } from "../../../harness/database.ts";
+import { Stage } from "../../../harness/stage.ts";
 import { compare, differenceText, sample } from "../compare.ts";
 import type { Subject } from "../history.ts";
 import { Rig } from "../rig.ts";

@@ -1,5 +1,5 @@
 /** Histories of a session of MariaDB or MySQL, and the probes that follow them. */
-import type { Random } from "../../../../sim/random.ts";
+import type { Random } from "../../../simulator/random.ts";
 import type { Value } from "./client.ts";
 import { type Kind, PREPARED } from "./kinds.ts";
 

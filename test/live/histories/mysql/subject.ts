@@ -1,10 +1,10 @@
 /** MariaDB and MySQL in the comparison. */
 import { appendFileSync } from "node:fs";
 import { socketPathOf } from "../../../../agent/engine/binlog/options.ts";
-import type { Database } from "../../../../harness/database.ts";
-import { AGENT, optionFileOf } from "../../../../harness/mariadb.ts";
-import type { Stage } from "../../../../harness/stage.ts";
-import { until } from "../../../../harness/until.ts";
+import type { Database } from "../../../harness/database.ts";
+import { AGENT, optionFileOf } from "../../../harness/mariadb.ts";
+import type { Stage } from "../../../harness/stage.ts";
+import { until } from "../../../harness/until.ts";
 import type { Answer, Run, Subject } from "../history.ts";
 import { Rig, startServer } from "../rig.ts";
 import { Client, idOf, type Prepared } from "./client.ts";

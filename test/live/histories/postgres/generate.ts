@@ -1,5 +1,5 @@
 /** Makes histories of the kinds of state that PostgreSQL's manual names. It knows nothing of how the connector finds them. */
-import type { Random } from "../../../../sim/random.ts";
+import type { Random } from "../../../simulator/random.ts";
 import { builtIn, computed, custom, defaults, ofLibrary, roles, type Variable } from "./settings.ts";
 import { literals, migrations, moments, shadows, unnamed } from "./statements.ts";
 import type { Request, Step } from "./steps.ts";

@@ -1,5 +1,5 @@
 /** Episodes about settings: the server's own, custom ones, their defaults, and roles. */
-import type { Random } from "../../../../sim/random.ts";
+import type { Random } from "../../../simulator/random.ts";
 import { bound, quoted, type Step } from "./steps.ts";
 import { type Draw, inSomeTransaction, inSomeWay } from "./ways.ts";
 

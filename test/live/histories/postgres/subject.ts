@@ -1,9 +1,9 @@
 /** The comparison on PostgreSQL. */
 import { appendFileSync } from "node:fs";
 import { join } from "node:path";
-import { POSTGRES } from "../../../../harness/database.ts";
-import { openSession } from "../../../../harness/session.ts";
-import type { Stage } from "../../../../harness/stage.ts";
+import { POSTGRES } from "../../../harness/database.ts";
+import { openSession } from "../../../harness/session.ts";
+import type { Stage } from "../../../harness/stage.ts";
 import type { Answer, Run, Subject } from "../history.ts";
 import { Rig, startServer } from "../rig.ts";
 import { WireClient } from "./client.ts";

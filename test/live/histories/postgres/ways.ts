@@ -1,5 +1,5 @@
 /** The ways in which a session can have a statement run. */
-import type { Random } from "../../../../sim/random.ts";
+import type { Random } from "../../../simulator/random.ts";
 import { bound, quoted, type Request, type Step } from "./steps.ts";
 
 export interface Draw {

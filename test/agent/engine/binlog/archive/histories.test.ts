@@ -2,7 +2,7 @@
 import { existsSync, rmSync, statSync, truncateSync } from "node:fs";
 import { basename } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { seededRandom } from "../../../../../sim/random.ts";
+import { seededRandom } from "../../../../simulator/random.ts";
 import { type EngineName, type Member, rowsOf, SYSTEM_ID, World, type Written } from "./world.ts";
 
 const SEEDS = Number(process.env["ARCHIVE_SEEDS"] ?? 5);

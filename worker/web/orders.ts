@@ -1,0 +1,235 @@
+/** The commands that the page can give: how a console types them, and what they will do. */
+import { forecastSentences } from "#shared/domain/cut-forecast.ts";
+import type { Status } from "#shared/protocol/api.ts";
+import type { CommandRequest } from "../../cli/client.ts";
+
+export interface Order {
+  /** As it is typed in the console. */
+  words: string;
+  command: CommandRequest;
+  /** What the button says. */
+  label: string;
+  /** What will happen, in sentences. */
+  effects: string[];
+  /** The operation that it cancels. */
+  op?: number;
+}
+
+type Policy = Status["policy"];
+
+/** The order for a command of the console; null where the page does not offer it. */
+export function orderOf(words: string, status: Status): Order | null {
+  const ofMembers = status.datasources.flatMap(({ member }) => [
+    switchTo(status, member),
+    failoverTo(status, member),
+    ...VERBS.map((verb) => datasourceOrder(member, verb, status)),
+  ]);
+  const ofSites = (status.sites ?? []).flatMap(({ name }) => [switchToSite(status, name), failoverToSite(name)]);
+  const all = [
+    ...ofSites,
+    switchTo(status),
+    failoverTo(status),
+    recoverAll(status),
+    ...POLICIES.map(setPolicy),
+    ...ofMembers,
+  ];
+  return all.find((order) => order.words === words) ?? null;
+}
+
+/** Null if no operation is under way that can be cancelled. */
+export function cancelOrder({ operation }: Status): Order | null {
+  if (!operation?.canCancel) return null;
+  const effect =
+    operation.kind === "switch"
+      ? "The switch is undone, and the primary stays where it is."
+      : "The operation ends. A member that it has not brought back stays out until it is recovered or provisioned.";
+  const { op } = operation;
+  return {
+    words: "cancel",
+    command: { command: "cancel", op },
+    label: `Cancel operation ${op}`,
+    effects: [effect],
+    op,
+  };
+}
+
+const VERBS = ["recover", "online", "shun", "welcome", "acknowledge"] as const;
+
+/** What can be done with one member now. */
+export function memberOrders(member: string, status: Status): Order[] {
+  const datasource = status.datasources.find((each) => each.member === member);
+  if (!datasource || !status.founded || member === status.primary || isMoving(status)) return [];
+  const words = (): string[] => {
+    switch (datasource.state) {
+      case "online":
+        return [status.primary === null ? `failover to ${member}` : `switch to ${member}`, `datasource ${member} shun`];
+      case "offline":
+        return [`datasource ${member} online`, `datasource ${member} shun`];
+      case "failed":
+        return [`datasource ${member} recover`];
+      case "shunned": {
+        const isByHand = datasource.reason.kind === "manually-shunned";
+        return [`datasource ${member} recover`, ...(isByHand ? [`datasource ${member} welcome`] : [])];
+      }
+    }
+  };
+  return words().flatMap((each) => orderOf(each, status) ?? []);
+}
+
+/** While the primary changes, what can be done changes with each moment: nobody should press what has just appeared. */
+export function isMoving({ operation }: Status): boolean {
+  return operation?.kind === "switch" || operation?.kind === "failover";
+}
+
+/** What can be done with the whole dataservice now. */
+export function serviceOrders(status: Status): Order[] {
+  if (!status.founded || isMoving(status)) return [];
+  const isAnyOut = status.datasources.some(({ state }) => state === "failed" || state === "shunned");
+  const passive = (status.sites ?? []).filter(({ isActive, members }) => !isActive && members.length > 0);
+  return [
+    status.primary === null ? failoverTo(status) : switchTo(status),
+    ...passive.map(({ name }) => (status.primary === null ? failoverToSite(name) : switchToSite(status, name))),
+    ...(isAnyOut ? [recoverAll(status)] : []),
+  ];
+}
+
+export const POLICIES = ["automatic", "manual", "maintenance"] as const satisfies Policy[];
+
+/** `targets`: the members that may become the primary, unless that is `to` or any. */
+function switchTo({ primary, routers }: Status, to?: string, targets = to === undefined ? null : [to]): Order {
+  const cut = forecastSentences(routers, (member) => targets?.includes(member) ?? true);
+  const sessions = routers.some(({ keepsSessions }) => keepsSessions)
+    ? "Connectors with keep_sessions move the sessions that can move. Others are ended once, and must connect again."
+    : "Open sessions are ended once, so applications must connect again.";
+  return {
+    words: to === undefined ? "switch" : `switch to ${to}`,
+    command: { command: "switch", ...(to === undefined ? {} : { to }) },
+    label: to === undefined ? "Move the primary" : `Make ${to} the primary`,
+    effects: [
+      `${to ?? "The replica with the most data"} becomes the primary, and ${primary ?? "the old one"} a replica. No write is lost.`,
+      `Clients wait meanwhile, for a fraction of a second as a rule. ${sessions}`,
+      ...cut.map(({ detail, remedy }) => `${detail} ${remedy.replaceAll("`", "")}`.trimEnd()),
+      "If it cannot be done in time, everything stays as it is.",
+    ],
+  };
+}
+
+function switchToSite(status: Status, site: string): Order {
+  const members = status.sites?.find(({ name }) => name === site)?.members ?? [];
+  const { effects } = switchTo(status, `A replica in ${site}`, members);
+  return {
+    words: `switch to site ${site}`,
+    command: { command: "switch", site },
+    label: `Move to site ${site}`,
+    effects,
+  };
+}
+
+function failoverToSite(site: string): Order {
+  return {
+    words: `failover to site ${site}`,
+    command: { command: "failover", site },
+    label: `Fail over to site ${site}`,
+    effects: [
+      `The replica in ${site} with the most data becomes the primary.`,
+      "If that could lose an acknowledged write, it is refused, and says how much. Only the console can accept a loss.",
+    ],
+  };
+}
+
+function failoverTo(status: Status, to?: string): Order {
+  const old = status.datasources.find(({ role }) => role === "primary")?.member ?? "the last primary";
+  return {
+    words: to === undefined ? "failover" : `failover to ${to}`,
+    command: { command: "failover", ...(to === undefined ? {} : { to }) },
+    label: to === undefined ? "Fail over" : `Make ${to} the primary`,
+    effects: [
+      `${to ?? "The replica with the most data"} becomes the primary in place of ${old}, which stays out until it is recovered.`,
+      status.durability.mode === "sync" && status.durability.k > 0 && status.durability.doubt?.kind !== "broken"
+        ? "No acknowledged write is lost: replication is synchronous."
+        : "Writes that no replica has received are lost. To lose none, bring the last primary back instead.",
+    ],
+  };
+}
+
+function recoverAll({ datasources, primary }: Status): Order {
+  const out = datasources.filter(({ state }) => state === "failed" || state === "shunned").map(({ member }) => member);
+  return {
+    words: "recover",
+    command: { command: "recover" },
+    label: "Recover all",
+    effects: [`These come back, one after the other: ${out.join(", ")}.`, ...recovering(primary)],
+  };
+}
+
+function recovering(primary: string | null): string[] {
+  return [
+    primary === null
+      ? "The last primary is opened again."
+      : `They replicate from ${primary}, and clients continue meanwhile.`,
+    "A server that holds writes which the primary lacks is rebuilt, if its host allows that. Those writes are saved in a directory first.",
+  ];
+}
+
+function datasourceOrder(member: string, verb: (typeof VERBS)[number], { primary, policy }: Status): Order {
+  const words = `datasource ${member} ${verb}`;
+  switch (verb) {
+    case "recover": {
+      const [how = "", rebuilt = ""] = recovering(primary);
+      const effects = [`${member} comes back. ${how.replace("They replicate", "It replicates")}`, rebuilt];
+      return { words, command: { command: "datasource-recover", member }, label: `Recover ${member}`, effects };
+    }
+    case "online":
+      return {
+        words,
+        command: { command: "datasource-online", member },
+        label: `Take ${member} in`,
+        effects: [`${member} serves clients again, and can become the primary.`],
+      };
+    case "shun":
+      return {
+        words,
+        command: { command: "datasource-shun", member },
+        label: `Shun ${member}`,
+        effects: [
+          `${member} stays out until an operator brings it back: it serves no clients of connectors, and cannot become the primary.`,
+          "Its server continues replicating. One member fewer can take over if the primary fails.",
+        ],
+      };
+    case "acknowledge":
+      return {
+        words,
+        command: { command: "datasource-acknowledge", member },
+        label: "Acknowledge the loss",
+        effects: [`The problem ends. Later automatic rebuilds of ${member} may delete the saved writes.`],
+      };
+    case "welcome":
+      return {
+        words,
+        command: { command: "datasource-welcome", member },
+        label: `Welcome ${member}`,
+        effects: [
+          policy === "automatic"
+            ? `${member} is OFFLINE at first, and comes back automatically when it replicates.`
+            : `${member} is OFFLINE then. Take it in when it replicates.`,
+        ],
+      };
+  }
+}
+
+function setPolicy(policy: Policy): Order {
+  const effects: Record<Policy, string[]> = {
+    automatic: ["When the primary fails, another member takes over automatically."],
+    manual: ["When the primary fails, no member takes over until an operator starts a failover: clients wait."],
+    maintenance: [
+      "When the primary fails, no member takes over, and stopped servers are not restarted.",
+      "You can stop and start servers and agents yourself. Set the policy back afterwards.",
+    ],
+  };
+  return {
+    words: `set policy ${policy}`,
+    command: { command: "set-policy", policy },
+    label: `Set the policy to ${policy}`,
+    effects: effects[policy],
+  };
+}
