@@ -1,6 +1,6 @@
 /** `rex coordinator setup` and `remove`: show what is to be done; `--apply` does it. */
-import { carryOut, type How, ownHost } from "../agent/setup/carry-out.ts";
-import type { Host } from "../agent/setup/host.ts";
+import { carryOut, type How, ownHost } from "../agent/tools/setup/carry-out.ts";
+import type { Host } from "../agent/tools/setup/host.ts";
 import { planCoordinator, type CoordinatorSetup } from "./setup/plan.ts";
 import { planCoordinatorRemoval, type CoordinatorRemoval } from "./setup/remove.ts";
 

@@ -2,7 +2,7 @@
 import type { Logger } from "pino";
 import type { JobRun } from "#shared/domain/jobs.ts";
 import { warningsIn } from "#shared/domain/warnings.ts";
-import type { ServerConfig } from "../config.ts";
+import type { ServerConfig } from "../config/config.ts";
 import {
   type ArchiveHost,
   type ArchiveWatcher,
@@ -13,8 +13,8 @@ import {
   type Restore,
   type RestorePlace,
   type ServerFacts,
-} from "../engine/backup-driver.ts";
-import { ArchiveWatch } from "../engine/binlog/archive/watch.ts";
+} from "./driver.ts";
+import { ArchiveWatch } from "./binlog/archive/watch.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { makeBackupDriver } from "../engine/registry.ts";
 import { judge } from "../engine/requirements.ts";
@@ -23,7 +23,7 @@ import { sizeOf } from "../os/files.ts";
 import { BACKUPS, CREATE_DIRECTORY } from "./check.ts";
 import { assertZstd, BackupDirectory, bytesIn, runRestoreCommand } from "./directory.ts";
 import { type Guard, guarded, lockGuard, timeGuard } from "./guards.ts";
-import { jobOf, runScript } from "./job.ts";
+import { jobOf, runScript } from "../os/job.ts";
 import { deleteExpired } from "./retention.ts";
 import { assertRoom, spaceAt, watchDataDisk } from "./space.ts";
 

@@ -11,9 +11,9 @@
  */
 import { basename, join } from "node:path";
 import { warningsIn } from "#shared/domain/warnings.ts";
-import type { Job } from "../engine/backup-driver.ts";
-import { RecoveryFailure } from "../engine/recovery-driver.ts";
-import { runScript } from "./job.ts";
+import type { Job } from "./driver.ts";
+import { RecoveryFailure } from "./recovery/driver.ts";
+import { runScript } from "../os/job.ts";
 import { type Manifest, parseManifest } from "./manifest.ts";
 
 export interface StoredBackup {

@@ -4,11 +4,11 @@ import { join } from "node:path";
 import type { Logger } from "pino";
 import type { BackupReport } from "#shared/domain/backup.ts";
 import type { ListedKind } from "#shared/domain/jobs.ts";
-import type { AgentConfig, ServerConfig } from "../config.ts";
-import type { ArchiveHost, ArchiveWatcher, Restore } from "../engine/backup-driver.ts";
-import type { Rival, Work } from "../jobs/runner.ts";
+import type { AgentConfig, ServerConfig } from "../config/config.ts";
+import type { ArchiveHost, ArchiveWatcher, Restore } from "./driver.ts";
+import type { Rival, Work } from "../member/jobs/runner.ts";
 import { Backups } from "./backups.ts";
-import { type Abilities, abilitiesOf, DUE_FILE } from "./config.ts";
+import { type Abilities, abilitiesOf, DUE_FILE } from "../config/backup-keys.ts";
 import { verifyWork } from "./verify-job.ts";
 import { watchInReigns, watchTimer } from "./watches.ts";
 

@@ -1,5 +1,5 @@
 /** Deletes the backups that no recovery within `backup_retention_ms` needs. */
-import type { Job } from "../engine/backup-driver.ts";
+import type { Job } from "./driver.ts";
 import type { BackupDirectory, StoredBackup } from "./directory.ts";
 
 interface Keeping {

@@ -1,6 +1,6 @@
 /** Keeps a backup from filling a disk. */
 import { statfs } from "node:fs/promises";
-import type { Job } from "../engine/backup-driver.ts";
+import type { Job } from "./driver.ts";
 import { Refusal } from "../engine/refusal.ts";
 import { lowBytesOf } from "../os/disks.ts";
 

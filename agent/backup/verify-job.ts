@@ -1,7 +1,7 @@
 /** The verification of a backup as a job. Spec: VERIFY-1 */
 import { momentText, RECOVERY_STEPS, type Verified } from "#shared/domain/recovery.ts";
-import type { ServerConfig } from "../config.ts";
-import type { Work } from "../jobs/runner.ts";
+import type { ServerConfig } from "../config/config.ts";
+import type { Work } from "../member/jobs/runner.ts";
 
 /** Most agents never need that code, and keep their memory. */
 const load = () => import("./verify.ts");

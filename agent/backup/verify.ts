@@ -1,7 +1,7 @@
 /** Proves the newest backup: recovers it in a scratch directory, reads every table, and removes it. */
 import { basename, dirname, join } from "node:path";
 import type { RecoveryTask, Verified } from "#shared/domain/recovery.ts";
-import type { ServerConfig } from "../config.ts";
+import type { ServerConfig } from "../config/config.ts";
 import { confinementOf, confinesMysql } from "../os/apparmor.ts";
 import { Deadline } from "../os/deadline.ts";
 import { timeGuard } from "./guards.ts";

@@ -1,9 +1,9 @@
 /** What a host with a backup tool keeps an eye on between backups: its archive, and its timer. */
 import { type ArchiveReport, boundedReport } from "#shared/domain/archive.ts";
-import type { ArchiveHost, ArchiveWatcher } from "../engine/backup-driver.ts";
+import type { ArchiveHost, ArchiveWatcher } from "./driver.ts";
 import { askProgram } from "../os/programs.ts";
 import { repeat } from "../os/wait.ts";
-import { BACKUP_TIMER } from "./config.ts";
+import { BACKUP_TIMER } from "../config/backup-keys.ts";
 
 /** Whoever has just enabled the timer wants to see the warning end. */
 const TIMER_EVERY_MS = { off: 30_000, otherwise: 600_000 };

@@ -22,7 +22,7 @@ import { POSTGRES_PROTOCOL } from "./protocol/postgres.ts";
 import type { ClientError } from "./refusal.ts";
 import { READ_WRITE, type RouteState } from "#shared/core/connector/route-proof.ts";
 import type { ReadWriteRoute } from "#shared/core/connector/route-rules.ts";
-import { SpacedSignal } from "./spaced-signal.ts";
+import { SpacedSignal } from "../os/spaced-signal.ts";
 
 export interface ConnectorOptions {
   /** Named in refusals. */

@@ -22,7 +22,7 @@ import {
   type RouteChange,
   type RouteRules,
 } from "#shared/core/connector/route-rules.ts";
-import { SpacedSignal } from "./spaced-signal.ts";
+import { SpacedSignal } from "../os/spaced-signal.ts";
 import { type Choose, Sticky } from "./sticky.ts";
 
 /** A forecast is made often, and each account costs it a reading of the password file. */

@@ -6,7 +6,7 @@ import { copyProgressValue, type CopyProgress } from "#shared/domain/copy-progre
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
 import { BUSY_TIMES } from "#shared/domain/timing.ts";
 import { detailWith, withWarning } from "#shared/domain/warnings.ts";
-import type { Restore } from "./backup-driver.ts";
+import type { Restore } from "../backup/driver.ts";
 import type { Copying, CopyRequest, Engine, EngineOutcome, MayOpen, Saving, TailRange } from "./engine.ts";
 import type { Retention } from "./retention.ts";
 

@@ -18,7 +18,7 @@ import {
 } from "#shared/domain/messages.ts";
 import type { Lsn } from "#shared/domain/position.ts";
 import type { TransactionOrder, Transactions } from "#shared/domain/transactions.ts";
-import type { Restore } from "./backup-driver.ts";
+import type { Restore } from "../backup/driver.ts";
 import type { OrdersNow } from "./conditions.ts";
 import type { ConfigDriver } from "./config-driver.ts";
 import type { ServerProblemCode } from "#shared/domain/problems/servers.ts";

@@ -1,4 +1,4 @@
-/** What a server says of its configuration, with its secrets still in it. `agent/profile.ts` makes a profile of it. */
+/** What a server says of its configuration, with its secrets still in it. `agent/member/profile.ts` makes a profile of it. */
 import type { EngineName } from "#shared/domain/position.ts";
 import type { ServerProfile } from "#shared/domain/server-profile.ts";
 

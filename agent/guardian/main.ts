@@ -5,7 +5,7 @@
 import { writeFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { keepCompiled } from "../process/compile-cache.ts";
-import { lockState } from "../state/lock.ts";
+import { lockState } from "../os/lock.ts";
 import { Guardian } from "./guardian.ts";
 import { hurry } from "../os/priority.ts";
 import { GUARDIAN_VERSION, type AgentReport } from "./lines.ts";

@@ -1,6 +1,6 @@
 /** How a guardian of a newer build replaces an older one: it starts first, and takes over the old one's report. */
 import { once } from "node:events";
-import { lockState } from "../state/lock.ts";
+import { lockState } from "../os/lock.ts";
 import { GUARDIAN_VERSION, LineReader, lineOf, type AgentReport } from "./lines.ts";
 import { connectGuardian } from "./socket.ts";
 import { until } from "../os/wait.ts";

@@ -28,11 +28,11 @@ import { COORDINATOR_OPTIONS, parseCoordinator, USUAL_ADDRESS, type TypedOptions
 import { expectNoOperands, optionText } from "./operands.ts";
 
 const AGENT_MODULE = "../../agent/main.ts";
-const SETUP_MODULE = "../../agent/setup/main.ts";
-const CONTAINER_MODULE = "../../agent/container/main.ts";
+const SETUP_MODULE = "../../agent/tools/setup/main.ts";
+const CONTAINER_MODULE = "../../agent/tools/container/main.ts";
 const RECOVERY_MODULE = "../../agent/backup/recovery/main.ts";
-const DIAG_MODULE = "../../agent/diag/main.ts";
-const SIMULATED_MODULE = "../../agent/simulated/main.ts";
+const DIAG_MODULE = "../../agent/tools/diag/main.ts";
+const SIMULATED_MODULE = "../../agent/tools/simulated/main.ts";
 const SELFHOST_MODULE = "../../selfhost/main.ts";
 const COORDINATOR_MODULE = "../../selfhost/runtime/run.ts";
 /** Without it setup starts nothing. */

@@ -12,10 +12,10 @@ import { BUNDLE, isBundleFresh, ROOT, SOURCES, stateOf } from "../bundled.mjs";
 const ENTRY_POINTS = {
   agent: "agent/main.ts",
   guardian: "agent/guardian/main.ts",
-  check: "agent/check/main.ts",
+  check: "agent/tools/check/job-main.ts",
   carrier: "agent/connector/carrier/thread.ts",
   binlog: "agent/engine/binlog-engines.ts",
-  archive: "agent/engine/archive-main.ts",
+  archive: "agent/backup/archive-main.ts",
 };
 /** Other files that shape the bundle. The last one changes with whatever npm installs. */
 const BESIDE = [

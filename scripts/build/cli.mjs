@@ -19,7 +19,7 @@ const entryPoints = { console: "cli/main.ts" };
 const loader = readFileSync(join(ROOT, "cli", "commands", "process.ts"), "utf8").replaceAll(LOADED, (_, path) => {
   const source = join("cli", "commands", path);
   if (!bundles.has(source)) {
-    // The bundle is named after the directory: `setup` for agent/setup/main.ts.
+    // The bundle is named after the directory: `setup` for agent/tools/setup/main.ts.
     const name = basename(dirname(source));
     if (name in entryPoints) throw new Error(`two bundles would be called ${name}: ${entryPoints[name]}, ${source}`);
     entryPoints[name] = source;

@@ -7,7 +7,7 @@ import { hostAndPort } from "#shared/domain/names.ts";
 import { handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
 import { getDirectly, wayTo } from "#shared/net/way.ts";
-import { ownAddresses } from "../../agent/setup/address.ts";
+import { ownAddresses } from "../../agent/tools/setup/address.ts";
 import {
   deleteFile,
   SetupError,
@@ -17,7 +17,7 @@ import {
   writeFile,
   type Change,
   type Task,
-} from "../../agent/setup/changes.ts";
+} from "../../agent/tools/setup/changes.ts";
 import { chooseServed, mustNotCutOff, publicUrl, type CoordinatorSetup } from "./choice.ts";
 import { consoleFile } from "./console.ts";
 import { seeding } from "./seed.ts";
@@ -33,8 +33,8 @@ import {
   servedBy,
   type Served,
 } from "./unit.ts";
-import type { Host } from "../../agent/setup/host.ts";
-import type { Plan } from "../../agent/setup/setup.ts";
+import type { Host } from "../../agent/tools/setup/host.ts";
+import type { Plan } from "../../agent/tools/setup/setup.ts";
 import { until } from "../../agent/os/wait.ts";
 import { Deadline } from "../../agent/os/deadline.ts";
 

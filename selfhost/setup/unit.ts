@@ -1,9 +1,9 @@
 /** The service units of a self-hosted coordinator. */
 import { dirname } from "node:path";
 import type { CertificateFiles, TlsOptions } from "#shared/net/served.ts";
-import type { Host } from "../../agent/setup/host.ts";
-import { quoted, text } from "../../agent/setup/unit-syntax.ts";
-import { SANDBOX } from "../../agent/setup/sandbox.ts";
+import type { Host } from "../../agent/tools/setup/host.ts";
+import { quoted, text } from "../../agent/tools/setup/unit-syntax.ts";
+import { SANDBOX } from "../../agent/tools/setup/sandbox.ts";
 
 export const COORDINATOR_UNIT = "interrex-coordinator.service";
 /** Reload the coordinator when the operator's certificate changes. */

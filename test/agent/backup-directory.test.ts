@@ -20,8 +20,8 @@ import { pino } from "pino";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { Backups } from "../../agent/backup/backups.ts";
 import { BackupDirectory } from "../../agent/backup/directory.ts";
-import { jobOf } from "../../agent/backup/job.ts";
-import { readConfig } from "../../agent/config.ts";
+import { jobOf } from "../../agent/os/job.ts";
+import { readConfig } from "../../agent/config/config.ts";
 import { Deadline } from "../../agent/os/deadline.ts";
 import { eventually } from "../live/support/eventually.ts";
 

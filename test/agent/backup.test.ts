@@ -18,10 +18,10 @@ import { join } from "node:path";
 import { pino } from "pino";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { Backups } from "../../agent/backup/backups.ts";
-import { DUE_FILE } from "../../agent/backup/config.ts";
+import { DUE_FILE } from "../../agent/config/backup-keys.ts";
 import { BackupHost } from "../../agent/backup/host.ts";
-import { readConfig } from "../../agent/config.ts";
-import { JobRunner } from "../../agent/jobs/runner.ts";
+import { readConfig } from "../../agent/config/config.ts";
+import { JobRunner } from "../../agent/member/jobs/runner.ts";
 import { Deadline } from "../../agent/os/deadline.ts";
 import { readIfThere } from "../../agent/os/files.ts";
 import { isAlive } from "../../agent/os/processes.ts";
@@ -173,7 +173,7 @@ test("a restore is cancelled", async () => {
 });
 
 test("a tool dies with its agent", async () => {
-  const job = join(import.meta.dirname, "../../agent/backup/job.ts");
+  const job = join(import.meta.dirname, "../../agent/os/job.ts");
   const script = `import { jobOf, runScript } from "${job}"; await runScript(jobOf(null, AbortSignal.any([])), "${hangs()}", []);`;
   const agent = spawn(process.execPath, ["--input-type=module", "-e", script], { stdio: "ignore" });
   onTestFinished(() => void agent.kill("SIGKILL"));

@@ -2,7 +2,7 @@ import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:f
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ConfigError, readConfig } from "../../agent/config.ts";
+import { ConfigError, readConfig } from "../../agent/config/config.ts";
 
 const GOOD = `
 dataservice = "alpha"

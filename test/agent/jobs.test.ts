@@ -6,7 +6,7 @@ import { pino } from "pino";
 import { expect, onTestFinished, test } from "vitest";
 import { type JobKind, newRun } from "#shared/domain/jobs.ts";
 import { zJobRun } from "#shared/protocol/wire.ts";
-import { JobRunner, type JobTask, type Work } from "../../agent/jobs/runner.ts";
+import { JobRunner, type JobTask, type Work } from "../../agent/member/jobs/runner.ts";
 
 function runnerOf(kind: JobKind, more: Partial<Work> = {}, stored?: object) {
   const stateDirectory = mkdtempSync(join(tmpdir(), "interrex-jobs-"));

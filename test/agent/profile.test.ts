@@ -1,7 +1,7 @@
 /** What an agent lets out of its server's configuration, and how often. Spec: ALIKE-1 */
 import { expect, test } from "vitest";
 import type { Reading } from "../../agent/engine/reading.ts";
-import { profileOf, ProfileWatch } from "../../agent/profile.ts";
+import { profileOf, ProfileWatch } from "../../agent/member/profile.ts";
 
 const RULE = { type: "host", databases: ["all"], users: ["all"], address: "all", method: "ldap" };
 const READING: Reading = {

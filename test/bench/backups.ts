@@ -15,7 +15,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { jobOf } from "../../agent/backup/job.ts";
+import { jobOf } from "../../agent/os/job.ts";
 import { socketPathOf } from "../../agent/engine/binlog/options.ts";
 import { serverProcesses } from "../../agent/os/processes.ts";
 import { allPostgres } from "../harness/binaries.ts";

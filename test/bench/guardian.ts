@@ -16,7 +16,7 @@ import { freshDurable, type HeldLease } from "#shared/core/member/state.ts";
 import { readBootId, readClocks } from "../../agent/os/clocks.ts";
 import { serverProcesses } from "../../agent/os/processes.ts";
 import { GuardianLink } from "../../agent/guardian/link.ts";
-import { StateFile } from "../../agent/state/state-file.ts";
+import { StateFile } from "../../agent/member/state/state-file.ts";
 import { joinSharedMemory, clearDirectory, makeTempdir } from "../harness/tempdir.ts";
 import { sharedMemoryOf, type RealMember, type SharedMemory } from "../harness/postgres.ts";
 import { cloneMembers, preparePristine } from "../harness/pristine.ts";

@@ -47,7 +47,7 @@ const NOBODY_REJOINS = {
 };
 
 const POLLS_LEAK = {
-  file: "agent/coordinator/client.ts",
+  file: "agent/member/coordinator/client.ts",
   search: "const asked = { poll,",
   replace: 'require("node:fs").openSync("/dev/null"); const asked = { poll,',
 };
@@ -65,25 +65,25 @@ const NOTHING_IS_RESOLVED = {
 };
 
 const COPY_EMPTIES_A_TABLE = {
-  file: "agent/engine/mariadb/backup.ts",
+  file: "agent/engine/mariadb/copy.ts",
   search: "await forgetSecrets(job, fresh);",
   replace: `await forgetSecrets(job, fresh); await job.run(["find", fresh, "-name", "lookup.CSV", "-exec", "truncate", "-s0", "{}", "+"]);`,
 };
 
 const REPLAY_ENDS_EARLY = {
-  file: "agent/engine/postgres/recovery/replay.ts",
+  file: "agent/backup/postgres/recovery/replay.ts",
   search: "recovery_target_time: momentText(target)",
   replace: "recovery_target_time: momentText(target - 500)",
 };
 
 const NO_GAP_IS_CLOSED = {
-  file: "agent/engine/postgres/backup/gaps.ts",
+  file: "agent/backup/postgres/gaps.ts",
   search: "if (!archive) return found;",
   replace: "if (!archive || found.length > 0) return [];",
 };
 
 const SOUND_TABLES_ARE_DAMAGED = {
-  file: "agent/engine/postgres/recovery/check.ts",
+  file: "agent/backup/postgres/recovery/check.ts",
   search: "fault := NULL;",
   replace: "fault := CASE WHEN r.amname = 'brin' THEN 'unknown index' END;",
 };

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { schemaOf, zTokenSpec } from "#shared/protocol/api.ts";
-import { readConfig } from "../../agent/config.ts";
+import { readConfig } from "../../agent/config/config.ts";
 import { runWords } from "../../cli/run.ts";
 import { freshState, type Screen } from "../../cli/session.ts";
 import { parseScript } from "../../cli/script.ts";

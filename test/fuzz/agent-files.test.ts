@@ -4,9 +4,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { freshDurable, type MemberDurable } from "#shared/core/member/state.ts";
-import { ConfigError, readConfig } from "../../agent/config.ts";
-import { AddressBook } from "../../agent/peer/address-book.ts";
-import { StateFile, StateFileError } from "../../agent/state/state-file.ts";
+import { ConfigError, readConfig } from "../../agent/config/config.ts";
+import { AddressBook } from "../../agent/member/peer/address-book.ts";
+import { StateFile, StateFileError } from "../../agent/member/state/state-file.ts";
 import { mutated, mutatedText, runsOf } from "./mutate.ts";
 import { fc } from "./property.ts";
 

@@ -2,8 +2,8 @@
 import { once } from "node:events";
 import { connect } from "node:net";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { PeerChannel } from "../../agent/peer/channel.ts";
-import { sign, SIGNATURE_HEADER, TOLERANCE_MS } from "../../agent/peer/signature.ts";
+import { PeerChannel } from "../../agent/member/peer/channel.ts";
+import { sign, SIGNATURE_HEADER, TOLERANCE_MS } from "../../agent/member/peer/signature.ts";
 import { mutatedText, runsOf } from "./mutate.ts";
 import { fc } from "./property.ts";
 

@@ -8,7 +8,7 @@ import { nextDeadlineMs, step } from "#shared/core/member/step.ts";
 import type { Reply } from "#shared/domain/messages.ts";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { zReply } from "#shared/protocol/wire.ts";
-import { CoordinatorClient } from "../../agent/coordinator/client.ts";
+import { CoordinatorClient } from "../../agent/member/coordinator/client.ts";
 import { clocksAt } from "../core/builders.ts";
 import { memberPhases, type MemberPhaseKind } from "../core/member-events.ts";
 import { onPoll, signedWith } from "../agent/reply.ts";

@@ -1,8 +1,8 @@
 /** Removes the lease firewalls of a run's servers. They outlive their agents, and are found by the agents' files. */
 import { readFileSync } from "node:fs";
 import { parse, TomlError } from "smol-toml";
-import { listFirewalls, removeFirewall } from "../../agent/firewall/lease-firewall.ts";
-import { claimTable, firewallTable } from "../../agent/firewall/ruleset.ts";
+import { listFirewalls, removeFirewall } from "../../agent/member/firewall/lease-firewall.ts";
+import { claimTable, firewallTable } from "../../agent/member/firewall/ruleset.ts";
 
 /** The names of the tables that agents with these configuration files may have made. */
 export function firewallTablesOf(configFiles: readonly string[]): string[] {

@@ -3,7 +3,7 @@ import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { readConfig } from "../../agent/config.ts";
+import { readConfig } from "../../agent/config/config.ts";
 import { resolveSettings } from "../../cli/settings.ts";
 import { manualFiles, tableOfContents } from "../../packaging/manual.ts";
 import { EVENT_KINDS } from "../../worker/object/events.ts";

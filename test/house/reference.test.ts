@@ -16,7 +16,7 @@ import { lostHostMs, secondsText, type Timing, TIMING_NAMES, TIMINGS, toleranceM
 import type { DatasourceStatus } from "#shared/protocol/api.ts";
 import { ERRORS } from "#shared/protocol/errors.ts";
 import { TOPICS } from "#shared/protocol/event-filter.ts";
-import { TABLES, zConfig } from "../../agent/config-keys.ts";
+import { TABLES, zConfig } from "../../agent/config/keys.ts";
 import { type CommandSpec, usageOf } from "../../cli/commands/command.ts";
 import { COMMANDS } from "../../cli/commands/table.ts";
 import { renderCommandHelp } from "../../cli/render/help.ts";

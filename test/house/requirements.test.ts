@@ -2,19 +2,19 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { withCode } from "#shared/protocol/released-checks.ts";
-import { HOST_REQUIREMENTS } from "../../agent/check/check.ts";
+import { HOST_REQUIREMENTS } from "../../agent/tools/check/check.ts";
 import { ANSWERS, EMPTY, FIRST, type OwnChecks, PROGRAM, RUNNING } from "../../agent/engine/binlog/check.ts";
 import { limitRows } from "../../agent/engine/binlog/limits.ts";
-import { BACKUP_PROGRAM } from "../../agent/engine/mariadb/backup-driver.ts";
+import { BACKUP_PROGRAM } from "../../agent/backup/mariadb/driver.ts";
 import { MARIADB_CHECKS } from "../../agent/engine/mariadb/check.ts";
-import { CLONE_LOADED } from "../../agent/engine/mysql/backup-driver.ts";
+import { CLONE_LOADED } from "../../agent/backup/mysql/driver.ts";
 import { MYSQL_CHECKS } from "../../agent/engine/mysql/check.ts";
 import { MARIADB_CONDITIONS } from "../../agent/engine/mariadb/conditions.ts";
 import { MYSQL_CONDITIONS } from "../../agent/engine/mysql/conditions.ts";
-import { PGBACKREST } from "../../agent/engine/postgres/backup/check.ts";
+import { PGBACKREST } from "../../agent/backup/postgres/check.ts";
 import { POSTGRES_REQUIREMENTS } from "../../agent/engine/postgres/check/check.ts";
 import { POSTGRES_CONDITIONS } from "../../agent/engine/postgres/conditions.ts";
-import { AT_SETUP } from "../../agent/engine/postgres/setup/requirements.ts";
+import { AT_SETUP } from "../../agent/tools/setup/postgres/requirements.ts";
 import { type Declared, failing, judge, lineOf, well } from "../../agent/engine/requirements.ts";
 
 type Rows = readonly Declared[];

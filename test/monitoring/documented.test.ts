@@ -1,8 +1,8 @@
 /** docs/operate/monitoring.md, the alerts and the dashboard speak of the metrics that there are, and of all of them. */
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
-import { METRICS as OF_AGENTS } from "../../agent/monitoring/metrics.ts";
-import { CHECKS } from "../../agent/monitoring/checks.ts";
+import { METRICS as OF_AGENTS } from "../../agent/member/monitoring/metrics.ts";
+import { CHECKS } from "../../agent/member/monitoring/checks.ts";
 import { METRICS as OF_COORDINATOR } from "../../worker/http/metrics.ts";
 
 const ROOT = new URL("../../", import.meta.url);

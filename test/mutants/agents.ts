@@ -14,11 +14,11 @@ const FIRST_PACKET = "agent/connector/first-packet.ts";
 const FIRST_ANSWER = "agent/connector/protocol/wire-protocol.ts";
 const ROUTE_PROOF = "shared/core/connector/route-proof.ts";
 const READ_ONLY_PROOF = "shared/core/connector/read-only.ts";
-const SPACED_SIGNAL = "agent/connector/spaced-signal.ts";
-const RULESET = "agent/firewall/ruleset.ts";
-const LEASE_FIREWALL = "agent/firewall/lease-firewall.ts";
-const ORPHANS = "agent/firewall/listeners.ts";
-const FIND_FIREWALL = "agent/firewall/find.ts";
+const SPACED_SIGNAL = "agent/os/spaced-signal.ts";
+const RULESET = "agent/member/firewall/ruleset.ts";
+const LEASE_FIREWALL = "agent/member/firewall/lease-firewall.ts";
+const ORPHANS = "agent/member/firewall/listeners.ts";
+const FIND_FIREWALL = "agent/member/firewall/find.ts";
 const LEASE_VIEW = "agent/guardian/lease-view.ts";
 const GUARDIAN = "agent/guardian/guardian.ts";
 const KILL = "agent/guardian/kill.ts";
@@ -26,15 +26,15 @@ const KEPT = "agent/guardian/guardian.ts";
 const LINES = "agent/guardian/lines.ts";
 const LINK = "agent/guardian/link.ts";
 const SUCCESSION = "agent/guardian/succession.ts";
-const SIGNATURE = "agent/peer/signature.ts";
-const PEER_SERVER = "agent/peer/server.ts";
-const PEER_CHANNEL = "agent/peer/channel.ts";
-const PEER_PROMISE = "agent/peer/requests.ts";
-const PEER_TAIL = "agent/peer/tail.ts";
-const PEER_SENDER = "agent/peer/sender.ts";
-const ASKING = "agent/peer/asking.ts";
-const TUNNEL = "agent/peer/tunnel.ts";
-const ADDRESS_BOOK = "agent/peer/address-book.ts";
+const SIGNATURE = "agent/member/peer/signature.ts";
+const PEER_SERVER = "agent/member/peer/server.ts";
+const PEER_CHANNEL = "agent/member/peer/channel.ts";
+const PEER_PROMISE = "agent/member/peer/requests.ts";
+const PEER_TAIL = "agent/member/peer/tail.ts";
+const PEER_SENDER = "agent/member/peer/sender.ts";
+const ASKING = "agent/member/peer/asking.ts";
+const TUNNEL = "agent/member/peer/tunnel.ts";
+const ADDRESS_BOOK = "agent/member/peer/address-book.ts";
 
 const BY_CALLS = { tests: ["test/core/reply/nudges.test.ts"] } as const;
 const BY_LEASE_FIREWALL = {
@@ -991,7 +991,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     id: "old-request-without-tls",
     rule: "PEER-1",
     what: "a recorded request is heard at any time on a connection without TLS",
-    file: "agent/peer/server.ts",
+    file: "agent/member/peer/server.ts",
     search: "socket instanceof TLSSocket ?",
     replace: "socket ?",
     ...BY_PEER,

@@ -10,8 +10,8 @@ import {
   type Restored,
   type Verified,
 } from "#shared/domain/recovery.ts";
-import type { ServerConfig } from "../../config.ts";
-import type { Job } from "../../engine/backup-driver.ts";
+import type { ServerConfig } from "../../config/config.ts";
+import type { Job } from "../driver.ts";
 import {
   type Recovered,
   RecoveryFailure,
@@ -20,12 +20,12 @@ import {
   type RecoveryRequest,
   type RecoverySource,
   type RecoveryWork,
-} from "../../engine/recovery-driver.ts";
-import { recoveryDriverOf } from "../../engine/recovery-drivers.ts";
+} from "./driver.ts";
+import { recoveryDriverOf } from "./drivers.ts";
 import { lastOutput } from "../../os/programs.ts";
 import { bytesIn } from "../directory.ts";
 import { type Guard, guarded } from "../guards.ts";
-import { jobOf, runScript } from "../job.ts";
+import { jobOf, runScript } from "../../os/job.ts";
 import { lackOfRoom, spaceAt } from "../space.ts";
 import { Place } from "./place.ts";
 

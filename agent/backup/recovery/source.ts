@@ -3,11 +3,11 @@ import { accessSync, constants, existsSync, statSync } from "node:fs";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { RecoveryFlags } from "#shared/domain/recovery.ts";
-import { ConfigError, readServerConfig, type ServerConfig } from "../../config.ts";
-import { RecoveryFailure, type RecoverySource } from "../../engine/recovery-driver.ts";
+import { ConfigError, readServerConfig, type ServerConfig } from "../../config/config.ts";
+import { RecoveryFailure, type RecoverySource } from "./driver.ts";
 import { accountNamed, type RunAs } from "../../os/account.ts";
 import { BackupDirectory } from "../directory.ts";
-import { jobOf, runScript } from "../job.ts";
+import { jobOf, runScript } from "../../os/job.ts";
 
 const USUAL_CONFIG = "/etc/interrex/agent.toml";
 const NAME_THEM = "give --stanza for pgBackRest, or --from with the directory of the backups";

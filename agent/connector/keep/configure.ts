@@ -2,14 +2,14 @@
 import { readFileSync } from "node:fs";
 import { createSecureContext, type SecureContext } from "node:tls";
 import { findPassword } from "../../engine/postgres/files/password-file.ts";
-import { operatorIdentity } from "../certificate/identity.ts";
+import { operatorIdentity } from "../../member/connector/certificate/identity.ts";
 import type { ConnectorLog } from "../protocol/wire-protocol.ts";
 import type { TlsMode } from "./channel.ts";
 import type { ClientTls } from "./client-tls.ts";
 import type { KeepingOptions } from "./keeper.ts";
 import type { Keeping } from "./moves.ts";
 import { mysqlKeeping } from "./mysql/keeper.ts";
-import { passwordFileFault } from "./password-file.ts";
+import { passwordFileFault } from "../../member/connector/password-file.ts";
 import { postgresKeeping } from "./postgres/keeper.ts";
 
 const OUTDATED_SPACING_MS = 1_000;

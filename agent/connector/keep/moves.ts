@@ -1,7 +1,7 @@
 /** What the kept sessions of one connector share, and the count of what has become of them. */
 import type { CutCount, CutReason } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorLog } from "../protocol/wire-protocol.ts";
-import { SpacedSignal } from "../spaced-signal.ts";
+import { SpacedSignal } from "../../os/spaced-signal.ts";
 import type { ServerTls } from "./channel.ts";
 import type { ClientTls } from "./client-tls.ts";
 import type { KeepingOptions, KeepingProtocol } from "./keeper.ts";

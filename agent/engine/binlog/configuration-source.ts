@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { variableOf } from "#shared/domain/host-settings.ts";
 import { hostFacts, LOGIN, withPackages, type Configuration, type ConfigurationSource } from "../configuration.ts";
-import { withSession } from "./backup.ts";
+import { withSession } from "../../backup/binlog/driver.ts";
 import { managedFile, optionOf } from "./config/files.ts";
 import { textOf, type ServerConnection } from "./connection/connection.ts";
 import { passwordOf, type Option } from "./connection/option-file.ts";

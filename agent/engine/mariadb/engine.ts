@@ -21,7 +21,7 @@ import type { BinlogOptions } from "../binlog/options.ts";
 import type { Engine } from "../engine.ts";
 import { binlogEngine } from "../binlog/driver.ts";
 import { binlogWatcher } from "../binlog/watcher.ts";
-import { MARIADB_BACKUP } from "./backup.ts";
+import { MARIADB_BACKUP } from "./copy.ts";
 
 export function mariadbEngine(options: BinlogOptions): Engine {
   return binlogEngine(options, MARIADB);

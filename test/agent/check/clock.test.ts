@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { judgeClock } from "../../../agent/check/clock.ts";
+import { judgeClock } from "../../../agent/tools/check/clock.ts";
 
 test.each([
   [0, "the same within 14 s"],

@@ -10,11 +10,11 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { wayTo } from "#shared/net/way.ts";
 import { problem, type ErrorCode } from "#shared/protocol/errors.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
-import { agentChecks, showChecks } from "../../../agent/check/check.ts";
-import { expiryOf } from "../../../agent/check/coordinator.ts";
+import { agentChecks, showChecks } from "../../../agent/tools/check/check.ts";
+import { expiryOf } from "../../../agent/tools/check/coordinator.ts";
 import { judgeExpiry } from "../../../agent/engine/requirements.ts";
-import { readConfig, type AgentConfig } from "../../../agent/config.ts";
-import { Addresses } from "../../../agent/coordinator/addresses.ts";
+import { readConfig, type AgentConfig } from "../../../agent/config/config.ts";
+import { Addresses } from "../../../agent/member/coordinator/addresses.ts";
 import type { EngineCheck } from "../../../agent/engine/engine.ts";
 import { EXPIRED, GOOD } from "../certificates.ts";
 

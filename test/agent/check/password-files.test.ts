@@ -2,8 +2,8 @@ import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import { PASSWORD_FILES } from "../../../agent/check/password-files.ts";
-import type { AgentConfig, ServerConfig } from "../../../agent/config.ts";
+import { PASSWORD_FILES } from "../../../agent/tools/check/password-files.ts";
+import type { AgentConfig, ServerConfig } from "../../../agent/config/config.ts";
 import { judge } from "../../../agent/engine/requirements.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "interrex-passwords-"));

@@ -9,12 +9,12 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { derivedCertificate, derivedIssuer } from "#shared/x509/derived.ts";
 import { issueServer, newKey, pemOf, publicPartOf } from "#shared/x509/issue.ts";
-import { CONNECTOR_TLS } from "../../../agent/check/connector-certificate.ts";
+import { CONNECTOR_TLS } from "../../../agent/tools/check/connector-certificate.ts";
 import { judge } from "../../../agent/engine/requirements.ts";
-import { readConfig, type AgentConfig } from "../../../agent/config.ts";
-import { storedFile } from "../../../agent/connector/certificate/identity.ts";
-import { ConnectorCertificate, type CertificateOptions } from "../../../agent/connector/certificate/renewal.ts";
-import { namesOf } from "../../../agent/connector/certificate/request.ts";
+import { readConfig, type AgentConfig } from "../../../agent/config/config.ts";
+import { storedFile } from "../../../agent/member/connector/certificate/identity.ts";
+import { ConnectorCertificate, type CertificateOptions } from "../../../agent/member/connector/certificate/renewal.ts";
+import { namesOf } from "../../../agent/member/connector/certificate/request.ts";
 
 const DAY_MS = 86_400_000;
 const ISSUER = derivedIssuer("seed", "Test CA");

@@ -1,7 +1,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { askForBackups } from "../../../agent/container/backups.ts";
+import { askForBackups } from "../../../agent/tools/container/backups.ts";
 import { fileHost } from "../setup/fixtures.ts";
 
 test.each([

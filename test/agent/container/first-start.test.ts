@@ -4,10 +4,10 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import type { HostView } from "#shared/protocol/hosts.ts";
-import { optionsIn, rootPassword } from "../../../agent/container/binlog.ts";
-import { mustBeNew, sourceOfData } from "../../../agent/container/join.ts";
-import { postgresImage, settingsIn } from "../../../agent/container/postgres.ts";
-import { Volume } from "../../../agent/container/volume.ts";
+import { optionsIn, rootPassword } from "../../../agent/tools/container/binlog.ts";
+import { mustBeNew, sourceOfData } from "../../../agent/tools/container/join.ts";
+import { postgresImage, settingsIn } from "../../../agent/tools/container/postgres.ts";
+import { Volume } from "../../../agent/tools/container/volume.ts";
 import { operatorArguments } from "../../../agent/engine/postgres/files/operator-arguments.ts";
 
 function volumeWith(files: string[] | Record<string, string> = []): Volume {

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { Addresses } from "../../../agent/coordinator/addresses.ts";
+import { Addresses } from "../../../agent/member/coordinator/addresses.ts";
 
 const [MON1, MON2] = [
   { url: "https://mon1", ca: "named" },

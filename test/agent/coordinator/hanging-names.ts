@@ -4,9 +4,9 @@
  */
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
-import { CoordinatorClient } from "../../../agent/coordinator/client.ts";
-import { askSystem, NameService } from "../../../agent/coordinator/name-service.ts";
-import { PeerChannel } from "../../../agent/peer/channel.ts";
+import { CoordinatorClient } from "../../../agent/member/coordinator/client.ts";
+import { askSystem, NameService } from "../../../agent/os/name-service.ts";
+import { PeerChannel } from "../../../agent/member/peer/channel.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import { KEY, REQUEST } from "../peer/asking.ts";
 

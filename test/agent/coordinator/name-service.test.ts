@@ -3,7 +3,7 @@ import { execFile } from "node:child_process";
 import { connect, createServer } from "node:net";
 import { promisify } from "node:util";
 import { describe, expect, test } from "vitest";
-import { askSystem, NameService, type Address } from "../../../agent/coordinator/name-service.ts";
+import { askSystem, NameService, type Address } from "../../../agent/os/name-service.ts";
 import { listenOn } from "../peer/asking.ts";
 
 const FIRST: Address[] = [{ address: "127.0.0.1", family: 4 }];

@@ -16,17 +16,17 @@ import { routerPollOf } from "#shared/core/member/poll.ts";
 import type { Lease, Poll, Reply } from "#shared/domain/messages.ts";
 import { ERRORS, problem, type ErrorCode } from "#shared/protocol/errors.ts";
 import { readBootId, readClocks } from "../../../agent/os/clocks.ts";
-import { CoordinatorClient, type PollOutcome } from "../../../agent/coordinator/client.ts";
-import { startShell } from "../../../agent/shell.ts";
-import { PeerChannel } from "../../../agent/peer/channel.ts";
-import { destinationOf } from "../../../agent/peer/tunnel.ts";
+import { CoordinatorClient, type PollOutcome } from "../../../agent/member/coordinator/client.ts";
+import { startShell } from "../../../agent/member/shell.ts";
+import { PeerChannel } from "../../../agent/member/peer/channel.ts";
+import { destinationOf } from "../../../agent/member/peer/tunnel.ts";
 import {
   BadAnswer,
   causeOf,
   detailOf,
   UNREACHABLE,
   type UnreachableCause,
-} from "../../../agent/coordinator/failures.ts";
+} from "../../../agent/member/coordinator/failures.ts";
 import { WRITABLE } from "../../core/builders.ts";
 import { closedDurable, leaseOf, liveOf, viewOf } from "../../core/member-events.ts";
 import { AUTHORITY, ELSEWHERE, EXPIRED, GOOD, STRANGER } from "../certificates.ts";

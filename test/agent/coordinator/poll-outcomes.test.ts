@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import type { PollOutcome } from "../../../agent/coordinator/client.ts";
-import { tellOutcomes } from "../../../agent/coordinator/failures.ts";
+import type { PollOutcome } from "../../../agent/member/coordinator/client.ts";
+import { tellOutcomes } from "../../../agent/member/coordinator/failures.ts";
 import { EMPTY_REPLY } from "../reply.ts";
 
 const REPLY: PollOutcome = { kind: "reply", reply: EMPTY_REPLY };

@@ -7,7 +7,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { fingerprintOf } from "#shared/net/certificates.ts";
 import { dial } from "#shared/net/dial.ts";
 import { fetchBy, wayTo } from "#shared/net/way.ts";
-import { fetchCa } from "../../../agent/coordinator/fetch-ca.ts";
+import { fetchCa } from "../../../agent/member/coordinator/fetch-ca.ts";
 import { AUTHORITY, ELSEWHERE, GOOD, STRANGER } from "../certificates.ts";
 import { egressProxy } from "./egress-proxy.ts";
 

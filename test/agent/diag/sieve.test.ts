@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
-import { ownLog, serverLog, showLog } from "../../../agent/diag/logs.ts";
-import { Phrases } from "../../../agent/diag/phrases.ts";
-import { Sieve } from "../../../agent/diag/sieve.ts";
+import { ownLog, serverLog, showLog } from "../../../agent/tools/diag/logs.ts";
+import { Phrases } from "../../../agent/tools/diag/phrases.ts";
+import { Sieve } from "../../../agent/tools/diag/sieve.ts";
 
 const PROGRAM = [
   "Duplicate entry § for key §",

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { assertAnswers } from "../../../agent/diag/server.ts";
+import { assertAnswers } from "../../../agent/tools/diag/server.ts";
 
 test("a data directory whose files do not answer is given up, and one that is missing is not", async () => {
   const directory = mkdtempSync(join(tmpdir(), "interrex-diag-"));

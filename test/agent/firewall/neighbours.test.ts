@@ -6,7 +6,7 @@ import { createServer, type AddressInfo, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { hasNeighbour } from "../../../agent/firewall/find.ts";
+import { hasNeighbour } from "../../../agent/member/firewall/find.ts";
 
 async function listening(port: number, host: string): Promise<Server> {
   const server = createServer().listen(port, host);

@@ -1,6 +1,6 @@
 /** What the kernel's tables say of a dead server's sockets. */
 import { expect, test } from "vitest";
-import { countIn } from "../../../agent/firewall/listeners.ts";
+import { countIn } from "../../../agent/member/firewall/listeners.ts";
 
 const PORT = 5_432;
 const HEAD = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode";

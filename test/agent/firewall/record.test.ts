@@ -6,7 +6,7 @@ import { pino } from "pino";
 import { afterAll, beforeEach, describe, expect, test, vi } from "vitest";
 import type { FirewallState, HeldLease } from "#shared/core/member/state.ts";
 import { readBootId, readClocks } from "../../../agent/os/clocks.ts";
-import { readConfig } from "../../../agent/config.ts";
+import { readConfig } from "../../../agent/config/config.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "interrex-record-"));
 const TABLE = "interrex_alpha_db1_5432";
@@ -30,9 +30,9 @@ const NONE = { asked: { kind: "none" }, stands: { kind: "none" } };
 vi.stubEnv("PATH", `${directory}:${process.env["PATH"]}`);
 writeFileSync(join(directory, "nft"), `#!/bin/sh\nread -r line\nexit $(cat ${directory}/status)\n`);
 chmodSync(join(directory, "nft"), 0o755);
-const { LeaseFirewall } = await import("../../../agent/firewall/lease-firewall.ts");
-const { FirewallRecord } = await import("../../../agent/firewall/record.ts");
-const { findFirewall } = await import("../../../agent/firewall/find.ts");
+const { LeaseFirewall } = await import("../../../agent/member/firewall/lease-firewall.ts");
+const { FirewallRecord } = await import("../../../agent/member/firewall/record.ts");
+const { findFirewall } = await import("../../../agent/member/firewall/find.ts");
 
 afterAll(() => {
   vi.unstubAllEnvs();

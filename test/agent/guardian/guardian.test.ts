@@ -14,7 +14,7 @@ import { SILENCE_MS } from "../../../agent/guardian/lease-view.ts";
 import { Guardian } from "../../../agent/guardian/guardian.ts";
 import { GuardianLink } from "../../../agent/guardian/link.ts";
 import { connectGuardian } from "../../../agent/guardian/socket.ts";
-import { StateFile } from "../../../agent/state/state-file.ts";
+import { StateFile } from "../../../agent/member/state/state-file.ts";
 
 const FENCE_MS = 1_000;
 /** A fence bound whose share is far beyond all lateness. */

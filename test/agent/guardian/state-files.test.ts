@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { freshDurable, type MemberDurable } from "#shared/core/member/state.ts";
 import { readMetadata } from "../../../agent/guardian/guardian.ts";
-import { StateFile } from "../../../agent/state/state-file.ts";
+import { StateFile } from "../../../agent/member/state/state-file.ts";
 
 const LEASE = {
   epoch: 3,

@@ -2,8 +2,8 @@ import { once } from "node:events";
 import { createServer, type AddressInfo, type Server } from "node:net";
 import { pino } from "pino";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { ConfigError } from "../../../agent/config.ts";
-import { openPort, type PortOptions } from "../../../agent/os/open-port.ts";
+import { ConfigError } from "../../../agent/config/config.ts";
+import { openPort, type PortOptions } from "../../../agent/member/open-port.ts";
 
 const servers: Server[] = [];
 let port: number;

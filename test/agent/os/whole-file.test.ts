@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { freshDurable } from "#shared/core/member/state.ts";
 import { renderSettings } from "../../../agent/engine/postgres/files/configuration.ts";
-import { StateFile } from "../../../agent/state/state-file.ts";
+import { StateFile } from "../../../agent/member/state/state-file.ts";
 
 const ROOM_BYTES = 4_096;
 

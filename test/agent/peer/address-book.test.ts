@@ -7,8 +7,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { Reply } from "#shared/domain/messages.ts";
-import { AddressBook, withNewest, type Acquaintance } from "../../../agent/peer/address-book.ts";
-import { PeerChannel, type PeerChannelOptions } from "../../../agent/peer/channel.ts";
+import { AddressBook, withNewest, type Acquaintance } from "../../../agent/member/peer/address-book.ts";
+import { PeerChannel, type PeerChannelOptions } from "../../../agent/member/peer/channel.ts";
 import { KEY, REQUEST, ROUTE } from "./asking.ts";
 
 const KNOWN: Acquaintance = {

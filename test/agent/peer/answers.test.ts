@@ -5,9 +5,9 @@
 import { createServer, type IncomingMessage, type RequestListener } from "node:http";
 import { createServer as createRawServer, type Server, type Socket } from "node:net";
 import { afterEach, describe, expect, test } from "vitest";
-import { PeerChannel } from "../../../agent/peer/channel.ts";
-import { HELLO } from "../../../agent/peer/requests.ts";
-import { ANSWER_HEADER, readClaim, signAnswer, SIGNATURE_HEADER } from "../../../agent/peer/signature.ts";
+import { PeerChannel } from "../../../agent/member/peer/channel.ts";
+import { HELLO } from "../../../agent/member/peer/requests.ts";
+import { ANSWER_HEADER, readClaim, signAnswer, SIGNATURE_HEADER } from "../../../agent/member/peer/signature.ts";
 import { KEY, listenOn, REQUEST, ROUTE } from "./asking.ts";
 
 const opened: { close: () => unknown }[] = [];

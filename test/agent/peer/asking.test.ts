@@ -6,10 +6,10 @@ import { afterEach, describe, expect, test } from "vitest";
 import { routerPollOf } from "#shared/core/member/poll.ts";
 import { freshDurable, freshLive, UNSEEN } from "#shared/core/member/state.ts";
 import type { PromiseRequest, ReaderQuestion, Route } from "#shared/domain/messages.ts";
-import { CoordinatorClient } from "../../../agent/coordinator/client.ts";
-import { PeerChannel, type PeerChannelOptions } from "../../../agent/peer/channel.ts";
-import { sign, SIGNATURE_HEADER } from "../../../agent/peer/signature.ts";
-import { destinationOf } from "../../../agent/peer/tunnel.ts";
+import { CoordinatorClient } from "../../../agent/member/coordinator/client.ts";
+import { PeerChannel, type PeerChannelOptions } from "../../../agent/member/peer/channel.ts";
+import { sign, SIGNATURE_HEADER } from "../../../agent/member/peer/signature.ts";
+import { destinationOf } from "../../../agent/member/peer/tunnel.ts";
 import { EMPTY_REPLY, onPoll, signedWith } from "../reply.ts";
 import { KEY, REQUEST, ROUTE } from "./asking.ts";
 

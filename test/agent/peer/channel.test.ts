@@ -4,10 +4,17 @@ import { connect } from "node:net";
 import { request } from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, describe, expect, test } from "vitest";
-import { TUNNEL } from "../../../agent/peer/asking.ts";
-import { secure } from "../../../agent/peer/tls.ts";
-import { PeerChannel } from "../../../agent/peer/channel.ts";
-import { isSigned, isTimely, readClaim, sign, SIGNATURE_HEADER, TOLERANCE_MS } from "../../../agent/peer/signature.ts";
+import { TUNNEL } from "../../../agent/member/peer/asking.ts";
+import { secure } from "../../../agent/member/peer/tls.ts";
+import { PeerChannel } from "../../../agent/member/peer/channel.ts";
+import {
+  isSigned,
+  isTimely,
+  readClaim,
+  sign,
+  SIGNATURE_HEADER,
+  TOLERANCE_MS,
+} from "../../../agent/member/peer/signature.ts";
 
 const KEY = "the key of alpha";
 const SPACING_MS = 20;

@@ -7,9 +7,9 @@ import { connect, createServer, type Server } from "node:net";
 import { once } from "node:events";
 import { afterEach, expect, test, vi } from "vitest";
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { PeerChannel, type PeerChannelOptions } from "../../../agent/peer/channel.ts";
-import { ANSWER_HEADER, readClaim, signAnswer, SIGNATURE_HEADER } from "../../../agent/peer/signature.ts";
-import type { TailRequest } from "../../../agent/peer/tail.ts";
+import { PeerChannel, type PeerChannelOptions } from "../../../agent/member/peer/channel.ts";
+import { ANSWER_HEADER, readClaim, signAnswer, SIGNATURE_HEADER } from "../../../agent/member/peer/signature.ts";
+import type { TailRequest } from "../../../agent/member/peer/tail.ts";
 import { KEY, listenOn, REQUEST } from "./asking.ts";
 
 const WITHIN_MS = 20_000;

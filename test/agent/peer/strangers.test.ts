@@ -4,7 +4,7 @@ import { connect, type Socket } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, describe, expect, test } from "vitest";
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { PeerChannel } from "../../../agent/peer/channel.ts";
+import { PeerChannel } from "../../../agent/member/peer/channel.ts";
 import { KEY, REQUEST } from "./asking.ts";
 
 const MAX_CONNECTIONS = 256;

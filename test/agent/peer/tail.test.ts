@@ -3,8 +3,8 @@ import { createServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, describe, expect, test } from "vitest";
-import { PeerChannel } from "../../../agent/peer/channel.ts";
-import type { TailRequest } from "../../../agent/peer/tail.ts";
+import { PeerChannel } from "../../../agent/member/peer/channel.ts";
+import type { TailRequest } from "../../../agent/member/peer/tail.ts";
 
 const KEY = "the key of alpha";
 const WITHIN_MS = 2_000;

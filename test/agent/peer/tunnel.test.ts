@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { createServer, connect, type Server, type Socket } from "node:net";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { Carrier } from "../../../agent/peer/tunnel.ts";
+import { Carrier } from "../../../agent/member/peer/tunnel.ts";
 import { listenOn } from "./asking.ts";
 
 const MOST = 16;

@@ -7,9 +7,9 @@ import { begin } from "#shared/core/member/step.ts";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
 import { freshDurable, freshLive, UNSEEN } from "#shared/core/member/state.ts";
 import { readBootId, readClocks } from "../../../agent/os/clocks.ts";
-import { breakDown } from "../../../agent/process/break-down.ts";
+import { breakDown } from "../../../agent/member/break-down.ts";
 import type { EngineOutcome } from "../../../agent/engine/engine.ts";
-import { startShell } from "../../../agent/shell.ts";
+import { startShell } from "../../../agent/member/shell.ts";
 
 const ENDPOINT = { host: "127.0.0.1", port: 4_321 };
 

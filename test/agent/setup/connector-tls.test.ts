@@ -3,9 +3,9 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import { zConnector } from "../../../agent/config-keys.ts";
-import type { Table } from "../../../agent/setup/config-text.ts";
-import { clientTlsNotes, withKeeping } from "../../../agent/setup/connector-tls.ts";
+import { zConnector } from "../../../agent/config/keys.ts";
+import type { Table } from "../../../agent/tools/setup/config-text.ts";
+import { clientTlsNotes, withKeeping } from "../../../agent/tools/setup/connector-tls.ts";
 import { parseSetup } from "../../../cli/commands/agent-setup.ts";
 import { EXPIRED, GOOD } from "../certificates.ts";
 

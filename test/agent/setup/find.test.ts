@@ -1,11 +1,11 @@
 /** What setup finds on a host, by its packages' files alone. */
 import { afterEach, describe, expect, test } from "vitest";
-import { findAddresses, networkOf, ownAddresses, parseLinks } from "../../../agent/setup/address.ts";
-import { SetupError } from "../../../agent/setup/changes.ts";
-import { chooseServer, findServers, softwareOf } from "../../../agent/setup/software.ts";
-import { parseClusters } from "../../../agent/engine/postgres/setup/find.ts";
-import { replicationTasks } from "../../../agent/engine/postgres/setup/requirements.ts";
-import type { FoundServer, ServerFacts } from "../../../agent/setup/server.ts";
+import { findAddresses, networkOf, ownAddresses, parseLinks } from "../../../agent/tools/setup/address.ts";
+import { SetupError } from "../../../agent/tools/setup/changes.ts";
+import { chooseServer, findServers, softwareOf } from "../../../agent/tools/setup/software.ts";
+import { parseClusters } from "../../../agent/tools/setup/postgres/find.ts";
+import { replicationTasks } from "../../../agent/tools/setup/postgres/requirements.ts";
+import type { FoundServer, ServerFacts } from "../../../agent/tools/setup/server.ts";
 import { fileHost, layOutRedHat, type FileHost } from "./fixtures.ts";
 
 let host: FileHost | null = null;

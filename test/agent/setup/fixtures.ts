@@ -2,7 +2,7 @@
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import type { Ended, Host } from "../../../agent/setup/host.ts";
+import type { Ended, Host } from "../../../agent/tools/setup/host.ts";
 
 export interface FileHost extends Host {
   /** What was run, a line each. */

@@ -1,6 +1,6 @@
 /** Rules for members that have moved to another network. Spec: HOSTS-4 */
 import { expect, test } from "vitest";
-import { linesForMembers } from "../../../agent/engine/postgres/setup/member-rules.ts";
+import { linesForMembers } from "../../../agent/engine/postgres/config/member-rules.ts";
 
 test("only members outside the allowed networks get rules, and a silent one keeps its own", () => {
   const block = (title: string, lines: string[]) => `# Interrex: ${title}\n${lines.join("\n")}\n# Interrex: end\n`;

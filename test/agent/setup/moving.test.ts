@@ -4,10 +4,10 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { standbysAwaited } from "#shared/domain/standby-names.ts";
 import { zAgentKeys } from "#shared/protocol/wire.ts";
-import { keysToPassOn } from "../../../agent/legacy.ts";
-import { thisHost } from "../../../agent/setup/host.ts";
-import { inherit } from "../../../agent/setup/inherit.ts";
-import { movedTo } from "../../../agent/setup/new-address.ts";
+import { keysToPassOn } from "../../../agent/member/inherited-config.ts";
+import { thisHost } from "../../../agent/tools/setup/host.ts";
+import { inherit } from "../../../agent/tools/setup/inherit.ts";
+import { movedTo } from "../../../agent/tools/setup/new-address.ts";
 import { makeTempdir } from "../../harness/tempdir.ts";
 
 const HOST = thisHost("rex");

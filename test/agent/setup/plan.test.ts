@@ -18,11 +18,11 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { freshDurable } from "#shared/core/member/state.ts";
 import { OTHER_MANAGER } from "../../../agent/engine/postgres/check/managers.ts";
 import { failing, lineOf } from "../../../agent/engine/requirements.ts";
-import { lockState } from "../../../agent/state/lock.ts";
-import { lockHost } from "../../../agent/setup/host-lock.ts";
-import { removeMain, setupMain } from "../../../agent/setup/main.ts";
+import { lockState } from "../../../agent/os/lock.ts";
+import { lockHost } from "../../../agent/tools/setup/host-lock.ts";
+import { removeMain, setupMain } from "../../../agent/tools/setup/main.ts";
 import { setupCoordinatorMain } from "../../../selfhost/main.ts";
-import { StateFile } from "../../../agent/state/state-file.ts";
+import { StateFile } from "../../../agent/member/state/state-file.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { fileHost, layOutRedHat, type FileHost } from "./fixtures.ts";
 

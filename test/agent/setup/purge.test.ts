@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { deleteState, keptIn } from "../../../agent/setup/purge.ts";
+import { deleteState, keptIn } from "../../../agent/tools/setup/purge.ts";
 
 test("a purge deletes the agent's files, half-written ones too, and nothing else in their directory", async () => {
   const directory = mkdtempSync(join(tmpdir(), "interrex-purge-"));

@@ -4,9 +4,9 @@ import { mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { likeDirectory } from "../../../agent/engine/postgres/rebuild/files.ts";
-import { DROP_IN } from "../../../agent/service/control-groups.ts";
-import type { FoundServer } from "../../../agent/setup/server.ts";
-import { takeStart } from "../../../agent/setup/starter.ts";
+import { DROP_IN } from "../../../agent/member/service/control-groups.ts";
+import type { FoundServer } from "../../../agent/tools/setup/server.ts";
+import { takeStart } from "../../../agent/tools/setup/starter.ts";
 import { type FileHost, fileHost } from "./fixtures.ts";
 
 function hostOfFiles(): FileHost {

@@ -5,8 +5,8 @@ import { copyFileSync, existsSync, mkdirSync, symlinkSync, writeFileSync } from 
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { freshDurable } from "#shared/core/member/state.ts";
-import { removeMain, setupMain } from "../../../agent/setup/main.ts";
-import { StateFile } from "../../../agent/state/state-file.ts";
+import { removeMain, setupMain } from "../../../agent/tools/setup/main.ts";
+import { StateFile } from "../../../agent/member/state/state-file.ts";
 import { fileHost, type FileHost } from "./fixtures.ts";
 
 const APPLY = { apply: true, json: false };

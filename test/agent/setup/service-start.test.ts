@@ -4,9 +4,9 @@ import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { OrderFiles } from "../../../agent/service/order.ts";
-import { thisHost } from "../../../agent/setup/host.ts";
-import { serve } from "../../../agent/setup/service.ts";
+import { OrderFiles } from "../../../agent/member/service/order.ts";
+import { thisHost } from "../../../agent/tools/setup/host.ts";
+import { serve } from "../../../agent/tools/setup/service.ts";
 
 test("a short process before the server's, as that of `postgres -C`, is no failed start", async () => {
   const directory = mkdtempSync(join(tmpdir(), "interrex-service-"));

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { disableStart, enableStart, startWord } from "../../../agent/setup/starter.ts";
+import { disableStart, enableStart, startWord } from "../../../agent/tools/setup/starter.ts";
 
 const DEBIANS = "# Automatic startup configuration\n#   auto: automatically start the cluster\n\nauto\n";
 

@@ -6,9 +6,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Readable } from "node:stream";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { awaitState, lockData, LockError, lockState, runningAgent } from "../../../agent/state/lock.ts";
+import { awaitState, lockData, LockError, lockState, runningAgent } from "../../../agent/os/lock.ts";
 
-const MODULE = JSON.stringify(new URL("../../../agent/state/lock.ts", import.meta.url).href);
+const MODULE = JSON.stringify(new URL("../../../agent/os/lock.ts", import.meta.url).href);
 const REX = new URL("../../../cli/rex.mjs", import.meta.url).pathname;
 const isRoot = process.getuid?.() === 0;
 const NOBODY = 65_534;

@@ -3,8 +3,8 @@ import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import type { MemberDurable } from "#shared/core/member/state.ts";
 import { readMetadata } from "../../../agent/guardian/guardian.ts";
-import { AddressBook } from "../../../agent/peer/address-book.ts";
-import { StateFile } from "../../../agent/state/state-file.ts";
+import { AddressBook } from "../../../agent/member/peer/address-book.ts";
+import { StateFile } from "../../../agent/member/state/state-file.ts";
 import { RELEASED, releasedPath } from "../../fixtures/released/read.ts";
 
 type Content = Record<string, unknown>;

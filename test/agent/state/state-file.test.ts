@@ -15,7 +15,7 @@ import { setImmediate } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { freshDurable, type MemberDurable } from "#shared/core/member/state.ts";
 import type { Position } from "#shared/domain/position.ts";
-import { StateFile, StateFileError } from "../../../agent/state/state-file.ts";
+import { StateFile, StateFileError } from "../../../agent/member/state/state-file.ts";
 
 let directory: string;
 beforeEach(() => {

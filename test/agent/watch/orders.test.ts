@@ -6,7 +6,7 @@ import type { Command, Poll, Reply } from "#shared/domain/messages.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { refuse, watcher } from "../../../agent/engine/watcher.ts";
 import { readBootId, readClocks } from "../../../agent/os/clocks.ts";
-import { startShell } from "../../../agent/shell.ts";
+import { startShell } from "../../../agent/member/shell.ts";
 
 const endpoint = { host: "127.0.0.1", port: 4_321 };
 const view: ServerView = { ...UNSEEN, report: { state: "running", inRecovery: false, writable: true } };

@@ -9,7 +9,7 @@ import { promisify } from "node:util";
 import { pino } from "pino";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { Backups } from "../../../agent/backup/backups.ts";
-import { zServer } from "../../../agent/config-keys.ts";
+import { zServer } from "../../../agent/config/keys.ts";
 import { UNWATCHED } from "../../../agent/engine/engine.ts";
 import { UNFOUNDED } from "../../../agent/engine/conditions.ts";
 import { launchServer } from "../../harness/server.ts";

@@ -7,8 +7,8 @@ import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, truncateSync, 
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { BackupDirectory } from "../../../agent/backup/directory.ts";
-import { jobOf } from "../../../agent/backup/job.ts";
-import { Archive } from "../../../agent/engine/binlog/archive/read.ts";
+import { jobOf } from "../../../agent/os/job.ts";
+import { Archive } from "../../../agent/backup/binlog/archive/read.ts";
 import type { Database } from "../../harness/database.ts";
 import { Stage } from "../../harness/stage.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";

@@ -16,7 +16,7 @@ import { join } from "node:path";
 import type { RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Restored, Verified } from "#shared/domain/recovery.ts";
-import { segmentOf } from "../../../agent/engine/binlog/archive/names.ts";
+import { segmentOf } from "../../../agent/backup/binlog/archive/names.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
 import type { Database } from "../../harness/database.ts";
 import { CLIENT, optionFileOf } from "../../harness/mariadb.ts";

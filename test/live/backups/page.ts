@@ -1,6 +1,6 @@
 /** Types the commands of the manual's page on point-in-time recovery. */
 import type { Restored } from "#shared/domain/recovery.ts";
-import { jobOf } from "../../../agent/backup/job.ts";
+import { jobOf } from "../../../agent/os/job.ts";
 import { shellWord } from "../../../agent/os/shell-words.ts";
 import { example } from "../../harness/hosts/page.ts";
 import { demoAccount } from "../../harness/postgres.ts";

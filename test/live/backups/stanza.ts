@@ -3,7 +3,7 @@ import { chownSync, closeSync, mkdirSync, openSync, readdirSync, writeFileSync, 
 import { dirname, join } from "node:path";
 import { pino } from "pino";
 import { Backups } from "../../../agent/backup/backups.ts";
-import { readConfig } from "../../../agent/config.ts";
+import { readConfig } from "../../../agent/config/config.ts";
 import type { Copying } from "../../../agent/engine/engine.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
 import { isOnPath, NotInstalled } from "../../harness/binaries.ts";

@@ -12,9 +12,9 @@ import {
 } from "node:fs";
 import { dirname, join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { jobOf } from "../../../agent/backup/job.ts";
-import { type Reaches, reachesOf } from "../../../agent/engine/postgres/backup/reach.ts";
-import { readInfo, usableBackups } from "../../../agent/engine/postgres/backup/repository.ts";
+import { jobOf } from "../../../agent/os/job.ts";
+import { type Reaches, reachesOf } from "../../../agent/backup/postgres/reach.ts";
+import { readInfo, usableBackups } from "../../../agent/backup/postgres/repository.ts";
 import { historyFile } from "../../../agent/engine/postgres/wal/history.ts";
 import { isOnPath, NotInstalled } from "../../harness/binaries.ts";
 import { POSTGRES } from "../../harness/database.ts";

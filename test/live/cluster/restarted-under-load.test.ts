@@ -7,8 +7,8 @@ import { afterEach, expect } from "vitest";
 import { DEFAULT_SETTINGS, expiryWaitMs } from "#shared/domain/settings.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { hurry } from "../../../agent/os/priority.ts";
-import { thisHost } from "../../../agent/setup/host.ts";
-import { keepLease, leaseLeftMs } from "../../../agent/setup/keep-lease.ts";
+import { thisHost } from "../../../agent/tools/setup/host.ts";
+import { keepLease, leaseLeftMs } from "../../../agent/tools/setup/keep-lease.ts";
 import {
   type Actors,
   conclude,

@@ -5,7 +5,7 @@ import { expect, onTestFinished } from "vitest";
 import { handshake } from "#shared/net/certificates.ts";
 import { wayTo } from "#shared/net/way.ts";
 import { zStatus } from "#shared/protocol/api.ts";
-import { readConfig } from "../../../agent/config.ts";
+import { readConfig } from "../../../agent/config/config.ts";
 import { OwnedChild } from "../../harness/child.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { QUICK_REX, runRex } from "../../harness/rex.ts";

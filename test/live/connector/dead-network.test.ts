@@ -4,7 +4,7 @@ import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect, onTestFinished, test } from "vitest";
 import { KEEP_ALIVE_MS, keepAlive } from "../../../agent/connector/keepalive.ts";
-import { nft } from "../../../agent/firewall/nft.ts";
+import { nft } from "../../../agent/member/firewall/nft.ts";
 
 const TABLE = `inet dead_network_${process.pid}`;
 const how = { deadlineMs: 10_000 };

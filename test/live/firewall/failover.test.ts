@@ -3,8 +3,8 @@
  * servers from acknowledging writes at one time.
  */
 import { describe, expect } from "vitest";
-import { LeaseFirewall, listFirewalls } from "../../../agent/firewall/lease-firewall.ts";
-import { firewallTable } from "../../../agent/firewall/ruleset.ts";
+import { LeaseFirewall, listFirewalls } from "../../../agent/member/firewall/lease-firewall.ts";
+import { firewallTable } from "../../../agent/member/firewall/ruleset.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
 import { DATASERVICE, type RealCluster, SHORTER_TIMING } from "../../harness/cluster.ts";
 import { POSTGRES } from "../../harness/database.ts";

@@ -18,10 +18,10 @@ import { setImmediate as turn } from "node:timers/promises";
 import { pino } from "pino";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { readClocks } from "../../../agent/os/clocks.ts";
-import { ConfigError, readConfig, type AgentConfig, type ServerConfig } from "../../../agent/config.ts";
-import { findFirewall, FIREWALL, judgeFirewall } from "../../../agent/firewall/find.ts";
+import { ConfigError, readConfig, type AgentConfig, type ServerConfig } from "../../../agent/config/config.ts";
+import { findFirewall, FIREWALL, judgeFirewall } from "../../../agent/member/firewall/find.ts";
 import { lineOf } from "../../../agent/engine/requirements.ts";
-import { LeaseFirewall, listFirewalls } from "../../../agent/firewall/lease-firewall.ts";
+import { LeaseFirewall, listFirewalls } from "../../../agent/member/firewall/lease-firewall.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 
 const trial = await new LeaseFirewall({ table: "interrex_trial", port: 1 }, readClocks).probe();

@@ -9,11 +9,11 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { HeldLease } from "#shared/core/member/state.ts";
 import { readBootId, readClocks } from "../../../agent/os/clocks.ts";
 import { parentOf, titleOf } from "../../../agent/os/processes.ts";
-import { LeaseFirewall, listFirewalls, removeFirewall } from "../../../agent/firewall/lease-firewall.ts";
-import { nft, SpareNft } from "../../../agent/firewall/nft.ts";
-import { NftSession } from "../../../agent/firewall/nft-session.ts";
-import { orphansOf } from "../../../agent/firewall/listeners.ts";
-import { claimScript, firewallTable, makeScript, refreshScript } from "../../../agent/firewall/ruleset.ts";
+import { LeaseFirewall, listFirewalls, removeFirewall } from "../../../agent/member/firewall/lease-firewall.ts";
+import { nft, SpareNft } from "../../../agent/member/firewall/nft.ts";
+import { NftSession } from "../../../agent/member/firewall/nft-session.ts";
+import { orphansOf } from "../../../agent/member/firewall/listeners.ts";
+import { claimScript, firewallTable, makeScript, refreshScript } from "../../../agent/member/firewall/ruleset.ts";
 import { until } from "../../harness/until.ts";
 
 const DEADLINE_MS = 10_000;

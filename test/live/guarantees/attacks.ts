@@ -6,7 +6,7 @@ import { cpSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
-import { LeaseFirewall } from "../../../agent/firewall/lease-firewall.ts";
+import { LeaseFirewall } from "../../../agent/member/firewall/lease-firewall.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
 import { WritingClients } from "../../harness/clients.ts";
 import { HOLD_TIMEOUT_MS, type RealCluster, SHORTER_TIMING } from "../../harness/cluster.ts";

@@ -5,7 +5,7 @@
 import { EventEmitter, once } from "node:events";
 import { appendFileSync, chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { zConnector } from "../../../agent/config-keys.ts";
+import { zConnector } from "../../../agent/config/keys.ts";
 import { Connector } from "../../../agent/connector/connector.ts";
 import type { ClientTls } from "../../../agent/connector/keep/client-tls.ts";
 import { keepingOf } from "../../../agent/connector/keep/configure.ts";

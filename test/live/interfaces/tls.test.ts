@@ -12,7 +12,7 @@ import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "vi
 import { fingerprintOf, handshake } from "#shared/net/certificates.ts";
 import { wayTo } from "#shared/net/way.ts";
 import { parseJoin, type Join } from "#shared/protocol/join.ts";
-import { fetchCa } from "../../../agent/coordinator/fetch-ca.ts";
+import { fetchCa } from "../../../agent/member/coordinator/fetch-ca.ts";
 import { AUTHORITY, ELSEWHERE, EXPIRED, GOOD } from "../../agent/certificates.ts";
 import { egressProxy } from "../../agent/coordinator/egress-proxy.ts";
 import { ROOT } from "../../runner/suites.ts";

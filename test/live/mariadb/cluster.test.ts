@@ -11,7 +11,7 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
 import { lastOf, parseGtids } from "../../../agent/engine/mariadb/gtid.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { LeaseFirewall } from "../../../agent/firewall/lease-firewall.ts";
+import { LeaseFirewall } from "../../../agent/member/firewall/lease-firewall.ts";
 import { WritingClients } from "../../harness/clients.ts";
 import {
   DATASERVICE,

@@ -3,7 +3,7 @@ import { execFileSync } from "node:child_process";
 import { appendFileSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { pino } from "pino";
-import type { ServerConfig } from "../../../agent/config.ts";
+import type { ServerConfig } from "../../../agent/config/config.ts";
 import type { Engine, EngineOutcome } from "../../../agent/engine/engine.ts";
 import { optionsOf } from "../../../agent/engine/registry.ts";
 import { fixedPorts } from "../../harness/ports.ts";

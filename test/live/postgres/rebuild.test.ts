@@ -22,7 +22,7 @@ import { commonPoint, lsnBytes, lsnOf, type Position } from "#shared/domain/posi
 import type { EngineOutcome, Engine } from "../../../agent/engine/engine.ts";
 import { fenceServer } from "../../../agent/engine/postgres/server/fence.ts";
 import type { RebuildOptions } from "../../../agent/engine/postgres/options.ts";
-import { lockData } from "../../../agent/state/lock.ts";
+import { lockData } from "../../../agent/os/lock.ts";
 import { serverProcesses, titleOf } from "../../../agent/os/processes.ts";
 import { CLONE_COMMAND } from "../../../agent/engine/postgres/rebuild/clone-command.ts";
 import { rewindersOf } from "../../../agent/engine/postgres/rebuild/rewind.ts";

@@ -9,7 +9,7 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { PassThrough } from "node:stream";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { PeerChannel } from "../../../agent/peer/channel.ts";
+import { PeerChannel } from "../../../agent/member/peer/channel.ts";
 import { KEY, listenOn, REQUEST, ROUTE } from "../../agent/peer/asking.ts";
 import { commitOf, RELEASED } from "../../fixtures/released/read.ts";
 import { checkOutAgent } from "./code.ts";
@@ -29,7 +29,7 @@ describe.each(RELEASED)("version %s", (version) => {
     const root = dirname(dirname(checkOutAgent(commitOf(version), join(directory, "code"))));
     // Its tsconfig files name this one.
     writeFileSync(join(root, "tsconfig.base.json"), "{}");
-    const released = (await import(join(root, "agent/peer/channel.ts"))) as { PeerChannel: typeof PeerChannel };
+    const released = (await import(join(root, "agent/member/peer/channel.ts"))) as { PeerChannel: typeof PeerChannel };
     coordinator = await listenOn(createServer((socket) => socket.pipe(socket)));
     const handlers = { onPromise: async () => null, route: () => ROUTE, giveTail: async () => PIECE };
     for (const [self, channel] of Object.entries({ released: released.PeerChannel, today: PeerChannel })) {

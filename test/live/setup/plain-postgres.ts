@@ -3,7 +3,7 @@ import { execFile } from "node:child_process";
 import { appendFileSync, chownSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { thisHost, type Host } from "../../../agent/setup/host.ts";
+import { thisHost, type Host } from "../../../agent/tools/setup/host.ts";
 import { REX } from "../../harness/rex.ts";
 import { ACCOUNT } from "../mariadb/packaged.ts";
 

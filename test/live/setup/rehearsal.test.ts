@@ -1,7 +1,7 @@
 /** The rehearsal of a major upgrade, from the oldest PostgreSQL that is installed to the newest. */
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { rehearseMain } from "../../../agent/setup/main.ts";
+import { rehearseMain } from "../../../agent/tools/setup/main.ts";
 import { allPostgres } from "../../harness/binaries.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { clearDirectory, makeTempdir } from "../../harness/tempdir.ts";

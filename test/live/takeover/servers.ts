@@ -1,7 +1,7 @@
 /** Three servers that replicate already, as another manager leaves them. Needs root. */
 import { appendFileSync, chownSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { thisHost, type Host } from "../../../agent/setup/host.ts";
+import { thisHost, type Host } from "../../../agent/tools/setup/host.ts";
 import { findPostgres } from "../../harness/binaries.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { REX } from "../../harness/rex.ts";

@@ -9,7 +9,7 @@ import type { ServerConnection } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
 import type { BinlogOptions } from "../options.ts";
 import { plain, serverOptions } from "../probe/pending-settings.ts";
-import { neededOf } from "../recovery/options.ts";
+import { neededOf } from "../../../backup/binlog/recovery/options.ts";
 import { lineOf, type Option, optionOf, optionsOf } from "./files.ts";
 
 export const ANSWER_MS = 10_000;

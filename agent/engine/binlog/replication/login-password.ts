@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { readIfThere } from "../../../os/files.ts";
 import { serverProcesses } from "../../../os/processes.ts";
-import { blockIn, putBlock } from "../../../setup/blocks.ts";
+import { blockIn, putBlock } from "../../../os/file-blocks.ts";
 import type { Engine } from "../../engine.ts";
 import { LOGIN } from "../../configuration.ts";
 import { LOGIN_BLOCK, type ReplicationLogin } from "../../replication-login.ts";

@@ -2,8 +2,8 @@
 import { existsSync, statSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import type { ConfigContent } from "#shared/domain/server-config.ts";
-import { blockIn, deleteBlock, dissolveBlock, putBlock } from "../../../setup/blocks.ts";
-import { type Change, deleteFile, putFile, textOf } from "../../../setup/changes.ts";
+import { blockIn, deleteBlock, dissolveBlock, putBlock } from "../../../os/file-blocks.ts";
+import { type Change, deleteFile, putFile, textOf } from "../../../tools/setup/changes.ts";
 import { BLOCK_TITLE, FILE_HEAD, rulesOf } from "../../config/configurer.ts";
 import { Refusal } from "../../refusal.ts";
 import { parseSettings, renderSettings, type Setting } from "../files/configuration.ts";

@@ -1,6 +1,6 @@
 /** Judges the lines that `rex config` is to write into `pg_hba.conf`, by their text. Spec: APPLY-2 */
 import { readFileSync } from "node:fs";
-import { withBlock, withoutBlock } from "../../../setup/blocks.ts";
+import { withBlock, withoutBlock } from "../../../os/file-blocks.ts";
 import { BLOCK_TITLE, type ConfigTask, rulesOf } from "../../config/configurer.ts";
 import { assertConsent } from "../../config/refusals.ts";
 import { Refusal } from "../../refusal.ts";

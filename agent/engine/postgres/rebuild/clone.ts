@@ -15,8 +15,8 @@ import {
 import { mkdir, rename, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { lockData } from "../../../state/lock.ts";
-import type { Restore } from "../../backup-driver.ts";
+import { lockData } from "../../../os/lock.ts";
+import type { Restore } from "../../../backup/driver.ts";
 import { openArchive } from "../archive/restore-command.ts";
 import type { Copying, Fault } from "../../engine.ts";
 import { CLONE_COMMAND, cloneVariables, copiedIn } from "./clone-command.ts";

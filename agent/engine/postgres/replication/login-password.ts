@@ -1,6 +1,6 @@
 /** The password of the role with which replicas stream, in this host's password file and in its server. */
 import { join } from "node:path";
-import { blockIn, putBlock } from "../../../setup/blocks.ts";
+import { blockIn, putBlock } from "../../../os/file-blocks.ts";
 import { readIfThere } from "../../../os/files.ts";
 import { serverProcesses } from "../../../os/processes.ts";
 import { LOGIN } from "../../configuration.ts";

@@ -2,9 +2,9 @@
 import { expect, test } from "vitest";
 import type { RecoveryTarget } from "#shared/domain/recovery.ts";
 import type { StoredBackup } from "../../../../agent/backup/directory.ts";
-import type { Replay } from "../../../../agent/engine/binlog/archive/read.ts";
-import { neededOf } from "../../../../agent/engine/binlog/recovery/options.ts";
-import { choose } from "../../../../agent/engine/binlog/recovery/plan.ts";
+import type { Replay } from "../../../../agent/backup/binlog/archive/read.ts";
+import { neededOf } from "../../../../agent/backup/binlog/recovery/options.ts";
+import { choose } from "../../../../agent/backup/binlog/recovery/plan.ts";
 import { optionsIn } from "../../../../agent/engine/binlog/server/defaults.ts";
 
 test("a recovered server gets the backup's format and the host's keys, and none of the member's paths", () => {

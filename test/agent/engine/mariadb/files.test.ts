@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ConfigError, readConfig } from "../../../../agent/config.ts";
+import { ConfigError, readConfig } from "../../../../agent/config/config.ts";
 import { passwordOf } from "../../../../agent/engine/binlog/connection/option-file.ts";
 import { parseDefaults, startsReadOnly } from "../../../../agent/engine/binlog/server/defaults.ts";
 

@@ -3,18 +3,13 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import type { Job } from "../../../../agent/engine/backup-driver.ts";
+import type { Job } from "../../../../agent/backup/driver.ts";
 import { fileOn, holesIn, isOn, type Line } from "../../../../agent/engine/postgres/archive/line.ts";
-import { Listing } from "../../../../agent/engine/postgres/backup/listing.ts";
-import {
-  type Branch,
-  doubtAbout,
-  lastWrittenTo,
-  noteLastCommits,
-} from "../../../../agent/engine/postgres/backup/branches.ts";
-import { reachesOn, windowsOf } from "../../../../agent/engine/postgres/backup/reach.ts";
+import { Listing } from "../../../../agent/backup/postgres/listing.ts";
+import { type Branch, doubtAbout, lastWrittenTo, noteLastCommits } from "../../../../agent/backup/postgres/branches.ts";
+import { reachesOn, windowsOf } from "../../../../agent/backup/postgres/reach.ts";
 import { ArchiveSamples } from "../../../../agent/engine/postgres/archive/samples.ts";
-import type { StoredBackup } from "../../../../agent/engine/postgres/backup/repository.ts";
+import type { StoredBackup } from "../../../../agent/backup/postgres/repository.ts";
 import { segmentFile } from "../../../../agent/engine/postgres/wal/pages.ts";
 import { Deadline } from "../../../../agent/os/deadline.ts";
 

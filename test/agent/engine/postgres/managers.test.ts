@@ -9,7 +9,7 @@ import { titleOf } from "../../../../agent/os/processes.ts";
 import { isManagersUnit } from "../../../../agent/os/managers.ts";
 import { MANAGERS_LIBRARY, OTHER_MANAGER } from "../../../../agent/engine/postgres/check/managers.ts";
 import type { Verdict } from "../../../../agent/engine/requirements.ts";
-import { lookForManager } from "../../../../agent/watch/other-manager.ts";
+import { lookForManager } from "../../../../agent/member/watch/other-manager.ts";
 
 const checkManagers = (dataDirectory: string, units: string) =>
   OTHER_MANAGER.judge({ dataDirectory, units }) as Verdict;

@@ -2,7 +2,7 @@
 import { appendFileSync, cpSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { Archive } from "../../../../../agent/engine/binlog/archive/read.ts";
+import { Archive } from "../../../../../agent/backup/binlog/archive/read.ts";
 import { eventOf } from "../../../../../agent/engine/binlog/log/events.ts";
 import { beginOf, previousGtids, previousGtidsBody } from "../../../../../agent/engine/mysql/binlog.ts";
 import { textOfSet } from "../../../../../agent/engine/mysql/gtid.ts";

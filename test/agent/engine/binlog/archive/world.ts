@@ -2,13 +2,13 @@
 import { appendFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { Archiver, type KnownBackup, type RoundResult } from "../../../../../agent/engine/binlog/archive/archiver.ts";
-import type { Gtid, GtidState, LogFormat } from "../../../../../agent/engine/binlog/archive/format.ts";
-import { Recovery } from "../../../../../agent/engine/binlog/archive/recovery.ts";
+import { Archiver, type KnownBackup, type RoundResult } from "../../../../../agent/backup/binlog/archive/archiver.ts";
+import type { Gtid, GtidState, LogFormat } from "../../../../../agent/backup/binlog/archive/format.ts";
+import { Recovery } from "../../../../../agent/backup/binlog/archive/recovery.ts";
 import { crc32 } from "../../../../../agent/engine/binlog/log/events.ts";
 import { serverIdOf } from "../../../../../agent/engine/binlog/replication/server-id.ts";
-import { MARIADB_LOG } from "../../../../../agent/engine/mariadb/archive.ts";
-import { MYSQL_LOG } from "../../../../../agent/engine/mysql/archive.ts";
+import { MARIADB_LOG } from "../../../../../agent/backup/mariadb/archive.ts";
+import { MYSQL_LOG } from "../../../../../agent/backup/mysql/archive.ts";
 import { markerOf } from "../../../../../agent/engine/mysql/gtid.ts";
 
 export const SYSTEM_ID = "7";

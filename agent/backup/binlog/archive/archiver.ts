@@ -1,0 +1,243 @@
+/**
+ * One member's work on the archive, round by round. The primary appends its own timeline. Any member fills what is missing from
+ * its own log, a replica only when the primary has not done so.
+ * Spec: BINLOG-1, BINLOG-3
+ */
+import { access, constants, readdir } from "node:fs/promises";
+import { basename } from "node:path";
+import type { RecoveryWindow } from "#shared/domain/archive.ts";
+import { logFiles } from "../../../engine/binlog/log/files.ts";
+import { Copier, type Source, type Want } from "./copier.ts";
+import { digestOf, type LogFormat, type Point } from "./format.ts";
+import type { Base, History, Hole } from "./history.ts";
+import { EncryptedLog, LogFile } from "./log-file.ts";
+import { type Segment, UNKNOWN_DIGEST } from "./names.ts";
+import { baseOf } from "./recovery.ts";
+import { Scrub } from "./scrub.ts";
+import { Store } from "./store.ts";
+
+/** How long a replica leaves a hole to the primary, and how long a hole that it could not fill is left alone. */
+const HOLE_MS = { patience: 10_000, again: 300_000 };
+
+export interface KnownBackup {
+  path: string;
+  gtids: string;
+  /** From this time on it can be recovered. */
+  wallMs: number;
+}
+
+/** What the agent knows of its server. */
+export interface Round {
+  systemId: string;
+  log: { index: string; dataDirectory: string; unlogged: string } | null;
+  /** The server's timeline, and the position at which that began. */
+  timeline: Point | null;
+  role:
+    /** `currentWallMs`: a time before this round at which the server was the primary, and logged all writes. */
+    | { kind: "primary"; currentWallMs: number | null }
+    /** Up to `trustedTo` its log has only what primaries have written. `isStreaming`: its timeline is a primary's. */
+    | { kind: "other"; trustedTo: number; isStreaming: boolean; isUrgent: boolean };
+  /** Oldest first. */
+  backups: KnownBackup[];
+}
+
+interface Survey {
+  windows: RecoveryWindow[];
+  /** Why no backup leads to the end of the archive. */
+  gap: string | null;
+}
+
+export interface RoundResult {
+  /** Null if the archive could not be read. `backupNames` changes when a backup comes or goes. */
+  seen: (Survey & { backupNames: string }) | null;
+  failure: string | null;
+  /** The next round has more to copy. */
+  hasMore: boolean;
+  /** Whether the primary's log was copied to its end. */
+  isCurrent: boolean;
+  warnings: string[];
+}
+
+export interface ArchiverOptions {
+  backupDirectory: string;
+  host: string;
+  isCompressed: boolean;
+  format: LogFormat;
+  systemId: string;
+  onProgress: () => void;
+  fileBytes?: number;
+}
+
+export class Archiver {
+  readonly systemId: string;
+  readonly #backupDirectory: string;
+  readonly #store: Store;
+  readonly #scrub: Scrub;
+  readonly #tip: Copier;
+  readonly #filler: Copier;
+  /** Since when the archive has ended at this position. */
+  #end = { position: -1, sinceMs: 0 };
+  /** When this member tries each hole next. */
+  #holes = new Map<string, { dueMs: number; wasTried: boolean }>();
+
+  constructor(options: ArchiverOptions) {
+    this.systemId = options.systemId;
+    this.#backupDirectory = options.backupDirectory;
+    this.#store = new Store(options.backupDirectory, { ...options, unlogged: "" });
+    this.#scrub = new Scrub(this.#store);
+    this.#tip = new Copier(this.#store, options);
+    this.#filler = new Copier(this.#store, options);
+  }
+
+  /** Never rejects. What fails does not keep the rest from being done. */
+  async round(round: Round): Promise<RoundResult> {
+    const result: RoundResult = { seen: null, failure: null, hasMore: false, isCurrent: false, warnings: [] };
+    const attempt = (work: () => Promise<unknown>): Promise<unknown> =>
+      work().catch((error: unknown) => (result.failure ??= this.#sentenceOf(error)));
+    await attempt(async () => {
+      await this.#store.create();
+      await access(this.#store.path, constants.W_OK);
+      let segments = await this.#list(round);
+      if (round.role.kind === "primary") {
+        await attempt(async () => (result.warnings = await this.#scrub.round(segments)));
+        if (result.warnings.length > 0) segments = await this.#list(round);
+      }
+      await attempt(() => this.#extend(round, segments, result));
+      const names = (await readdir(this.#backupDirectory)).filter((name) => !name.startsWith("."));
+      const bases = this.#basesOf(round, names);
+      let history = await this.#store.history(round.role.kind === "primary" ? await this.#list(round) : segments);
+      await attempt(async () => {
+        if (!(await this.#fill(round, history, history.holes(bases)))) return;
+        result.hasMore = true;
+        history = await this.#store.history(await this.#list(round));
+      });
+      result.seen = { ...surveyOf(history, bases), backupNames: digestOf(names.join("/")) };
+    });
+    return result;
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([this.#tip.close(), this.#filler.close()]);
+  }
+
+  /** A member that is about to give its log up cannot wait for the primary to find a truncated file. */
+  async #list({ role }: Round): Promise<Segment[]> {
+    const segments = await (role.kind === "other" && role.isUrgent ? this.#store.listBySizes(0) : this.#store.list());
+    for (const copier of [this.#tip, this.#filler]) await copier.notice(segments);
+    return segments;
+  }
+
+  /** Continues the server's own timeline. */
+  async #extend(round: Round, segments: readonly Segment[], result: RoundResult): Promise<void> {
+    const { role, timeline: own } = round;
+    if (own === null || round.log === null) return;
+    const { timeline } = own;
+    const newest = segments.reduce((highest, segment) => Math.max(highest, segment.timeline), 0);
+    const sound = segments.filter(({ isDamaged }) => !isDamaged);
+    const end = sound.reduce<Segment | null>(
+      (far, each) => (each.timeline === timeline && each.last >= (far?.last ?? 0) ? each : far),
+      null,
+    );
+    const after = end?.last ?? own.position;
+    const timelineAt = () => timeline;
+    if (role.kind === "other") {
+      const isPresent = timeline === newest || (timeline > newest && role.isStreaming);
+      const isOwn = this.#tip.state?.position === after;
+      if (this.#end.position !== after) this.#end = { position: after, sinceMs: performance.now() };
+      // Members that took turns would make a file each time.
+      const isLeft = isOwn || role.isUrgent || performance.now() - this.#end.sinceMs >= HOLE_MS.patience;
+      if (!isPresent || !isLeft || segments.length === 0) return this.#tip.close();
+      if (role.trustedTo <= after) return;
+      const want = { after, last: role.trustedTo, timelineAt, digest: end?.lastDigest ?? UNKNOWN_DIGEST };
+      result.hasMore = (await this.#tip.copy(await this.#sourceOf(round), want)) === "more";
+      return;
+    }
+    const foreign = "move it away, or give each dataservice a system identifier of its own";
+    if (newest > timeline)
+      throw new Error(`${this.#store.path} has timeline ${newest}, and this primary only ${timeline}: ${foreign}`);
+    const source = await this.#sourceOf(round);
+    // A new archive begins with the present. What backups need from before is a hole like any other.
+    const from = sound.length > 0 ? after : Math.max(after, await newestBegin(source));
+    const outcome = await this.#tip.copy(source, { after: from, last: Infinity, timelineAt, digest: null });
+    result.hasMore = outcome === "more";
+    const { state } = this.#tip;
+    if (outcome !== "end" || state?.timeline !== timeline) return;
+    if (state.position < from)
+      throw new Error(
+        `${this.#store.path} has ${from} transactions, and this primary only ${state.position}: ${foreign}`,
+      );
+    if (role.currentWallMs !== null) await this.#tip.confirm(role.currentWallMs);
+    result.isCurrent = true;
+  }
+
+  /** Copies into one hole, and returns whether it has. */
+  async #fill(round: Round, history: History, holes: readonly Hole[]): Promise<boolean> {
+    const { role } = round;
+    const nowMs = performance.now();
+    const known = this.#holes;
+    const keyOf = ({ after, last }: Hole) => `${after} ${last}`;
+    this.#holes = new Map(
+      holes.map((hole) => {
+        const isOwn = role.kind === "primary" || this.#filler.state?.position === hole.after;
+        const first = { dueMs: nowMs + (isOwn ? 0 : HOLE_MS.patience), wasTried: false };
+        return [keyOf(hole), known.get(keyOf(hole)) ?? first];
+      }),
+    );
+    const [trustedTo, isUrgent] = role.kind === "other" ? [role.trustedTo, role.isUrgent] : [Infinity, false];
+    for (const hole of round.log === null ? [] : holes) {
+      const turn = this.#holes.get(keyOf(hole));
+      if (!turn || trustedTo <= hole.after || (turn.dueMs > nowMs && (turn.wasTried || !isUrgent))) continue;
+      const want: Want = { ...hole, last: Math.min(hole.last, trustedTo), timelineAt: (at) => history.timelineAt(at) };
+      const written = this.#filler.writes;
+      await this.#filler.copy(await this.#sourceOf(round), want);
+      if (this.#filler.writes > written) return true;
+      Object.assign(turn, { dueMs: nowMs + HOLE_MS.again, wasTried: true });
+    }
+    await this.#filler.close();
+    return false;
+  }
+
+  async #sourceOf({ log, role, timeline }: Round): Promise<Source> {
+    return {
+      files: log === null ? [] : await logFiles(log.index, log.dataDirectory),
+      reading: { ...this.#store.reading, unlogged: log?.unlogged ?? "" },
+      reign: role.kind === "primary" ? (timeline?.timeline ?? null) : null,
+    };
+  }
+
+  /** Retention may have deleted a backup since the agent listed them. */
+  #basesOf({ backups }: Round, names: readonly string[]): Dated[] {
+    return backups
+      .filter(({ path }) => names.includes(basename(path)))
+      .map(({ gtids, wallMs }) =>
+        Object.assign(baseOf(this.#store.reading.format.parse(gtids, this.systemId)), { wallMs }),
+      );
+  }
+
+  #sentenceOf(error: unknown): string {
+    if (error instanceof EncryptedLog)
+      return "the binary log is encrypted, and is not archived: turn its encryption off, or set server.backup_archive = false";
+    const { code, message, path } = error as NodeJS.ErrnoException;
+    return code === undefined || path !== undefined ? message : `${message} (${this.#store.path})`;
+  }
+}
+
+type Dated = Base & { wallMs: number };
+
+/** `bases`: oldest first. */
+function surveyOf(history: History, bases: readonly Dated[]): Survey {
+  const windows = history.stretches.flatMap((stretch) => {
+    const first = bases.find((base) => history.stretchOf(base) === stretch);
+    return first && first.wallMs <= stretch.completeToWallMs
+      ? [{ fromWallMs: first.wallMs, toWallMs: stretch.completeToWallMs }]
+      : [];
+  });
+  const gaps = bases.map((base) => history.gapAfter(base));
+  return { windows, gap: gaps.includes(null) ? null : (gaps.at(-1) ?? null) };
+}
+
+async function newestBegin({ files, reading }: Source): Promise<number> {
+  const file = await LogFile.open(files.at(-1) ?? "", reading);
+  await file.close();
+  return file.head.state.position;
+}

@@ -1,0 +1,206 @@
+/** Reads a binary log, the server's or an archived one, transaction by transaction. No event is held in memory as a whole. */
+import { type FileHandle, open } from "node:fs/promises";
+import {
+  CHECKSUM_BYTES,
+  crc32,
+  describesChecksums,
+  ENCRYPTED,
+  type Event,
+  eventOf,
+  FLAGS_AT,
+  FORMAT_DESCRIPTION,
+  HEADER_BYTES,
+  IN_USE,
+  isSound,
+  LENGTH_AT,
+  MAGIC_BYTES,
+} from "../../../engine/binlog/log/events.ts";
+import type { Begin, Gtid, GtidState, LogFormat } from "./format.ts";
+
+export const CHUNK_BYTES = 1_048_576;
+const END_AT = 13;
+/** Event types. */
+const INCIDENT = 26;
+const START_ENCRYPTION = 164;
+
+/** How the logs of a dataservice are read. */
+export interface Reading {
+  format: LogFormat;
+  systemId: string;
+  /** GTIDs that the server has, and that no file of its log mentions. */
+  unlogged: string;
+  /** Called whenever a chunk has been read. */
+  onProgress: () => void;
+}
+
+export interface Range {
+  from: number;
+  to: number;
+}
+
+export interface Transaction extends Range {
+  gtid: Gtid;
+  wallMs: number;
+  /** True only in the log of the server that has first written it: a replica adds its lag. */
+  tookMs: number;
+}
+
+export interface Head {
+  /** The magic number and the description of the format. */
+  description: Buffer;
+  hasChecksums: boolean;
+  state: GtidState;
+  /** Where the transactions begin. */
+  bytes: number;
+}
+
+export class EncryptedLog extends Error {}
+
+/** Throws unless `start`, the beginning of a file, has all of its head. */
+export function headOf(start: Buffer, { format, systemId, unlogged }: Reading): Head {
+  const eventAt = (at: number): Event => {
+    const length = at + HEADER_BYTES <= start.length ? start.readUInt32LE(at + LENGTH_AT) : 0;
+    if (length < HEADER_BYTES || at + length > start.length) throw new Error("it does not begin as a binary log does");
+    return eventOf(start.subarray(at, at + length));
+  };
+  if (start[0] === ENCRYPTED) throw new EncryptedLog();
+  const first = eventAt(MAGIC_BYTES);
+  const describedTo = MAGIC_BYTES + first.bytes.length;
+  const second = eventAt(describedTo);
+  if (second.type === START_ENCRYPTION) throw new EncryptedLog();
+  const hasChecksums = describesChecksums(first);
+  if (
+    first.type !== FORMAT_DESCRIPTION ||
+    second.type !== format.stateEvent.type ||
+    (hasChecksums && !isSound(second.bytes))
+  )
+    throw new Error("it does not say which GTIDs came before it");
+  const description = Buffer.from(start.subarray(0, describedTo));
+  // The checksum is that of a closed file.
+  description.writeUInt16LE(first.flags & ~IN_USE, MAGIC_BYTES + FLAGS_AT);
+  const state = format.decode(second.bytes, systemId, unlogged);
+  return { description, hasChecksums, state, bytes: describedTo + second.bytes.length };
+}
+
+export class LogFile {
+  readonly path: string;
+  readonly head: Head;
+  /** Where the next transaction is sought. */
+  place: number;
+  readonly #file: FileHandle;
+  readonly #reading: Reading;
+
+  private constructor(path: string, file: FileHandle, head: Head, reading: Reading) {
+    this.path = path;
+    this.head = head;
+    this.place = head.bytes;
+    this.#file = file;
+    this.#reading = reading;
+  }
+
+  static async open(path: string, reading: Reading): Promise<LogFile> {
+    const file = await open(path, "r");
+    try {
+      return new LogFile(path, file, headOf(await chunkAt(file, 0, CHUNK_BYTES), reading), reading);
+    } catch (error) {
+      await file.close();
+      if (error instanceof EncryptedLog) throw error;
+      throw new Error(`${path}: ${(error as Error).message}`, { cause: error });
+    }
+  }
+
+  close(): Promise<void> {
+    return this.#file.close();
+  }
+
+  /** The beginning of a file that has transactions of this one, behind `state`. */
+  headFor(state: GtidState): Buffer {
+    const { description, hasChecksums } = this.head;
+    const { type, flags } = this.#reading.format.stateEvent;
+    const header = description.subarray(MAGIC_BYTES, MAGIC_BYTES + HEADER_BYTES);
+    const event = Buffer.concat([header, state.encode(), Buffer.alloc(hasChecksums ? CHECKSUM_BYTES : 0)]);
+    event.writeUInt8(type, 4);
+    event.writeUInt32LE(event.length, LENGTH_AT);
+    event.writeUInt32LE(description.length + event.length, END_AT);
+    event.writeUInt16LE(flags, FLAGS_AT);
+    const summed = event.length - CHECKSUM_BYTES;
+    if (hasChecksums) event.writeUInt32LE(crc32(event.subarray(0, summed)), summed);
+    return Buffer.concat([description, event]);
+  }
+
+  /** Offers each whole transaction from `place` on, until `take` declines one. That is offered again by the next call. */
+  async scan(take: (transaction: Transaction) => boolean): Promise<"declined" | "end" | "damaged"> {
+    const { format, onProgress } = this.#reading;
+    const { hasChecksums } = this.head;
+    let begin: (Begin & { from: number }) | null = null;
+    // An incident says that changes are missing from the log. It stays with the next transaction, where it ends a replay.
+    let incident: number | null = null;
+    const offer = ({ gtid, wallMs, tookMs, from }: Begin & { from: number }, to: number, last?: Event): boolean => {
+      if (!take({ gtid, wallMs, tookMs: (last && tookMs?.(last)) ?? 0, from: incident ?? from, to })) return false;
+      [this.place, begin, incident] = [to, null, null];
+      return true;
+    };
+    const { size } = await this.#file.stat();
+    let [chunk, chunkFrom]: [Buffer, number] = [Buffer.alloc(0), this.place];
+    for (let at = this.place; at + HEADER_BYTES <= size;) {
+      const left = chunkFrom + chunk.length - at;
+      if (left < HEADER_BYTES || left < chunk.readUInt32LE(at - chunkFrom + LENGTH_AT)) {
+        [chunk, chunkFrom] = [await chunkAt(this.#file, at, Math.min(CHUNK_BYTES, size - at)), at];
+        onProgress();
+        if (chunk.length < HEADER_BYTES) break;
+      }
+      const length = chunk.readUInt32LE(at - chunkFrom + LENGTH_AT);
+      if (length < HEADER_BYTES) return "damaged";
+      const next = at + length;
+      if (next > size) break;
+      const event = eventOf(chunk.subarray(at - chunkFrom, next - chunkFrom));
+      if (hasChecksums && !(length > event.bytes.length ? await this.#isSound(at, next) : isSound(event.bytes)))
+        return "damaged";
+      const begun = format.beginOf(event);
+      if (begun) {
+        if (begin && !offer(begin, at)) return "declined";
+        begin = { ...begun, from: at };
+      } else if (begin === null) {
+        if (event.type === INCIDENT) incident ??= at;
+      } else if (begin.endsWith(event, next - begin.from, hasChecksums) && !offer(begin, next, event))
+        return "declined";
+      at = next;
+    }
+    return "end";
+  }
+
+  /** The bytes of these ranges, in chunks. */
+  async *read(ranges: readonly Range[]): AsyncGenerator<Buffer> {
+    for (const { from, to } of ranges)
+      for (let at = from; at < to;) {
+        const chunk = await chunkAt(this.#file, at, Math.min(CHUNK_BYTES, to - at));
+        if (chunk.length === 0) throw new Error(`${this.path} has become shorter`);
+        this.#reading.onProgress();
+        at += chunk.length;
+        yield chunk;
+      }
+  }
+
+  /** Whether the file under its name is still the one that is open. */
+  async isNamed(stat: { ino: number; size: number }): Promise<boolean> {
+    return (await this.#file.stat()).ino === stat.ino && stat.size >= this.place;
+  }
+
+  async #isSound(from: number, to: number): Promise<boolean> {
+    let sum = 0;
+    for await (const chunk of this.read([{ from, to: to - CHECKSUM_BYTES }])) sum = crc32(chunk, sum);
+    return sum === (await chunkAt(this.#file, to - CHECKSUM_BYTES, CHECKSUM_BYTES)).readUInt32LE();
+  }
+}
+
+/** Adds a range to those before it. */
+export function extend(ranges: Range[], { from, to }: Range): void {
+  const last = ranges.at(-1);
+  if (last?.to === from) last.to = to;
+  else ranges.push({ from, to });
+}
+
+async function chunkAt(file: FileHandle, position: number, length: number): Promise<Buffer> {
+  const { buffer, bytesRead } = await file.read({ buffer: Buffer.allocUnsafe(length), position });
+  return buffer.subarray(0, bytesRead);
+}

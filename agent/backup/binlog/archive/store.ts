@@ -1,0 +1,237 @@
+/**
+ * The directory of one dataservice's archive. Only the archive's own process comes here: a network file system may hang.
+ * Spec: BINLOG-1
+ */
+import { type FileHandle, mkdir, open, readdir, rename, rm, stat, statfs } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import { PassThrough, Readable } from "node:stream";
+import { commandAs } from "../../../os/account.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { lowBytesOf } from "../../../os/disks.ts";
+import { syncDirectory } from "../../../os/files.ts";
+import { lastOutput, run } from "../../../os/programs.ts";
+import { crc32 } from "../../../engine/binlog/log/events.ts";
+import type { GtidState } from "./format.ts";
+import { History, lineOf, type Past } from "./history.ts";
+import { CHUNK_BYTES, headOf, type Reading } from "./log-file.ts";
+import { nameOf, type Segment, segmentOf } from "./names.ts";
+
+/** A file that grows is renamed every few seconds. */
+const OPEN_ATTEMPTS = 5;
+
+/** What the directory holds is not what its name says. */
+export class Damaged extends Error {}
+
+export function isMissing(error: unknown): boolean {
+  return (error as NodeJS.ErrnoException).code === "ENOENT";
+}
+
+export function archiveIn(backupDirectory: string): string {
+  return join(backupDirectory, "archive");
+}
+
+export class Store {
+  readonly path: string;
+  readonly reading: Reading;
+  #parsed = new Map<string, Segment | null>();
+  readonly #pasts = new Map<string, Past>();
+
+  constructor(backupDirectory: string, reading: Reading) {
+    this.path = join(archiveIn(backupDirectory), reading.systemId);
+    this.reading = { ...reading, unlogged: "" };
+  }
+
+  pathOf(segment: Segment): string {
+    return join(this.path, nameOf(segment));
+  }
+
+  /** `backup_directory` itself is never created: its disk may only not be mounted. */
+  async create(): Promise<void> {
+    for (const path of [dirname(this.path), this.path])
+      await mkdir(path, { mode: 0o700 }).then(
+        () => syncDirectory(dirname(path)),
+        (error: NodeJS.ErrnoException) => (error.code === "EEXIST" ? undefined : Promise.reject(error)),
+      );
+  }
+
+  /** A listing can miss a file that is renamed meanwhile, so there are two. */
+  async list(): Promise<Segment[]> {
+    const names = new Set([...(await readdir(this.path)), ...(await readdir(this.path))]);
+    const known = this.#parsed;
+    this.#parsed = new Map([...names].map((name) => [name, known.get(name) ?? segmentOf(name)]));
+    const newest = new Map<string, Segment>();
+    for (const segment of this.#parsed.values()) {
+      if (segment === null) continue;
+      const key = `${segment.timeline} ${segment.after} ${segment.id} ${segment.isDamaged}`;
+      const other = newest.get(key);
+      if (!other || (segment.bytes - other.bytes || segment.currentWallMs - other.currentWallMs) > 0)
+        newest.set(key, segment);
+    }
+    return [...newest.values()];
+  }
+
+  async history(segments: readonly Segment[]): Promise<History> {
+    return new History(segments, await lineOf(segments, (segment) => this.#pastOf(segment)));
+  }
+
+  /** The GTIDs before a file; null if its beginning is damaged. */
+  async stateBefore(segment: Segment): Promise<GtidState | null> {
+    let start = Buffer.alloc(0);
+    try {
+      for await (const chunk of this.content(segment, { isChecked: false })) {
+        start = Buffer.concat([start, chunk]);
+        if (start.length >= CHUNK_BYTES) break;
+      }
+    } catch (error) {
+      if (!(error instanceof Damaged)) throw error;
+    }
+    try {
+      return headOf(start, this.reading).state;
+    } catch {
+      return null;
+    }
+  }
+
+  /** The plain binary log. Throws Damaged at the end, unless size and checksum are right. */
+  content(segment: Segment, { isChecked = true } = {}): AsyncGenerator<Buffer> {
+    const stored = this.stored(segment, { isChecked });
+    return segment.isCompressed ? zstd(["-d"], stored) : stored;
+  }
+
+  /** The file as it is stored. Throws as `content` does. */
+  async *stored(segment: Segment, { isChecked = true } = {}): AsyncGenerator<Buffer> {
+    const file = await this.#open(segment);
+    let [bytes, crc] = [0, 0];
+    try {
+      const options = { end: segment.bytes - 1, highWaterMark: CHUNK_BYTES, autoClose: false };
+      for await (const chunk of file.createReadStream(options) as AsyncIterable<Buffer>) {
+        [bytes, crc] = [bytes + chunk.length, crc32(chunk, crc)];
+        this.reading.onProgress();
+        yield chunk;
+      }
+    } finally {
+      await file.close();
+    }
+    if (!isChecked) return;
+    if (bytes < segment.bytes) throw new Damaged(`it has ${bytes} of ${segment.bytes} bytes`);
+    if (crc !== segment.crc) throw new Damaged("its checksum is wrong");
+  }
+
+  /**
+   * Appends to the file `before`, or to a new one that is called `partial` meanwhile, and names it as `next` once all is on
+   * disk. After a rejection the file is as it was.
+   */
+  async write(
+    before: Segment | { partial: string },
+    plain: AsyncIterable<Buffer>,
+    next: Omit<Segment, "bytes" | "crc">,
+  ): Promise<Segment> {
+    const isNew = "partial" in before;
+    const path = isNew ? join(this.path, before.partial) : this.pathOf(before);
+    const segment = { ...next, ...(isNew ? { bytes: 0, crc: 0 } : { bytes: before.bytes, crc: before.crc }) };
+    const keptBytes = segment.bytes;
+    await this.#assertRoom();
+    const file = await open(path, isNew ? "w" : "r+", 0o600);
+    try {
+      if ((await file.stat()).size < keptBytes) throw new Damaged("it has become shorter");
+      for await (const chunk of next.isCompressed ? zstd([], plain) : plain) {
+        for (let done = 0; done < chunk.length;)
+          done += (await file.write(chunk, done, chunk.length - done, segment.bytes + done)).bytesWritten;
+        segment.bytes += chunk.length;
+        segment.crc = crc32(chunk, segment.crc);
+      }
+      await file.datasync();
+    } catch (error) {
+      if (!(error instanceof Damaged)) await file.truncate(keptBytes).catch(() => {});
+      throw error;
+    } finally {
+      await file.close();
+    }
+    await rename(path, this.pathOf(segment));
+    syncDirectory(this.path);
+    return segment;
+  }
+
+  async rename(segment: Segment, change: Partial<Segment>): Promise<Segment> {
+    const next = { ...segment, ...change };
+    await rename(this.pathOf(segment), this.pathOf(next));
+    return next;
+  }
+
+  /** Null if the file has another name by now. */
+  async stat(segment: Segment): Promise<{ size: number; mtimeMs: number } | null> {
+    return stat(this.pathOf(segment)).catch((error: unknown) => (isMissing(error) ? null : Promise.reject(error)));
+  }
+
+  /** The listing, in which a truncated file that reaches position `from` counts as damaged, although its name does not say so yet. */
+  async listBySizes(from: number): Promise<Segment[]> {
+    const segments: Segment[] = [];
+    for (const segment of await this.list()) {
+      const size = segment.last < from ? null : (await this.stat(segment))?.size;
+      this.reading.onProgress();
+      segments.push((size ?? Infinity) < segment.bytes ? { ...segment, isDamaged: true } : segment);
+    }
+    return segments;
+  }
+
+  remove(segment: Segment): Promise<void> {
+    return rm(this.pathOf(segment), { force: true });
+  }
+
+  /** The disk may be that of the server's data. */
+  async #assertRoom(): Promise<void> {
+    const { bavail, blocks, bsize } = await statfs(this.path);
+    if (blocks === 0 || bavail * bsize >= lowBytesOf(blocks * bsize)) return;
+    throw new Error(`the disk of ${this.path} is nearly full: make room, or set server.backup_retention_ms`);
+  }
+
+  async #pastOf(segment: Segment): Promise<Past | null> {
+    if (!this.#pasts.has(segment.id)) {
+      const state = await this.stateBefore(segment);
+      if (state) this.#pasts.set(segment.id, { timeline: state.timeline, history: state.history() });
+    }
+    return this.#pasts.get(segment.id) ?? null;
+  }
+
+  /** A file that has grown still begins with what it had. */
+  async #open(segment: Segment): Promise<FileHandle> {
+    let named = segment;
+    for (let attempt = 1; ; attempt += 1)
+      try {
+        return await open(this.pathOf(named), "r");
+      } catch (error) {
+        if (!isMissing(error) || attempt === OPEN_ATTEMPTS) throw error;
+        named = (await this.list()).find(({ id, after }) => id === segment.id && after === segment.after) ?? named;
+      }
+  }
+}
+
+/** Frames of zstd that follow each other are one stream, so a compressed file can grow too. */
+async function* zstd(args: string[], input: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+  const ending = new AbortController();
+  const [stdin, stdout] = [Readable.from(input, { objectMode: false }), new PassThrough()];
+  let failure: unknown;
+  stdin.on("error", (error) => {
+    failure = error;
+    ending.abort();
+  });
+  const ended = run({
+    command: () => commandAs(null, { path: "zstd", args: ["-cq", ...args], usual: {}, given: {}, own: {} }),
+    workingDirectory: "/",
+    stdin,
+    stdout,
+    signal: ending.signal,
+    // The agent notices when this process makes no progress.
+    deadline: new Deadline(Number.POSITIVE_INFINITY),
+  }).finally(() => stdout.end());
+  try {
+    yield* stdout as AsyncIterable<Buffer>;
+    const end = await ended;
+    if (failure !== undefined) throw failure as Error;
+    if (end.how.startsWith("could not be started")) throw new Error(`zstd ${end.how}: install the package zstd`);
+    if (!end.ok) throw new (args.includes("-d") ? Damaged : Error)(`zstd: ${lastOutput(end)}`);
+  } finally {
+    ending.abort();
+    stdin.destroy();
+  }
+}

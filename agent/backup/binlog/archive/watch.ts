@@ -1,0 +1,213 @@
+/**
+ * The agent's side of the archive: it tells its archive process what it knows of the server, and reports what that has seen.
+ * No task of the server waits for it, except for a rebuild that is about to give the log up.
+ * Spec: BINLOG-1, BINLOG-3
+ */
+import type { MemberState } from "#shared/core/member/state.ts";
+import type { ArchiveReport } from "#shared/domain/archive.ts";
+import { lsnBytes, type Position, positionNumber } from "#shared/domain/position.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { repeat, until } from "../../../os/wait.ts";
+import type { ArchiveHost, ArchiveWatcher, Job } from "../../driver.ts";
+import type { BinlogOptions } from "../../../engine/binlog/options.ts";
+import { readMetadata } from "../../../engine/binlog/server/metadata.ts";
+import type { KnownBackup, Round, RoundResult } from "./archiver.ts";
+import { ArchiveProcess } from "./process.ts";
+
+const ROUND_EVERY_MS = 2_000;
+/** A replica archives only what it has had for this long: by then it knows whether somebody wrote that on the replica. */
+const TRUST_AFTER_MS = 15_000;
+/** After this long without progress the storage counts as hanging, and after this long a primary as being behind. */
+const SILENT_MS = 15_000;
+const BEHIND_MS = 30_000;
+/** A gap that another member is filling changes within this time. */
+const GAP_MS = 10_000;
+const LIST_TIMEOUT_MS = 60_000;
+const HAND_OVER = { everyMs: 100, timeoutMs: 30_000 };
+
+type Server = Pick<BinlogOptions, "dataDirectory" | "runAs" | "applicationName">;
+
+/** `backup_directory`. */
+interface StoredIn {
+  path: string;
+  isCompressed: boolean;
+  /** Oldest first. */
+  list: (
+    job: Job,
+  ) => Promise<{ path: string; gtids: string | null; systemId: string | null; consistentWallMs: number }[]>;
+}
+
+export class ArchiveWatch implements ArchiveWatcher {
+  readonly #server: Server;
+  readonly #host: ArchiveHost;
+  readonly #stored: StoredIn;
+  readonly #closing = new AbortController();
+  #process: ArchiveProcess | null = null;
+  #isAsking = false;
+  /** When the last round began that left nothing to copy, or failed. */
+  #settledMs = 0;
+  #isUrgent = false;
+  #seen: (NonNullable<RoundResult["seen"]> & { atMs: number; gapSinceMs: number }) | null = null;
+  #failing: { sinceMs: number; detail: string } | null = null;
+  /** When the primary's log was last copied to its end. On any other member, now. */
+  #currentMs = performance.now();
+  /** `names`: those in `backup_directory` when they were listed. */
+  #backups: { names: string | null; known: KnownBackup[]; count: number } = { names: null, known: [], count: 0 };
+  #isListing = false;
+  #listFailure: string | null = null;
+  /** How far the server had applied, at recent times, oldest first. */
+  #applied: { atMs: number; position: number; incarnation: string }[] = [];
+  /** The primary's position is unknown while it has a second GTID domain. */
+  #reign: { epoch: number; position: Position } | null = null;
+
+  constructor(server: Server, host: ArchiveHost, stored: StoredIn) {
+    this.#server = server;
+    this.#host = host;
+    this.#stored = stored;
+    const { signal } = this.#closing;
+    void repeat({ everyMs: ROUND_EVERY_MS, signal }, () => until({ everyMs: 0, signal }, () => this.#round()));
+  }
+
+  get report(): ArchiveReport | undefined {
+    const nowMs = performance.now();
+    const failing = this.#failingNow(nowMs);
+    const seen = this.#seen;
+    if (!seen && !failing) return undefined;
+    return {
+      windows: seen?.windows ?? [],
+      failing: failing && { forMs: nowMs - failing.sinceMs, detail: failing.detail },
+      gap: seen?.gap && seen.atMs - seen.gapSinceMs >= GAP_MS ? { detail: seen.gap } : null,
+      ageMs: nowMs - (seen?.atMs ?? 0),
+    };
+  }
+
+  /** Copies what only this server's log has. The old data directory is kept anyway, so the wait is short. */
+  async handOver(): Promise<void> {
+    const askedMs = performance.now();
+    const patience = { ...HAND_OVER, signal: this.#closing.signal, deadline: new Deadline(HAND_OVER.timeoutMs) };
+    this.#isUrgent = true;
+    await until(patience, () => this.#settledMs > askedMs || this.#failingNow(performance.now()));
+    this.#isUrgent = false;
+  }
+
+  close(): void {
+    this.#closing.abort();
+  }
+
+  #failingNow(nowMs: number): { sinceMs: number; detail: string } | null {
+    const heardMs = this.#isAsking ? (this.#process?.heardMs ?? nowMs) : nowMs;
+    const sinceMs = this.#failing?.sinceMs ?? Infinity;
+    if (nowMs - heardMs >= SILENT_MS)
+      return { sinceMs: Math.min(sinceMs, heardMs), detail: `${this.#stored.path} does not answer: check its storage` };
+    if (this.#failing || nowMs - this.#currentMs < BEHIND_MS) return this.#failing;
+    const detail = `the archive does not reach the end of the binary log: see whether its server has a problem, and how fast ${this.#stored.path} is`;
+    return { sinceMs: this.#currentMs, detail };
+  }
+
+  /** Returns whether the next round can wait. Never rejects. */
+  async #round(): Promise<boolean> {
+    const beganMs = performance.now();
+    const member = this.#host.member();
+    const round = member && this.#roundOf(member);
+    if (round?.role.kind !== "primary") this.#currentMs = beganMs;
+    const engine = member?.live.view.engine;
+    if (!round || engine === undefined || engine === "postgres") {
+      [this.#settledMs, this.#failing] = [beganMs, null];
+      return true;
+    }
+    const { runAs, applicationName: host } = this.#server;
+    const { path: backupDirectory, isCompressed } = this.#stored;
+    if (this.#process?.hasEnded !== false)
+      this.#process = new ArchiveProcess({ engine, backupDirectory, runAs }, this.#closing.signal);
+    const backups = this.#backups;
+    this.#isAsking = true;
+    const result = await this.#process.ask({ kind: "round", round, host, isCompressed }).catch((error: Error) => error);
+    this.#isAsking = false;
+    if (this.#closing.signal.aborted) return true;
+    const isFailed = result instanceof Error;
+    this.#noteFailure((isFailed ? result.message : result.failure) ?? this.#listFailure, beganMs);
+    const hasMore = !isFailed && result.hasMore;
+    if (!hasMore) this.#settledMs = beganMs;
+    if (isFailed) return true;
+    for (const warning of result.warnings)
+      this.#host.log.warn(`${warning}. A member that has its transactions replaces it`);
+    if (result.isCurrent) this.#currentMs = beganMs;
+    if (result.seen?.backupNames === backups.names) this.#noteSeen(result.seen, backups, beganMs);
+    else if (result.seen && !this.#isListing) void this.#list(result.seen.backupNames);
+    return !hasMore;
+  }
+
+  #noteSeen(seen: NonNullable<RoundResult["seen"]>, backups: { known: unknown[]; count: number }, atMs: number): void {
+    const isUnusable = backups.count > 0 && backups.known.length === 0;
+    const gap = isUnusable ? "no backup says at which GTIDs of this dataservice it was made" : seen.gap;
+    this.#seen = { ...seen, gap, atMs, gapSinceMs: this.#seen?.gap === gap ? this.#seen.gapSinceMs : atMs };
+  }
+
+  #noteFailure(detail: string | null, atMs: number): void {
+    if (detail !== null && this.#failing === null) this.#host.log.warn({ detail }, "the binary log cannot be archived");
+    if (detail === null && this.#failing !== null) this.#host.log.info("the binary log is archived again");
+    this.#failing = detail === null ? null : { sinceMs: this.#failing?.sinceMs ?? atMs, detail };
+  }
+
+  async #list(names: string): Promise<void> {
+    this.#isListing = true;
+    const systemId = this.#host.member()?.durable.systemId;
+    try {
+      const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(LIST_TIMEOUT_MS)]);
+      const all = await this.#stored.list(this.#host.job(signal));
+      const known = all.flatMap(({ path, gtids, systemId: own, consistentWallMs: wallMs }) =>
+        gtids !== null && (own ?? systemId) === systemId ? [{ path, gtids, wallMs }] : [],
+      );
+      [this.#backups, this.#listFailure] = [{ names, known, count: all.length }, null];
+    } catch (error) {
+      this.#listFailure = `the backups in ${this.#stored.path} cannot be listed: ${(error as Error).message}`;
+    }
+    this.#isListing = false;
+  }
+
+  /** Null until the server belongs to a dataservice. */
+  #roundOf(member: MemberState): Round | null {
+    const { durable, phase, live } = member;
+    const { systemId } = durable;
+    if (!durable.founded || systemId === null || !/^\d+$/.test(systemId)) return null;
+    const { dataDirectory } = this.#server;
+    const { logIndex: index, purged: unlogged, systemId: stored } = readMetadata(dataDirectory);
+    const isUsable = index !== null && stored === systemId && !durable.isDamaged;
+    const common = {
+      systemId,
+      log: isUsable ? { index, dataDirectory, unlogged } : null,
+      backups: this.#backups.known,
+    };
+    const { position, report, receiver } = live.view;
+    if (phase.kind !== "open") {
+      const trustedTo = this.#trustedTo(member);
+      const role = { kind: "other", trustedTo, isStreaming: receiver.streaming, isUrgent: this.#isUrgent } as const;
+      return { ...common, timeline: position && beginOf(position), role };
+    }
+    this.#applied = [];
+    if (position) this.#reign = { epoch: phase.epoch, position };
+    const currentWallMs = position !== null && report.state === "running" ? Date.now() : null;
+    const timeline = this.#reign?.epoch === phase.epoch ? beginOf(this.#reign.position) : null;
+    return { ...common, timeline, role: { kind: "primary", currentWallMs } };
+  }
+
+  #trustedTo({ durable: { incarnation, wroteOutsideReign }, live: { view } }: MemberState): number {
+    if (view.position === null || view.position.own !== undefined || wroteOutsideReign) {
+      this.#applied = [];
+      return 0;
+    }
+    const atMs = performance.now();
+    const position = view.applied ?? positionNumber(view.position);
+    const recent = [
+      ...this.#applied.filter((each) => each.incarnation === incarnation),
+      { atMs, position, incarnation },
+    ];
+    const trusted = recent.findLastIndex((each) => atMs - each.atMs >= TRUST_AFTER_MS);
+    this.#applied = recent.slice(Math.max(0, trusted));
+    return this.#isUrgent ? position : Math.min(position, recent[trusted]?.position ?? 0);
+  }
+}
+
+function beginOf({ timeline, history }: Position): NonNullable<Round["timeline"]> {
+  return { timeline, position: Number(lsnBytes(history.at(-1)?.endLsn ?? "0/0")) };
+}

@@ -1,0 +1,56 @@
+/** What a recovery on another host must know about the server that is backed up. */
+import { basename } from "node:path";
+import type { ServerFacts } from "../driver.ts";
+import type { Ask } from "../../engine/binlog/conditions/table.ts";
+import { textOf } from "../../engine/binlog/connection/connection.ts";
+import type { Dialect } from "../../engine/binlog/dialect.ts";
+
+const ALWAYS = /^(?:innodb_page_size|innodb_data_file_path|lower_case_table_names|aria_block_size)$/;
+/** Named one by one: other variables of these plugins hold passwords and tokens. */
+const OF_KEYS =
+  /^(?:file_key_management_(?:filename|encryption_algorithm|digest|use_pbkdf2)|innodb_encrypt_(?:log|tables)|keyring_(?:encrypted_)?file_data)$/;
+
+/** Those without which some table cannot be read. */
+const PLUGINS_SQL = `SELECT plugin_name AS name, plugin_type AS type, plugin_library AS library FROM information_schema.plugins
+  WHERE plugin_status = 'ACTIVE' AND plugin_library IS NOT NULL
+    AND (plugin_type IN ('ENCRYPTION', 'KEYRING', 'STORAGE ENGINE', 'DATA TYPE', 'FTPARSER') OR plugin_name LIKE 'provider%')`;
+const COMPONENT_SQL =
+  "SELECT status_value AS name FROM performance_schema.keyring_component_status WHERE status_key = 'Component_name'";
+
+/** Asked before the backup begins, so the backup has all of MySQL's `gtids`. MariaDB's tool says where its backup stands. */
+export async function describeServer(ask: Ask, engine: Dialect["engine"]): Promise<ServerFacts> {
+  const isMysql = engine === "mysql";
+  const [own = {}] = await ask(
+    `SELECT CAST(id AS CHAR) AS id, @@version AS version${isMysql ? ", @@global.gtid_executed AS gtids" : ""} FROM interrex.service`,
+  );
+  const plugins = await ask(PLUGINS_SQL);
+  const components = isMysql ? await ask(COMPONENT_SQL).catch(() => []) : [];
+  const loads = plugins.map(
+    ({ type, library }) => `--${type === "KEYRING" ? "early-plugin-load" : "plugin-load-add"}=${textOf(library)}`,
+  );
+  const settings = (await ask("SHOW GLOBAL VARIABLES")).flatMap((row) =>
+    optionOf(textOf(row["Variable_name"]), textOf(row["Value"])),
+  );
+  const holders = plugins.filter(({ type }) => type === "KEYRING" || type === "ENCRYPTION");
+  return {
+    version: textOf(own["version"]) || null,
+    systemId: textOf(own["id"]) || null,
+    gtids: isMysql && "gtids" in own ? textOf(own["gtids"]).replaceAll(/\s/g, "") : null,
+    serverOptions: [...new Set(loads), ...settings],
+    keyPlugins: [...holders, ...components].map(({ name }) => textOf(name)),
+  };
+}
+
+function optionOf(name: string, value: string): string[] {
+  const isKeysFile = name === "file_key_management_filekey" && value.startsWith("FILE:");
+  if (!ALWAYS.test(name) && !isKeysFile && !(OF_KEYS.test(name) && value !== "" && value !== "OFF")) return [];
+  // A copy has these files in its own directory. Their paths would lead to those of the running server.
+  const own =
+    name === "innodb_data_file_path"
+      ? value
+          .split(";")
+          .map((file) => basename(file))
+          .join(";")
+      : value;
+  return [`--${name.replaceAll("_", "-")}=${own}`];
+}

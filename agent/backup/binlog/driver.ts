@@ -1,0 +1,86 @@
+/** What the backups of MariaDB and MySQL servers have in common. */
+import { Deadline } from "../../os/deadline.ts";
+import type { BackupDriver, Job } from "../driver.ts";
+import { Refusal } from "../../engine/refusal.ts";
+import { Archive } from "./archive/read.ts";
+import type { Ask } from "../../engine/binlog/conditions/table.ts";
+import { type Row, type ServerConnection, withConnection } from "../../engine/binlog/connection/connection.ts";
+import { describeServer } from "./describe.ts";
+import type { Dialect } from "../../engine/binlog/dialect.ts";
+import { type BinlogOptions, socketPathOf } from "../../engine/binlog/options.ts";
+import { emptiedTables, TABLES_TIMEOUT_MS, volatileText, whyNotWhole } from "../../engine/binlog/rebuild/tables.ts";
+import { until } from "../../os/wait.ts";
+import { localTarget } from "../../engine/binlog/connection/targets.ts";
+
+const KILL_TIMEOUT_MS = 10_000;
+const POLL_EVERY_MS = 20;
+
+/** Lends a session of the agent's account. */
+export function withSession<T>(options: BinlogOptions, use: (connection: ServerConnection) => Promise<T>): Promise<T> {
+  return withConnection(localTarget(options, true), use);
+}
+
+/** Lends a way to ask the server, whose session ends when `signal` is aborted. */
+function asking<T>(options: BinlogOptions, signal: AbortSignal, use: (ask: Ask) => Promise<T>): Promise<T> {
+  return withSession(options, (connection) => {
+    const end = () => connection.discard();
+    signal.addEventListener("abort", end);
+    const ask: Ask = async (sql) => {
+      signal.throwIfAborted();
+      return connection.ask(sql, TABLES_TIMEOUT_MS);
+    };
+    return use(ask).finally(() => signal.removeEventListener("abort", end));
+  });
+}
+
+export function copyObstacle(options: BinlogOptions, engine: Dialect["engine"]): Promise<string | null> {
+  return withSession(options, async (connection) =>
+    whyNotWhole(await emptiedTables((sql) => connection.ask(sql, TABLES_TIMEOUT_MS), engine, true)),
+  );
+}
+
+/**
+ * Throws a Refusal that names the tables whose durable rows the engine's own tool leaves out. Returns a warning of the others, or
+ * null. Spec: PROVISION-3
+ */
+export async function assertCopiesAll(
+  job: Job,
+  options: BinlogOptions,
+  engine: Dialect["engine"],
+): Promise<string | null> {
+  const tables = await asking(options, job.signal, (ask) => emptiedTables(ask, engine, true));
+  const why = whyNotWhole(tables);
+  if (why !== null) throw new Refusal("not-whole", why);
+  return volatileText(tables);
+}
+
+/** `isTools`: the condition on the process list that finds a statement of the tool. */
+export function binlogBackups(
+  options: BinlogOptions,
+  engine: Dialect["engine"],
+  isTools: string,
+): Omit<BackupDriver, "tool"> {
+  const endSessions = async (connection: ServerConnection): Promise<void> => {
+    const deadline = new Deadline(KILL_TIMEOUT_MS);
+    const ids = (await sessions(connection, isTools)).map(({ id }) => Number(id));
+    // It may have ended by itself.
+    for (const id of ids) await connection.ask(`KILL CONNECTION ${id}`).catch(() => {});
+    // Until then a clone writes into the directory that is deleted next.
+    const haveEnded = async () => (await sessions(connection, `id IN (${ids.join()})`)).length === 0;
+    if (ids.length > 0) await until({ everyMs: POLL_EVERY_MS, deadline }, haveEnded);
+  };
+  const isBlocked = `state = 'Waiting for backup lock' AND NOT COALESCE(${isTools}, 0)`;
+  return {
+    runAs: options.runAs,
+    variables: { MYSQL_UNIX_PORT: socketPathOf(options) },
+    describe: ({ signal }) => asking(options, signal, (ask) => describeServer(ask, engine)),
+    pruneArchive: ({ signal }, backupDirectory, kept) =>
+      new Archive({ engine, backupDirectory, runAs: options.runAs }, signal).prune(kept),
+    endSessions: () => withSession(options, endSessions),
+    isBlocking: () => withSession(options, async (connection) => (await sessions(connection, isBlocked)).length > 0),
+  };
+}
+
+function sessions(connection: ServerConnection, condition: string): Promise<Row[]> {
+  return connection.ask(`SELECT id AS id FROM information_schema.processlist WHERE ${condition}`);
+}

@@ -1,0 +1,56 @@
+/** On the primary's host the latest moment is now. Its agent archives every few seconds, so a recovery waits for that. */
+import type { ServerConfig } from "../../../config/config.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { until } from "../../../os/wait.ts";
+import type { Job } from "../../driver.ts";
+import { RecoveryFailure } from "../../recovery/driver.ts";
+import { isEnabled, textOf, withConnection } from "../../../engine/binlog/connection/connection.ts";
+import { localTarget } from "../../../engine/binlog/connection/targets.ts";
+import type { Archive } from "../archive/read.ts";
+import { recoverable } from "./plan.ts";
+import type { StoredBackup } from "../../directory.ts";
+
+const ARCHIVE_TIMEOUT_MS = 60_000;
+const ANSWER_TIMEOUT_MS = 5_000;
+const POLL_EVERY_MS = 1_000;
+
+/** Fails with `not-recoverable` if the member's server is the primary of the backup's dataservice, and the archive stays behind it. Spec: BACKUP-6 */
+export async function untilArchivedNow(
+  member: ServerConfig,
+  job: Job,
+  archive: Archive,
+  backup: StoredBackup,
+): Promise<void> {
+  const nowWallMs = Date.now();
+  const { gtids } = backup;
+  // Version 0.3 wrote no manifest, and kept no archive.
+  if (member.backup_archive === false || backup.manifest === null || gtids === null) return;
+  if (!(await isPrimaryOf(member, backup.systemId))) return;
+  let endWallMs = 0;
+  const timing = { everyMs: POLL_EVERY_MS, deadline: new Deadline(ARCHIVE_TIMEOUT_MS), signal: job.signal };
+  const isArchived = await until(timing, async () => {
+    endWallMs = (await archive.plan({ ...backup, gtids })).completeToWallMs ?? 0;
+    return endWallMs >= nowWallMs;
+  });
+  job.signal.throwIfAborted();
+  if (isArchived) return;
+  throw new RecoveryFailure(
+    "not-recoverable",
+    "this host's server accepts writes, and its newest ones have not reached the archive within a minute",
+    `see \`rex ls\`; or ${recoverable([[backup.consistentWallMs, endWallMs]])}`,
+  );
+}
+
+function isPrimaryOf(member: ServerConfig, systemId: string | null): Promise<boolean> {
+  const {
+    user,
+    password_file: passwordFile = null,
+    socket_directory: socketDirectory,
+    socket_name: socketName,
+  } = member;
+  return withConnection(localTarget({ user, passwordFile, socketDirectory, socketName }, true), async (connection) => {
+    const sql = "SELECT @@global.read_only AS read_only, CAST(id AS CHAR) AS id FROM interrex.service";
+    const row = await connection.askOne(sql, ANSWER_TIMEOUT_MS);
+    return !isEnabled(row["read_only"]) && textOf(row["id"]) === systemId;
+  }).catch(() => false);
+}

@@ -1,0 +1,163 @@
+/**
+ * Replays the archive with the server's own applier: each file takes the place of a relay log. That needs no client program,
+ * keeps the GTIDs, and has no limit on the size of a transaction.
+ */
+import { basename, join } from "node:path";
+import { type LastTransaction, momentText } from "#shared/domain/recovery.ts";
+import { runScript } from "../../../os/job.ts";
+import { until } from "../../../os/wait.ts";
+import { RecoveryFailure } from "../../recovery/driver.ts";
+import type { Archive, ArchivedFile, Fetched } from "../archive/read.ts";
+import { quoted, type Row, textOf } from "../../../engine/binlog/connection/connection.ts";
+import type { EmptiedTable } from "../../../engine/binlog/rebuild/tables.ts";
+import { replicaStatus } from "../../../engine/binlog/replication/status.ts";
+import { DO_WITHOUT } from "./options.ts";
+import type { RecoveryServer } from "./server.ts";
+import { relaxStatement } from "./strict-mode.ts";
+
+const POLL_EVERY_MS = 20;
+const KEY_NOT_FOUND = 1_032;
+const OPTION_IGNORED = 1_618;
+
+export interface Course {
+  archive: Archive;
+  files: readonly ArchivedFile[];
+  /** The server's position before it. */
+  gtids: string;
+  /** Nothing from this time on is applied. */
+  untilWallMs: number | undefined;
+  /** The tables whose rows the backup lacks. */
+  emptied: readonly EmptiedTable[];
+}
+
+/** Fails with `ended-early` unless the server's position is that of the last transaction to apply. Spec: BACKUP-6 */
+export async function replay(
+  server: RecoveryServer,
+  { archive, files, gtids: start, untilWallMs, emptied }: Course,
+): Promise<{ gtids: string; last: LastTransaction | null }> {
+  const applier = new Applier(server, emptied);
+  const totalBytes = files.reduce((sum, file) => sum + file.bytes, 0);
+  let [gtids, bytes] = [start, 0];
+  let last: Fetched["last"] = null;
+  const fetch = (index: number): Promise<Fetched> | null => {
+    const file = files[index];
+    if (!file) return null;
+    const fetching = archive.fetch(file, { gtids, into: applier.next, ...(untilWallMs && { untilWallMs }) });
+    const told = fetching.catch((error: Error) => {
+      server.work.job.signal.throwIfAborted();
+      throw new RecoveryFailure("ended-early", error.message, earlierThan(last));
+    });
+    // It is awaited only when the file before it is applied.
+    told.catch(() => {});
+    return told;
+  };
+  for (let index = 0, coming = fetch(0); coming; index += 1) {
+    const fetched: Fetched = await coming;
+    const detail = last ? `up to ${momentText(last.wallMs)}` : "";
+    server.work.onProgress({ step: "replaying", detail, bytes, totalBytes });
+    if (fetched.count > 0) await applier.begin();
+    gtids = fetched.gtids;
+    coming = fetched.isReached ? null : fetch(index + 1);
+    if (fetched.count > 0) await applier.untilAt(gtids, earlierThan(last));
+    last = fetched.last ?? last;
+    bytes += files[index]?.bytes ?? 0;
+  }
+  await applier.end();
+  return { gtids, last: last && { id: last.gtid, committedWallMs: last.wallMs } };
+}
+
+function earlierThan(last: Fetched["last"]): string {
+  return last ? `times up to ${momentText(last.wallMs)} can be recovered` : "choose an earlier time, or another backup";
+}
+
+class Applier {
+  /** Where the next file is to be put. */
+  readonly next: string;
+  readonly #server: RecoveryServer;
+  readonly #emptied: Course["emptied"];
+  readonly #ignored: string[] = [];
+
+  constructor(server: RecoveryServer, emptied: Course["emptied"]) {
+    this.#server = server;
+    this.#emptied = emptied;
+    this.next = join(server.files.relay, "next");
+  }
+
+  /** The server begins a new relay log, and the file replaces the one before it, which its index still lists. */
+  async begin(): Promise<void> {
+    const server = this.#server;
+    await server.ask("STOP REPLICA");
+    await server.ask("FLUSH LOCAL RELAY LOGS");
+    const script = 'used=$(tail -n 2 "$1" | head -n 1) && mv -T "$2" "$used" && echo "$used"';
+    const used = await runScript(server.work.job, script, [join(server.files.relay, "relay.index"), this.next]);
+    await server.ask(server.dialect.applyFrom(quoted(basename(used.trim()))));
+    await server.ask("START REPLICA SQL_THREAD");
+  }
+
+  async untilAt(gtids: string, remedy: string): Promise<void> {
+    const server = this.#server;
+    const { signal } = server.work.job;
+    const end = await until({ everyMs: POLL_EVERY_MS, signal }, async () => {
+      const status = (await replicaStatus((sql) => server.ask(sql))) ?? {};
+      if (status["Slave_SQL_Running"] !== "Yes") return !(await this.#resumes(status)) && status;
+      return textOf(status["Slave_SQL_Running_State"]).includes("has read all relay log") && status;
+    });
+    const position = await server.position();
+    const error = textOf(end?.["Last_SQL_Error"]);
+    if (error === "" && server.dialect.isSame(position, gtids)) return;
+    const found = `the replay has stopped at ${oneLine(position)}, before ${oneLine(gtids)}`;
+    if (error === "") throw new RecoveryFailure("ended-early", found, remedy);
+    throw new RecoveryFailure("ended-early", `${found} (${withoutQuery(error)})`, `${remedy}; ${DO_WITHOUT}`);
+  }
+
+  async end(): Promise<void> {
+    await this.#server.ask("STOP REPLICA");
+    await this.#server.ask("RESET REPLICA ALL");
+    await this.#server.work.job.run(["rm", "-f", this.next]);
+  }
+
+  /** Starts a stopped applier again, if its error is one that a recovery causes itself. */
+  async #resumes(status: Row): Promise<boolean> {
+    const server = this.#server;
+    const code = Number(status["Last_SQL_Errno"]);
+    const relayLog = join(server.files.relay, basename(textOf(status["Relay_Log_File"])));
+    const isMended =
+      code === OPTION_IGNORED
+        ? await relaxStatement(server.work.job, relayLog, Number(status["Relay_Log_Pos"]))
+        : code === KEY_NOT_FOUND && (await this.#skipsEmptyTable(status));
+    if (isMended) await server.ask("START REPLICA SQL_THREAD");
+    return isMended;
+  }
+
+  /** A change of a row that no backup holds cannot be applied. That must not cost all other tables. */
+  async #skipsEmptyTable(status: Row): Promise<boolean> {
+    const server = this.#server;
+    const table = / event on table (.+?); /s.exec(textOf(status["Last_SQL_Error"]))?.[1];
+    if (!table || this.#ignored.includes(table)) return false;
+    // It may have been created or renamed since the backup. One that was converted to another engine still lacks its rows.
+    const engines = ["MEMORY", ...new Set(this.#emptied.map(({ engine }) => engine))];
+    const [found] = await server.ask(
+      `SELECT 1 FROM information_schema.tables
+        WHERE engine IN (${engines.map((engine) => quoted(engine)).join()})
+          AND CAST(CONCAT(table_schema, '.', table_name) AS BINARY) = CAST(${quoted(table)} AS BINARY)`,
+    );
+    if (!found && !this.#emptied.some(({ name }) => name === table)) return false;
+    if (this.#ignored.length === 0)
+      this.#ignored.push(...textOf(status["Replicate_Ignore_Table"]).split(",").filter(Boolean));
+    this.#ignored.push(table);
+    server.work.job.warn(
+      `the backup has no rows of ${table}, so its changes after ${oneLine(await server.position())} are left out, DDL too`,
+    );
+    await server.ask(server.dialect.ignore(this.#ignored));
+    return true;
+  }
+}
+
+export function oneLine(gtids: string): string {
+  return gtids.replaceAll(/\s/g, "") || "no GTID";
+}
+
+/** A statement may hold a password, and viewers read why a verification has failed. */
+function withoutQuery(error: string): string {
+  return error.replace(/\.? Query: '.*/s, "").replace(/;? ?the event's (?:master|source) log .*/s, "");
+}

@@ -1,0 +1,184 @@
+/** The server of a recovery. It has no port and no binary log, and all its files are in the recovery's directory. */
+import { randomBytes } from "node:crypto";
+import { join } from "node:path";
+import { runScript, writePrivately } from "../../../os/job.ts";
+import { Deadline, within } from "../../../os/deadline.ts";
+import { processSeen } from "../../../os/processes.ts";
+import { until } from "../../../os/wait.ts";
+import { RecoveryFailure, type RecoveryWork } from "../../recovery/driver.ts";
+import { isServerRefusal, type Row, ServerConnection, textOf } from "../../../engine/binlog/connection/connection.ts";
+import type { RecoveryDialect } from "./dialect.ts";
+import { groupOf, loose, type Option, OWN_GROUP, type Software } from "./options.ts";
+
+const ACCOUNT_NAME = "interrex_recovery";
+/** The server makes it when it starts, so no password of the backup is needed. */
+export const ACCOUNT = `${ACCOUNT_NAME}@localhost`;
+
+const POLL_EVERY_MS = 50;
+/** A server can be found only once it has entered its data directory. */
+const LAUNCH_TIMEOUT_MS = 30_000;
+/** A server that crashes may write a core file first. */
+const CRASH_TIMEOUT_MS = 300_000;
+/** A check of one table may take hours. Whoever aborts the job's signal has the deadline. */
+const ENDLESS_MS = 2_000_000_000;
+/** Nobody writes under it: a server skips what has its own id. */
+const SERVER_ID = 0xdf_ff_ff_ff;
+
+/** The work is begun again after a crash of the host, so it needs no durability before its end. */
+const WHILE_WORKING = [
+  "--innodb-flush-log-at-trx-commit=0",
+  "--innodb-doublewrite=0",
+  // Otherwise a replayed CREATE TABLE would write to its DATA DIRECTORY, where a member has the same table.
+  "--sql-mode=NO_DIR_IN_CREATE",
+];
+
+export interface Sizes {
+  poolBytes: number;
+  redoBytes: number;
+}
+
+export class RecoveryServer {
+  readonly dialect: RecoveryDialect;
+  readonly work: RecoveryWork;
+  readonly files: Record<"options" | "client" | "account" | "temporary" | "relay" | "pid" | "socket", string>;
+  /** Starts it as it is left. */
+  readonly command: readonly [string, ...string[]];
+  readonly #connection: ServerConnection;
+  /** With what any password policy asks for. */
+  readonly #password = `aA1-${randomBytes(24).toString("hex")}`;
+  #end: Promise<string> = Promise.resolve("");
+
+  constructor(dialect: RecoveryDialect, work: RecoveryWork, software: Software) {
+    const { directory, socketDirectory } = work.place;
+    this.dialect = dialect;
+    this.work = work;
+    this.files = {
+      options: join(directory, "server.cnf"),
+      client: join(directory, "client.cnf"),
+      account: join(directory, "account.sql"),
+      temporary: join(directory, "tmp"),
+      relay: join(directory, "relay"),
+      pid: join(directory, "server.pid"),
+      socket: join(socketDirectory, "mysqld.sock"),
+    };
+    this.command = [join(software.binDirectory, dialect.programs.server), `--defaults-file=${this.files.options}`];
+    const at = { socketPath: this.files.socket };
+    this.#connection = new ServerConnection({ at, user: ACCOUNT_NAME, password: () => this.#password });
+    work.job.signal.addEventListener("abort", () => this.close(), { once: true });
+  }
+
+  async configure(needed: readonly Option[], sizes: Sizes, overrides: readonly Option[]): Promise<void> {
+    const { dialect, files } = this;
+    const { job, place } = this.work;
+    const own = Object.entries({
+      datadir: place.dataDirectory,
+      socket: files.socket,
+      "pid-file": files.pid,
+      tmpdir: files.temporary,
+      "secure-file-priv": files.temporary,
+      "relay-log": join(files.relay, "relay"),
+      "server-id": String(SERVER_ID),
+      "replicate-same-server-id": "1",
+      "skip-networking": "1",
+      "event-scheduler": "OFF",
+      "performance-schema": "0",
+      "max-allowed-packet": "1G",
+      "table-open-cache": "400",
+      "innodb-buffer-pool-size": String(sizes.poolBytes),
+      "innodb-buffer-pool-load-at-startup": "0",
+      [dialect.redoOption]: String(sizes.redoBytes),
+      // A repair would hide damage, and lose rows.
+      "myisam-recover-options": "OFF",
+    });
+    const options = [...loose(needed), ...own, ...dialect.options, ...overrides];
+    const login = Object.entries({ socket: files.socket, user: ACCOUNT_NAME, password: this.#password });
+    const account = [
+      `DROP USER IF EXISTS ${ACCOUNT}`,
+      `CREATE USER ${ACCOUNT} IDENTIFIED BY '${this.#password}' PASSWORD EXPIRE NEVER`,
+      `GRANT ALL ON *.* TO ${ACCOUNT} WITH GRANT OPTION`,
+    ];
+    await job.run(["mkdir", "-m", "700", files.temporary, files.relay]);
+    await writePrivately(job, files.options, `${groupOf("mysqld", options)}skip-log-bin\n`);
+    await writePrivately(job, files.client, groupOf("client", [...login, ...dialect.clientOptions]));
+    await writePrivately(job, files.account, `${account.join(";\n")};\n`);
+  }
+
+  /** Also after a crash. The server dies with this process. */
+  async start(): Promise<void> {
+    let hasEnded = false;
+    this.#end = this.work.runServer([...this.command, ...WHILE_WORKING, `--init-file=${this.files.account}`]);
+    void this.#end.then(() => (hasEnded = true));
+    await this.#untilAnswering(() => hasEnded);
+  }
+
+  /** Stops it in good order, which writes all to disk, and starts one that outlives this process. */
+  async leave(): Promise<void> {
+    await this.ask("SHUTDOWN").catch((error: unknown) => {
+      if (!(error instanceof ServerCrash)) throw error;
+    });
+    this.close();
+    if (!(await this.#end).startsWith("exit status 0")) throw new ServerCrash(await this.#lastErrors());
+    await this.work.job.run(["rm", this.files.account]);
+    await this.work.leaveServer(this.command);
+    const launch = new Deadline(LAUNCH_TIMEOUT_MS);
+    await this.#untilAnswering(() => launch.isOver && processSeen(this.work.place.dataDirectory) === null);
+  }
+
+  /** Rejects with the server's error, or with ServerCrash. */
+  async ask(sql: string): Promise<Row[]> {
+    const { signal } = this.work.job;
+    signal.throwIfAborted();
+    try {
+      return await this.#connection.ask(sql, ENDLESS_MS);
+    } catch (error) {
+      signal.throwIfAborted();
+      if (isServerRefusal(error)) throw error;
+      await within(this.#end, CRASH_TIMEOUT_MS, "the end of a server that has closed its session");
+      throw new ServerCrash(await this.#lastErrors());
+    }
+  }
+
+  async value(expression: string): Promise<string> {
+    return textOf((await this.ask(`SELECT CAST(${expression} AS CHAR) AS value`))[0]?.["value"]);
+  }
+
+  position(): Promise<string> {
+    return this.value(`@@global.${this.dialect.position}`);
+  }
+
+  close(): void {
+    this.#connection.discard();
+  }
+
+  async #untilAnswering(hasEnded: () => boolean): Promise<void> {
+    const { signal } = this.work.job;
+    await until({ everyMs: POLL_EVERY_MS, signal }, async () => {
+      if (hasEnded() && !signal.aborted) {
+        const remedy = `if it lacks an option or a key, name an option file of the dataservice with --server-config, or add the option to the group ${OWN_GROUP}. Otherwise try an older backup`;
+        throw new RecoveryFailure("tool-failed", `the server does not start: ${await this.#lastErrors()}`, remedy);
+      }
+      return this.#connection.connect().then(
+        () => true,
+        (error: unknown) => {
+          if (isServerRefusal(error)) throw error;
+        },
+      );
+    });
+    signal.throwIfAborted();
+  }
+
+  /** The last lines are a stack trace, or say only that it gives up. */
+  async #lastErrors(): Promise<string> {
+    const script = String.raw`tail -n 300 "$1" | tac | sed '/ready for connections/q' | tac |
+      grep -E '\[ERROR\]|got signal' | grep -v Aborting | sed 's/^[^[]*\[ERROR\] *//' | awk '!seen[$0]++' | head -n 4 | cut -c -300`;
+    const lines = (await runScript(this.work.job, script, [this.work.place.logFile])).trim();
+    return lines.replaceAll("\n", " | ") || this.#end;
+  }
+}
+
+/** The message has the server's last errors. */
+export class ServerCrash extends Error {
+  constructor(errors: string) {
+    super(`the server has crashed: ${errors}`);
+  }
+}

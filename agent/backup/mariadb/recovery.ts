@@ -1,0 +1,89 @@
+/** Takes a backup by `mariadb-backup` to a time. */
+import { join } from "node:path";
+import { runScript } from "../../os/job.ts";
+import { quoted } from "../../engine/binlog/connection/connection.ts";
+import { relinkTables } from "../../engine/binlog/rebuild/linked-tables.ts";
+import type { RecoveryDialect } from "../binlog/recovery/dialect.ts";
+import { binlogRecovery } from "../binlog/recovery/driver.ts";
+import { loose, neededOf, type Option } from "../binlog/recovery/options.ts";
+import { optionsIn } from "../../engine/binlog/server/defaults.ts";
+import { RecoveryFailure } from "../recovery/driver.ts";
+import { forgetSecrets, useOwnKeys } from "../../engine/mariadb/copy-files.ts";
+import { runTool } from "../../engine/mariadb/copy-output.ts";
+import { gtidText, parseGtids } from "../../engine/mariadb/gtid.ts";
+
+/** Installed plugins start by themselves. These would change tables on other hosts, or judge passwords that were accepted once. */
+const PLUGINS_OFF = [
+  "federated",
+  "spider",
+  "connect",
+  "sphinx",
+  "s3",
+  "simple-password-check",
+  "cracklib-password-check",
+  "password-reuse-check",
+];
+
+/** The names of the tool's files begin with `xtrabackup_`, and from MariaDB 11.1 on with `mariadb_backup_`. */
+const prepare: RecoveryDialect["prepare"] = async ({ job, place }, software) => {
+  const inData = (script: string) => runScript(job, `cd "$1" && { ${script}; }`, [place.dataDirectory]);
+  const made = await inData(String.raw`sed -n 's/^\(innodb_[a-z_]*=.*\)/--\1/p' backup-my.cnf || true`);
+  const options = neededOf(optionsIn(made), software.needed, software.homeDirectory);
+  // An operator's command may leave that to the restore.
+  if ((await inData("grep -hs 'backup_type *= *full-backuped' ./*_checkpoints || true")) !== "") {
+    await useOwnKeys(job, place.dataDirectory, new Map(options));
+    const words = [
+      `--defaults-file=${place.dataDirectory}/backup-my.cnf`,
+      "--prepare",
+      `--target-dir=${place.dataDirectory}`,
+    ];
+    const PATH = `${software.binDirectory}:${software.binDirectory}/../bin:${process.env["PATH"]}`;
+    await runTool(job, ["mariadb-backup", ...words], { PATH });
+    await forgetSecrets(job, place.dataDirectory);
+  }
+  await relinkTables(job, place.dataDirectory, join(place.directory, "tables"));
+  const position = await inData("cat ./*_binlog_info 2>/dev/null || true");
+  if (position === "")
+    throw new RecoveryFailure(
+      "no-backup",
+      "the backup does not say at which GTID it was made",
+      "make it with mariadb-backup",
+    );
+  return { options, gtids: position.trim().split(/\s+/)[2] ?? "" };
+};
+
+function sorted(gtids: string): string {
+  return parseGtids(gtids).map(gtidText).toSorted().join();
+}
+
+export const mariadbRecovery = binlogRecovery({
+  engine: "mariadb",
+  programs: { server: "mariadbd", client: "mariadb", dump: "mariadb-dump" },
+  precisionMs: 1_000,
+  baseBytes: 150 * 2 ** 20,
+  redoOption: "innodb-log-file-size",
+  options: [
+    ...Object.entries({
+      "skip-slave-start": "1",
+      "skip-ssl": "1",
+      "symbolic-links": "0",
+      "aria-recover-options": "OFF",
+      "aria-pagecache-buffer-size": "16M",
+      "key-buffer-size": "16M",
+    }),
+    ...loose(PLUGINS_OFF.map((name): Option => [`plugin-${name}`, "OFF"])),
+  ],
+  clientOptions: [["ssl", "0"]],
+  prepare,
+  position: "gtid_slave_pos",
+  isSame: (gtids, others) => sorted(gtids) === sorted(others),
+  becomeReplica: (gtids) => [
+    `SET GLOBAL gtid_slave_pos = ${quoted(gtids ?? "")}`,
+    "CHANGE MASTER TO master_host = 'archive.invalid', master_use_gtid = no",
+  ],
+  applyFrom: (file) => `CHANGE MASTER TO master_use_gtid = no, relay_log_file = ${file}, relay_log_pos = 4`,
+  ignore: (tables) => `SET GLOBAL replicate_ignore_table = ${quoted(tables.join())}`,
+  // Otherwise a table with system versioning would lose its history.
+  dumpOptions: "--dump-history --single-transaction --hex-blob --max-allowed-packet=1G",
+  newIdentity: "SET GLOBAL gtid_slave_pos = ''; UPDATE interrex.service SET id = UUID_SHORT(), timeline = 1",
+});

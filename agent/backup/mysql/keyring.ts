@@ -1,0 +1,66 @@
+/** Gives a recovered server a copy of the host's keyring file. It adds keys of its own, and would overwrite those of a member. */
+import { join, resolve } from "node:path";
+import { runScript, writePrivately } from "../../os/job.ts";
+import type { Option, Software } from "../binlog/recovery/options.ts";
+import { RecoveryFailure, type RecoveryWork } from "../recovery/driver.ts";
+
+const KEYRING_FILE = /^keyring-(?:encrypted-)?file-data$/;
+const MANIFEST = "mysqld.my";
+
+/** Returns all options that the data needs. */
+export async function withOwnKeyring(work: RecoveryWork, software: Software): Promise<Option[]> {
+  const options: Option[] = [];
+  for (const [name, value] of software.needed)
+    options.push([name, KEYRING_FILE.test(name) ? await copyKeyring(work, value) : value]);
+  return [...options, ...(await componentOptions(work, software))];
+}
+
+/**
+ * A component has no options. A manifest beside the program names it, and its settings are beside its library. Either may refer to a file
+ * of the same name in the data directory.
+ */
+async function componentOptions(work: RecoveryWork, software: Software): Promise<Option[]> {
+  const { job, place } = work;
+  const { binDirectory, homeDirectory, needed } = software;
+  const read = async (directory: string, name: string): Promise<Record<string, unknown>> => {
+    const text = await runScript(job, 'test ! -e "$1" || cat "$1"', [join(directory, name)]);
+    try {
+      return JSON.parse(text.trim() || "{}") as Record<string, unknown>;
+    } catch {
+      // The parser's message may quote a password.
+      throw new RecoveryFailure("invalid-configuration", `${join(directory, name)} is not JSON`, "correct it");
+    }
+  };
+  let manifest = await read(binDirectory, MANIFEST);
+  if (manifest["read_local_manifest"] === true) {
+    manifest = await read(homeDirectory, MANIFEST);
+    if (manifest["components"])
+      await writePrivately(job, join(place.dataDirectory, MANIFEST), JSON.stringify(manifest));
+  }
+  const component = /component_keyring_\w+/.exec(String(manifest["components"]))?.[0];
+  if (component === undefined) return [];
+  const paths = needed.filter(([name]) => name === "basedir" || name === "plugin-dir");
+  const words = [
+    "--no-defaults",
+    ...paths.map(([name, value]) => `--${name}=${value}`),
+    `--datadir=${place.directory}`,
+  ];
+  const help = await job.run([join(binDirectory, "mysqld"), ...words, "--verbose", "--help"]);
+  const plugins = /^plugin-dir +(.+)$/m.exec(help)?.[1] ?? "";
+  const name = `${component}.cnf`;
+  let settings = await read(plugins, name);
+  if (settings["read_local_config"] === true) settings = await read(homeDirectory, name);
+  if (typeof settings["path"] === "string")
+    settings["path"] = await copyKeyring(work, resolve(homeDirectory, settings["path"]));
+  const own = join(place.directory, "plugins");
+  await runScript(job, 'mkdir "$2" && ln -s "$1"/* "$2" && rm -f "$2/$3"', [plugins, own, name]);
+  await writePrivately(job, join(own, name), JSON.stringify(settings));
+  return [["plugin-dir", own]];
+}
+
+/** A host without encrypted tables may have no such file yet. */
+async function copyKeyring({ job, place }: RecoveryWork, path: string): Promise<string> {
+  const copy = join(place.directory, "keyring");
+  await runScript(job, 'umask 077; if test -e "$1"; then cat "$1"; fi >"$2"', [path, copy]);
+  return copy;
+}

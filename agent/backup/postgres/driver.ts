@@ -1,0 +1,50 @@
+/** Backups of a PostgreSQL server. */
+import type { BackupDriver } from "../driver.ts";
+import { RepositoryWatch } from "./watch.ts";
+import { ServerConnection } from "../../engine/postgres/connection/connection.ts";
+import { separateSettings } from "../../engine/postgres/files/configuration.ts";
+import { useControldataOf } from "../../engine/postgres/files/controldata.ts";
+import { damagedFilesIn, tablesOfFiles, unloggedWarning } from "../../engine/postgres/probe/tables.ts";
+import { nameFor, type PostgresOptions } from "../../engine/postgres/options.ts";
+import { damagedPages, passwordVariables, pgbackrest } from "./pgbackrest.ts";
+import type { Repository } from "./repository.ts";
+import { localTarget } from "../../engine/postgres/server/targets.ts";
+
+const TERMINATE_TIMEOUT_MS = 5_000;
+
+export function postgresBackups(options: PostgresOptions, repository: Repository): BackupDriver {
+  const { dataDirectory, socketDirectory: host, port, user, database, runAs } = options;
+  useControldataOf(options);
+  const name = nameFor(options.applicationName, "backup");
+  const server = new ServerConnection(localTarget(options, "interrex-control"));
+  return {
+    runAs,
+    tool: pgbackrest(options, repository, server),
+    variables: {
+      PGDATA: dataDirectory,
+      PGHOST: host,
+      PGPORT: String(port),
+      PGUSER: user,
+      PGDATABASE: database,
+      PGAPPNAME: name,
+      ...passwordVariables(options),
+    },
+    ...(options.isArchiveListed === true && {
+      watchArchive: (agent) => new RepositoryWatch(agent, options, repository),
+    }),
+    prepare: () => void separateSettings(dataDirectory, 0),
+    examine: async (job, said) => {
+      const files = damagedFilesIn(said);
+      if (files.length > 0) throw damagedPages(await tablesOfFiles(files, [server]), "The backup does not count");
+      const unlogged = await unloggedWarning(dataDirectory, server);
+      if (unlogged !== null) job.warn(unlogged);
+    },
+    endSessions: async () => {
+      // pgBackRest names its session itself.
+      const ours = `application_name IN ('${name}', 'pgBackRest [backup]')`;
+      await server
+        .another()
+        .askOnce(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE ${ours}`, TERMINATE_TIMEOUT_MS);
+    },
+  };
+}

@@ -1,0 +1,105 @@
+/**
+ * The time up to which a WAL segment reaches: that of its last commit or abort, the only records at which a recovery to a
+ * time can stop. The time of a file in the archive says nothing, because a backlog may be archived hours later.
+ */
+import { open } from "node:fs/promises";
+import { HEAD_BYTES, parseHead } from "../../engine/postgres/wal/segments.ts";
+
+const READ_BYTES = 1_024 * 1_024;
+const PAGE_SIZE_AT = 36;
+const SHORT_HEADER_BYTES = 24;
+const RECORD_HEADER_BYTES = 24;
+const TRANSACTION_MANAGER = 1;
+/** Each also of a prepared transaction. */
+const COMMITS = new Set([0x00, 0x30]);
+const ABORTS = new Set([0x20, 0x40]);
+const WAL_MANAGER = 0;
+const CHECKPOINTS = new Set([0x00, 0x10]);
+/** Where a checkpoint has the time of its beginning, in seconds from 1970. */
+const CHECKPOINT_TIME_AT = 64;
+const RESTORE_POINT = 0x70;
+/** The lengths of the headers that may precede a record's data, by their first byte. The last two announce the data. */
+const HEADER_BYTES = new Map([
+  [252, 5],
+  [253, 3],
+  [254, 5],
+  [255, 2],
+]);
+const FIRST_OF_DATA = 254;
+/** PostgreSQL counts microseconds from the year 2000. */
+const EPOCH_WALL_MS = Date.UTC(2000, 0, 1);
+
+/**
+ * Which records count. `ends`: commits and aborts. `any`: checkpoints and restore points, too. No recovery stops at those, but
+ * they show that no commit before their time is still to come.
+ */
+export type Counted = "commits" | "ends" | "any";
+
+/**
+ * Null if it has no such record. Reads from the end, and as little as it can. Throws if the file is not the segment with this
+ * number, as one that the server has recycled.
+ */
+export async function lastCommitIn(path: string, number: number, counted: Counted = "ends"): Promise<number | null> {
+  const file = await open(path, "r");
+  try {
+    const { buffer: first } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0);
+    const head = parseHead(first);
+    const pageBytes = first.readUInt32LE(PAGE_SIZE_AT);
+    if (!head || Number(head.address) !== number * head.segmentBytes || pageBytes === 0 || READ_BYTES % pageBytes !== 0)
+      throw new Error(`${path} is not the WAL segment that its name says`);
+    /** The next page without its header, and how much of the segment's content comes after this page. */
+    let after = { bytes: Buffer.alloc(0), length: 0 };
+    for (let offset = head.segmentBytes - READ_BYTES; offset >= 0; offset -= READ_BYTES) {
+      const { buffer } = await file.read(Buffer.alloc(READ_BYTES), 0, READ_BYTES, offset);
+      for (let at = READ_BYTES - pageBytes; at >= 0; at -= pageBytes) {
+        // No page is written behind a log switch.
+        if (buffer.readBigUInt64LE(at + 8) !== head.address + BigInt(offset + at)) continue;
+        const bytes = buffer.subarray(at + (offset + at === 0 ? HEAD_BYTES : SHORT_HEADER_BYTES), at + pageBytes);
+        const wallMs = lastOnPage(bytes, buffer.readUInt32LE(at + 16), after, counted);
+        if (wallMs !== null) return wallMs;
+        after = { bytes, length: after.length + bytes.length };
+      }
+    }
+    return null;
+  } finally {
+    await file.close();
+  }
+}
+
+/** Of the records that begin on the page. One that ends in the next segment is not whole here, and does not count. */
+function lastOnPage(
+  page: Buffer,
+  continuedBytes: number,
+  after: { bytes: Buffer; length: number },
+  counted: Counted,
+): number | null {
+  const bytes = Buffer.concat([page, after.bytes]);
+  const aligned = (length: number) => Math.ceil(length / 8) * 8;
+  let wallMs: number | null = null;
+  for (let at = aligned(continuedBytes); at < page.length;) {
+    const length = bytes.readUInt32LE(at);
+    if (length < RECORD_HEADER_BYTES || at + length > page.length + after.length) break;
+    wallMs = timeOf(bytes.subarray(at, at + length), counted) ?? wallMs;
+    at += aligned(length);
+  }
+  return wallMs;
+}
+
+function timeOf(record: Buffer, counted: Counted): number | null {
+  const [info = 0, manager] = record.subarray(16, 18);
+  const isOwn = counted === "any" && manager === WAL_MANAGER;
+  const isCheckpoint = isOwn && CHECKPOINTS.has(info & 0xf0);
+  const isEnd =
+    manager === TRANSACTION_MANAGER && (COMMITS.has(info & 0x70) || (counted !== "commits" && ABORTS.has(info & 0x70)));
+  if (!isEnd && !isCheckpoint && !(isOwn && (info & 0xf0) === RESTORE_POINT)) return null;
+  const timeAt = isCheckpoint ? CHECKPOINT_TIME_AT : 0;
+  for (let at = RECORD_HEADER_BYTES; ;) {
+    const kind = record[at] ?? 0;
+    const bytes = HEADER_BYTES.get(kind);
+    if (bytes === undefined || at + bytes + timeAt + 8 > record.length) return null;
+    at += bytes;
+    if (kind < FIRST_OF_DATA) continue;
+    const time = record.readBigInt64LE(at + timeAt);
+    return isCheckpoint ? Number(time) * 1_000 : EPOCH_WALL_MS + Number(time / 1_000n);
+  }
+}

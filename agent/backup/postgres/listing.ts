@@ -1,0 +1,142 @@
+/**
+ * The files in the WAL archive of one pgBackRest repository. `info` gives only the first and the last, and hides holes.
+ * The archive has a directory for each timeline and 4 GB of WAL. Each is listed by itself, and remembered as runs.
+ */
+import * as z from "zod";
+import type { Job } from "../driver.ts";
+import { type Repository, runPgbackrest } from "./repository.ts";
+import { clipped, holesIn, joined, type Line, type Run, stretchesOf } from "../../engine/postgres/archive/line.ts";
+
+const DIRECTORY = /^[0-9A-F]{16}$/;
+const HISTORY = /^[0-9A-F]{8}\.history$/;
+/** A segment has its checksum in its name, and the ending of its compression. */
+const SEGMENT = /^[0-9A-F]{24}-[0-9a-f]{40}(?:\.\w+)?$/;
+
+const zEntries = z.record(
+  z.string(),
+  z.object({ type: z.string().default("file"), size: z.number().default(0), time: z.number().default(0) }),
+);
+
+export interface Listed {
+  /** From the top of the repository. */
+  path: string;
+  archivedWallMs: number;
+}
+
+interface Directory {
+  /** By the last eight digits of the names. */
+  runs: Run[];
+  last: (Listed & { file: string }) | null;
+}
+
+export class Listing {
+  readonly repo: number;
+  readonly archiveId: string;
+  readonly #repository: Repository;
+  /** The one that was listed longest ago comes first. */
+  readonly #directories = new Map<string, Directory>();
+  /** By timeline, without the empty files of reserved numbers. */
+  histories = new Map<number, Listed>();
+
+  constructor(repository: Repository, { repo, archiveId }: { repo: number; archiveId: string }) {
+    this.#repository = repository;
+    this.repo = repo;
+    this.archiveId = archiveId;
+  }
+
+  /**
+   * Lists the histories, the directories that are new, those of `again`, and one more in turn, in which somebody may have
+   * deleted a file. So the cost does not grow with the archive.
+   */
+  async refresh(job: Job, again: readonly string[] = []): Promise<void> {
+    const top = await this.#list(job, "");
+    const histories = top.filter(({ name, size }) => HISTORY.test(name) && size > 0);
+    this.histories = new Map(histories.map((entry) => [Number.parseInt(entry.name, 16), entry]));
+    const names = new Set(top.map(({ name }) => name).filter((name) => DIRECTORY.test(name)));
+    for (const name of this.#directories.keys()) if (!names.has(name)) this.#directories.delete(name);
+    const chosen = new Set([...again, [...this.#directories.keys()].find((name) => !again.includes(name))]);
+    for (const name of names) {
+      if (this.#directories.has(name) && !chosen.has(name)) continue;
+      const segments = await this.#segmentsIn(job, name);
+      const parts = segments.map(({ file }) => Number.parseInt(file.slice(16), 16));
+      const runs = joined(parts.map((part) => ({ first: part, last: part })));
+      this.#directories.delete(name);
+      this.#directories.set(name, { runs, last: segments.at(-1) ?? null });
+    }
+  }
+
+  /** The segments of the line that are here. Without its history no recovery finds those of the line's own timeline. */
+  held(line: Line): Run[] {
+    const isFound = (timeline: number) => timeline !== line.timeline || timeline === 1 || this.histories.has(timeline);
+    return joined(
+      this.#on(line).flatMap(({ timeline, base, range, runs }) => {
+        const numbers = runs.map(({ first, last }) => ({ first: base + first, last: base + last }));
+        return isFound(timeline) ? clipped(numbers, range) : [];
+      }),
+    );
+  }
+
+  /** The known directories that lack a segment of the line from `first` on, as the one that is being filled does. */
+  withHoles(line: Line, first: number): string[] {
+    const holes = holesIn(this.held(line), { first, last: Infinity });
+    return this.#on(line).flatMap(({ name, range }) => (clipped(holes, range).length > 0 ? name : []));
+  }
+
+  /** `range`: the segments of the line that belong into a directory. */
+  #on(line: Line): { name: string; timeline: number; base: number; range: Run; runs: Run[] }[] {
+    const stretches = new Map(stretchesOf(line).map((stretch) => [stretch.timeline, stretch]));
+    const count = 2 ** 32 / line.segmentBytes;
+    return [...this.#directories].flatMap(([name, { runs }]) => {
+      const [timeline, base] = [Number.parseInt(name.slice(0, 8), 16), Number.parseInt(name.slice(8), 16) * count];
+      const stretch = stretches.get(timeline);
+      const [range] = stretch ? clipped([stretch], { first: base, last: base + count - 1 }) : [];
+      return range ? { name, timeline, base, range, runs } : [];
+    });
+  }
+
+  /** The last segment of each directory. */
+  get lasts(): (Listed & { file: string })[] {
+    return [...this.#directories.values()].flatMap(({ last }) => last ?? []);
+  }
+
+  async find(job: Job, file: string): Promise<Listed | undefined> {
+    return (await this.#segmentsIn(job, file.slice(0, 16))).find((segment) => segment.file === file);
+  }
+
+  /** pgBackRest would take an empty file for the segment, by the checksum in its name, and store nothing. */
+  async removeEmpty(job: Job, file: string): Promise<void> {
+    const directory = file.slice(0, 16);
+    if (!this.#directories.has(directory)) return;
+    for (const { name, type, size, path } of await this.#list(job, `/${directory}`)) {
+      if (!SEGMENT.test(name) || !name.startsWith(file) || type !== "file" || size > 0) continue;
+      await runPgbackrest(job, this.#repository, [`--repo=${this.repo}`, "repo-rm", path]);
+    }
+  }
+
+  /** In order. pgBackRest delivers none of two files for one segment. */
+  async #segmentsIn(job: Job, directory: string): Promise<(Listed & { file: string })[]> {
+    const entries = (await this.#list(job, `/${directory}`)).filter(({ name }) => SEGMENT.test(name));
+    const files = entries.map((entry) => Object.assign(entry, { file: entry.name.slice(0, 24) }));
+    const isTwin = (index: number, file: string) => files[index - 1]?.file === file || files[index + 1]?.file === file;
+    return files.filter(({ file, size }, index) => size > 0 && !isTwin(index, file));
+  }
+
+  async #list(job: Job, below: string): Promise<(Listed & { name: string; type: string; size: number })[]> {
+    const path = `archive/${this.#repository.stanza}/${this.archiveId}${below}`;
+    const output = await runPgbackrest(job, this.#repository, [
+      `--repo=${this.repo}`,
+      "--output=json",
+      "repo-ls",
+      path,
+    ]);
+    return Object.entries(zEntries.parse(JSON.parse(output)))
+      .map(([name, { type, size, time }]) => ({
+        name,
+        type,
+        size,
+        path: `${path}/${name}`,
+        archivedWallMs: time * 1_000,
+      }))
+      .toSorted((a, b) => (a.name < b.name ? -1 : 1));
+  }
+}

@@ -1,0 +1,7 @@
+/** Takes PostgreSQL back to a time. */
+import type { RecoveryDriver } from "../../recovery/driver.ts";
+import { planWithCommand } from "./command.ts";
+import { planWithPgbackrest } from "./pgbackrest.ts";
+
+export const postgresRecovery: RecoveryDriver = (source, job, request) =>
+  (source.stanza === undefined ? planWithCommand : planWithPgbackrest)(source, job, request);

@@ -1,0 +1,131 @@
+/**
+ * Makes a restored data directory a server of its own. The backup's configuration names the dataservice's archive, ports,
+ * logs and standbys, so it is put aside, and only what the data needs is carried over.
+ */
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { runScript, writePrivately } from "../../../os/job.ts";
+import type { ServerConfig } from "../../../config/config.ts";
+import { RecoveryFailure, type RecoverySource } from "../../recovery/driver.ts";
+import { renderSettings, SETTINGS_FILE } from "../../../engine/postgres/files/configuration.ts";
+import { packagedCluster } from "../../../engine/postgres/files/packaging.ts";
+import { settingsFiles } from "../../../engine/postgres/files/setting-files.ts";
+import { PORT, type PrivateServer } from "./server.ts";
+
+/** In the data directory. Without them the server is an ordinary one. */
+export const PRIVATE_FILES = ["private.conf", "private_hba.conf"] as const;
+export const TABLESPACES = "tablespaces";
+
+/** Extensions' settings have a dot. */
+const CARRIED =
+  /^(?:shared_preload_libraries|dynamic_library_path|extension_control_path|timezone|datestyle|default_text_search_config|(?!interrex\.).*\..*)$/;
+/** By their names in `pg_controldata`. */
+const IN_CONTROL_FILE = {
+  wal_level: "wal_level",
+  wal_log_hints: "wal_log_hints",
+  max_connections: "max_connections",
+  max_worker_processes: "max_worker_processes",
+  max_wal_senders: "max_wal_senders",
+  max_prepared_transactions: "max_prepared_xacts",
+  max_locks_per_transaction: "max_locks_per_xact",
+  track_commit_timestamp: "track_commit_timestamp",
+};
+/** The primary may have raised its limit since the backup. */
+const MIN_PREPARED_TRANSACTIONS = 100;
+
+/** Prints a link that leads out of the directory, or a tablespace that is missing. */
+const SEPARATE = String.raw`set -e; top=$(pwd -P); chmod 700 data; mkdir -p original ${TABLESPACES}; cd data
+  for part in pg_wal pg_tblspc/*; do
+    if test -L "$part"; then
+      case $(readlink -e "$part") in "$top"/*) ;; *) echo "$part leads to $(readlink "$part")"; exit ;; esac
+    elif test "$part" != pg_wal && test -d "$part"; then
+      mv -T "$part" "$top/${TABLESPACES}/$(basename "$part")"; ln -s "$top/${TABLESPACES}/$(basename "$part")" "$part"
+    fi
+  done
+  for oid in $(cut -d ' ' -f 1 tablespace_map 2>/dev/null); do
+    test -d "pg_tblspc/$oid" || { echo "pg_tblspc/$oid is missing"; exit; }
+  done
+  for name in postgresql.conf ${SETTINGS_FILE}; do test ! -e $name || mv $name ../original; done
+  rm -rf tablespace_map standby.signal postmaster.pid postmaster.opts interrex.* pgsql_tmp.interrex.conf patroni.dynamic.json \
+    pg_replslot/* pg_wal/archive_status
+  mkdir -p pg_wal/archive_status; : >recovery.signal; : >${SETTINGS_FILE}
+  test -e pg_hba.conf || echo 'local all all peer' >pg_hba.conf; test -e pg_ident.conf || : >pg_ident.conf`;
+
+function configFileOf({ config_file: named, data_directory: data }: ServerConfig): string {
+  return named ?? packagedCluster(data)?.configFile ?? join(data, "postgresql.conf");
+}
+
+/** The settings of the server that was backed up. Debian keeps most outside the data directory, and so out of the backup. */
+export function originalSettings({ serverConfig, member }: RecoverySource, dataDirectory: string): Map<string, string> {
+  const own = join(dataDirectory, "postgresql.conf");
+  const main = member && !existsSync(own) ? configFileOf(member) : own;
+  const files = [main, join(dataDirectory, SETTINGS_FILE), ...(serverConfig === undefined ? [] : [serverConfig])];
+  const settings = files.flatMap((file) => settingsFiles(file)).flatMap((file) => file.settings);
+  return new Map(settings.map(({ name, value }) => [name, value]));
+}
+
+export async function separate({ work: { job, place } }: PrivateServer): Promise<void> {
+  const wrong = (await runScript(job, `cd "$1" || exit; ${SEPARATE}`, [place.directory])).trim();
+  if (wrong === "") return;
+  const remedy =
+    "backup_restore_command must put all of the backup, with its tablespaces, into $INTERREX_TARGET_DIRECTORY";
+  throw new RecoveryFailure("invalid-configuration", `in the restored backup ${wrong}`, remedy);
+}
+
+export async function configure(server: PrivateServer, original: ReadonlyMap<string, string>): Promise<void> {
+  const { job, place, isScratch } = server.work;
+  const control = await server.control();
+  const limits = Object.fromEntries(
+    Object.entries(IN_CONTROL_FILE).map(([name, key]) => [name, control(`${key} setting`)]),
+  );
+  const [settingsFile, rulesFile] = PRIVATE_FILES;
+  const carried = Object.fromEntries([...original].filter(([name]) => CARRIED.test(name)));
+  const own = {
+    listen_addresses: "",
+    port: String(PORT),
+    unix_socket_directories: place.socketDirectory,
+    unix_socket_permissions: "0700",
+    hba_file: join(place.dataDirectory, rulesFile),
+    archive_mode: "off",
+    max_wal_senders: "0",
+    // Subscriptions, and the schedulers of extensions, are background workers.
+    max_worker_processes: "0",
+    max_logical_replication_workers: "0",
+    autovacuum: "off",
+    // Otherwise no limit may be lower than the primary's ever was.
+    hot_standby: "off",
+    max_connections: "100",
+    max_prepared_transactions: String(Math.max(Number(limits["max_prepared_transactions"]), MIN_PREPARED_TRANSACTIONS)),
+    shared_buffers: isScratch ? "64MB" : "128MB",
+    huge_pages: "off",
+    // A killed server would leave files in /dev/shm.
+    dynamic_shared_memory_type: "mmap",
+    restart_after_crash: "off",
+    fsync: isScratch ? "off" : "on",
+    jit: "off",
+    // The last transaction is looked up in these.
+    wal_keep_size: "256MB",
+    wal_recycle: "off",
+    cluster_name: "recovered",
+    lc_messages: "C",
+    log_timezone: "UTC",
+  };
+  await writePrivately(
+    job,
+    join(place.dataDirectory, rulesFile),
+    "# Only the directory's owner and root reach the socket.\nlocal all all trust\n",
+  );
+  await writePrivately(
+    job,
+    join(place.dataDirectory, settingsFile),
+    textOf("These keep a recovered server to itself.", own),
+  );
+  const title = "Written by `rex backup restore`. The backup's own files are in ../original.";
+  const ordinary = textOf(title, { ...limits, ...carried, include_if_exists: settingsFile });
+  await writePrivately(job, join(place.dataDirectory, "postgresql.conf"), ordinary);
+}
+
+function textOf(title: string, settings: Record<string, string>): string {
+  const text = renderSettings(Object.entries(settings).map(([name, value]) => ({ name, value })));
+  return text.replace(/^(?:#.*\n)+/, `# ${title}\n`);
+}

@@ -1,0 +1,303 @@
+/**
+ * Replays the archive, and proves where that has ended. By itself the server takes any segment that it cannot read for the end
+ * of the archive, and opens.
+ */
+import { join } from "node:path";
+import { lsnBytes, lsnOf, type TimelineEnd } from "#shared/domain/position.ts";
+import { type LastTransaction, momentText, type RecoveryTarget } from "#shared/domain/recovery.ts";
+import { runScript } from "../../../os/job.ts";
+import { RecoveryFailure } from "../../recovery/driver.ts";
+import { lastCommitIn } from "../last-commit.ts";
+import { fileOn, type Line, numberAt, numberOf, passes } from "../../../engine/postgres/archive/line.ts";
+import { historyFile, parseHistory } from "../../../engine/postgres/wal/history.ts";
+import { type Asked, Fetcher } from "./fetch.ts";
+import { configure } from "./prepare.ts";
+import type { PrivateServer } from "./server.ts";
+import { type Geometry, NewTablespaces } from "./tablespaces.ts";
+
+export const ARCHIVE_NOW = 'on the primary type psql -c "SELECT pg_current_xact_id()" -c "SELECT pg_switch_wal()"';
+/** At these distances behind its end an archive that cannot be listed is searched for more: 1 to 32, then a quarter more each time. */
+const PROBED = Array.from({ length: 80 }, (_, index) =>
+  index < 32 ? index + 1 : Math.floor(32 * 1.25 ** (index - 31)),
+);
+/** In how many of the last segments a transaction or a time is looked for. */
+const SEARCHED_SEGMENTS = 16;
+const COMMIT = /tx: *(\d+),.*? desc: COMMIT(?:_PREPARED (\d+):)? (\S+) (\S+) UTC/;
+/** Of the lines of pg_waldump, it prints the last commit, and after that the steps of a DROP DATABASE: a change of pg_database in place, and the deletion. */
+const TAIL = String.raw`/^rmgr: Transaction .* desc: COMMIT/ { kept = substr($0, 1, 300) }
+  /^rmgr: (Heap .* desc: INPLACE .* rel 1664\/0\/|Database .* desc: DROP )/ { kept = kept "\n" substr($0, 1, 300) }
+  END { print kept }`;
+
+/** What the last records of a replay were. */
+interface Tail {
+  lastTransaction: LastTransaction | null;
+  /** After the last commit. VACUUM changes pg_database in the same way, so `beginLsn` alone proves no DROP DATABASE. */
+  unfinishedDrop: { beginLsn: string | null; hasDeleted: boolean };
+}
+
+export interface Route {
+  target: RecoveryTarget;
+  /** As in `restore_command`. */
+  command: string;
+  timeline: number | undefined;
+  /** The last segment that the archive is known to lead to; null if it cannot be listed. */
+  lastSegment: string | null;
+  /** The last segment that this host's primary has reported as archived; null if that is not known. */
+  primarySegment: string | null;
+}
+
+export class Replay {
+  readonly #server: PrivateServer;
+  readonly #route: Route;
+  readonly #geometry: Geometry;
+  readonly #fetcher: Fetcher;
+  readonly #tablespaces: NewTablespaces;
+
+  constructor(server: PrivateServer, route: Route, geometry: Geometry) {
+    this.#server = server;
+    this.#route = route;
+    this.#geometry = geometry;
+    this.#fetcher = new Fetcher(server);
+    this.#tablespaces = new NewTablespaces(server, this.#fetcher, geometry);
+  }
+
+  /**
+   * Leaves the server stopped, on a timeline of its own. `settings`: those of the server that was backed up. `beforeLsn`: a record
+   * that an earlier replay has found between its last commit and the target.
+   */
+  async run(settings: Map<string, string>, beforeLsn: string | null): Promise<Tail> {
+    const { target, command, lastSegment } = this.#route;
+    await this.#fetcher.install(command, this.#geometry.segmentBytes);
+    if (lastSegment !== null) await this.#fetcher.endAt(this.#numberOf(lastSegment));
+    const stop = stopAt(target, beforeLsn);
+    const hasStopped = stop !== null && (await this.#open(stop, settings));
+    if (!hasStopped) {
+      if (beforeLsn !== null)
+        throw new RecoveryFailure(
+          "ended-early",
+          `the second replay has ended before ${beforeLsn}`,
+          "check the archive's storage",
+        );
+      if (target !== "latest") await this.#assertQuietUntil(target);
+      await this.#open(null, settings);
+    }
+    await this.#server.stop();
+    const end = await this.#end();
+    const asked = await this.#fetcher.asked();
+    const line = await this.#line(asked, end);
+    if (!passes(line, { timeline: end.timeline, lsn: end.endLsn })) {
+      const found = `the replay has continued on timeline ${end.timeline} beyond where timeline ${line.timeline} left it`;
+      throw new RecoveryFailure(
+        "ended-early",
+        found,
+        `archive the first segment of timeline ${line.timeline}, or give --timeline`,
+      );
+    }
+    if (!hasStopped) await this.#assertWhole(asked, line, end);
+    const tail = await this.#tail(asked, end);
+    await this.#tablespaces.settle();
+    await this.#fetcher.remove();
+    return tail;
+  }
+
+  /** False if the archive has ended before the record that the settings `stop` name. */
+  async #open(stop: Record<string, string> | null, settings: Map<string, string>): Promise<boolean> {
+    const { job, onProgress } = this.#server.work;
+    const { timeline = "latest", lastSegment } = this.#route;
+    const recovery = {
+      restore_command: this.#fetcher.command,
+      recovery_target_timeline: String(timeline),
+      ...(stop && {
+        ...stop,
+        recovery_target_inclusive: "off",
+        recovery_target_action: "promote",
+      }),
+    };
+    const onLine = (line: string): void => {
+      const file = /^(?:archive|own) (\w{24})$/.exec(line)?.[1];
+      if (file === undefined) return;
+      const left = lastSegment === null ? "" : `, at most ${this.#numberOf(lastSegment) - this.#numberOf(file)} more`;
+      onProgress({ step: "replaying", detail: `WAL segment ${file}${left}` });
+    };
+    for (;;) {
+      await configure(this.#server, settings);
+      const ended = await this.#server.start(recovery, { file: this.#fetcher.journal, onLine });
+      if (ended === null) return true;
+      if (await this.#tablespaces.redirect()) continue;
+      const fatal = (await this.#server.logged("FATAL: |PANIC: ")).replace(/^.*?(?:FATAL|PANIC): +/, "").trim();
+      if (stop && fatal.startsWith("recovery ended before configured recovery target")) return false;
+      const library = /^could not (?:access file|load library) "([^"]+)"/.exec(fatal)?.[1];
+      if (library === undefined || !dropLibrary(settings, library)) throw await this.#failureOf(fatal, ended);
+      job.warn(
+        `the server runs without a library of shared_preload_libraries (${fatal}): install it if its data is needed`,
+      );
+    }
+  }
+
+  async #failureOf(fatal: string, ended: string): Promise<Error> {
+    if (fatal.startsWith("requested recovery stop point is before"))
+      return new RecoveryFailure(
+        "no-backup",
+        "the backup has ended after that time",
+        "give a later time, or an older backup by --backup",
+      );
+    if (/signal 9|SIGKILL|out of memory|shared memory/.test(ended))
+      return new RecoveryFailure(
+        "no-memory",
+        `the server was killed or lacked memory (${ended})`,
+        "free some, or use another host",
+      );
+    if (!/WAL ends before|checkpoint record|has wrong size|not in this server's history|not a child/.test(fatal))
+      return new Error(`the server has ended during the replay: ${fatal} (${ended})`);
+    const missing = (await this.#fetcher.asked()).findLast(({ outcome }) => outcome === "missing");
+    const found = `the replay has failed: ${fatal}${missing ? ` (the last segment that was not found is ${missing.file})` : ""}`;
+    return new RecoveryFailure("ended-early", found, "repair the archive, or begin with another backup by --backup");
+  }
+
+  /** No commit at or after the target was found. That is right only if the WAL itself continues beyond it. */
+  async #assertQuietUntil(target: number): Promise<void> {
+    const { dataDirectory } = this.#server.work.place;
+    const asked = await this.#fetcher.asked();
+    const files = this.#replayed(asked);
+    let newestMs = 0;
+    for (const file of files) {
+      const path = join(dataDirectory, "pg_wal", file);
+      for (const counted of ["any", "ends"] as const)
+        newestMs = Math.max(newestMs, (await lastCommitIn(path, this.#numberOf(file), counted).catch(() => 0)) ?? 0);
+      if (newestMs >= target) return this.#fetcher.endAt(this.#numberOf(files[0] ?? ""));
+    }
+    const next = asked.findLast(({ outcome }) => outcome === "missing")?.file;
+    throw new RecoveryFailure(
+      "ended-early",
+      `the replay has ended ${newestMs === 0 ? "" : `at ${momentText(newestMs)}, `}before ${momentText(target)}${next ? `: ${next} was not found` : ""}`,
+      `give an earlier time; or, if that WAL is only not archived yet, ${ARCHIVE_NOW}`,
+    );
+  }
+
+  /** For a replay that has run to the end of what it was given. */
+  async #assertWhole(asked: Asked[], line: Line, end: TimelineEnd): Promise<void> {
+    const { lastSegment, primarySegment, target } = this.#route;
+    const early = (found: string) =>
+      new RecoveryFailure(
+        "ended-early",
+        `the replay has ended at ${end.endLsn}: ${found}`,
+        "repair the archive, or give an earlier time",
+      );
+    const [last = ""] = this.#replayed(asked);
+    const next = this.#numberOf(last) + 1;
+    // An archived segment is full, or ends with a switch. A server that has read all of it asks for the next.
+    const isArchived = asked.some(({ outcome, file }) => outcome === "archive" && file === last);
+    if (isArchived && !asked.some(({ file }) => this.#numberOf(file) === next)) throw early(`${last} is damaged`);
+    if (target !== "latest") return;
+    if (primarySegment !== null && next <= this.#numberOf(primarySegment))
+      throw early(
+        `${fileOn(line, next)} cannot be fetched, although this host's server has archived up to ${primarySegment}`,
+      );
+    if (lastSegment !== null) {
+      if (next <= this.#numberOf(lastSegment)) throw early(`${fileOn(line, next)} cannot be fetched`);
+      return;
+    }
+    const isBeforeFork = line.history.some(({ endLsn }) => numberAt(endLsn, line) > next);
+    const later = PROBED.map((distance) => fileOn(line, next + distance));
+    const behind = isBeforeFork ? `timeline ${line.timeline}` : await this.#fetcher.firstOf(later);
+    // The archive of a running server grows.
+    if (behind !== null && (isBeforeFork || (await this.#fetcher.firstOf([fileOn(line, next)])) === null))
+      throw early(`the archive lacks ${fileOn(line, next)}, and continues with ${behind}`);
+  }
+
+  /** Where the server has left the archive's WAL. */
+  async #end(): Promise<TimelineEnd> {
+    const control = await this.#server.control();
+    const end = (await this.#historyOf(Number(control("Latest checkpoint's TimeLineID")))).at(-1);
+    if (!end) throw new Error("the recovered server has no timeline of its own");
+    return end;
+  }
+
+  /** The timeline that the server was to follow. Without one that is named it takes the last that it finds. */
+  async #line(asked: Asked[], end: TimelineEnd): Promise<Line> {
+    const found = asked.filter(({ file }) => file.endsWith(".history")).map(({ file }) => Number.parseInt(file, 16));
+    const timeline = this.#route.timeline ?? Math.max(end.timeline, ...found);
+    return { timeline, history: await this.#historyOf(timeline), segmentBytes: this.#geometry.segmentBytes };
+  }
+
+  async #historyOf(timeline: number): Promise<TimelineEnd[]> {
+    const { job, place } = this.#server.work;
+    const path = join(place.dataDirectory, "pg_wal", historyFile(timeline));
+    return parseHistory(await runScript(job, 'test ! -f "$1" || cat "$1"', [path]));
+  }
+
+  async #tail(asked: Asked[], end: TimelineEnd): Promise<Tail> {
+    const { job, place } = this.#server.work;
+    const { segmentBytes } = this.#geometry;
+    const script = `"$@" 2>/dev/null | awk "$TAIL"`;
+    const unfinishedDrop: Tail["unfinishedDrop"] = { beginLsn: null, hasDeleted: false };
+    const dump = [this.#server.program("pg_waldump"), "-p", join(place.dataDirectory, "pg_wal")];
+    for (const file of this.#replayed(asked)) {
+      const start = this.#numberOf(file) * segmentBytes;
+      // A record may end in the next segment.
+      const stop = Math.min(start + 2 * segmentBytes, Number(lsnBytes(end.endLsn)));
+      if (stop <= start) continue;
+      const range = [
+        "-t",
+        String(Number.parseInt(file.slice(0, 8), 16)),
+        "-s",
+        lsnOf(BigInt(start)),
+        "-e",
+        lsnOf(BigInt(stop)),
+      ];
+      const records = await runScript(job, script, [...dump, ...range], { TZ: "UTC0", TAIL });
+      unfinishedDrop.beginLsn =
+        /^rmgr: (?:Heap|Database) .*? lsn: ([^,]+)/m.exec(records)?.[1] ?? unfinishedDrop.beginLsn;
+      unfinishedDrop.hasDeleted ||= /^rmgr: Database /m.test(records);
+      const [, own, prepared, day, time = ""] = COMMIT.exec(records) ?? [];
+      if (own === undefined) continue;
+      return {
+        lastTransaction: { id: prepared ?? own, committedWallMs: wallMsOf(`${day} ${time}+00`) },
+        unfinishedDrop,
+      };
+    }
+    const logged = /log time (.*)/.exec(await this.#server.logged("last completed transaction was at log time"))?.[1];
+    return {
+      lastTransaction: logged === undefined ? null : { id: null, committedWallMs: wallMsOf(logged) },
+      unfinishedDrop,
+    };
+  }
+
+  /** The last segments that the server has got, newest first. */
+  #replayed(asked: Asked[]): string[] {
+    const files = asked
+      .filter(({ outcome, file }) => outcome !== "missing" && !file.includes("."))
+      .map(({ file }) => file);
+    const byNumber = new Map(files.toSorted().map((file) => [this.#numberOf(file), file]));
+    return [...byNumber]
+      .toSorted(([a], [b]) => b - a)
+      .slice(0, SEARCHED_SEGMENTS)
+      .map(([, file]) => file);
+  }
+
+  #numberOf(file: string): number {
+    return numberOf(file, this.#geometry);
+  }
+}
+
+/** The setting that ends a replay; null for the end of the archive. */
+function stopAt(target: RecoveryTarget, beforeLsn: string | null): Record<string, string> | null {
+  if (beforeLsn !== null) return { recovery_target_lsn: beforeLsn };
+  return target === "latest" ? null : { recovery_target_time: momentText(target).replace(" UTC", "+00") };
+}
+
+/** False if the setting does not name it. */
+function dropLibrary(settings: Map<string, string>, library: string): boolean {
+  const nameOf = (text: string) => text.trim().replaceAll(/^.*\/|"|\.so"?$/g, "");
+  const before = (settings.get("shared_preload_libraries") ?? "").split(",");
+  const after = before.filter((each) => nameOf(each) !== nameOf(library));
+  settings.set("shared_preload_libraries", after.join(","));
+  return after.length < before.length;
+}
+
+/** Of `2026-03-14 09:26:53.042117+01`. */
+function wallMsOf(text: string): number {
+  const [, day, time, fraction = "0", hours, minutes = ":00"] =
+    /^(\S+) ([\d:]+)(\.\d+)?([+-]\d\d)(:\d\d)?/.exec(text) ?? [];
+  return Date.parse(`${day}T${time}${hours}${minutes}`) + Number(fraction) * 1_000;
+}

@@ -1,0 +1,182 @@
+/** The programs and the server of a recovery. All its files are written by the server's account. */
+import { join } from "node:path";
+import { runScript } from "../../../os/job.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { until } from "../../../os/wait.ts";
+import type { Job } from "../../driver.ts";
+import { RecoveryFailure, type RecoveryWork } from "../../recovery/driver.ts";
+import { OLDEST_MAJOR } from "../../../engine/postgres/server/version.ts";
+
+export const PORT = 5432;
+const PROGRAMS = ["postgres", "pg_ctl", "pg_controldata", "pg_waldump", "psql"];
+/** A checkpoint of a large server on a slow disk shows no progress for a long time. */
+const STALL_TIMEOUT_MS = 3_600_000;
+const POLL_EVERY_MS = 200;
+
+export interface Programs {
+  directory: string;
+  major: number;
+}
+
+export interface Login {
+  user: string;
+  database: string;
+}
+
+/** Those of the backup's version, which after an upgrade is not the member's. */
+export async function findPrograms(job: Job, major: number, named: string | undefined): Promise<Programs> {
+  if (!(major >= OLDEST_MAJOR)) {
+    const found = `the backup is of PostgreSQL ${major}, and Interrex needs ${OLDEST_MAJOR} or newer`;
+    throw new RecoveryFailure("not-installed", found, "restore it by its own tool");
+  }
+  const packaged = [`/usr/lib/postgresql/${major}/bin`, `/usr/pgsql-${major}/bin`, "/usr/local/pgsql/bin"];
+  const places = [...(named === undefined ? [] : [named]), ...packaged, ...(process.env["PATH"] ?? "").split(":")];
+  const script = `for place; do
+      (cd "$place" && ls ${PROGRAMS.join(" ")} && ./postgres -V | grep ') ${major}[^0-9]') >/dev/null 2>&1 || continue
+      printf %s "$place"; break
+    done`;
+  const directory = await runScript(
+    job,
+    script,
+    places.filter((place) => place.startsWith("/")),
+  );
+  if (directory !== "") return { directory, major };
+  const found = `the backup needs PostgreSQL ${major} with ${PROGRAMS.join(", ")}`;
+  throw new RecoveryFailure("not-installed", found, "install it, or give --bin-directory");
+}
+
+export class PrivateServer {
+  readonly work: RecoveryWork;
+  readonly major: number;
+  readonly #programs: string;
+  #ended: Promise<string> = Promise.resolve("");
+
+  constructor(work: RecoveryWork, { directory, major }: Programs) {
+    this.work = work;
+    this.major = major;
+    this.#programs = directory;
+  }
+
+  program(name: string): string {
+    return join(this.#programs, name);
+  }
+
+  /** A line of `pg_controldata`, by its name. */
+  async control(): Promise<(name: string) => string> {
+    const text = await this.work.job.run([this.program("pg_controldata"), "-D", this.work.place.dataDirectory]);
+    const lines = text.split("\n");
+    return (name) => {
+      const line = lines.find((each) => each.startsWith(`${name}:`));
+      if (line === undefined) throw new Error(`pg_controldata does not tell ${name}`);
+      return line.slice(name.length + 1).trim();
+    };
+  }
+
+  /**
+   * Null once it accepts writes; the end of its log if it has ended before. `watched` is a file whose last line changes as
+   * long as the server advances.
+   */
+  async start(
+    settings: Record<string, string> = {},
+    watched?: { file: string; onLine: (line: string) => void },
+  ): Promise<string | null> {
+    const words = Object.entries(settings).flatMap(([name, value]) => ["-c", `${name}=${value}`]);
+    const gone = new AbortController();
+    this.#ended = this.work.runServer([...this.#words, ...words]).finally(() => gone.abort());
+    return (await this.#untilReady(gone.signal, STALL_TIMEOUT_MS, watched)) ? null : this.#ended;
+  }
+
+  /** Starts it for good. */
+  async leave(): Promise<void> {
+    await this.work.leaveServer(this.#words);
+    await this.#untilReady(this.work.job.signal, 120_000);
+  }
+
+  async stop(): Promise<void> {
+    const { job, place } = this.work;
+    const seconds = String(STALL_TIMEOUT_MS / 1_000);
+    await job.run([this.program("pg_ctl"), "-D", place.dataDirectory, "-m", "fast", "-t", seconds, "stop"]);
+    await this.#ended;
+  }
+
+  /** The last lines of its log that match an extended regular expression. */
+  logged(pattern: string, count = 1): Promise<string> {
+    const { job, place } = this.work;
+    return runScript(job, 'grep -aE "$2" "$1" | tail -n "$3"', [place.logFile, pattern, String(count)]);
+  }
+
+  /** For a stopped server, and without a login. Each statement is one line. */
+  alone(statements: string[]): Promise<string> {
+    const words = [this.program("postgres"), "--single", "-D", this.work.place.dataDirectory, "-c", "exit_on_error=on"];
+    return runScript(this.work.job, `printf '%s\\n' "$SQL" | "$@"`, [...words, "template0"], {
+      SQL: statements.join("\n"),
+    });
+  }
+
+  /** What the statements print. No setting of a role or a database applies that would end them or change their meaning. */
+  ask({ user, database }: Login, ...statements: string[]): Promise<string> {
+    const settings = [
+      "role=none",
+      "search_path=pg_catalog",
+      "default_transaction_read_only=off",
+      "session_replication_role=replica",
+      "session_preload_libraries=",
+      "zero_damaged_pages=off",
+      "ignore_checksum_failure=off",
+      "client_min_messages=error",
+      "statement_timeout=0",
+      "lock_timeout=0",
+      "temp_tablespaces=",
+      "default_tablespace=",
+      // Nothing else tells a busy backend that its postmaster was killed.
+      ...(this.major >= 14 ? ["client_connection_check_interval=1s"] : []),
+      ...(this.major >= 17 ? ["transaction_timeout=0"] : []),
+    ];
+    const commands = statements.flatMap((text) => ["-c", text]);
+    return this.work.job.run(
+      [this.program("psql"), "-XAtqw", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=verbose", ...commands],
+      {
+        PGHOST: this.work.place.socketDirectory,
+        PGPORT: String(PORT),
+        PGUSER: user,
+        PGDATABASE: database,
+        PGCLIENTENCODING: "UTF8",
+        PGOPTIONS: settings.map((setting) => `-c ${setting}`).join(" "),
+      },
+    );
+  }
+
+  get #words(): [string, ...string[]] {
+    return [this.program("postgres"), "-D", this.work.place.dataDirectory];
+  }
+
+  async #untilReady(
+    gone: AbortSignal,
+    timeoutMs: number,
+    watched?: Parameters<PrivateServer["start"]>[1],
+  ): Promise<boolean> {
+    const { job, place } = this.work;
+    const deadline = new Deadline(timeoutMs);
+    const script = 'echo "$(sed -n 8p "$1/postmaster.pid")"; tail -n 1 "$2"; true';
+    let before = "";
+    const signal = AbortSignal.any([job.signal, gone]);
+    const isReady = await until({ everyMs: POLL_EVERY_MS, deadline, signal }, async () => {
+      const told = await runScript(job, script, [place.dataDirectory, watched?.file ?? "/dev/null"]);
+      const [status = "", line = ""] = told.split("\n");
+      if (line !== before) {
+        before = line;
+        deadline.beginAgain();
+        watched?.onLine(line);
+      }
+      return status.trim() === "ready";
+    });
+    job.signal.throwIfAborted();
+    if (isReady ?? gone.aborted) return isReady ?? false;
+    const last = (await this.logged(".")).trim();
+    throw new RecoveryFailure(
+      "not-in-time",
+      `the server makes no progress (${last})`,
+      "check the disk and the archive's storage",
+    );
+  }
+}

@@ -1,0 +1,268 @@
+/** The one way to call pgBackRest, and what its `info` says of all repositories of a stanza. */
+import * as z from "zod";
+import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import type { ProgramEnd } from "../../os/programs.ts";
+import type { Job } from "../driver.ts";
+import { readControlFile } from "../../engine/postgres/files/control-file.ts";
+import { majorOfCluster } from "../../engine/postgres/server/version.ts";
+
+/** A stanza, in all the repositories that pgBackRest's own configuration names. */
+export interface Repository {
+  stanza: string;
+  configFile: string | undefined;
+  fullEveryMs?: number | undefined;
+}
+
+/** What `initdb` or `pg_upgrade` has made. `version` is the content of `PG_VERSION`. */
+export interface Cluster {
+  systemId: string;
+  version: string;
+}
+
+export interface RepoState {
+  /** The N of `repoN`. */
+  repo: number;
+  /** Why it cannot be used, in pgBackRest's words; null if it is sound, with or without backups. */
+  fault: string | null;
+  /** Whether `stanza-create` has yet to be run. */
+  lacksStanza: boolean;
+  /** The cluster that it accepts backups and WAL of. */
+  cluster: Cluster | null;
+}
+
+export interface StoredBackup {
+  repo: number;
+  /** Unique only within its repository. */
+  label: string;
+  type: string;
+  cluster: Cluster;
+  /** The directory of its WAL below `archive/STANZA`, such as `17-1`. */
+  archiveId: string;
+  /** In whole seconds, rounded down. */
+  startWallMs: number;
+  stopWallMs: number;
+  /** The first and the last segment that it needs to become consistent; null for an offline backup. */
+  wal: { start: string; stop: string } | null;
+  /** Null for an offline backup, and for one by a pgBackRest that did not record it. */
+  lsn: { start: string; stop: string } | null;
+  /** pgBackRest's `error`: it holds pages with a wrong checksum. */
+  isDamaged: boolean;
+  /** The size of the restored cluster, and how much of it this backup has copied. */
+  sizeBytes: number;
+  copiedBytes: number;
+}
+
+export interface ArchiveRange {
+  repo: number;
+  archiveId: string;
+  cluster: Cluster;
+  /** The lowest and the highest segment, null if there is none. Those between may be missing. */
+  min: string | null;
+  max: string | null;
+}
+
+export interface Info {
+  repos: RepoState[];
+  /** Of all repositories that can be read, oldest first. */
+  backups: StoredBackup[];
+  archives: ArchiveRange[];
+}
+
+export interface BackupContents {
+  tablespaces: { oid: string; name: string; location: string }[];
+  /** The files with wrong checksums, from the data directory. */
+  damagedFiles: string[];
+}
+
+/** The codes of `info` for a stanza that is sound, or only has no backup yet. */
+const SOUND = new Set([0, 2]);
+/** Those for a missing directory, and for missing files in it. */
+const NO_STANZA = new Set([1, 3]);
+const LOGGING = ["--log-level-console=off", "--log-level-stderr=warn", "--no-log-timestamp"];
+/** Newer versions write what they find in their configuration to stdout, whatever `LOGGING` says. */
+const EARLY_MESSAGES = /^(?:P\d+ +(?:WARN|ERROR): .*\n(?: .*\n)*)+/;
+/** What `restoreStored` has asked for. */
+const EXPECTED = /link '.*' will be restored (?:in a directory|as a file) at (?:the )?same location/;
+
+/** The program with the options that name the stanza, also for an `archive_command` or a remedy. */
+export function programOf({ stanza, configFile }: Repository): [string, ...string[]] {
+  return ["pgbackrest", ...(configFile === undefined ? [] : [`--config=${configFile}`]), `--stanza=${stanza}`];
+}
+
+/** Returns what it has written to stdout. Its warnings go to the job, and it rejects with its errors. */
+export async function runPgbackrest(
+  job: Job,
+  repository: Repository,
+  words: readonly string[],
+  variables?: Record<string, string>,
+): Promise<string> {
+  const errors: string[] = [];
+  const read = ({ stdout, stderr }: ProgramEnd) => {
+    // The further lines of a message are indented. Newer versions begin with the number of the process.
+    for (const message of `${EARLY_MESSAGES.exec(stdout)?.[0] ?? ""}${stderr}`.split(/\n(?=\S)/)) {
+      const text = withoutPasswords(message.replaceAll(/\s+/g, " ").trim()).replace(/^P\d+ /, "");
+      if (text.startsWith("ERROR: ")) errors.push(text);
+      else if (text !== "" && !EXPECTED.test(text)) job.warn(`pgBackRest: ${text.replace(/^WARN: /, "")}`);
+    }
+  };
+  try {
+    const stdout = await job.run([...programOf(repository), ...LOGGING, ...words], variables, read);
+    return stdout.replace(EARLY_MESSAGES, "");
+  } catch (error) {
+    throw errors.length === 0 ? error : new Error(`pgbackrest: ${errors.join(" | ")}`);
+  }
+}
+
+/** The value that the operator has given an option of a command; null for the default. */
+export async function optionOf(
+  job: Job,
+  repository: Repository,
+  command: string,
+  name: string,
+): Promise<string | null> {
+  return /^current: (.+)$/m.exec(await job.run([...programOf(repository), "help", command, name]))?.[1] ?? null;
+}
+
+/** Null where there is no cluster, or its control file is damaged. */
+export function clusterIn(dataDirectory: string): Cluster | null {
+  const [systemId, major] = [readControlFile(dataDirectory)?.systemId, majorOfCluster(dataDirectory)];
+  return systemId === undefined || major === null ? null : { systemId, version: String(major) };
+}
+
+/** A repository that cannot be read is no reason to reject: it has a `fault`. */
+export async function readInfo(job: Job, repository: Repository): Promise<Info> {
+  const { repo: repos, status, db, backup, archive } = await askInfo(job, repository, []);
+  const clusterOf = ({ id, "repo-key": repo }: z.infer<typeof zDatabase>): Cluster => {
+    const found = db.find((each) => each.id === id && each["repo-key"] === repo);
+    return { systemId: found?.["system-id"] ?? "", version: found?.version ?? "" };
+  };
+  return {
+    repos: (repos ?? [{ key: 1, status }]).map(({ key: repo, status: { code, message } }) => {
+      const ids = db.filter((each) => each["repo-key"] === repo).map(({ id }) => id);
+      return {
+        repo,
+        fault: SOUND.has(code) ? null : message.replaceAll(/\s+/g, " "),
+        lacksStanza: NO_STANZA.has(code),
+        cluster: ids.length === 0 ? null : clusterOf({ id: Math.max(...ids), "repo-key": repo }),
+      };
+    }),
+    backups: backup
+      .map(({ database, label, type, timestamp, archive: wal, lsn, error, info }) => ({
+        repo: database["repo-key"],
+        label,
+        type,
+        cluster: clusterOf(database),
+        archiveId: `${clusterOf(database).version}-${database.id}`,
+        startWallMs: timestamp.start * 1_000,
+        stopWallMs: timestamp.stop * 1_000,
+        wal: rangeOf(wal),
+        lsn: rangeOf(lsn),
+        isDamaged: error === true,
+        sizeBytes: info.size,
+        copiedBytes: info.delta,
+      }))
+      .toSorted((a, b) => a.stopWallMs - b.stopWallMs),
+    archives: archive.map(({ database, id, min, max }) => ({
+      repo: database["repo-key"],
+      archiveId: id,
+      cluster: clusterOf(database),
+      min,
+      max,
+    })),
+  };
+}
+
+export async function contentsOf(job: Job, repository: Repository, backup: StoredBackup): Promise<BackupContents> {
+  const [found] = (await askInfo(job, repository, [`--repo=${backup.repo}`, `--set=${backup.label}`])).backup;
+  if (!found) throw new Error(`pgBackRest cannot read ${backup.label} in repo${backup.repo}: check that repository`);
+  return {
+    tablespaces: (found.tablespace ?? []).map(({ oid, name, destination }) => ({
+      oid: String(oid),
+      name,
+      location: destination,
+    })),
+    damagedFiles: found["error-list"] ?? [],
+  };
+}
+
+export function isSameCluster(one: Cluster | null, other: Cluster | null): boolean {
+  return one !== null && one.systemId === other?.systemId && one.version === other.version;
+}
+
+/**
+ * The backups that may be restored, oldest first: without damaged pages, and not from before a major upgrade. Where the
+ * caller knows no `cluster`, the one that each repository accepts now counts.
+ */
+export function usableBackups({ repos, backups }: Info, cluster: Cluster | null): StoredBackup[] {
+  const wanted = (repo: number) => cluster ?? repos.find((each) => each.repo === repo)?.cluster ?? null;
+  return backups.filter((backup) => !backup.isDamaged && isSameCluster(backup.cluster, wanted(backup.repo)));
+}
+
+/**
+ * An operator sets these for a restore in place. Here they would write into the directories of the running server, leave
+ * databases out, or change how the copy recovers.
+ */
+const IN_PLACE_OPTIONS = [
+  "archive-mode",
+  "db-exclude",
+  "db-include",
+  "delta",
+  "link-all",
+  "link-map",
+  "pg1-host",
+  "recovery-option",
+  "tablespace-map",
+  "tablespace-map-all",
+];
+
+/**
+ * Restores all of a backup into an empty directory, with `pg_wal` inside it. `words` say how it recovers, such as `--type=none`,
+ * and where tablespaces go: one that they do not map is written where the server that was backed up had it.
+ */
+export async function restoreStored(
+  job: Job,
+  repository: Repository,
+  { backup, directory, words }: { backup: StoredBackup; directory: string; words: readonly string[] },
+): Promise<void> {
+  const unset = IN_PLACE_OPTIONS.filter((name) => !words.some((word) => word.split("=")[0] === `--${name}`));
+  const from = [`--repo=${backup.repo}`, `--set=${backup.label}`, `--pg1-path=${directory}`];
+  await runPgbackrest(job, repository, [...from, ...unset.map((name) => `--reset-${name}`), ...words, "restore"]);
+}
+
+const zDatabase = z.object({ id: z.number(), "repo-key": z.number() });
+const zStatus = z.object({ code: z.number(), message: z.string() });
+const zRange = z.object({ start: z.string().nullable(), stop: z.string().nullable() }).optional();
+const zStanza = z.object({
+  status: zStatus,
+  repo: z.array(z.object({ key: z.number(), status: zStatus })).optional(),
+  db: z.array(zDatabase.extend({ "system-id": z.string(), version: z.string() })),
+  archive: z
+    .array(z.object({ database: zDatabase, id: z.string(), min: z.string().nullable(), max: z.string().nullable() }))
+    .default([]),
+  backup: z.array(
+    z.object({
+      database: zDatabase,
+      label: z.string(),
+      type: z.string(),
+      timestamp: z.object({ start: z.number(), stop: z.number() }),
+      archive: zRange,
+      lsn: zRange,
+      error: z.boolean().nullish(),
+      info: z.object({ size: z.number(), delta: z.number() }),
+      // Only with `--set`.
+      tablespace: z.array(z.object({ oid: z.number(), name: z.string(), destination: z.string() })).nullish(),
+      "error-list": z.array(z.string()).nullish(),
+    }),
+  ),
+});
+
+async function askInfo(job: Job, repository: Repository, words: string[]): Promise<z.infer<typeof zStanza>> {
+  const output = await runPgbackrest(job, repository, [...words, "--output=json", "info"]);
+  // A system identifier has more digits than a number keeps.
+  const exact = output.replaceAll(/("system-id":)(\d+)/g, '$1"$2"');
+  return z.tuple([zStanza]).parse(JSON.parse(exact))[0];
+}
+
+function rangeOf(range: z.infer<typeof zRange>): { start: string; stop: string } | null {
+  return range?.start && range.stop ? { start: range.start, stop: range.stop } : null;
+}

@@ -1,0 +1,270 @@
+/**
+ * Watches all repositories of pgBackRest, on every member. Each closes the gaps that it can. The primary, which knows how far
+ * the archive should reach, also says which moments can be recovered. Spec: SLOT-2
+ */
+import { join } from "node:path";
+import type { ArchiveReport } from "#shared/domain/archive.ts";
+import type { Lsn, Position } from "#shared/domain/position.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { repeat } from "../../os/wait.ts";
+import type { ArchiveHost, ArchiveWatcher, Job } from "../driver.ts";
+import { faultOf } from "./check.ts";
+import {
+  clusterIn,
+  type Info,
+  isSameCluster,
+  readInfo,
+  type Repository,
+  runPgbackrest,
+  type StoredBackup,
+  usableBackups,
+} from "./repository.ts";
+import type { PostgresOptions } from "../../engine/postgres/options.ts";
+import { segmentBytesOf } from "../../engine/postgres/wal/extent.ts";
+import { historyFile, TimelineHistories } from "../../engine/postgres/wal/history.ts";
+import { closeGaps } from "./gaps.ts";
+import { lastCommitIn } from "./last-commit.ts";
+import {
+  clipped,
+  fileOn,
+  joined,
+  type Line,
+  neededBy,
+  numberAt,
+  type Run,
+} from "../../engine/postgres/archive/line.ts";
+import { closeGapsBy, type GapCloser } from "../../engine/postgres/archive/old-log.ts";
+import { Listing } from "./listing.ts";
+import { MAX_SEARCHED, reachesOn, windowsOf } from "./reach.ts";
+import { inTemporaryDirectory } from "./temporary.ts";
+import { inLog, lastDue } from "../../engine/postgres/archive/status.ts";
+
+const TICK_MS = 1_000;
+const LOOK_EVERY_MS = { primary: 15_000, replica: 30_000 };
+/** A call of pgBackRest that takes longer is reported, and at last ended. */
+const SLOW_MS = 15_000;
+const CALL_TIMEOUT_MS = 120_000;
+
+type Observed = Pick<ArchiveReport, "windows" | "gap">;
+
+/** A server whose WAL is that of the surviving history. */
+interface Standing {
+  position: Position;
+  isPrimary: boolean;
+}
+
+/** The WAL of this server that has survived, and how far into it gaps are closed. */
+interface Source {
+  line: Line;
+  lsn: Lsn;
+  /** By default the last segment of each repository: what follows is still the primary's to archive. */
+  last?: number;
+  /** With it, all that can be stored is stored at once. */
+  onStored?: () => void;
+}
+
+interface Closed {
+  info: Info;
+  usable: StoredBackup[];
+  /** Those of them that the line continues. */
+  backups: StoredBackup[];
+  gaps: string[];
+  held: Run[];
+}
+
+export class RepositoryWatch implements ArchiveWatcher {
+  readonly #host: ArchiveHost;
+  readonly #options: PostgresOptions;
+  readonly #repository: Repository;
+  readonly #closing = new AbortController();
+  #listings = new Map<string, Listing>();
+  /** The time of the last commit in each segment that the last look has needed. */
+  #commits = new Map<string, number | null>();
+  #nextLook = new Deadline(0);
+  #occasion = "";
+  #labels = "";
+  #observed: (Observed & { atMs: number }) | null = null;
+  #failing: { sinceMs: number; detail: string } | null = null;
+  #callSinceMs: number | null = null;
+
+  constructor(host: ArchiveHost, options: PostgresOptions, repository: Repository) {
+    this.#host = host;
+    this.#options = options;
+    this.#repository = repository;
+    closeGapsBy(options.dataDirectory, this.#beforeRebuild);
+    void repeat({ everyMs: TICK_MS, signal: this.#closing.signal, ref: false }, () => this.#tick());
+  }
+
+  get report(): ArchiveReport | undefined {
+    const nowMs = performance.now();
+    const sinceMs = this.#callSinceMs ?? nowMs;
+    const hanging =
+      nowMs - sinceMs > SLOW_MS ? { sinceMs, detail: "pgBackRest gets no answer from a repository" } : null;
+    const failing = this.#failing ?? hanging;
+    if (!this.#observed && !failing) return undefined;
+    const { windows, gap, atMs } = this.#observed ?? { windows: [], gap: null, atMs: -Infinity };
+    return {
+      windows,
+      gap,
+      failing: failing && { forMs: nowMs - failing.sinceMs, detail: failing.detail },
+      ageMs: nowMs - atMs,
+    };
+  }
+
+  close(): void {
+    this.#closing.abort();
+  }
+
+  /** Never rejects. */
+  async #tick(): Promise<void> {
+    const member = this.#host.member();
+    const view = member?.live.view;
+    if (view?.report.state !== "running" || !view.position) return void (this.#failing = null);
+    const isPrimary = member?.phase.kind === "open" && !view.report.inRecovery;
+    if (!isPrimary && !view.receiver.streaming) return void (this.#failing = null);
+    const occasion = `${isPrimary} ${view.position.timeline}`;
+    if (occasion === this.#occasion && !this.#nextLook.isOver) return;
+    [this.#occasion, this.#nextLook] = [occasion, new Deadline(LOOK_EVERY_MS[isPrimary ? "primary" : "replica"])];
+    const atMs = performance.now();
+    const faults: string[] = [];
+    try {
+      const observed = await this.#look({ position: view.position, isPrimary }, faults);
+      if (observed) this.#observed = { ...observed, atMs };
+    } catch (error) {
+      faults.push((error as Error).message);
+    }
+    this.#failing = faults.length === 0 ? null : { sinceMs: this.#failing?.sinceMs ?? atMs, detail: faults.join("; ") };
+  }
+
+  /** Null if no repository can be read: then nothing is known. */
+  async #look({ position, isPrimary }: Standing, faults: string[]): Promise<Observed | null> {
+    const { dataDirectory } = this.#options;
+    const segmentBytes = segmentBytesOf(dataDirectory, position.timeline);
+    if (segmentBytes === null) return null;
+    const line = { ...position, segmentBytes };
+    // Before the listing, which then has all up to there.
+    const due = lastDue(dataDirectory, line);
+    const job = this.#job(this.#closing.signal);
+    const found = await this.#closeGaps(job, { line, lsn: position.lsn, ...(isPrimary && { last: due }) }, faults);
+    if (!found) return null;
+    if (!isPrimary) return { windows: [], gap: null };
+    const { info, usable, backups, gaps, held } = found;
+    if (backups.length === 0 && info.backups.length > 0) gaps.push(unfitText(info, usable));
+    const windows = await this.#windows(job, line, backups, clipped(held, { first: 0, last: due }));
+    return { windows, gap: gaps.length === 0 ? null : { detail: gaps.join("; ") } };
+  }
+
+  /** A member that has diverged does not stream, and so makes no look. Its rebuild would remove the WAL before the fork. */
+  #beforeRebuild: GapCloser = async ({ timeline, lsn }, { signal, onStored }) => {
+    const { dataDirectory } = this.#options;
+    const segmentBytes = segmentBytesOf(dataDirectory, timeline);
+    if (segmentBytes === null) return;
+    const line = { timeline, history: new TimelineHistories(dataDirectory).before(timeline), segmentBytes };
+    const job = this.#job(AbortSignal.any([this.#closing.signal, signal]));
+    // An earlier listing does not show what has been deleted since.
+    this.#listings = new Map();
+    await this.#closeGaps(job, { line, lsn, last: numberAt(lsn, line) - 1, onStored }, []);
+  };
+
+  async #closeGaps(job: Job, { line, lsn, last, onStored }: Source, faults: string[]): Promise<Closed | null> {
+    const cluster = clusterIn(this.#options.dataDirectory);
+    if (!cluster) return null;
+    const info = await readInfo(job, this.#repository);
+    for (const state of info.repos) {
+      const fault = faultOf(state, this.#repository, cluster);
+      if (fault) faults.push(`repo${state.repo}: ${fault.found}: ${fault.remedy}`);
+    }
+    if (info.repos.every(({ fault }) => fault !== null)) return null;
+    const usable = usableBackups(info, cluster);
+    const backups = usable.filter((backup) => neededBy(backup, line) !== null);
+    const firstNeededIn = ({ repo }: Listing) => {
+      const newest = backups.findLast((backup) => backup.repo === repo);
+      return (newest && neededBy(newest, line)?.first) ?? Infinity;
+    };
+    const listings = this.#listingsOf(info, (range) => isSameCluster(range.cluster, cluster));
+    const refresh = (listing: Listing) => listing.refresh(job, listing.withHoles(line, firstNeededIn(listing)));
+    for (const listing of listings) await refresh(listing);
+    const held = () => joined(listings.flatMap((listing) => listing.held(line)));
+    const gaps: string[] = [];
+    for (const listing of listings) {
+      const [hole, ...more] = await closeGaps(
+        listing,
+        { first: firstNeededIn(listing), last: last ?? listing.held(line).at(-1)?.last ?? -1 },
+        {
+          options: this.#options,
+          line,
+          lastWhole: numberAt(lsn, line) - 1,
+          anywhere: held(),
+          withFetched: (file, use) => this.#withFetched(job, file, use),
+          removeEmpty: (file) => listing.removeEmpty(job, file),
+          refresh: () => refresh(listing),
+          ...(onStored && { maxStored: Infinity, onStored }),
+        },
+      );
+      if (hole) gaps.push(gapText(listing, line, hole, more.length));
+    }
+    return { info, usable, backups, gaps, held: held() };
+  }
+
+  /** A new backup may have expired others, and WAL with them. Then everything is listed again. */
+  #listingsOf({ archives, backups }: Info, isOurs: (range: Info["archives"][number]) => boolean): Listing[] {
+    const labels = backups.map(({ label }) => label).join();
+    const known = labels === this.#labels ? this.#listings : new Map<string, Listing>();
+    this.#labels = labels;
+    this.#listings = new Map(
+      archives.filter(isOurs).map((range) => {
+        const key = `${range.repo} ${range.archiveId}`;
+        return [key, known.get(key) ?? new Listing(this.#repository, range)];
+      }),
+    );
+    return [...this.#listings.values()];
+  }
+
+  async #windows(job: Job, line: Line, backups: StoredBackup[], runs: Run[]): Promise<Observed["windows"]> {
+    const commits = new Map<string, number | null>();
+    const commitIn = async (number: number): Promise<number | null> => {
+      const file = fileOn(line, number);
+      const read = (path: string) => lastCommitIn(path, number);
+      const here = () => read(inLog(this.#options.dataDirectory, file));
+      const known = this.#commits.get(file);
+      const wallMs = known !== undefined ? known : await here().catch(() => this.#withFetched(job, file, read));
+      commits.set(file, wallMs);
+      return wallMs;
+    };
+    const reaches = await reachesOn(line, { runs, backups, commitIn, maxSearched: MAX_SEARCHED + this.#commits.size });
+    this.#commits = commits;
+    return windowsOf(reaches);
+  }
+
+  #withFetched<T>(job: Job, file: string, use: (path: string) => Promise<T>): Promise<T> {
+    return inTemporaryDirectory(job, async (directory) => {
+      const path = join(directory, file);
+      const words = [`--pg1-path=${this.#options.dataDirectory}`, "--no-archive-async", "archive-get", file, path];
+      await runPgbackrest(job, this.#repository, words);
+      return use(path);
+    });
+  }
+
+  /** A first look at a large archive may take long, and no single call does. The check of the host shows warnings. */
+  #job(signal: AbortSignal): Job {
+    const run: Job["run"] = (...call) => {
+      this.#callSinceMs = performance.now();
+      const job = this.#host.job(AbortSignal.any([signal, AbortSignal.timeout(CALL_TIMEOUT_MS)]));
+      return job.run(...call).finally(() => (this.#callSinceMs = null));
+    };
+    return { ...this.#host.job(signal), run, warn: () => {} };
+  }
+}
+
+function gapText({ repo, histories }: Listing, line: Line, { first, last }: Run, more: number): string {
+  const range = first === last ? fileOn(line, first) : `${fileOn(line, first)} to ${fileOn(line, last)}`;
+  const history = line.timeline === 1 || histories.has(line.timeline) ? "" : `${historyFile(line.timeline)}, or `;
+  return `repo${repo} lacks ${history}${range}${more === 0 ? "" : " and later segments"}`;
+}
+
+function unfitText({ backups }: Info, usable: StoredBackup[]): string {
+  if (usable.length > 0) return "all backups hold WAL that a failover has given up";
+  return backups.at(-1)?.isDamaged
+    ? "no backup is without damaged pages"
+    : "all backups are of another cluster, as before a major upgrade";
+}

@@ -1,0 +1,63 @@
+/** What the `backup_*` keys of `[server]` mean together. */
+import { join } from "node:path";
+import type * as z from "zod";
+import type { BackupReport, BackupTool } from "#shared/domain/backup.ts";
+import type { EngineName } from "#shared/domain/position.ts";
+import type { zServer } from "./keys.ts";
+
+type Server = z.infer<typeof zServer>;
+type Key = keyof Server;
+
+export const OWN_TOOL: Record<EngineName, BackupTool> = {
+  postgres: "pgbackrest",
+  mariadb: "mariadb-backup",
+  mysql: "clone",
+};
+
+const OF_DIRECTORY: Key[] = ["backup_archive", "backup_compression", "backup_retention_ms"];
+
+/** The keys of each tool. It needs the first. */
+const KEYS: Record<BackupTool, [Key, ...Key[]]> = {
+  pgbackrest: ["backup_stanza", "backup_config_file", "backup_full_every_ms", "backup_on"],
+  "mariadb-backup": ["backup_directory", ...OF_DIRECTORY],
+  clone: ["backup_directory", "backup_on", ...OF_DIRECTORY],
+  command: ["backup_command", "backup_restore_command", "backup_directory", "backup_on", ...OF_DIRECTORY],
+};
+
+export const BACKUP_TIMER = "interrex-backup.timer";
+/** The host's timer touches this file in the state directory. */
+export const DUE_FILE = "backup-due";
+
+/** One line for each contradiction. Paths are absolute. */
+export function backupComplaints(server: Server): string[] {
+  const { backup_tool: tool, backup_directory: directory, data_directory: data, engine } = server;
+  const given = [...new Set(Object.values(KEYS).flat())].filter((key) => server[key] !== undefined);
+  const choices = `"${OWN_TOOL[engine]}" or "command"`;
+  if (tool === undefined) return given.map((key) => `server.${key} needs a tool: set server.backup_tool to ${choices}`);
+  const named = `server.backup_tool = "${tool}"`;
+  if (tool !== "command" && tool !== OWN_TOOL[engine]) return [`${named} is for another engine: use ${choices}`];
+  const [needed] = KEYS[tool];
+  if (!given.includes(needed)) return [`${named} needs server.${needed}: add it`];
+  if (`${directory}/`.startsWith(join(data, "/")))
+    return [`server.backup_directory = "${directory}" is in the data directory: choose one on another disk`];
+  const homeless =
+    tool === "command" && directory === undefined ? OF_DIRECTORY.find((key) => given.includes(key)) : undefined;
+  if (homeless) return [`server.${homeless} applies to server.backup_directory: add that, or remove it`];
+  return given
+    .filter((key) => !KEYS[tool].includes(key))
+    .map((key) => `${named} has no use for server.${key}: remove it`);
+}
+
+export type Abilities = Pick<BackupReport, "tool" | "needsPrimary" | "canRestore">;
+
+/** Null on a host that makes no backups. */
+export function abilitiesOf(server: Server): Abilities | null {
+  const { backup_tool: tool, backup_on: role, engine } = server;
+  if (tool === undefined) return null;
+  return {
+    tool,
+    // On a standby pgBackRest must also reach the primary's host. A copy of a MariaDB replica does not say exactly what it holds.
+    needsPrimary: role === undefined ? tool === "pgbackrest" || engine === "mariadb" : role === "primary",
+    canRestore: tool !== "command" || (server.backup_restore_command ?? server.backup_directory) !== undefined,
+  };
+}

@@ -1,0 +1,313 @@
+/** The agent's configuration file. Every error message names the key, its value and the remedy. */
+import { existsSync, readFileSync, statSync } from "node:fs";
+import { dirname, isAbsolute, join, resolve } from "node:path";
+import { closest, distance } from "fastest-levenshtein";
+import { TomlError } from "smol-toml";
+import type * as z from "zod";
+import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
+import { ENGINES } from "#shared/domain/engines.ts";
+import { whyNotToml } from "#shared/domain/misprints.ts";
+import type { EngineName } from "#shared/domain/position.ts";
+import { certificatesIn } from "#shared/net/certificates.ts";
+import { backupComplaints } from "./backup-keys.ts";
+import type { Fault } from "../engine/engine.ts";
+import { parseToml, TABLES, zConfig, type zConnector, type zServer } from "./keys.ts";
+import { inForce, type Configured, type Rotated, rotatedIn } from "./rotated-secrets.ts";
+
+export type ServerConfig = z.infer<typeof zServer> & {
+  user: string;
+  keep_directory: string;
+  /** The agent's own. */
+  state_directory?: string;
+};
+
+/** The paths in `[server]`. */
+export const SERVER_PATHS = [
+  "data_directory",
+  "keep_directory",
+  "bin_directory",
+  "socket_directory",
+  "log_file",
+  "config_file",
+  "password_file",
+  "backup_directory",
+  "backup_config_file",
+  "backup_verify_directory",
+] as const;
+
+/** The paths in `[connector]`. */
+export const CONNECTOR_PATHS = ["password_file", "server_ca_file", "tls_cert_file", "tls_key_file"] as const;
+
+/** The keys of `[server]` that only PostgreSQL has. */
+const POSTGRES_ONLY = ["database", "member_slots", "foreign_slots"] as const;
+export type AgentConfig = Omit<z.infer<typeof zConfig>, "token" | "token_file" | "server"> & {
+  /** As they are in force: a rotation replaces the configured ones. */
+  token: string;
+  ca?: string;
+  configured: Configured;
+  rotated: Rotated;
+  server?: ServerConfig;
+  /** Problems in the file that do not stop the agent. */
+  warnings: Fault[];
+};
+
+/** The configuration cannot be used; one line per problem. */
+export class ConfigError extends Error {
+  readonly lines: string[];
+  constructor(lines: string[]) {
+    super(lines.join("\n"));
+    this.lines = lines;
+  }
+}
+
+/** Reads and checks a configuration file. Relative paths in it are relative to the file. */
+export function readConfig(path: string): AgentConfig {
+  return parseConfig(path, readText(path));
+}
+
+/** The same for a text that has been read from `path`. */
+export function parseConfig(path: string, text: string): AgentConfig {
+  const raw = readToml(path, text);
+  const parsed = zConfig.safeParse(raw);
+  if (!parsed.success) throw new ConfigError(parsed.error.issues.flatMap((issue) => complaints(path, issue, raw)));
+  const { token: inline, token_file, server, ...config } = parsed.data;
+  if (server && server.engine !== "postgres") refusePostgresKeys(path, raw, server);
+  if (server?.engine === "postgres" && server.socket_name !== undefined)
+    throw new ConfigError([`${path}: server.socket_name: PostgreSQL names its socket after its port: remove it`]);
+  if (!server && !config.connector) {
+    throw new ConfigError([`${path}: neither [server] nor [connector] is there: add the one this host carries`]);
+  }
+  const { hooks } = config;
+  if (hooks && !server) throw new ConfigError([`${path}: [hooks]: a host without [server] has no role: remove it`]);
+  const base = dirname(resolve(path));
+  refuseUnexpanded(path, base, parsed.data);
+  const connector = config.connector && placeConnector(speaking(config.connector, server?.engine), base);
+  const token = readToken(path, base, inline, token_file);
+  const state_directory = within(base, config.state_directory);
+  const configured = {
+    token,
+    ...(token_file !== undefined && { tokenFile: within(base, token_file) }),
+    ...(config.ca_file !== undefined && {
+      ca: readCa(path, base, config.ca_file),
+      caFile: within(base, config.ca_file),
+    }),
+  };
+  const { rotated, faults } = rotatedIn(state_directory);
+  return {
+    ...config,
+    ...(connector && { connector }),
+    ...(hooks && { hooks: { ...hooks, on_role_change: within(base, hooks.on_role_change) } }),
+    ...inForce(rotated, configured),
+    configured,
+    rotated,
+    warnings: [...(inline === undefined ? [] : exposedToken(path)), ...doubtfulNumbers(path, text), ...faults],
+    state_directory,
+    ...(server && { server: placeServer(server, { path, base, state_directory }) }),
+  };
+}
+
+/** `[server]` alone, for a command that needs no token; null if the file has none. */
+export function readServerConfig(path: string): ServerConfig | null {
+  const raw = readToml(path, readText(path));
+  if (Object.keys(raw as object).length === 0) return null;
+  const parsed = zConfig.safeParse(raw);
+  if (!parsed.success) throw new ConfigError(parsed.error.issues.flatMap((issue) => complaints(path, issue, raw)));
+  const base = dirname(resolve(path));
+  const { server, state_directory } = parsed.data;
+  return server ? placeServer(server, { path, base, state_directory: within(base, state_directory) }) : null;
+}
+
+type ConnectorConfig = z.infer<typeof zConnector>;
+
+/** What a connector's clients speak is by default what this host's server speaks. */
+function speaking(connector: ConnectorConfig, engine: EngineName = "postgres"): ConnectorConfig {
+  return { ...connector, protocol: connector.protocol ?? ENGINES[engine].protocol };
+}
+
+/** The connector's section with absolute paths. */
+function placeConnector(connector: ConnectorConfig, base: string): ConnectorConfig {
+  const named = CONNECTOR_PATHS.flatMap((key) => {
+    const value = connector[key];
+    return value === undefined ? [] : [[key, within(base, value)] as const];
+  });
+  return { ...connector, ...Object.fromEntries(named) };
+}
+
+function refusePostgresKeys(path: string, raw: unknown, server: z.infer<typeof zServer>): void {
+  const given = (raw as { server: Record<string, unknown> }).server;
+  const lines = POSTGRES_ONLY.filter((key) => key in given).map(
+    (key) =>
+      `${path}: server.${key} = ${JSON.stringify(given[key])}: not supported for ${ENGINES[server.engine].title}: remove it`,
+  );
+  if (server.rebuild === "rewind")
+    lines.push(`${path}: server.rebuild = "rewind": ${ENGINES[server.engine].title} has no such thing: use "clone"`);
+  if (server.engine === "mysql" && server.clone_command !== undefined)
+    lines.push(`${path}: server.clone_command: MySQL uses its clone plugin: remove it`);
+  if (lines.length > 0) throw new ConfigError(lines);
+}
+
+interface Place {
+  path: string;
+  base: string;
+  state_directory: string;
+}
+
+/** The server's section with absolute paths. */
+function placeServer(server: z.infer<typeof zServer>, { path, base, state_directory }: Place): ServerConfig {
+  const named = SERVER_PATHS.flatMap((key) => {
+    const value = server[key];
+    return value === undefined ? [] : [[key, within(base, value)] as const];
+  });
+  const placed = { ...server, ...(Object.fromEntries(named) as Partial<typeof server>) };
+  const { data_directory, keep_directory = join(state_directory, "diverged") } = placed;
+  if (`${keep_directory}/`.startsWith(`${data_directory}/`)) {
+    throw new ConfigError([
+      `${path}: server.keep_directory = "${keep_directory}" is in the data directory, which a rebuild replaces: choose one outside`,
+    ]);
+  }
+  const contradictions = backupComplaints(placed);
+  if (contradictions.length > 0) throw new ConfigError(contradictions.map((line) => `${path}: ${line}`));
+  return {
+    ...placed,
+    user: server.user ?? ENGINES[server.engine].superuser,
+    keep_directory,
+    state_directory,
+  };
+}
+
+function within(base: string, path: string): string {
+  return isAbsolute(path) ? path : resolve(base, path);
+}
+
+/**
+ * No shell reads this file, so `~/data` would be a directory named `~`. Where an earlier version has made that directory, it
+ * stays in use.
+ */
+function refuseUnexpanded(path: string, base: string, config: z.infer<typeof zConfig>): void {
+  const { server, connector, hooks } = config;
+  const paths = {
+    state_directory: config.state_directory,
+    token_file: config.token_file,
+    ca_file: config.ca_file,
+    ...Object.fromEntries(SERVER_PATHS.map((key) => [`server.${key}`, server?.[key]])),
+    ...Object.fromEntries(CONNECTOR_PATHS.map((key) => [`connector.${key}`, connector?.[key]])),
+    "hooks.on_role_change": hooks?.on_role_change,
+  };
+  const lines = Object.entries(paths).flatMap(([key, value = ""]) => {
+    const doubtful = /^[~$][^/]*|^\s.*|.*\s$/s.exec(value)?.[0];
+    if (doubtful === undefined || existsSync(within(base, doubtful))) return [];
+    const why = /^[~$]/.test(value)
+      ? `${doubtful} is not expanded here: write the whole path`
+      : "begins or ends with a space: remove that";
+    return [`${path}: ${key} = ${JSON.stringify(value)}: ${why}`];
+  });
+  if (lines.length > 0) throw new ConfigError(lines);
+}
+
+/** In TOML `15.000` is 15. Only a warning: an agent that runs with such a file must come back from its next restart. */
+function doubtfulNumbers(path: string, text: string): Fault[] {
+  return [...text.matchAll(/^[ \t]*([\w.]+)[ \t]*=[ \t]*([1-9]\d{0,2})\.000[ \t]*(?:#|\r?$)/gm)].map(
+    ([, key, number]) => ({
+      found: `${path}: ${key} = ${number}.000 is read as ${number}`,
+      remedy: `write ${number}000 or ${number}`,
+    }),
+  );
+}
+
+export function readText(path: string): string {
+  try {
+    return readFileSync(path, "utf8");
+  } catch (error) {
+    throw new ConfigError([`${path}: cannot be read (${(error as NodeJS.ErrnoException).code ?? "unreadable"})`]);
+  }
+}
+
+function readToml(path: string, text: string): unknown {
+  try {
+    return parseToml(text);
+  } catch (error) {
+    if (!(error instanceof TomlError)) throw error;
+    throw new ConfigError([`${path}:${error.line}: ${whyNotToml(text, error.line) ?? error.message.split("\n")[0]}`]);
+  }
+}
+
+function readCa(path: string, base: string, file: string): string {
+  const remedy = "put the certificate of the coordinator's CA there, as PEM";
+  let text: string;
+  try {
+    text = readFileSync(within(base, file), "utf8");
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException;
+    throw new ConfigError([`${path}: ca_file = "${file}" cannot be read (${code}): ${remedy}`]);
+  }
+  const certificates = certificatesIn(text);
+  if (certificates.length > 0) return certificates.join("");
+  throw new ConfigError([`${path}: ca_file = "${file}" holds no certificate: ${remedy}`]);
+}
+
+function readToken(path: string, base: string, inline: string | undefined, file: string | undefined): string {
+  if ((inline === undefined) === (file === undefined)) {
+    throw new ConfigError([
+      `${path}: give one of token and token_file: the token that creating the dataservice printed`,
+    ]);
+  }
+  if (inline !== undefined) return tokenIn(inline, `${path}: the token`);
+  const tokenPath = within(base, file ?? "");
+  try {
+    if (isExposed(tokenPath)) {
+      throw new ConfigError([`${path}: token_file = "${file}" is readable by others: chmod 600 it`]);
+    }
+    return tokenIn(readFileSync(tokenPath, "utf8"), `${path}: token_file = "${file}"`);
+  } catch (error) {
+    if (error instanceof ConfigError) throw error;
+    const { code } = error as NodeJS.ErrnoException;
+    throw new ConfigError([`${path}: token_file = "${file}" cannot be read (${code}): write the agent's token there`]);
+  }
+}
+
+/** The token in a text, which may be all that `rex token create` printed. The ConfigError does not quote it. */
+function tokenIn(text: string, where: string): string {
+  // Trimming removes line ends of every kind, and a byte-order mark.
+  const whole = text.trim();
+  if (canBeToken(whole)) return whole;
+  const found = new Set(whole.split(/\s+/).filter((word) => /^rex_(?:operator|viewer|agent)_/.test(word)));
+  const [token = ""] = found;
+  if (found.size === 1 && canBeToken(token)) return token;
+  const what = found.size > 1 ? `holds ${found.size} tokens` : "is empty, or holds more than a token";
+  throw new ConfigError([`${where} ${what}: ${TOKEN_REMEDY}`]);
+}
+
+/** Only a warning: an agent that already runs with such a file must come back from its next restart. */
+function exposedToken(path: string): Fault[] {
+  if (!isExposed(path)) return [];
+  return [
+    {
+      found: `${path} holds the agent's token and is readable by others`,
+      remedy: "chmod 600 it, or name a token_file in it",
+    },
+  ];
+}
+
+function isExposed(path: string): boolean {
+  return (statSync(path).mode & 0o077) !== 0;
+}
+
+function complaints(path: string, issue: z.core.$ZodIssue, raw: unknown): string[] {
+  if (issue.code === "unrecognized_keys") {
+    return issue.keys.map((key) => {
+      const table = issue.path.join(".");
+      const known = Object.keys((TABLES[table] ?? zConfig).shape);
+      return `${path}: ${[...issue.path, key].join(".")} is no key of this file: ${suggestion(key, known)}`;
+    });
+  }
+  const key = issue.path.join(".");
+  const value = issue.path.reduce<unknown>((at, part) => (at as Record<PropertyKey, unknown> | undefined)?.[part], raw);
+  if (value === undefined) return [`${path}: ${key} is missing: add it`];
+  const shown = /token|password|^proxy$/.test(key) ? "..." : JSON.stringify(value);
+  return [`${path}: ${key} = ${shown}: ${issue.message}`];
+}
+
+function suggestion(key: string, known: string[]): string {
+  const nearest = closest(key, known);
+  return distance(key, nearest) <= 3 ? `did you mean ${nearest}?` : `known are ${known.join(", ")}`;
+}

@@ -1,0 +1,78 @@
+/**
+ * The options that setup gives a server: a file in the last directory of option files that it reads. Where it reads none, as with
+ * Oracle's rpm packages, they are a block at the end of its option file.
+ */
+import { existsSync, statSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { blockIn, deleteBlock, dissolveBlock, putBlock } from "../../../os/file-blocks.ts";
+import { deleteFile, textOf, writeFile, type Change } from "../../../tools/setup/changes.ts";
+import { on, type Host } from "../../../tools/setup/host.ts";
+
+/** The one that is read last comes first. */
+const OPTION_FILES = ["/etc/mysql/my.cnf", "/etc/my.cnf"] as const;
+
+export class OwnOptions {
+  /** The file that has them, or will. */
+  readonly path: string;
+  readonly #isBlock: boolean;
+  readonly #main: string;
+  readonly #title: string;
+
+  /** `configFile`: the option file that the server reads alone, if there is one. */
+  constructor(host: Pick<Host, "root">, configFile: string | null, { file, title }: { file: string; title: string }) {
+    const files = configFile === null ? OPTION_FILES.filter((each) => existsSync(on(host, each))) : [configFile];
+    const [directory] = files.flatMap((each) => lastDirectoryOf(host, each) ?? []);
+    this.#main = on(host, files[0] ?? OPTION_FILES[1]);
+    this.#isBlock = directory === undefined;
+    this.#title = title;
+    this.path = directory === undefined ? this.#main : on(host, join(directory, file));
+  }
+
+  /** The settings that are there now. */
+  get settings(): string[] {
+    const text = textOf(this.path) ?? "";
+    return (this.#isBlock ? blockIn(text, this.#title) : text.split("\n")).filter((line) => line.includes(" = "));
+  }
+
+  /** `group`: the server's, for options that no other account may read. A block has the mode of its file. */
+  put(lines: readonly string[], { what, details }: Pick<Change, "what" | "details">, group?: number): Change[] {
+    const { path } = this;
+    const access = group === undefined ? { mode: 0o644 } : readableBy(group);
+    if (!this.#isBlock) return writeFile({ path, content: [...lines, ""].join("\n"), ...access }, what, details);
+    return putBlock(path, { title: this.#title, lines, place: "last" }).map((change) =>
+      Object.assign(change, { details }),
+    );
+  }
+
+  /** Leaves the options in force as the operator's own: in the file `name` of the same directory, or where they are. */
+  dissolve(name: string): Change[] {
+    const text = this.#isBlock ? null : textOf(this.path);
+    const lines = blockIn(textOf(this.#main) ?? "", this.#title).filter((line) => /^[^#]/.test(line));
+    if (text === null) return dissolveBlock(this.#main, this.#title, lines);
+    const path = join(dirname(this.path), name);
+    const content = (textOf(path) ?? "") + text.replaceAll(/^#.*\n/gm, "");
+    const { mode, uid, gid } = statSync(this.path);
+    return [
+      ...writeFile(
+        { path, content, mode: mode & 0o777, owner: { uid, gid } },
+        `keep the options of ${this.path} in ${path}`,
+      ),
+      ...this.delete(),
+    ];
+  }
+
+  /** The option file may have got a directory since. */
+  delete(): Change[] {
+    return [...deleteBlock(this.#main, this.#title), ...(this.#isBlock ? [] : deleteFile(this.path))];
+  }
+}
+
+/** The server's account must not own the file: root reads it too. An agent without root has that account already. */
+function readableBy(gid: number): { mode: number; owner?: { uid: number; gid: number } } {
+  return process.getuid?.() === 0 ? { mode: 0o640, owner: { uid: 0, gid } } : { mode: 0o600 };
+}
+
+function lastDirectoryOf(host: Pick<Host, "root">, file: string): string | undefined {
+  const found = [...(textOf(on(host, file)) ?? "").matchAll(/^\s*!includedir\s+(\S+)/gm)].at(-1)?.[1];
+  return found === "." ? dirname(file) : found?.replace(/(?<=.)\/+$/, "");
+}

@@ -1,0 +1,57 @@
+/** The directory that `mariadb-backup` has filled. */
+import { join } from "node:path";
+import { runScript } from "../../os/job.ts";
+import type { Job } from "../../backup/driver.ts";
+import type { BinlogOptions } from "../binlog/options.ts";
+import { named, tableOfFile } from "../binlog/rebuild/tables.ts";
+import { Refusal } from "../refusal.ts";
+import { REPAIR } from "./copy-output.ts";
+import { backupProgram } from "./copy-source.ts";
+
+/** The tool writes the source's page size and encryption plugin there, with all of the plugin's variables. */
+const OPTIONS = "backup-my.cnf";
+
+/** Applies the redo log. No option file of the host is read, which might name the running server's files. */
+export function prepareCall(options: BinlogOptions, directory: string): [string, ...string[]] {
+  const program = backupProgram(options, "mariadb-backup");
+  return [program, `--defaults-file=${join(directory, OPTIONS)}`, "--prepare", `--target-dir=${directory}`];
+}
+
+/** Has `--prepare` look for plugins and keys where this host has them. `defaults`: its server's options. */
+export async function useOwnKeys(job: Job, directory: string, defaults: ReadonlyMap<string, string>): Promise<void> {
+  const lines = [...defaults]
+    .filter(([name]) => name === "plugin-dir" || name.startsWith("file-key-management-"))
+    .map(([name, value]) => `loose-${name}="${value.replaceAll(/[\\"]/g, String.raw`\$&`)}"`);
+  if (lines.length === 0) return;
+  await runScript(job, String.raw`printf '\n%s\n' "$OWN" >>"$1"`, [join(directory, OPTIONS)], {
+    OWN: lines.join("\n"),
+  });
+}
+
+/** A password of the keys must not lie beside the data that they encrypt. */
+export async function forgetSecrets(job: Job, directory: string): Promise<void> {
+  const script = `test ! -e "$1" || sed -i -E '/^[^=]*(filekey|token|secret|password)[^=]*=/{/="?FILE:/!d}' "$1"`;
+  await runScript(job, script, [join(directory, OPTIONS)]);
+}
+
+/**
+ * Options in a group `[mariadb-backup]` make the tool leave tables out, or continue after a damaged page, and end well. Throws a
+ * Refusal for such a copy. `model`: a data directory whose tables it must have. Spec: PROVISION-3
+ */
+export async function assertComplete(job: Job, directory: string, model: string): Promise<void> {
+  const lines = async (script: string) =>
+    (await runScript(job, script, [directory, model])).split("\n").filter(Boolean);
+  const damaged = await lines('grep -s / "$1/innodb_corrupted_pages"; true');
+  if (damaged.length > 0) {
+    const tables = damaged.map((line) => tableOfFile(`${line.replace(/ \d+$/, "")}.ibd`));
+    throw new Refusal("damaged-pages", `the server that is copied has damaged pages in ${named(tables)}: ${REPAIR}`);
+  }
+  if ((await lines(`grep -hs '^partial = Y' "$1/xtrabackup_info" "$1/mariadb_backup_info"; true`)).length === 0) return;
+  const missing = await lines(
+    'cd "$2" && test -d mysql || { echo "some tables"; exit; }; for f in */[!#]*.frm; do test -e "$1/$f" || echo "$f"; done',
+  );
+  const remedy = "remove the options tables, databases and their like from the group [mariadb-backup] or the command";
+  // Many leave out lost+found.
+  if (missing.length === 0) return job.warn("mariadb-backup has options that leave tables out, though none is missing");
+  throw new Refusal("not-whole", `mariadb-backup was told to leave out ${named(missing.map(tableOfFile))}: ${remedy}`);
+}

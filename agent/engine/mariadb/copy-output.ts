@@ -1,0 +1,67 @@
+/** What `mariadb-backup` says, among a line for each file and the dump of a damaged page. */
+import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import { warningsIn } from "#shared/domain/warnings.ts";
+import { lastOutput, type ProgramEnd } from "../../os/programs.ts";
+import type { Job } from "../../backup/driver.ts";
+import { named, tableOfFile } from "../binlog/rebuild/tables.ts";
+import { Refusal } from "../refusal.ts";
+
+/** Rows of a table, or the password of the keys. */
+const PRIVATE = /^ ?len \d+; hex |Encryption plugin parameter/;
+/** About the tool's own process, and written by every run on some hosts. */
+const NOISE = /streams is left open|io_uring|liburing|native[ _]aio|O_DIRECT|memory pressure/i;
+
+const SAME_KEYS = "check that all members have the same encryption keys";
+
+export const REPAIR = "switch to a member that can read them, and provision this one";
+
+/** The tables in which it has found a damaged page, and what to do; null if there is none. */
+export function damageIn({ output }: Pick<ProgramEnd, "output">): string | null {
+  const tablesOf = (pattern: RegExp) => [
+    ...new Set([...output.matchAll(pattern)].map(([, file = ""]) => tableOfFile(file))),
+  ];
+  const innodb = tablesOf(/File (.+) seems to be corrupted/g);
+  if (innodb.length > 0) return `the server that is copied has damaged pages in ${named(innodb)}: ${REPAIR}`;
+  const [unlinked] = tablesOf(/Can't open datafile (\S+)/g);
+  if (unlinked !== undefined) {
+    const remedy = `if a crash has left ${unlinked}.isl empty there, write the path of the table's file into it; or ${REPAIR}`;
+    return `the server that is copied has a table whose file cannot be opened, ${unlinked}: ${remedy}`;
+  }
+  const aria = tablesOf(/aria_read \w+ from (.+) failed with error/g);
+  if (aria.length === 0) return null;
+  const remedy =
+    "on the primary run ALTER TABLE ... ENGINE=InnoDB, or CHECK TABLE if the table is not encrypted and has no DATA DIRECTORY";
+  return `mariadb-backup cannot read the Aria table ${named(aria)}, which is damaged, encrypted or has a DATA DIRECTORY: ${remedy}`;
+}
+
+/** Its errors, where it has written some: its last lines tell only of its shutdown. */
+export function failureOf(end: ProgramEnd): string {
+  const lines = end.output.split("\n").filter((line) => !PRIVATE.test(line));
+  const errors = lines.filter((line) => /\berror\b|\bfailed\b/i.test(line) && !line.includes("my_thread_global_end"));
+  const said = lastOutput({ ...end, output: (errors.length > 0 ? errors.slice(0, 5) : lines).join("\n") });
+  const hasKeys = end.output.includes("Loading encryption plugin");
+  return damageIn(end) ?? (hasKeys && /crypt|key|checkpoint|corrupt/i.test(said) ? `${said}: ${SAME_KEYS}` : said);
+}
+
+export function warningsOf({ output }: Pick<ProgramEnd, "output">): string[] {
+  return warningsIn(output)
+    .filter((line) => !NOISE.test(line) && !PRIVATE.test(line))
+    .map((line) => withoutPasswords(`mariadb-backup: ${line.replace(/^(?:\[\d+\] )?[\d-]+ +[\d:]+ (?:\d+ )?/, "")}`));
+}
+
+/** Runs `mariadb-backup`, and passes its warnings on. Throws a Refusal if it has found damaged pages. */
+export async function runTool(
+  job: Job,
+  words: [string, ...string[]],
+  variables?: Record<string, string>,
+): Promise<void> {
+  const ends: ProgramEnd[] = [];
+  await job.run(words, variables, (end) => ends.push(end)).catch(() => job.signal.throwIfAborted());
+  for (const end of ends) {
+    for (const line of warningsOf(end)) job.warn(line);
+    const damage = damageIn(end);
+    if (damage !== null) throw new Refusal("damaged-pages", damage);
+    if (end.ok) return;
+  }
+  throw new Error(`mariadb-backup: ${ends.map(failureOf).join()}`);
+}

@@ -1,0 +1,59 @@
+/**
+ * Lets the login of replicas in from members that the rules of setup do not cover, as after a host has moved to another network.
+ * Where replicas log in by the operator's own rules, nothing is written. Spec: HOSTS-4
+ */
+import { BlockList, isIP } from "node:net";
+import { dirname, join } from "node:path";
+import type { ServerConfig } from "../../../config/config.ts";
+import { signal } from "../../../os/processes.ts";
+import { isInner, networkOf } from "../../../tools/setup/address.ts";
+import { blockIn, deleteBlock, putBlock } from "../../../os/file-blocks.ts";
+import { textOf } from "../../../tools/setup/changes.ts";
+import { settingIn, settingsFiles } from "../files/setting-files.ts";
+import { livingPostmaster } from "../host/postmaster.ts";
+
+/** The titles of the block that setup writes, and of this one. */
+export const REPLICAS_RULES = "replicas, and their rewind";
+const TITLE = "members in other networks";
+
+/** Each other member's address; null while it is not known. */
+export type MemberAddresses = ReadonlyMap<string, string | null>;
+
+/** `rules`: the text of `pg_hba.conf`. `ownNetwork` stands for `samenet`. */
+export function linesForMembers(rules: string, members: MemberAddresses, ownNetwork: string | null): string[] {
+  const models = blockIn(rules, REPLICAS_RULES)
+    .map((line) => line.split(" "))
+    .filter((words) => words.length === 5);
+  const [type, , user, , method] = models[0] ?? [];
+  if (type === undefined || models.some(([, , , network]) => network === "all")) return [];
+  const covered = new BlockList();
+  for (const [, , , network] of models) {
+    const [address = "", bits] = (network === "samenet" ? ownNetwork : network)?.split("/") ?? [];
+    if (isIP(address) !== 0 && bits !== undefined) covered.addSubnet(address, Number(bits), familyOf(address));
+  }
+  const before = blockIn(rules, TITLE);
+  return [...members].flatMap(([member, address]) => {
+    if (address === null) return before.filter((line) => line.endsWith(` # ${member}`));
+    if (isIP(address) === 0 || isInner(address) || covered.check(address, familyOf(address))) return [];
+    const network = `${address}/${isIP(address) === 4 ? 32 : 128}`;
+    return ["replication", "postgres"].map((name) => `${type} ${name} ${user} ${network} ${method} # ${member}`);
+  });
+}
+
+function familyOf(address: string): "ipv4" | "ipv6" {
+  return isIP(address) === 4 ? "ipv4" : "ipv6";
+}
+
+/** Returns the lines if they have changed, and null if not. */
+export function admitMembers(server: ServerConfig, members: MemberAddresses): string[] | null {
+  const settings = server.config_file ?? join(server.data_directory, "postgresql.conf");
+  const path = settingIn(settingsFiles(settings), "hba_file") ?? join(dirname(settings), "pg_hba.conf");
+  const lines = linesForMembers(textOf(path) ?? "", members, networkOf(server.host));
+  const [change] =
+    lines.length > 0 ? putBlock(path, { title: TITLE, lines, place: "first" }) : deleteBlock(path, TITLE);
+  if (!change) return null;
+  void change.apply();
+  const postmaster = livingPostmaster(server.data_directory);
+  if (postmaster !== null) signal(postmaster.pid, "SIGHUP");
+  return lines;
+}

@@ -1,0 +1,53 @@
+/** A connector's certificate with its key, from each of the three places that it can come from. */
+import { createPrivateKey, X509Certificate } from "node:crypto";
+import { join } from "node:path";
+import { createSecureContext, type SecureContext } from "node:tls";
+import { readIdentity, type CertificateFiles } from "#shared/net/served.ts";
+import { issuerOf, issueServer, newKey, pemOf } from "#shared/x509/issue.ts";
+import type { AgentConfig } from "../../../config/config.ts";
+
+const DAY_MS = 86_400_000;
+const KEYS = { cert: "connector.tls_cert_file", key: "connector.tls_key_file" };
+
+export interface ConnectorIdentity {
+  source: "operator" | "dataservice" | "self-signed";
+  context: SecureContext;
+  certificate: X509Certificate;
+}
+
+/** Whether TLS ends in this host's connector. */
+export function endsTls({ connector }: Pick<AgentConfig, "connector">): boolean {
+  return connector !== undefined && connector.client_tls !== "passthrough";
+}
+
+/** Null if the certificate is to come from the dataservice's CA. */
+export function operatorFiles({ connector }: Pick<AgentConfig, "connector">): CertificateFiles | null {
+  const { tls_cert_file: cert, tls_key_file: key } = connector ?? {};
+  return cert === undefined || key === undefined ? null : { cert, key };
+}
+
+/** Throws an Error whose message names the key, the file and the remedy. */
+export function operatorIdentity(files: CertificateFiles): ConnectorIdentity {
+  const { cert, key } = readIdentity(files, KEYS);
+  return { source: "operator", context: createSecureContext({ cert, key }), certificate: new X509Certificate(cert) };
+}
+
+/** One file holds the key and the certificate from the dataservice's CA, so a crash leaves both or neither. */
+export function storedFile({ state_directory }: Pick<AgentConfig, "state_directory">): string {
+  return join(state_directory, "connector.pem");
+}
+
+/** `pem` has a key and its certificate. Throws if it has not. */
+export function identityIn(pem: string, source: ConnectorIdentity["source"]): ConnectorIdentity {
+  const certificate = new X509Certificate(pem);
+  if (!certificate.checkPrivateKey(createPrivateKey(pem))) throw new Error("the certificate is for another key");
+  return { source, context: createSecureContext({ cert: certificate.toString(), key: pem }), certificate };
+}
+
+/** It serves the clients that verify nothing, as most do by default. */
+export function selfSignedIdentity(): ConnectorIdentity {
+  const key = newKey();
+  const itself = issuerOf(key, "Interrex connector");
+  const validity = { fromMs: Date.now() - 7 * DAY_MS, untilMs: Date.now() + 3_650 * DAY_MS };
+  return identityIn(pemOf(key) + issueServer(itself, itself, ["localhost"], validity), "self-signed");
+}

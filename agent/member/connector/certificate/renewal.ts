@@ -1,0 +1,160 @@
+/** The certificate that a connector shows, and its renewal. There always is one, and open sessions are not affected by a new one. */
+import { statSync } from "node:fs";
+import type { Logger } from "pino";
+import { isValidNow, type CertificateFiles } from "#shared/net/served.ts";
+import { ConfigError, type AgentConfig } from "../../../config/config.ts";
+import { readIfThere, writeDurably } from "../../../os/files.ts";
+import {
+  identityIn,
+  operatorFiles,
+  operatorIdentity,
+  selfSignedIdentity,
+  storedFile,
+  type ConnectorIdentity,
+} from "./identity.ts";
+import { namesOf } from "./request.ts";
+
+const READ_FILES_EVERY_MS = 10_000;
+const READ_ADDRESSES_EVERY_MS = 60_000;
+/** Far sooner than it ends, so that nearly all of its time is left when the coordinator goes away. */
+const RENEW_EVERY_MS = 86_400_000;
+const FIRST_RETRY_MS = 1_000;
+
+export interface CertificateOptions {
+  config: Pick<AgentConfig, "host" | "server" | "connector" | "state_directory">;
+  /** Asks the dataservice's CA, as `requestCertificate` does. */
+  certify: (names: string[]) => Promise<string>;
+  /** Whether the agent must start although the operator's files cannot be used: its server depends on it. */
+  mayWait: boolean;
+  ending: AbortSignal;
+  log: Pick<Logger, "info" | "warn" | "error">;
+}
+
+export class ConnectorCertificate {
+  readonly #options: CertificateOptions;
+  readonly #files: CertificateFiles | null;
+  #identity: ConnectorIdentity;
+  /** The operator's files as they were when they were last taken. */
+  #stamp = "";
+  /** The last certificate that this process got from the CA. */
+  #issued: { names: string[]; wallMs: number } | null = null;
+  #complaint = "";
+  #retryMs = FIRST_RETRY_MS;
+
+  /** Throws a ConfigError. */
+  constructor(options: CertificateOptions) {
+    this.#options = options;
+    this.#files = operatorFiles(options.config);
+    this.#identity = (this.#files ? this.#first(this.#files) : this.#stored()) ?? selfSignedIdentity();
+    void this.#review();
+  }
+
+  get identity(): ConnectorIdentity {
+    return this.#identity;
+  }
+
+  /** After a change of the dataservice's CA. Rejects with the reason. */
+  async renewNow(): Promise<void> {
+    this.#issued = null;
+    if (!this.#files) await this.#renew();
+  }
+
+  #first(files: CertificateFiles): ConnectorIdentity | null {
+    try {
+      return operatorIdentity(files);
+    } catch (error) {
+      if (this.#options.mayWait) return null;
+      throw new ConfigError([(error as Error).message]);
+    }
+  }
+
+  #stored(): ConnectorIdentity | null {
+    const path = storedFile(this.#options.config);
+    try {
+      const pem = readIfThere(path);
+      return pem === null ? null : identityIn(pem, "dataservice");
+    } catch {
+      this.#options.log.warn(`${path} cannot be used: asking the coordinator for a new certificate`);
+      return null;
+    }
+  }
+
+  /** Never rejects. */
+  async #review(): Promise<void> {
+    if (this.#options.ending.aborted) return;
+    let waitMs = this.#files ? READ_FILES_EVERY_MS : READ_ADDRESSES_EVERY_MS;
+    try {
+      if (this.#files) this.#reload(this.#files);
+      else await this.#renew();
+      [this.#complaint, this.#retryMs] = ["", FIRST_RETRY_MS];
+    } catch (error) {
+      this.#complain((error as Error).message);
+      waitMs = Math.min(waitMs, this.#retryMs);
+      this.#retryMs = 2 * waitMs;
+    }
+    setTimeout(() => void this.#review(), waitMs).unref();
+  }
+
+  #reload(files: CertificateFiles): void {
+    const stamp = stampOf(files.cert) + stampOf(files.key);
+    if (stamp === this.#stamp) return;
+    const next = operatorIdentity(files);
+    if (!isValidNow(next.certificate)) {
+      const { validFrom, validTo } = next.certificate;
+      throw new Error(`connector.tls_cert_file ${files.cert} is valid only from ${validFrom} to ${validTo}: renew it`);
+    }
+    this.#take(next);
+    this.#stamp = stamp;
+  }
+
+  /** Each start asks, because the names or the CA may have changed. */
+  async #renew(): Promise<void> {
+    const { config, certify, ending, log } = this.#options;
+    const names = namesOf(config);
+    const last = this.#issued;
+    // The difference is negative after the clock was set back.
+    const isFresh = last !== null && Math.abs(Date.now() - last.wallMs) < RENEW_EVERY_MS;
+    if (isFresh && names.every((name) => last.names.includes(name))) return;
+    const pem = await certify(names);
+    if (ending.aborted) return;
+    const next = identityIn(pem, "dataservice");
+    if (!isValidNow(next.certificate)) {
+      throw new Error("the new one is not valid now: set the clocks of this host and of the coordinator");
+    }
+    this.#take(next);
+    this.#issued = { names, wallMs: Date.now() };
+    try {
+      writeDurably(storedFile(config), pem);
+    } catch (error) {
+      const { code } = error as NodeJS.ErrnoException;
+      log.warn(`${storedFile(config)} cannot be written (${code}): make its directory writable`);
+    }
+  }
+
+  #take(next: ConnectorIdentity): void {
+    const { validTo, subjectAltName: names } = next.certificate;
+    this.#identity = next;
+    this.#options.log.info({ source: next.source, names }, `the connector's certificate is valid until ${validTo}`);
+  }
+
+  #complain(why: string): void {
+    if (why === this.#complaint || this.#options.ending.aborted) return;
+    this.#complaint = why;
+    const { source, certificate } = this.#identity;
+    const meanwhile =
+      source === "self-signed"
+        ? "the connector shows a self-signed certificate, which clients that verify refuse"
+        : `the connector keeps its certificate, whose end is ${certificate.validTo}`;
+    this.#options.log[this.#files ? "error" : "warn"](`${meanwhile}: ${why}`);
+  }
+}
+
+/** Changes with the file, also when a link leads to another. */
+function stampOf(path: string): string {
+  try {
+    const { ino, size, ctimeMs } = statSync(path);
+    return `${ino} ${size} ${ctimeMs};`;
+  } catch {
+    return "missing;";
+  }
+}

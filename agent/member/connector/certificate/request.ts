@@ -1,0 +1,85 @@
+/** Asks the dataservice's CA for a connector's certificate. The key is made here, and never leaves this host. */
+import { once } from "node:events";
+import { request as httpRequest, type IncomingMessage } from "node:http";
+import { request as httpsRequest } from "node:https";
+import type { LookupFunction } from "node:net";
+import { USER_AGENT } from "#shared/domain/version.ts";
+import { ownAddresses, ownNames } from "#shared/net/own-names.ts";
+import { agentFor, urlOf, wayTo } from "#shared/net/way.ts";
+import { isCertificateName, MAX_CERTIFICATE_NAMES, type CertificateRequest } from "#shared/protocol/certificates.ts";
+import { newKey, pemOf, publicPartOf } from "#shared/x509/issue.ts";
+import type { AgentConfig } from "../../../config/config.ts";
+import { detailOf } from "../../coordinator/failures.ts";
+
+const REQUEST_TIMEOUT_MS = 4_000;
+const MAX_ANSWER_BYTES = 65_536;
+const EVERY_ADDRESS = new Set(["0.0.0.0", "::"]);
+
+export type Requester = Pick<AgentConfig, "coordinator" | "ca" | "proxy" | "dataservice" | "host" | "token">;
+
+/** The names and addresses by which clients may reach the connector. Those that the operator has given come first, and always fit. */
+export function namesOf({ host, server, connector }: Pick<AgentConfig, "host" | "server" | "connector">): string[] {
+  const listening = connector?.host ?? "localhost";
+  const addresses = EVERY_ADDRESS.has(listening) ? [server?.host ?? "", ...ownAddresses()] : [listening];
+  const given = connector?.tls_names?.match(/[^\s,]+/g) ?? [];
+  const all = [...given, "localhost", "127.0.0.1", "::1", host, ...ownNames(), ...addresses];
+  const names = all.map((name) => name.toLowerCase()).filter((name) => isCertificateName(name));
+  // No client names a link-local address, and a host of containers has hundreds.
+  return [...new Set(names)].filter((name) => !name.startsWith("fe80:")).slice(0, MAX_CERTIFICATE_NAMES);
+}
+
+/** A new key and its certificate, as one PEM text that is not checked yet. Rejects with the reason and the remedy. */
+export async function requestCertificate(
+  requester: Requester,
+  names: string[],
+  lookup?: LookupFunction,
+): Promise<string> {
+  const key = newKey();
+  const asked = { publicKey: publicPartOf(key).toString("base64"), names };
+  const { status, body } = await post(requester, asked, lookup).catch((error: unknown) => {
+    throw new Error(`the coordinator gives no answer (${detailOf(error)}): let this host reach it`, { cause: error });
+  });
+  const { certificate, code, detail } = fieldsOf(body);
+  if (status === 200 && typeof certificate === "string") return pemOf(key) + certificate;
+  if (code === "not-found") throw new Error("the coordinator is of a version without a CA: upgrade it");
+  throw new Error(`the coordinator answers ${status}${typeof detail === "string" ? `: ${detail}` : ""}`);
+}
+
+/** Not by `fetch`, whose code would stay in the agent's memory. No redirect is followed: it could carry the token elsewhere. */
+async function post(
+  requester: Requester,
+  asked: CertificateRequest,
+  lookup: LookupFunction | undefined,
+): Promise<{ status: number; body: string }> {
+  const { coordinator, dataservice, host, token } = requester;
+  const way = wayTo(coordinator, requester);
+  const url = urlOf(way, `v1/dataservices/${dataservice}/hosts/${host}/certificate`);
+  const request = (url.protocol === "https:" ? httpsRequest : httpRequest)(url, {
+    method: "POST",
+    agent: agentFor(way, { connectMs: REQUEST_TIMEOUT_MS / 2, lookup }),
+    headers: { authorization: `Bearer ${token}`, "user-agent": USER_AGENT.agent, "content-type": "application/json" },
+  });
+  const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
+  signal.addEventListener("abort", () => request.destroy(new Error("timed out")));
+  try {
+    // After the answer has begun, its stream reports errors.
+    request.on("error", () => {}).end(JSON.stringify(asked));
+    const [answer] = (await once(request, "response", { signal })) as [IncomingMessage];
+    let body = "";
+    for await (const text of answer.setEncoding("utf8")) {
+      body += text as string;
+      if (body.length > MAX_ANSWER_BYTES) throw new Error(`more than ${MAX_ANSWER_BYTES} bytes`);
+    }
+    return { status: answer.statusCode ?? 0, body };
+  } finally {
+    request.destroy();
+  }
+}
+
+function fieldsOf(body: string): Record<string, unknown> {
+  try {
+    return { ...(JSON.parse(body) as object) };
+  } catch {
+    return {};
+  }
+}

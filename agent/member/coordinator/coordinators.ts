@@ -1,0 +1,90 @@
+/** Polls the coordinator that replied last, and every known one while that does not. */
+import type { LookupFunction } from "node:net";
+import type { Logger } from "pino";
+import type { Poll } from "#shared/domain/messages.ts";
+import type { Address } from "#shared/domain/standby.ts";
+import type { AgentConfig } from "../../config/config.ts";
+import type { Detour } from "../peer/channel.ts";
+import { tellOfChange } from "../../process/log.ts";
+import { Addresses, configuredFor } from "./addresses.ts";
+import { CoordinatorClient, type OnLate, type PollOutcome, Ways } from "./client.ts";
+
+interface Reached {
+  address: Address;
+  token: string;
+  client: CoordinatorClient;
+}
+
+export class CoordinatorClients {
+  readonly addresses: Addresses;
+  readonly #config: AgentConfig;
+  readonly #lookup: LookupFunction;
+  readonly #log: Logger;
+  readonly #ways = new Ways();
+  #open: readonly Reached[] = [];
+  /** The list for which `#open` was made. */
+  #listed: readonly Address[] = [];
+
+  constructor(config: AgentConfig, lookup: LookupFunction, log: Logger) {
+    const warn = tellOfChange((complaint) => log.warn(complaint));
+    this.addresses = new Addresses(config, warn);
+    this.#config = config;
+    this.#lookup = lookup;
+    this.#log = log;
+  }
+
+  /** Whether the last reply came through a peer. */
+  get isDetoured(): boolean {
+    return this.#clients()[0]?.client.isDetoured ?? false;
+  }
+
+  /** One reply counts; without one, what became of the poll at the current coordinator. Spec: STANDBY-4 */
+  async poll(poll: Poll, detours: readonly Detour[] = [], onLate?: OnLate): Promise<PollOutcome> {
+    const asked = this.#clients().slice(0, poll.unansweredMs === undefined ? 1 : undefined);
+    const { outcome, index } = await this.#ways.choose(
+      asked.map(({ client }, place) => this.#pollAt(client, poll, place === 0 ? detours : [], onLate)),
+    );
+    const replied = asked[index]?.address;
+    if (outcome.kind !== "reply" || !replied) return outcome;
+    if (index > 0) this.#log.info(`polling the coordinator at ${replied.url} from now on`);
+    this.addresses.learn(replied, outcome.reply.coordinators);
+    return outcome;
+  }
+
+  close(): void {
+    for (const { client } of this.#open) client.close();
+  }
+
+  async #pollAt(
+    client: CoordinatorClient,
+    poll: Poll,
+    detours: readonly Detour[],
+    onLate?: OnLate,
+  ): Promise<PollOutcome> {
+    const outcome = await client.poll(poll, detours, onLate);
+    if (outcome.kind === "problem" && outcome.coordinator) this.addresses.refer(outcome.coordinator);
+    return outcome;
+  }
+
+  /** One for each known address, in their order. An address that stays known keeps its connection. */
+  #clients(): readonly Reached[] {
+    const { all } = this.addresses;
+    if (all === this.#listed) return this.#open;
+    const before = this.#open;
+    this.#listed = all;
+    this.#open = all.map(
+      (address) =>
+        before.find(
+          (each) =>
+            each.address.url === address.url && each.address.ca === address.ca && each.token === this.#config.token,
+        ) ?? this.#reach(address),
+    );
+    for (const each of before) if (!this.#open.includes(each)) each.client.close();
+    return this.#open;
+  }
+
+  #reach(address: Address): Reached {
+    const options = { ...configuredFor(this.#config, address), timeoutMs: this.#config.poll_timeout_ms };
+    return { address, token: options.token, client: new CoordinatorClient({ ...options, lookup: this.#lookup }) };
+  }
+}

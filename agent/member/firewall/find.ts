@@ -1,0 +1,203 @@
+/** Finds out whether this host can have a lease firewall, and in which firewall state the agent starts. */
+import { readlinkSync, statSync } from "node:fs";
+import { dirname, resolve } from "node:path";
+import type { Logger } from "pino";
+import { NO_LEASE_FIREWALL, type FirewallState, type HeldLease } from "#shared/core/member/state.ts";
+import { readBootId, readClocks } from "../../os/clocks.ts";
+import { ConfigError, type AgentConfig, type ServerConfig } from "../../config/config.ts";
+import type { Fault } from "../../engine/engine.ts";
+import { admitsOnly } from "../../engine/postgres/files/socket-rules.ts";
+import { placeOf, socketDirectoriesOf } from "../../engine/registry.ts";
+import { processSeen, serverProcesses } from "../../os/processes.ts";
+import { LeaseFirewall, type FirewallPort } from "./lease-firewall.ts";
+import { OtherPorts, unixListeners, tcpListeners } from "./listeners.ts";
+import { FirewallRecord } from "./record.ts";
+import { firewallTable } from "./ruleset.ts";
+import { socketsOf } from "../../os/sockets.ts";
+import { failing, type Requirement, type Verdict, warning, well } from "../../engine/requirements.ts";
+
+interface FoundFirewall {
+  port: FirewallPort;
+  /** The firewall state at the agent's start. Whether rules that an earlier agent has left still stand is unknown. */
+  asFound: FirewallState;
+}
+
+/**
+ * The firewall of a server, whose last agent has stored `lease`. Throws a ConfigError if a firewall is required and
+ * impossible.
+ * Spec: KERNEL-3, KERNEL-5
+ */
+export async function findFirewall(
+  config: AgentConfig,
+  server: ServerConfig,
+  { lease, log }: { lease: HeldLease | null; log: Logger },
+): Promise<FoundFirewall> {
+  const { firewall, why, canWork } = await judge(config, server);
+  const isRequired = server.kernel_door === "require";
+  if (why !== null && isRequired)
+    throw new ConfigError([`server.kernel_door = "require": ${why.found}: ${why.remedy}`]);
+  if (why !== null && server.kernel_door === "auto")
+    log.warn({ why: `${why.found}: ${why.remedy}` }, "no lease firewall: continuing without");
+  const isAble = why === null && server.kernel_door !== "off";
+  if (isAble) firewall.keepReady();
+  // Agents of the first release have kept no record.
+  const isOfLease = lease !== null && lease.hasLeaseDoor && lease.bootId === readBootId();
+  if (recordOf(config, server).mayStand ?? isOfLease) {
+    if (!canWork) log.error({ table: tableOf(config, server) }, LEFT_BEHIND);
+    return { port: firewall, asFound: { ...NO_LEASE_FIREWALL, isAble, isRequired, asked: null, stands: null } };
+  }
+  // Where the kernel takes rules, it is told to remove any that no record mentions.
+  const asked = canWork ? null : NO_LEASE_FIREWALL.asked;
+  return { port: firewall, asFound: { ...NO_LEASE_FIREWALL, isAble, isRequired, asked } };
+}
+
+const LEFT_BEHIND =
+  "nft does not work, and the rules of an earlier agent may close the server's port: the server is not opened before they are removed";
+
+export const FIREWALL: Requirement<AgentConfig> = {
+  code: "lease-firewall",
+  line: "lease firewall",
+  must: "`nft` can close every way to the server when its lease ends, unless `kernel_door` is `off`",
+  judge: (config) => (config.server ? judgeFirewall(config, config.server) : []),
+};
+
+export async function judgeFirewall(config: AgentConfig, server: ServerConfig): Promise<Verdict> {
+  const table = `table inet ${tableOf(config, server)}`;
+  if (server.kernel_door === "off") return well("switched off by server.kernel_door");
+  const { why, ports } = await judge(config, server);
+  const closed = ports.length === 1 ? "port" : `ports ${ports.join(", ")}`;
+  if (why === null) return well(`${table} closes the server's ${closed} when the lease ends`);
+  const without = "so a failover from a silent host waits for the fence (fence_ms)";
+  return (server.kernel_door === "auto" ? warning : failing)(`none, ${without}: ${why.found}`, why.remedy);
+}
+
+function recordOf(config: AgentConfig, server: ServerConfig): FirewallRecord {
+  return new FirewallRecord(config.state_directory, tableOf(config, server));
+}
+
+function tableOf(config: AgentConfig, { port }: ServerConfig): string {
+  return firewallTable({ ...config, port });
+}
+
+/** `why`: the reason not to count on a firewall, or null; `canWork`: whether there can be one at all. Spec: KERNEL-5 */
+async function judge(
+  config: AgentConfig,
+  server: ServerConfig,
+): Promise<{ firewall: LeaseFirewall; ports: number[]; why: Fault | null; canWork: boolean }> {
+  const target = { table: tableOf(config, server), port: server.port };
+  const otherPorts = new OtherPorts(server.port, server.data_directory);
+  const firewall = new LeaseFirewall(target, readClocks, recordOf(config, server), otherPorts);
+  const ports = [server.port];
+  const outcome = await firewall.probe();
+  if (!outcome.ok) return { firewall, ports, why: whyRefused(outcome), canWork: false };
+  let why = whySocketOpen(server) ?? whyElsewhere(server);
+  try {
+    ports.push(...otherPorts.current());
+    why ??= whyOtherSocket(server);
+  } catch (error) {
+    why ??= { found: `what the server listens on cannot be seen (${String(error)})`, remedy: "run the agent as root" };
+  }
+  for (const port of ports) why ??= whyShared(config, server, port);
+  return { firewall, ports, why, canWork: true };
+}
+
+function whyRefused({ code, detail }: { code: string; detail: string }): Fault {
+  switch (code) {
+    case "nft-missing":
+      return { found: `the program nft is not there (${detail})`, remedy: "install nftables" };
+    case "nft-not-started":
+      return {
+        found: `the program nft cannot be started (${detail})`,
+        remedy: "free the exhausted resource, or raise the agent's limit for it",
+      };
+    default:
+      return {
+        found: `the kernel takes no rules from this account (${detail})`,
+        remedy: "run the agent as root or with CAP_NET_ADMIN",
+      };
+  }
+}
+
+/** The firewall does not filter Unix sockets. */
+function whySocketOpen(server: ServerConfig): Fault | null {
+  if (server.engine === "postgres" && admitsOnly(placeOf(server), server.user)) return null;
+  return socketDirectoriesOf(server).reduce<Fault | null>((why, each) => why ?? whyOpen(each, server), null);
+}
+
+function whyOpen(directory: string, { data_directory, socket_directory, watch_only }: ServerConfig): Fault | null {
+  const remedy =
+    resolve(directory) === resolve(socket_directory)
+      ? `\`rex agent setup ${watch_only ? "--take-over " : ""}--firewall --apply\` leaves the socket to administrators; or give the server's account a directory of mode 700`
+      : `take it out of unix_socket_directories, or set kernel_door = "require": then the server listens in ${socket_directory} alone`;
+  if (directory.startsWith("@")) return { found: `${directory} can be reached by others, who would bypass it`, remedy };
+  try {
+    const { uid, mode } = statSync(directory);
+    if ((mode & 0o077) === 0 && uid === statSync(data_directory).uid) return null;
+    return { found: `${directory} can be entered by others, who would bypass it`, remedy };
+  } catch (error) {
+    return {
+      found: `${directory} cannot be read (${(error as NodeJS.ErrnoException).code})`,
+      remedy: "create it with mode 700",
+    };
+  }
+}
+
+/** Such as that of MySQL's X protocol. PostgreSQL has none beside those of its socket directories. */
+function whyOtherSocket(server: ServerConfig): Fault | null {
+  if (server.engine === "postgres") return null;
+  const open = unixListeners(server.data_directory).find(
+    (path) => whyOpen(path.startsWith("@") ? path : dirname(resolve(server.data_directory, path)), server) !== null,
+  );
+  if (open === undefined) return null;
+  return {
+    found: `the server also listens on ${open}, where others would bypass it`,
+    remedy: open.endsWith("/mysqlx.sock")
+      ? "restart the server with `rex restart --rolling`: the agent starts it without the X protocol"
+      : `move that socket to ${server.socket_directory}, or switch it off`,
+  };
+}
+
+/** The rules close the port at every address of the host. Whoever requires a firewall accepts that. */
+function whyShared(
+  { connector }: AgentConfig,
+  { data_directory, kernel_door }: ServerConfig,
+  port: number,
+): Fault | null {
+  if (kernel_door === "require") return null;
+  const isConnectors = connector?.port === port || connector?.read_only_port === port;
+  if (!isConnectors && !hasNeighbour(port, data_directory)) return null;
+  const who = isConnectors ? "the connector of this host listens" : "another program listens";
+  return {
+    found: `${who} on port ${port} at another address, and would lose its clients too`,
+    remedy: "give the server a port of its own",
+  };
+}
+
+/** Rules in another network namespace than the server's do not reach its port. */
+function whyElsewhere({ data_directory: directory }: ServerConfig): Fault | null {
+  const pid = processSeen(directory);
+  if (pid === null) return null;
+  try {
+    const [own, its] = ["self", pid].map((which) => readlinkSync(`/proc/${which}/ns/net`));
+    return own === its
+      ? null
+      : { found: "the server runs in another network namespace", remedy: "run the agent in the server's namespace" };
+  } catch (error) {
+    return {
+      found: `the server's network namespace cannot be seen (${(error as NodeJS.ErrnoException).code})`,
+      remedy: "run the agent as root",
+    };
+  }
+}
+
+/** False also when this is unclear. */
+export function hasNeighbour(port: number, dataDirectory: string): boolean {
+  try {
+    const listeners = tcpListeners().filter((listener) => listener.port === port);
+    if (listeners.length === 0) return false;
+    const pids = serverProcesses(dataDirectory);
+    return listeners.some(({ inode }) => !pids.some((pid) => socketsOf(pid).has(inode)));
+  } catch {
+    return false;
+  }
+}

@@ -1,0 +1,257 @@
+/**
+ * Controls the lease firewall of one server for its agent. The table outlives the agent. The kernel closes the port by
+ * itself when the lease ends, whatever has happened to the agent, its guardian and the server.
+ */
+import { randomBytes } from "node:crypto";
+import { performance } from "node:perf_hooks";
+import { remainingMs } from "#shared/core/member/lease.ts";
+import type { FirewallRule } from "#shared/core/member/state.ts";
+import type { Clocks } from "#shared/domain/clocks.ts";
+import type { EngineOutcome } from "../../engine/engine.ts";
+import { type OtherPorts, orphansOf } from "./listeners.ts";
+import { nft, SpareNft } from "./nft.ts";
+import { NftSession } from "./nft-session.ts";
+import type { FirewallRecord } from "./record.ts";
+import {
+  claimScript,
+  TABLE_PREFIX,
+  eraseScript,
+  makeScript,
+  refreshScript,
+  removeScript,
+  type FirewallTarget,
+  type Passage,
+} from "./ruleset.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { pause, until } from "../../os/wait.ts";
+
+const DEADLINE_MS = 1_000;
+/** The pause after a failure, so that repeated attempts do not take the processor from the server. */
+const RETRY_MS = 100;
+/** How long the port stays closed for a dead server's unsent bytes: by then the kernel has given up sending them. */
+const ORPHANS_MS = 180_000;
+/** By then the kernel has tried again to send what the port held back as it closed, which ends the socket. */
+const RETRANSMISSION_MS = 2_000;
+const ORPHANS_POLL_MS = 20;
+/** The removal is not urgent, and the successor that is promoted just then needs the processor. */
+const REMOVE_AFTER_MS = 300;
+
+/** What the agent's loop needs of the firewall. */
+export interface FirewallPort {
+  /** Makes the kernel enforce `rule`. A newer rule replaces one that still waits. Never rejects. */
+  set: (rule: FirewallRule) => Promise<EngineOutcome>;
+}
+
+export class LeaseFirewall implements FirewallPort {
+  /** With the other ports that the rules were last made for. */
+  #target: FirewallTarget;
+  readonly #otherPorts: OtherPorts | null;
+  readonly #now: () => Clocks;
+  readonly #record: FirewallRecord | null;
+  /** This process's name in its claims. */
+  readonly #agent = `agent_${randomBytes(8).toString("hex")}`;
+  readonly #extensions = new NftSession();
+  #hasClaimed = false;
+  #spare: SpareNft | null = null;
+  /** The rule that the kernel enforces, as far as this process knows. */
+  #stands: FirewallRule | null = null;
+  #requests = 0;
+  #tail: Promise<unknown> = Promise.resolve();
+
+  constructor(
+    target: FirewallTarget,
+    now: () => Clocks,
+    record: FirewallRecord | null = null,
+    otherPorts: OtherPorts | null = null,
+  ) {
+    this.#target = target;
+    this.#otherPorts = otherPorts;
+    this.#now = now;
+    this.#record = record;
+  }
+
+  /** For a server that is opened behind this firewall: while it has none, an `nft` waits to make it. */
+  keepReady(): void {
+    if (this.#spare === null) this.#otherPorts?.watch();
+    this.#spare ??= new SpareNft();
+  }
+
+  /** Whether the kernel would take such a table; changes nothing there. Rules that rewrite packets are left out if it refuses only those. */
+  async probe(): Promise<EngineOutcome> {
+    const whole = await this.#trial(this.#target);
+    if (whole.ok || whole.code !== "nft-refused") return whole;
+    const target = { ...this.#target, canRewrite: false };
+    const plain = await this.#trial(target);
+    if (plain.ok) this.#target = target;
+    return plain;
+  }
+
+  #trial(target: FirewallTarget): Promise<EngineOutcome> {
+    const passage = { kind: "timed", forMs: 1_000, untilWallMs: this.#now().wallMs } as const;
+    const script = claimScript(target, this.#agent) + makeScript(target, this.#agent, passage);
+    return nft(script, { deadlineMs: 2 * DEADLINE_MS, isTrial: true });
+  }
+
+  set(rule: FirewallRule): Promise<EngineOutcome> {
+    this.#requests += 1;
+    const serial = this.#requests;
+    const isOvertaken = () => this.#requests !== serial;
+    const done = this.#tail.then(() => (isOvertaken() ? OVERTAKEN : this.#carryOut(rule, isOvertaken)));
+    this.#tail = done;
+    return done;
+  }
+
+  async #carryOut(rule: FirewallRule, isOvertaken: () => boolean): Promise<EngineOutcome> {
+    const outcome = await this.#attempt(rule, isOvertaken);
+    if (outcome.ok) this.#stands = rule;
+    else if (outcome !== OVERTAKEN) {
+      // A transaction whose result is unknown may have been carried out.
+      this.#stands = null;
+      await pause(RETRY_MS);
+    }
+    return outcome;
+  }
+
+  /** Never throws: the requests after this one must still be carried out. */
+  async #attempt(rule: FirewallRule, isOvertaken: () => boolean): Promise<EngineOutcome> {
+    try {
+      return await (this.#hasClaimed ? this.#work(rule, isOvertaken) : this.#claimAndWork(rule, isOvertaken));
+    } catch (error) {
+      return { ok: false, code: "door-failed", detail: String(error) };
+    }
+  }
+
+  /** Claims the table first: from then on the kernel refuses late transactions of a dead agent. */
+  async #claimAndWork(rule: FirewallRule, isOvertaken: () => boolean): Promise<EngineOutcome> {
+    const claimed = await this.#claim();
+    return claimed.ok ? this.#work(rule, isOvertaken) : claimed;
+  }
+
+  async #claim(): Promise<EngineOutcome> {
+    const outcome = await nft(claimScript(this.#target, this.#agent), { deadlineMs: DEADLINE_MS });
+    this.#hasClaimed = outcome.ok;
+    return outcome;
+  }
+
+  async #work(rule: FirewallRule, isOvertaken: () => boolean): Promise<EngineOutcome> {
+    if (this.#reopens(rule))
+      await until({ everyMs: ORPHANS_POLL_MS, deadline: new Deadline(RETRANSMISSION_MS) }, () => !this.#hasOrphans());
+    switch (rule.kind) {
+      case "none":
+        return this.#remove(isOvertaken);
+      case "endless":
+        return this.#make(() => ({ kind: "endless" }));
+      case "lease":
+        return this.#openFor(rule);
+    }
+  }
+
+  /** Whether `rule` opens a closed port for another reign, to which the last one's unsent bytes do not belong. Spec: KERNEL-2 */
+  #reopens(rule: FirewallRule): boolean {
+    const stands = this.#stands;
+    if (stands?.kind !== "lease" || this.#passageOf(stands) !== null) return false;
+    return rule.kind === "endless" || (rule.kind === "lease" && rule.lease.epoch !== stands.lease.epoch);
+  }
+
+  #hasOrphans(): boolean {
+    return [this.#target.port, ...(this.#target.otherPorts ?? [])].some((port) => orphansOf(port) > 0);
+  }
+
+  /** Extends the firewall, or makes it again if it has run out, was removed, or lacks a port. */
+  async #openFor(rule: Extract<FirewallRule, { kind: "lease" }>): Promise<EngineOutcome> {
+    if (this.#stands?.kind === "lease" && this.#coversAllPorts()) {
+      const passage = this.#passageOf(rule);
+      if (passage === null) return LEASE_OVER;
+      if ((await this.#extensions.carryOut(refreshScript(this.#target, passage), DEADLINE_MS)).ok) return { ok: true };
+    }
+    return this.#make(() => this.#passageOf(rule));
+  }
+
+  #coversAllPorts(): boolean {
+    return (this.#otherPorts?.current() ?? []).every((port) => this.#target.otherPorts?.includes(port));
+  }
+
+  /** What is left of the lease now; null when it is over. Spec: KERNEL-1 */
+  #passageOf({ lease }: Extract<FirewallRule, { kind: "lease" }>): Extract<Passage, { kind: "timed" }> | null {
+    const forMs = remainingMs(lease, lease.bootId, this.#now());
+    return forMs <= 0 ? null : { kind: "timed", forMs, untilWallMs: lease.base.wallMs + lease.ttlMs };
+  }
+
+  /**
+   * If all rules were flushed, the claim is gone too. If they were restored, a table is back. So after a refusal this claims
+   * again, and replaces what is there.
+   */
+  async #make(passageNow: () => Passage | null): Promise<EngineOutcome> {
+    const otherPorts = this.#otherPorts?.current() ?? [];
+    const made = await this.#tryMake(passageNow(), { otherPorts, isNew: this.#stands?.kind === "none" });
+    if (made.ok || made.code !== "nft-refused") return made;
+    const claimed = await this.#claim();
+    return claimed.ok ? this.#tryMake(passageNow(), { otherPorts, isNew: false }) : claimed;
+  }
+
+  async #tryMake(
+    passage: Passage | null,
+    how: { otherPorts: readonly number[]; isNew: boolean },
+  ): Promise<EngineOutcome> {
+    if (passage === null) return LEASE_OVER;
+    const isRecorded = this.#record === null || this.#record.mayStand === true;
+    if (!isRecorded) this.#record?.keep();
+    const target = { ...this.#target, otherPorts: how.otherPorts };
+    const made = await nft(makeScript(target, this.#agent, passage, how), {
+      deadlineMs: DEADLINE_MS,
+      spare: this.#spare,
+    });
+    // Only a late transaction may have been carried out all the same.
+    if (made.ok || made.code === "nft-late") this.#target = target;
+    if (!isRecorded && !made.ok && made.code !== "nft-late") this.#record?.clear();
+    return made;
+  }
+
+  /**
+   * Removes the firewall of a server that is dead or read-only, once the kernel holds no unsent bytes of that server.
+   * They may acknowledge a write that was carried out while the port was closed, and must not leave.
+   * Spec: KERNEL-2
+   */
+  async #remove(isOvertaken: () => boolean): Promise<EngineOutcome> {
+    const endMs = performance.now() + ORPHANS_MS;
+    await pause(REMOVE_AFTER_MS);
+    const areOrphansLeft = () => !this.#isOpen() && this.#hasOrphans() && performance.now() < endMs;
+    await until({ everyMs: ORPHANS_POLL_MS }, () => isOvertaken() || !areOrphansLeft());
+    if (isOvertaken()) return OVERTAKEN;
+    this.#extensions.end();
+    const removed = await nft(removeScript(this.#target), { deadlineMs: DEADLINE_MS });
+    if (removed.ok) {
+      this.#record?.clear();
+      this.#spare?.prepare();
+    }
+    return removed;
+  }
+
+  /** Whether traffic certainly passes now. Then the firewall holds nothing back that its removal could let out. */
+  #isOpen(): boolean {
+    const stands = this.#stands;
+    if (stands?.kind !== "lease") return stands !== null;
+    return remainingMs(stands.lease, stands.lease.bootId, this.#now()) > 1_000;
+  }
+}
+
+const OVERTAKEN: EngineOutcome = { ok: false, code: "overtaken", detail: "a newer rule came" };
+const LEASE_OVER: EngineOutcome = {
+  ok: false,
+  code: "lease-over",
+  detail: "the lease ended before the firewall was set",
+};
+
+/** The firewall tables that the kernel holds; none if this account may not list them. */
+export async function listFirewalls(): Promise<string[]> {
+  const outcome = await nft("list tables inet\n", { deadlineMs: DEADLINE_MS });
+  if (!outcome.ok) return [];
+  return [...(outcome.value ?? "").matchAll(/^table inet (\S+)$/gm)].flatMap(([, table]) =>
+    table?.startsWith(TABLE_PREFIX) ? [table] : [],
+  );
+}
+
+/** Removes a firewall whose server is gone for good, and the claim on it. */
+export function removeFirewall(table: string): Promise<EngineOutcome> {
+  return nft(eraseScript({ table, port: 0 }), { deadlineMs: DEADLINE_MS });
+}

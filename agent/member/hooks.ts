@@ -1,0 +1,109 @@
+/** Runs the operator's program when the role of this host's server has changed. Nothing waits for it. */
+import { PassThrough } from "node:stream";
+import type { Logger } from "pino";
+import { checkPrimary, whyNoStandby } from "#shared/core/member/health-checks.ts";
+import { receiverOf } from "#shared/core/member/poll.ts";
+import type { MemberState, ServerView } from "#shared/core/member/state.ts";
+import type { Clocks } from "#shared/domain/clocks.ts";
+import { MAX_TROUBLES } from "#shared/domain/messages.ts";
+import type { AgentConfig } from "../config/config.ts";
+import { commandAs } from "../os/account.ts";
+import { readClocks } from "../os/clocks.ts";
+import { Deadline } from "../os/deadline.ts";
+import { run } from "../os/programs.ts";
+
+type Role = "primary" | "replica" | "none" | "unknown";
+type HookOptions = NonNullable<AgentConfig["hooks"]> & Pick<AgentConfig, "dataservice" | "host">;
+
+const MAX_LOGGED_CHARS = 2_000;
+/**
+ * A shell starts the program, because `spawn` blocks while a program's file system hangs. It leaves a process that kills the
+ * group when stdin closes, so that the hook of a killed agent cannot overtake that of the next.
+ */
+const LAUNCHER = 'exec 3<&0 </dev/null; ( (read -r _ <&3; kill -KILL 0) & ); exec "$@" 3<&-';
+
+/**
+ * A replica stays one while its role is undecided. A new agent waits for the decision too, unless its member follows nobody: that
+ * may be a former primary whose hook has not run yet.
+ */
+export function roleOf(state: MemberState, clocks: Clocks, before: Role): Role {
+  const { kind } = state.phase;
+  if (kind === "observing") return "unknown";
+  if (checkPrimary(state, clocks).isOk) return "primary";
+  const isAwaited = before === "unknown" && (kind === "opening" || state.durable.upstream !== null);
+  if (isUndecided(state) && (before === "replica" || isAwaited)) return before;
+  const isFollowing = before === "replica" || receiverOf(state).state !== "none";
+  return isFollowing && whyNoStandby(state) === null ? "replica" : "none";
+}
+
+/** Whether the server is being opened or pointed at a primary, or has left a probe unanswered. */
+function isUndecided({ phase, live }: MemberState): boolean {
+  if (phase.kind !== "closed") return phase.kind === "opening";
+  return phase.running?.kind === "follow" || live.view.report.state === "unresponsive";
+}
+
+/** Spec: ROLE-1 */
+export class RoleHook {
+  readonly #options: HookOptions;
+  readonly #log: Pick<Logger, "info" | "error">;
+  #observed: Role = "unknown";
+  #announced: Role = "unknown";
+  /** Only the newest change waits for a running hook. */
+  #pending: { role: Role; epoch: number } | null = null;
+  #isRunning = false;
+  #failure: string | null = null;
+
+  constructor(options: HookOptions, log: Pick<Logger, "info" | "error">) {
+    this.#options = options;
+    this.#log = log;
+  }
+
+  observe(state: MemberState): void {
+    const role = roleOf(state, readClocks(), this.#observed);
+    if (role !== "unknown") this.announce(role, state.durable.epochSeen);
+  }
+
+  announce(role: Role, epoch: number): void {
+    if (role === this.#observed) return;
+    this.#observed = role;
+    this.#pending = { role, epoch };
+    // The effects of the step that has changed the role go first.
+    setImmediate(() => void this.#runPending());
+  }
+
+  /** Adds the failure of the last run. The program's output stays on this host: it may hold secrets. */
+  withFailure(view: ServerView): ServerView {
+    if (this.#failure === null) return view;
+    const troubles = [...view.health.troubles, { code: "hook-failed", detail: this.#failure }];
+    return { ...view, health: { ...view.health, troubles: troubles.slice(0, MAX_TROUBLES.count) } };
+  }
+
+  async #runPending(): Promise<void> {
+    if (this.#isRunning || this.#pending === null) return;
+    const { role, epoch } = this.#pending;
+    const { on_role_change: program, timeout_ms: timeoutMs, dataservice, host } = this.#options;
+    const own = {
+      INTERREX_ROLE: role,
+      INTERREX_PREVIOUS_ROLE: this.#announced,
+      INTERREX_DATASERVICE: dataservice,
+      INTERREX_HOST: host,
+      INTERREX_EPOCH: String(epoch),
+    };
+    this.#pending = null;
+    this.#announced = role;
+    this.#isRunning = true;
+    const args = ["-c", LAUNCHER, "hook", program, "on_role_change", role, dataservice];
+    const { ok, how, output } = await run({
+      command: () => commandAs(null, { path: "/bin/sh", args, usual: {}, given: {}, own }),
+      workingDirectory: "/",
+      stdin: new PassThrough(),
+      deadline: new Deadline(timeoutMs),
+    });
+    this.#isRunning = false;
+    this.#failure = ok ? null : `role ${role}: ${how}`.slice(0, MAX_TROUBLES.detail);
+    const facts = { program, role, how, output: output.trim().slice(-MAX_LOGGED_CHARS) };
+    if (ok) this.#log.info(facts, "the hook has run");
+    else this.#log.error(facts, "the hook has failed");
+    void this.#runPending();
+  }
+}

@@ -1,0 +1,62 @@
+/** What the agent does for its server when hosts of the dataservice move, or this one is replaced. */
+import type { Logger } from "pino";
+import type { MemberState } from "#shared/core/member/state.ts";
+import type { Reply } from "#shared/domain/messages.ts";
+import type { ServerConfig } from "../config/config.ts";
+import type { PollOutcome } from "./coordinator/client.ts";
+import type { Engine } from "../engine/engine.ts";
+import { Deadline } from "../os/deadline.ts";
+
+const FREEZE_MS = 5_000;
+const RETRY_MS = 10_000;
+
+export class Membership {
+  readonly #server: ServerConfig;
+  readonly #engine: Engine;
+  readonly #log: Logger;
+  /** The addresses that the server's rules were last compared with. */
+  #known = new Map<string, string | null>();
+  #pause = new Deadline(0);
+
+  constructor(server: ServerConfig, engine: Engine, log: Logger) {
+    [this.#server, this.#engine, this.#log] = [server, engine, log];
+  }
+
+  /** Never waits, and never throws. */
+  hear(outcome: PollOutcome, state: MemberState | undefined): void {
+    if (!this.#pause.isOver) return;
+    if (outcome.kind === "reply") void this.#admit(outcome.reply);
+    else if (outcome.kind === "problem" && outcome.code === "host-replaced" && state) void this.#stopReceiving(state);
+  }
+
+  /** Its stream would acknowledge commits under the name of the host that has replaced it. Spec: HOSTS-3 */
+  async #stopReceiving({ phase, live }: MemberState): Promise<void> {
+    const { receiver, report } = live.view;
+    if (phase.kind !== "closed" || report.state !== "running" || report.writable) return;
+    if (!receiver.streaming && receiver.configured === null) return;
+    this.#pause = new Deadline(RETRY_MS);
+    const outcome = await this.#engine.freeze(FREEZE_MS);
+    if (outcome.ok) this.#log.warn("this host was replaced: its server no longer replicates");
+    else this.#log.error(outcome, "this host was replaced, and its server still replicates: stop it");
+  }
+
+  /** Spec: HOSTS-4 */
+  async #admit({ logNeeds, peers }: Reply): Promise<void> {
+    if (this.#server.engine !== "postgres" || !logNeeds) return;
+    const addresses = logNeeds.map(
+      ({ member }) => [member, peers.find(({ host }) => host === member)?.endpoint.host ?? null] as const,
+    );
+    // A member that falls silent changes nothing, so no failover waits for these files.
+    const known = new Map(addresses.map(([member, address]) => [member, address ?? this.#known.get(member) ?? null]));
+    if ([...known].join(" ") === [...this.#known].join(" ")) return;
+    this.#known = known;
+    try {
+      const { admitMembers } = await import("../engine/postgres/config/member-rules.ts");
+      const lines = admitMembers(this.#server, known);
+      if (lines) this.#log.info({ lines }, "pg_hba.conf has new lines for members in other networks");
+    } catch (error) {
+      [this.#known, this.#pause] = [new Map(), new Deadline(RETRY_MS)];
+      this.#log.debug({ error: String(error) }, "pg_hba.conf was not compared with the members' addresses");
+    }
+  }
+}

@@ -1,0 +1,136 @@
+/** The agent's own metrics. They continue while the coordinator is away. docs/operate/monitoring.md lists them. */
+import { logLag, writingLeftMs } from "#shared/core/member/health-checks.ts";
+import { forecastSamples } from "#shared/domain/cut-forecast.ts";
+import { CUT_REASONS, type SessionMoves } from "#shared/domain/kept-sessions.ts";
+import { isInRecovery } from "#shared/domain/messages.ts";
+import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
+import { type Metric, oneOf, type Sample } from "#shared/protocol/prometheus.ts";
+import type { ConnectorIdentity } from "../connector/certificate/identity.ts";
+import type { PollOutcome } from "../coordinator/client.ts";
+import { liveHeapBytes } from "../../process/memory.ts";
+import type { HostView } from "./checks.ts";
+
+export interface MeasuredHost extends HostView {
+  /** How many polls ended in each way since the agent started. */
+  polls: Record<PollOutcome["kind"], number>;
+  /** With `keep_sessions`: what has become of sessions in all switches since the agent started. */
+  moves?: Pick<SessionMoves, "moved" | "cut"> | null | undefined;
+  /** What a connector that ends TLS shows. */
+  identity?: ConnectorIdentity | undefined;
+}
+
+export const METRICS: readonly Metric<MeasuredHost>[] = [
+  own("gauge", "phase", "The phase of the member: only `open` may write.", ({ state }) =>
+    oneOf("phase", ["observing", "closed", "opening", "open", "fencing"], state.phase.kind, {}),
+  ),
+  own("gauge", "lease_remaining_seconds", "How long this server may still write; +Inf in MAINTENANCE.", (view) => [
+    { value: writingLeftMs(view.state, view.clocks) / 1_000 },
+  ]),
+  own("gauge", "server_up", "Whether the server answers its agent.", ({ state, hasServer }) =>
+    hasServer ? [{ value: Number(state.live.view.report.state === "running") }] : [],
+  ),
+  // An engine whose log counts something else has metrics of other names.
+  ...LOG_UNITS.flatMap((unit) => [
+    own(
+      "gauge",
+      `log_position_${unit}`,
+      "The server's position in its WAL or binary log, as a number.",
+      ({ state }) => {
+        const { engine, position } = state.live.view;
+        return unitOf(engine) === unit ? [{ value: position && positionNumber(position) }] : [];
+      },
+    ),
+    own("gauge", `lag_${unit}`, "How much of the primary's WAL or binary log this replica has not applied.", (view) => {
+      const { engine, report } = view.state.live.view;
+      const isAsked = unitOf(engine) === unit && isInRecovery(report);
+      return isAsked ? [{ value: logLag(view.state, view.coordinator.datasource) }] : [];
+    }),
+  ]),
+  own("gauge", "lag_seconds", "How old this replica's data is, as its server reports it.", ({ state }) => {
+    const { report, latencyMs } = state.live.view;
+    return isInRecovery(report) && latencyMs !== null ? [{ value: latencyMs / 1_000 }] : [];
+  }),
+  own("gauge", "last_answer_timestamp_seconds", "When the coordinator answered last.", ({ coordinator, clocks }) => {
+    const { answeredMsAgo } = coordinator;
+    return [{ value: answeredMsAgo === null ? null : (clocks.wallMs - answeredMsAgo) / 1_000 }];
+  }),
+  own("counter", "polls_total", "Polls: answered, refused with a problem, or without any answer.", ({ polls }) =>
+    Object.entries(polls).map(([outcome, value]) => ({ labels: { outcome }, value })),
+  ),
+  own("gauge", "connector_sessions", "Sessions that are open through this host's connector.", ({ connector }) =>
+    connector ? [{ value: connector.active }] : [],
+  ),
+  own(
+    "gauge",
+    "connector_sessions_would_cut",
+    "Open sessions that a switch is known to cut; with `target`, only a switch to that member.",
+    ({ connector }) => (connector?.forecast ? forecastSamples(connector.forecast) : []),
+  ),
+  own("counter", "connector_accepted_total", "Connections that the connector has accepted.", ({ connector }) =>
+    connector ? [{ value: connector.created }] : [],
+  ),
+  own(
+    "counter",
+    "connector_sessions_moved_total",
+    "Sessions that `keep_sessions` has moved in a switch.",
+    ({ moves }) => (moves ? [{ value: moves.moved }] : []),
+  ),
+  own("counter", "connector_sessions_cut_total", "Sessions that `keep_sessions` could not move.", ({ moves }) =>
+    Object.keys(moves ? CUT_REASONS : {}).map((reason) => ({
+      labels: { reason },
+      value: moves?.cut.find((each) => each.reason === reason)?.count ?? 0,
+    })),
+  ),
+  own(
+    "gauge",
+    "connector_certificate_end_timestamp_seconds",
+    "When the certificate ends that the connector shows to clients.",
+    ({ identity }) =>
+      identity
+        ? [{ labels: { source: identity.source }, value: Date.parse(identity.certificate.validTo) / 1_000 }]
+        : [],
+  ),
+  own("gauge", "live_heap_bytes", "What the agent's objects took after the last collection of all garbage.", () => {
+    const value = liveHeapBytes();
+    return value === null ? [] : [{ value }];
+  }),
+  {
+    name: "process_start_time_seconds",
+    type: "gauge",
+    help: "When the agent's process began.",
+    samplesOf: ({ clocks }) => [{ value: clocks.wallMs / 1_000 - process.uptime() }],
+  },
+  {
+    name: "process_cpu_seconds_total",
+    type: "counter",
+    help: "Processor time that the agent has used.",
+    samplesOf: () => {
+      const { user, system } = process.cpuUsage();
+      return [{ value: (user + system) / 1_000_000 }];
+    },
+  },
+  {
+    name: "process_resident_memory_bytes",
+    type: "gauge",
+    help: "Memory that the agent uses.",
+    samplesOf: () => [{ value: process.memoryUsage.rss() }],
+  },
+];
+
+/** With the labels that say whose it is. */
+function own(
+  type: Metric<MeasuredHost>["type"],
+  name: string,
+  help: string,
+  read: (view: MeasuredHost) => readonly Sample[],
+): Metric<MeasuredHost> {
+  return {
+    name: `interrex_agent_${name}`,
+    type,
+    help,
+    samplesOf: (view) => {
+      const { dataservice, host } = view.state.durable;
+      return read(view).map(({ labels, value }) => ({ labels: { dataservice, host, ...labels }, value }));
+    },
+  };
+}

@@ -1,0 +1,144 @@
+/** Answers load balancers and Prometheus on the port that `[monitoring]` of the configuration names. */
+import type { Logger } from "pino";
+import type { AgentShell } from "#shared/core/shell/shell.ts";
+import type { ConnectorReport, OwnDatasource } from "#shared/domain/messages.ts";
+import { unitOf, type LogUnit } from "#shared/domain/position.ts";
+import { PROMETHEUS_TYPE, renderMetrics } from "#shared/protocol/prometheus.ts";
+import { bootNowMs, readClocks } from "../../os/clocks.ts";
+import type { PollOutcome } from "../coordinator/client.ts";
+import { answerCheck, CHECKS } from "./checks.ts";
+import { type MeasuredHost, METRICS } from "./metrics.ts";
+import { jsonResponse, listen, type MonitoringServer, refusal, type Response } from "./server.ts";
+import { VALUE_TYPES } from "#shared/domain/values.ts";
+
+export interface MonitoringOptions {
+  host: string;
+  port: number;
+  /** `NAME=VALUE`, with commas between. */
+  tags?: string | undefined;
+  hasServer: boolean;
+  connectorReport: () => ConnectorReport | null;
+  moveTotals?: () => MeasuredHost["moves"];
+  identity?: () => MeasuredHost["identity"];
+  log: Pick<Logger, "info" | "error">;
+}
+
+/** What is asked of the agent's shell. */
+export type ShellView = Pick<AgentShell, "state" | "isStopped">;
+
+const LISTEN_AGAIN_MS = 10_000;
+/** Patroni's. Its `mode` chooses between received and applied lag: here it is always the applied, which is never less. */
+const PARAMETERS = ["lag", "replication_state", "mode"];
+const TAG = "tag_";
+
+export class Monitoring {
+  readonly #options: MonitoringOptions;
+  #server: MonitoringServer | null = null;
+  #retry: NodeJS.Timeout | null = null;
+  #isClosed = false;
+  #isBarred = false;
+  #datasource: OwnDatasource | null = null;
+  /** When the coordinator answered last, and when a poll ended last, on the clock that continues in a machine that sleeps. */
+  #answeredBootMs: number | null = null;
+  #polledBootMs = bootNowMs();
+  readonly #polls: MeasuredHost["polls"] = { reply: 0, problem: 0, unreachable: 0 };
+
+  constructor(options: MonitoringOptions) {
+    this.#options = options;
+  }
+
+  /** A poll has ended. */
+  recordPoll(outcome: PollOutcome): void {
+    this.#polledBootMs = bootNowMs();
+    this.#polls[outcome.kind] += 1;
+    // `unauthorized` does not count: a coordinator with a wrong secret says that to all hosts.
+    if (outcome.kind === "problem" && ["host-barred", "host-replaced"].includes(outcome.code)) this.#isBarred = true;
+    if (outcome.kind !== "reply") return;
+    this.#isBarred = false;
+    this.#answeredBootMs = this.#polledBootMs;
+    this.#datasource = outcome.reply.datasource ?? null;
+  }
+
+  /**
+   * Listens as soon as the port is free. While it is taken, the agent logs that and continues: if it ended, its server would be taken
+   * out of service.
+   */
+  async open(shell: ShellView): Promise<void> {
+    const { host, port, log } = this.#options;
+    try {
+      this.#server = await listen({ host, port }, (path, query) => this.#answer(shell, path, query));
+      if (this.#isClosed) return this.close();
+      log.info({ host, port: this.#server.port }, "answering load balancers and Prometheus");
+    } catch (error) {
+      const { code } = error as NodeJS.ErrnoException;
+      const complaint = `monitoring.host = "${host}", monitoring.port = ${port}: cannot listen (${code}): choose a free port of this host`;
+      if (this.#retry === null) log.error({ complaint }, "load balancers and Prometheus get no answer");
+      if (!this.#isClosed) this.#retry = setTimeout(() => void this.open(shell), LISTEN_AGAIN_MS);
+    }
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    if (this.#retry) clearTimeout(this.#retry);
+    this.#server?.close();
+  }
+
+  #answer(shell: ShellView, path: string, query: URLSearchParams): Response {
+    if (shell.isStopped) return refusal(503, "ending", "this agent is ending");
+    const view = this.#look(shell);
+    if (path === "/metrics") return { status: 200, type: PROMETHEUS_TYPE, body: renderMetrics(METRICS, [view]) };
+    const unknown = [...query.keys()].find((key) => !PARAMETERS.includes(key) && !key.startsWith(TAG));
+    if (unknown !== undefined) {
+      return refusal(
+        400,
+        "invalid-request",
+        `${unknown}: there is no such parameter: leave it out, or use ${PARAMETERS.join(", ")} or ${TAG}NAME`,
+      );
+    }
+    const asked = query.get("lag");
+    const unit = unitOf(view.state.live.view.engine);
+    const mostLag = asked === null ? null : parseLag(asked, unit);
+    if (asked !== null && mostLag === null) {
+      return refusal(400, "invalid-request", `lag: "${asked}" is no ${LAG_FORMS[unit]}`);
+    }
+    const own = this.#options.tags?.split(",").map((tag) => tag.trim()) ?? [];
+    const tags = [...query].flatMap(([key, value]) => (key.startsWith(TAG) ? `${key.slice(TAG.length)}=${value}` : []));
+    const missingTags = tags.filter((tag) => !own.includes(tag));
+    const verdict = answerCheck(path, view, { mostLag, missingTags, replicationState: query.get("replication_state") });
+    if (!verdict) return refusal(404, "not-found", `${path} is none of /metrics, ${CHECKS.join(", ")}`);
+    const { dataservice, host } = view.state.durable;
+    const { isOk, code, detail } = verdict;
+    return jsonResponse(isOk ? 200 : 503, { dataservice, host, code, detail });
+  }
+
+  #look({ state }: ShellView): MeasuredHost {
+    const { hasServer, connectorReport } = this.#options;
+    const clocks = readClocks();
+    return {
+      state,
+      clocks,
+      coordinator: {
+        datasource: this.#datasource,
+        answeredMsAgo: this.#answeredBootMs === null ? null : clocks.bootMs - this.#answeredBootMs,
+      },
+      isBarred: this.#isBarred,
+      hasServer,
+      connector: connectorReport(),
+      polledMsAgo: clocks.bootMs - this.#polledBootMs,
+      polls: this.#polls,
+      moves: this.#options.moveTotals?.(),
+      identity: this.#options.identity?.(),
+    };
+  }
+}
+
+/** What a lag must be, for whoever wrote something else. */
+export const LAG_FORMS: Record<LogUnit, string> = {
+  bytes: "size: write it as 10MB, or in bytes",
+  transactions: "number: write how many transactions of the primary may be missing, such as 1000",
+};
+
+/** In the unit; null when the text is no such lag. */
+export function parseLag(text: string, unit: LogUnit): number | null {
+  return VALUE_TYPES[unit === "bytes" ? "size" : "count"].parse(text);
+}

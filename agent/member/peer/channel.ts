@@ -1,0 +1,317 @@
+/** This agent on the peer channel: what it has learnt of the others, how it answers them, and what it asks them. */
+import type { LookupFunction, Socket } from "node:net";
+import type {
+  Endpoint,
+  Peer,
+  PromiseRequest,
+  ReaderQuestion,
+  Reply,
+  Route,
+  Upstream,
+} from "#shared/domain/messages.ts";
+import { BUSY_TIMES } from "#shared/domain/timing.ts";
+import { zPromiseAnswer } from "#shared/protocol/wire.ts";
+import { readJson } from "../../os/json.ts";
+import { Deadline, OutOfTime } from "../../os/deadline.ts";
+import { SpacedSignal } from "../../os/spaced-signal.ts";
+import type { ConfigurationSource } from "../../engine/configuration.ts";
+import type { CopyRequest, CopySource } from "../../engine/engine.ts";
+import { type AddressBookPort, withNewest } from "./address-book.ts";
+import type { Addressed, Question } from "./asking.ts";
+import { tunnelThrough } from "./connect.ts";
+import { CopyGiver, fetchCopy } from "./copy.ts";
+import { Links } from "./links.ts";
+import { HELLO, PROMISE, type PeerHandlers, READER, readReader, readRoute, ROUTE } from "./requests.ts";
+import { PeerSender } from "./sender.ts";
+import { listenToPeers } from "./server.ts";
+import { LONGEST_ANSWER_BYTES, TAIL, type TailRequest } from "./tail.ts";
+import { Carrier, type Destination } from "./tunnel.ts";
+import { pause, repeat } from "../../os/wait.ts";
+
+/** However many nudges arrive, the agent polls for them no more often than this. */
+const NUDGE_SPACING_MS = 20;
+/** A promise is asked for again sooner; an answer that takes longer counts from its own request. */
+const ASK_TIMEOUT_MS = 1_000;
+const ROUTE_TIMEOUT_MS = 500;
+/** After this share of its time, a peer that has not sent a tail is asked whether it is there. */
+const HELLO_SHARE = 0.1;
+/** Through how many peers a poll goes at once. */
+const MAX_TUNNELS = 3;
+
+export interface PeerChannelOptions {
+  /** This host's name. */
+  self: string;
+  host: string;
+  /** 0 lets the system choose. */
+  port: number;
+  /** Where the others reach this agent, if not at the address that it listens on. */
+  reachedAt?: string | undefined;
+  /** A peer hints that something has happened. */
+  onNudge: () => void;
+  onFailure: (peer: string, error: Error) => void;
+  /** Answers what peers may ask besides; without it this agent promises, proves and gives nothing. */
+  handlers?: Partial<Omit<PeerHandlers, "onNudge">>;
+  /** Makes copies of this host's server; null, or without it, this agent gives none. */
+  copySource?: CopySource | null;
+  /** The same for its configuration. */
+  configuration?: ConfigurationSource | null;
+  /** The peers to which a connection is kept open before it is needed; by default none. */
+  staysConnectedTo?: "all" | "primary";
+  /** This agent's coordinator, to which it carries the polls of peers; without it, it carries none. */
+  coordinator?: () => Destination;
+  /** Accepted beside the key of the newest reply, while that is being replaced. */
+  otherKeys?: () => readonly string[];
+  /** Stores what was learnt for the next start; without it a start knows no peers. */
+  book?: AddressBookPort;
+  /** Resolves the name of a peer or of the coordinator; the system's resolver by default. */
+  lookup?: LookupFunction;
+}
+
+interface Learnt {
+  /** The peers that the newest reply names. A coordinator that has just started has heard few. */
+  peers: readonly Peer[];
+  /** The last known address of each peer, the newest first. */
+  known: readonly Peer[];
+  key: string | null;
+  /** The member that the newest route for writers names. */
+  writers: string | null;
+}
+
+/** A way to the coordinator through a peer. */
+export type Detour = (signal: AbortSignal) => Promise<Socket>;
+
+const NO_HANDLERS: Omit<PeerHandlers, "onNudge"> = {
+  onPromise: () => Promise.resolve("not-founded"),
+  route: () => null,
+  readable: () => null,
+  giveTail: () => Promise.resolve(null),
+};
+const nowWallMs = (): number => Date.now();
+
+export class PeerChannel {
+  readonly endpoint: Endpoint;
+  readonly #sender: PeerSender;
+  readonly #nudged: SpacedSignal;
+  readonly #stopListening: () => Promise<void>;
+  readonly #learnt: Learnt;
+  readonly #book: AddressBookPort | undefined;
+  readonly #self: string;
+  readonly #onFailure: PeerChannelOptions["onFailure"];
+  readonly #lookup: LookupFunction | undefined;
+  readonly #links: Links;
+  readonly #staysConnectedTo: PeerChannelOptions["staysConnectedTo"];
+
+  private constructor(
+    options: PeerChannelOptions,
+    parts: { endpoint: Endpoint; nudged: SpacedSignal; close: () => Promise<void>; learnt: Learnt },
+  ) {
+    this.#lookup = options.lookup;
+    this.#links = new Links(options.lookup);
+    this.#staysConnectedTo = options.staysConnectedTo;
+    this.#book = options.book;
+    this.#self = options.self;
+    this.#onFailure = options.onFailure;
+    this.#sender = new PeerSender(this.#links, options.onFailure);
+    this.endpoint = parts.endpoint;
+    this.#nudged = parts.nudged;
+    this.#stopListening = parts.close;
+    this.#learnt = parts.learnt;
+  }
+
+  /** Rejects with the system's error when it cannot listen. */
+  static async open(options: PeerChannelOptions): Promise<PeerChannel> {
+    const { self, host, port, onNudge, coordinator, book, lookup } = options;
+    const kept = book?.read() ?? null;
+    const learnt: Learnt = {
+      peers: [],
+      known: kept?.peers ?? [],
+      key: kept?.key ?? null,
+      writers: kept?.writers ?? null,
+    };
+    const nudged = new SpacedSignal(NUDGE_SPACING_MS, onNudge);
+    const handlers = { ...NO_HANDLERS, ...options.handlers, onNudge: () => nudged.raise() };
+    const carrier = coordinator ? new Carrier(coordinator, lookup) : null;
+    const carry = (asker: Socket, head: Buffer): void => (carrier ? carrier.carry(asker, head) : void asker.destroy());
+    const copies = new CopyGiver(options.copySource ?? null);
+    const keys = () => (learnt.key === null ? [] : [learnt.key, ...(options.otherKeys?.() ?? [])]);
+    const listening = {
+      self,
+      keys,
+      nowWallMs,
+      handlers,
+      copies,
+      carry,
+      configuration: options.configuration,
+    };
+    // The others look for this agent at its old port until a coordinator tells them another.
+    const before = port === 0 ? (kept?.port ?? null) : null;
+    const server = await (before === null
+      ? listenToPeers({ host, port }, listening)
+      : listenToPeers({ host, port: before }, listening).catch(() => listenToPeers({ host, port }, listening)));
+    const close = async (): Promise<void> => {
+      carrier?.close();
+      await server.close();
+    };
+    const endpoint = { host: options.reachedAt ?? host, port: server.port };
+    return new PeerChannel(options, { endpoint, nudged, close, learnt });
+  }
+
+  /** Takes the peers and the writers' route from a reply, and stores them for the next start. */
+  learn({ peers, peerKey, routes = [] }: Pick<Reply, "peers" | "peerKey"> & Partial<Pick<Reply, "routes">>): void {
+    const learnt = this.#learnt;
+    learnt.peers = peers;
+    learnt.known = withNewest(peers, learnt.known);
+    learnt.key = peerKey === "" ? null : peerKey;
+    for (const route of routes) {
+      if (route.service === "read-write" && route.target) learnt.writers = route.target.member;
+    }
+    const { known, key, writers } = learnt;
+    if (key !== null) this.#book?.keep({ key, port: this.endpoint.port, peers: [...known], writers });
+    // What the reply asks for comes first.
+    if (this.#staysConnectedTo) setImmediate(() => this.#stayConnected());
+  }
+
+  #stayConnected(): void {
+    const { peers, writers } = this.#learnt;
+    const wanted = peers.filter(({ host }) => this.#staysConnectedTo === "all" || host === writers);
+    for (const peer of wanted.flatMap(({ host }) => this.#addressOf(host) ?? [])) this.#links.keepOpen(peer);
+  }
+
+  /** The member that the newest route for writers named, in this process or an earlier one. */
+  get writers(): string | null {
+    return this.#learnt.writers;
+  }
+
+  /** Sends a nudge to those of these hosts that are known. Nothing waits for it. */
+  nudge(hosts: readonly string[]): void {
+    const called = this.#learnt.peers.filter(({ host }) => hosts.includes(host));
+    this.#sender.nudge(called.flatMap(({ host }) => this.#addressOf(host) ?? []));
+  }
+
+  /** Asks each of these members for a promise. `onPromise` is called for each that is given, and only then. */
+  askPromises(
+    of: readonly string[],
+    request: PromiseRequest,
+    onPromise: (by: string, extraMs?: number) => void,
+    onRefusal?: (by: string, refusal: string) => void,
+  ): void {
+    for (const to of of) {
+      this.#askPromise(to, request).then(
+        ({ status, body }) => {
+          const { extraMs, refusal } = readJson(body, zPromiseAnswer) ?? {};
+          if (status === 200) return onPromise(to, extraMs);
+          if (refusal !== undefined) onRefusal?.(to, refusal);
+          return this.#onFailure(to, new Error(`no promise: ${body}`));
+        },
+        (error: Error) => this.#onFailure(to, error),
+      );
+    }
+  }
+
+  /** An agent before protocol version 5 rejects `asker`, and is asked again for an ordinary promise. */
+  async #askPromise(to: string, request: PromiseRequest): Promise<{ status: number; body: string }> {
+    const answer = await this.#ask(to, { ...PROMISE, body: JSON.stringify(request) }, ASK_TIMEOUT_MS);
+    const { asker, ...ordinary } = request;
+    return answer.status === 400 && asker !== undefined ? this.#askPromise(to, ordinary) : answer;
+  }
+
+  /** The route that the agent of `member` proves for its own reign; null when it proves none. */
+  askRoute(member: string): Promise<Route | null> {
+    return this.#wordOf(member, { ...ROUTE, body: "" }, readRoute);
+  }
+
+  /** Where the server of `member` may be read from, according to its own agent; null when it may not. */
+  askReader(member: string, question: ReaderQuestion): Promise<Upstream | null> {
+    return this.#wordOf(member, { ...READER, body: JSON.stringify(question) }, readReader);
+  }
+
+  /**
+   * Asks a peer for a piece of its dead server's log. Rejects when the peer has been silent for `withinMs`. One that answers
+   * other requests meanwhile is still reading, and has `BUSY_TIMES` as long.
+   * Spec: PEER-2, CHOOSE-10
+   */
+  async fetchTail({ host: to, endpoint }: Peer, wanted: TailRequest, withinMs: number): Promise<Buffer> {
+    const { key } = this.#learnt;
+    if (key === null) throw new Error("no key for the peer channel yet");
+    const question = { ...TAIL, body: JSON.stringify(wanted) };
+    const peer = { from: this.#self, to, endpoint, key };
+    const limits = { timeoutMs: Math.ceil(BUSY_TIMES * withinMs), isStrict: true, maxBytes: LONGEST_ANSWER_BYTES };
+    const answered = new AbortController();
+    const { status, body } = await Promise.race([
+      this.#links.ask(peer, question, limits),
+      this.#untilSilent(peer, withinMs, answered.signal),
+    ]).finally(() => answered.abort());
+    if (status !== 200) throw new Error(`${to} answers HTTP ${status}`);
+    return Buffer.from(body, "base64");
+  }
+
+  /** Rejects when a peer has answered nothing for `ms`, or the signal is aborted. */
+  async #untilSilent(peer: Addressed, ms: number, signal: AbortSignal): Promise<never> {
+    const deadline = new Deadline(ms);
+    await pause(ms * HELLO_SHARE, { signal });
+    await repeat({ everyMs: ms * HELLO_SHARE, signal }, async () => {
+      const limits = { timeoutMs: deadline.remainingMs, isStrict: true };
+      const isAlive = await this.#links.ask(peer, { ...HELLO, body: "" }, limits).catch(() => null);
+      if (isAlive) deadline.beginAgain();
+      else if (deadline.isOver) throw new OutOfTime(`the agent of '${peer.to}'`);
+    });
+    throw signal.reason;
+  }
+
+  /** Has the agent of `member` send a copy of its server. Spec: PEER-5 */
+  async fetchCopy(member: string, request: CopyRequest): Promise<void> {
+    const addressed = this.#addressOf(member);
+    if (!addressed) throw new Error(`no address of the agent of '${member}' is known: check [peer] in its agent.toml`);
+    await fetchCopy(addressed, request, this.#lookup);
+  }
+
+  /** Ways to the coordinator through other agents. */
+  detours(): Detour[] {
+    return this.#reachable(this.#learnt.known)
+      .slice(0, MAX_TUNNELS)
+      .flatMap(({ host }) => {
+        const addressed = this.#addressOf(host);
+        return addressed ? [(signal: AbortSignal) => tunnelThrough(addressed, { signal, lookup: this.#lookup })] : [];
+      });
+  }
+
+  /** What a member's agent says of itself; null without an answer in time. */
+  async #wordOf<T>(member: string, question: Question, read: (body: string) => T | null): Promise<T | null> {
+    try {
+      const { status, body } = await this.#ask(member, question, ROUTE_TIMEOUT_MS);
+      return status === 200 ? read(body) : null;
+    } catch (error) {
+      this.#onFailure(member, error as Error);
+      return null;
+    }
+  }
+
+  #ask(to: string, question: Question, timeoutMs: number) {
+    const addressed = this.#addressOf(to);
+    if (!addressed) return Promise.reject(new Error(`no address of '${to}' is known`));
+    return this.#links.ask(addressed, question, { timeoutMs });
+  }
+
+  #addressOf(to: string): Addressed | null {
+    const { key, known } = this.#learnt;
+    const [peer] = this.#reachable(known.filter(({ host }) => host === to));
+    return peer && key !== null ? { from: this.#self, to, endpoint: peer.endpoint, key } : null;
+  }
+
+  /** A loopback address leads to a peer only when all agents share one host. */
+  #reachable(peers: readonly Peer[]): Peer[] {
+    const isLocal = isLoopback(this.endpoint.host);
+    return peers.filter(({ endpoint }) => isLocal || !isLoopback(endpoint.host));
+  }
+
+  async close(): Promise<void> {
+    this.#nudged.close();
+    this.#sender.close();
+    this.#links.close();
+    await this.#stopListening();
+  }
+}
+
+function isLoopback(host: string): boolean {
+  return host === "localhost" || host === "::1" || host.startsWith("127.");
+}

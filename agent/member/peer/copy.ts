@@ -1,0 +1,197 @@
+/**
+ * A copy of a server, on its way from its agent to another host: one long answer on a TLS connection of its own. Hosts with
+ * only a connector hold the peer key as well, so both ends also prove that they know the replication account's password.
+ * While the asker waits for its turn it gets `102 Processing`. Trailers say whether the copy is whole, and what the
+ * tool has warned of.
+ * Spec: PEER-5
+ */
+import { createHmac, timingSafeEqual } from "node:crypto";
+import { type IncomingMessage, request, type ServerResponse } from "node:http";
+import type { LookupFunction } from "node:net";
+import { finished } from "node:stream/promises";
+import { TLSSocket } from "node:tls";
+import { hostAndPort } from "#shared/domain/names.ts";
+import type { CopyQuestion, CopyRequest, CopySource } from "../../engine/engine.ts";
+import { type Addressed, headersOf } from "./asking.ts";
+import { connectTo } from "./connect.ts";
+
+export const COPY = { method: "POST", path: "/copy" } as const;
+/** Whether a copy would be whole. Agents of version 0.3 do not know it. */
+export const COPY_QUESTION = { method: "POST", path: "/copy-question" } as const;
+
+const PROOF_HEADER = "interrex-copy-proof";
+const SIZE_HEADER = "interrex-copy-bytes";
+/** A header or a trailer: why there is no copy, or `WHOLE`. */
+const OUTCOME = "interrex-copy-outcome";
+const WARNINGS = "interrex-copy-warnings";
+const WHOLE = "whole";
+const MAX_OUTCOME_BYTES = 2_000;
+
+const CONNECT_TIMEOUT_MS = 10_000;
+const QUESTION_TIMEOUT_MS = 30_000;
+const HEARTBEAT_MS = 2_000;
+const KEEPALIVE_MS = 10_000;
+/** How long an asker may take no byte. A backup blocks the server's commits near its end, and others wait for their turn. */
+const STALL_TIMEOUT_MS = 20_000;
+
+/** Holds only on this connection, so whoever sits between two connections cannot pass it on. */
+export function proofOf(role: "asker" | "source", password: string, socket: TLSSocket): string {
+  const binding = socket.exportKeyingMaterial(32, "EXPERIMENTAL interrex copy", Buffer.from(role));
+  return createHmac("sha256", password).update(binding).digest("base64url");
+}
+
+export function isSame(given: unknown, due: string): boolean {
+  const [a, b] = [Buffer.from(String(given)), Buffer.from(due)];
+  return a.length === b.length && timingSafeEqual(a, b);
+}
+
+function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
+
+/** Gives copies, one at a time: a server makes no two backups at once. */
+export class CopyGiver {
+  readonly #source: CopySource | null;
+  #last: Promise<unknown> = Promise.resolve();
+
+  constructor(source: CopySource | null) {
+    this.#source = source;
+  }
+
+  /** Answers an authentic request, whose body is the asker's proof. Never rejects. */
+  async give({ from, body }: { from: string; body: string }, response: ServerResponse): Promise<void> {
+    const gone = new AbortController();
+    response.once("close", () => gone.abort());
+    let outcome = WHOLE;
+    let warnings: string[] = [];
+    try {
+      const { source, proof } = await this.#admit(body, response);
+      const heartbeat = setInterval(() => response.headersSent || response.writeProcessing(), HEARTBEAT_MS);
+      const turn = this.#last.then(() => send(source, { from, proof, response, signal: gone.signal }));
+      this.#last = turn.catch(() => {});
+      warnings = (await turn.finally(() => clearInterval(heartbeat))) ?? [];
+    } catch (error) {
+      outcome = messageOf(error);
+    }
+    const said = { [OUTCOME]: encoded(outcome), [WARNINGS]: encoded(warnings.join("\n")) };
+    if (response.headersSent) response.addTrailers(said);
+    else response.writeHead(409, { ...said, connection: "close" });
+    response.end();
+  }
+
+  /** Answers an authentic `COPY_QUESTION`. Never rejects: a server that cannot be asked is no reason to refuse. */
+  async answer(response: ServerResponse): Promise<void> {
+    const isPrivate = response.socket instanceof TLSSocket;
+    const obstacle = isPrivate ? await this.#source?.obstacle().catch(() => null) : null;
+    response.writeHead(obstacle ? 409 : 204, { [OUTCOME]: encoded(obstacle ?? WHOLE), connection: "close" }).end();
+  }
+
+  async #admit(given: string, { socket }: ServerResponse): Promise<{ source: CopySource; proof: string }> {
+    if (!(socket instanceof TLSSocket)) throw new Error("a copy is sent only over TLS");
+    const source = this.#source;
+    if (!source) throw new Error("it has no MariaDB server");
+    const password = await source.password();
+    if (password === "" || !isSame(given, proofOf("asker", password, socket)))
+      throw new Error(
+        "the replication account's password differs: write the same to server.password_file on both hosts",
+      );
+    return { source, proof: proofOf("source", password, socket) };
+  }
+}
+
+async function send(
+  source: CopySource,
+  { from, proof, response, signal }: { from: string; proof: string; response: ServerResponse; signal: AbortSignal },
+): Promise<string[] | void> {
+  signal.throwIfAborted();
+  const size = await source.prepare();
+  signal.throwIfAborted();
+  response.writeHead(200, {
+    [PROOF_HEADER]: proof,
+    [SIZE_HEADER]: size,
+    trailer: `${OUTCOME}, ${WARNINGS}`,
+    connection: "close",
+  });
+  response.flushHeaders();
+  let flowedMs = performance.now();
+  response.on("drain", () => (flowedMs = performance.now()));
+  const watch = setInterval(() => {
+    if (!response.writableNeedDrain) flowedMs = performance.now();
+    else if (performance.now() - flowedMs > STALL_TIMEOUT_MS) response.destroy();
+  }, HEARTBEAT_MS);
+  return source.write(from, response, signal).finally(() => clearInterval(watch));
+}
+
+/** Rejects, with a sentence for people, unless the copy has arrived whole. */
+export async function fetchCopy(peer: Addressed, wanted: CopyRequest, lookup?: LookupFunction): Promise<void> {
+  if (wanted.into === null) return askAboutCopy(peer, wanted, lookup);
+  const { password, into, signal, onWait, onBytes, onWarning } = wanted;
+  const socket = await connectForCopy(peer, signal, lookup);
+  const whose = `the agent of '${peer.to}'`;
+  const lost = (error: unknown): never => {
+    throw new Error(`the connection to ${whose} was lost (${messageOf(error)}): its log may say why`);
+  };
+  try {
+    const [body, due] = [proofOf("asker", password, socket), proofOf("source", password, socket)];
+    const headers = headersOf(peer, { ...COPY, body });
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      const outgoing = request({ ...peer.endpoint, ...COPY, createConnection: () => socket, headers, signal }, resolve);
+      outgoing.on("information", onWait).on("error", reject).end(body);
+    }).catch(lost);
+    if (response.statusCode !== 200) {
+      const why = outcomeIn(response.headers) ?? `HTTP ${response.statusCode}: compare the clocks of both hosts`;
+      throw new Error(`${whose} gives no copy: ${why}`);
+    }
+    if (!isSame(response.headers[PROOF_HEADER], due))
+      throw new Error(`what answers as ${whose} does not know the replication account's password`);
+    const totalBytes = Number(response.headers[SIZE_HEADER]) || 0;
+    let copiedBytes = 0;
+    response.on("data", (chunk: Buffer) => onBytes((copiedBytes += chunk.length), totalBytes));
+    response.pipe(into, { end: false });
+    await finished(response, { signal }).catch(lost);
+    for (const line of outcomeIn(response.trailers, WARNINGS)?.split("\n") ?? []) if (line !== "") onWarning?.(line);
+    const outcome = outcomeIn(response.trailers);
+    if (outcome !== WHOLE) throw new Error(`the copy has failed on '${peer.to}': ${outcome ?? "it is not whole"}`);
+    into.end();
+  } finally {
+    socket.destroy();
+  }
+}
+
+async function askAboutCopy(peer: Addressed, question: CopyQuestion, lookup?: LookupFunction): Promise<void> {
+  const signal = AbortSignal.any([question.signal, AbortSignal.timeout(QUESTION_TIMEOUT_MS)]);
+  const socket = await connectForCopy(peer, signal, lookup);
+  const headers = headersOf(peer, { ...COPY_QUESTION, body: "" });
+  const response = await new Promise<IncomingMessage>((resolve, reject) => {
+    request({ ...peer.endpoint, ...COPY_QUESTION, createConnection: () => socket, headers, signal }, resolve)
+      .on("error", reject)
+      .end();
+  }).finally(() => socket.destroy());
+  if (response.statusCode === 409)
+    question.onObstacle(`'${peer.to}' is not copied, because ${outcomeIn(response.headers)}`);
+}
+
+function encoded(text: string): string {
+  return Buffer.from(text).subarray(0, MAX_OUTCOME_BYTES).toString("base64");
+}
+
+function outcomeIn(fields: NodeJS.Dict<string | string[]>, name = OUTCOME): string | null {
+  const value = fields[name];
+  return typeof value === "string" ? Buffer.from(value, "base64").toString() : null;
+}
+
+async function connectForCopy(peer: Addressed, cancel: AbortSignal, lookup?: LookupFunction): Promise<TLSSocket> {
+  const { to, endpoint } = peer;
+  const late = new AbortController();
+  const timer = setTimeout(() => late.abort(), CONNECT_TIMEOUT_MS);
+  const socket = await connectTo(peer, { signal: AbortSignal.any([cancel, late.signal]), lookup })
+    .catch((error: unknown) => {
+      const why = late.signal.aborted ? `no answer within ${CONNECT_TIMEOUT_MS / 1_000} s` : messageOf(error);
+      const where = hostAndPort(endpoint.host, endpoint.port);
+      throw new Error(`the agent of '${to}' is not reached at ${where} (${why}): start it, or let this host through`);
+    })
+    .finally(() => clearTimeout(timer));
+  if (socket instanceof TLSSocket) return socket.setKeepAlive(true, KEEPALIVE_MS);
+  socket.destroy();
+  throw new Error(`the agent of '${to}' is of an earlier version, which gives no copies: upgrade it first`);
+}

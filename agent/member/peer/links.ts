@@ -1,0 +1,127 @@
+/** The connections that an agent keeps to its peers, so that no request of a failover waits for a handshake. */
+import { Agent } from "node:http";
+import type { LookupFunction, Socket } from "node:net";
+import { TLSSocket } from "node:tls";
+import { callbackify } from "node:util";
+import { Deadline } from "../../os/deadline.ts";
+import { type Addressed, askPeer, type Question, StaleConnection } from "./asking.ts";
+import { CONNECT_TIMEOUT_MS, connectTo, isTooOld } from "./connect.ts";
+
+/** A request that needs a new connection has this many times its timeout: TCP and TLS take two round trips before its own. */
+const NEW_CONNECTION_TIMES = 3;
+/** How often a kept connection is used at least: firewalls forget idle ones, and so does the peer. */
+const REFRESH_MS = 30_000;
+/** After an attempt to connect that has failed, this pause doubles up to `REFRESH_MS`. */
+const FIRST_PAUSE_MS = 500;
+
+interface Limits {
+  timeoutMs: number;
+  /** Whether the timeout also holds for a request that needs a new connection. */
+  isStrict?: boolean;
+  maxBytes?: number;
+}
+
+export class Links {
+  readonly #lookup: LookupFunction | undefined;
+  readonly #links = new Map<string, Link>();
+  #isClosed = false;
+
+  constructor(lookup: LookupFunction | undefined) {
+    this.#lookup = lookup;
+  }
+
+  /** As `askPeer`. No request does harm when it is repeated, so one that meets a stale connection is. */
+  async ask(peer: Addressed, question: Question, { timeoutMs, isStrict = false, ...limits }: Limits) {
+    const link = this.#linkTo(peer);
+    const deadline = new Deadline(timeoutMs * (isStrict || link.hasIdle ? 1 : NEW_CONNECTION_TIMES));
+    for (;;) {
+      try {
+        return await askPeer(peer, question, { ...limits, agent: link, timeoutMs: Math.ceil(deadline.remainingMs) });
+      } catch (error) {
+        if (!(error instanceof StaleConnection) || deadline.isOver) throw error;
+      }
+    }
+  }
+
+  /** Opens or refreshes the connection to a peer in the background, if that is due. */
+  keepOpen(peer: Addressed): void {
+    if (!this.#isClosed) void this.#linkTo(peer).refresh();
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const link of this.#links.values()) link.close();
+  }
+
+  #linkTo(peer: Addressed): Link {
+    if (this.#isClosed) throw new Error("the peer channel is closed");
+    const known = this.#links.get(peer.to);
+    if (known?.leadsTo(peer)) return known;
+    known?.close();
+    const link = new Link(peer, this.#lookup);
+    this.#links.set(peer.to, link);
+    return link;
+  }
+}
+
+/** The connections to one peer, at one address and under one key. */
+class Link extends Agent {
+  readonly #peer: Addressed;
+  readonly #lookup: LookupFunction | undefined;
+  readonly #attempts = new Set<AbortController>();
+  readonly #open = new Set<Socket>();
+  #isClosed = false;
+  #refreshedMs = Number.NEGATIVE_INFINITY;
+  #pauseMs = FIRST_PAUSE_MS;
+
+  constructor(peer: Addressed, lookup: LookupFunction | undefined) {
+    super({ keepAlive: true, keepAliveMsecs: 2 * REFRESH_MS, maxFreeSockets: 2 });
+    this.#peer = peer;
+    this.#lookup = lookup;
+  }
+
+  get hasIdle(): boolean {
+    return Object.keys(this.freeSockets).length > 0;
+  }
+
+  leadsTo({ endpoint, key }: Addressed): boolean {
+    const own = this.#peer;
+    return own.key === key && own.endpoint.host === endpoint.host && own.endpoint.port === endpoint.port;
+  }
+
+  override createConnection(_: unknown, done?: (error: Error | null, socket: Socket) => void): undefined {
+    if (done) callbackify(() => this.#connect())(done);
+  }
+
+  async #connect(): Promise<Socket> {
+    const attempt = new AbortController();
+    const timer = setTimeout(() => attempt.abort(), CONNECT_TIMEOUT_MS);
+    if (this.#isClosed) attempt.abort();
+    this.#attempts.add(attempt);
+    try {
+      const socket = await connectTo(this.#peer, { signal: attempt.signal, lookup: this.#lookup });
+      this.#open.add(socket);
+      return socket.once("close", () => this.#open.delete(socket));
+    } finally {
+      clearTimeout(timer);
+      this.#attempts.delete(attempt);
+    }
+  }
+
+  async refresh(): Promise<void> {
+    const nowMs = performance.now();
+    if (nowMs - this.#refreshedMs < (this.#open.size > 0 ? REFRESH_MS : this.#pauseMs)) return;
+    this.#refreshedMs = nowMs;
+    this.#pauseMs = Math.min(2 * this.#pauseMs, REFRESH_MS);
+    const isOld = await isTooOld(this.#peer, this).catch(() => null);
+    if (isOld !== null) this.#pauseMs = FIRST_PAUSE_MS;
+    // An upgrade of the peer ends its plain connections, unless somebody on the wire keeps them open.
+    if (isOld !== true) for (const socket of this.#open) if (!(socket instanceof TLSSocket)) socket.destroy();
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const attempt of this.#attempts) attempt.abort();
+    for (const socket of this.#open) socket.destroy();
+  }
+}

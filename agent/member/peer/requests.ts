@@ -1,0 +1,109 @@
+/** The requests that agents may send each other. */
+import { setImmediate } from "node:timers/promises";
+import type { PromiseRequest, ReaderQuestion, Route, Upstream } from "#shared/domain/messages.ts";
+import { zPromiseRequest, zReaderQuestion, zUpstream, zRoute } from "#shared/protocol/wire.ts";
+import { answerTail, TAIL, type TailRequest } from "./tail.ts";
+import { readJson } from "../../os/json.ts";
+
+/** An authentic request. */
+export interface PeerRequest {
+  method: string;
+  path: string;
+  /** The host that sent it. */
+  from: string;
+  body: string;
+}
+
+export interface PeerAnswer {
+  status: number;
+  body?: string;
+}
+
+/** What peers' requests can do in this agent. */
+export interface PeerHandlers {
+  /** Poll at once: something may have happened. */
+  onNudge: () => void;
+  /** Resolves once the promise is stored or refused. Rejects if it cannot be stored. */
+  onPromise: (request: PromiseRequest) => Promise<string | { extraMs: number } | null>;
+  /** Where this host's server may be written to, and for how long that is certain; null when it may not. */
+  route: (asker: string) => Route | null;
+  /** Where this host's server may be read from; null when it may not. */
+  readable: (question: ReaderQuestion) => Upstream | null;
+  /** A piece of this host's log; null when it may not be read out. */
+  giveTail: (wanted: TailRequest) => Promise<Buffer | null>;
+}
+
+/** Answers a request, which must be authentic. */
+export async function answerPeer(request: PeerRequest, handlers: PeerHandlers): Promise<PeerAnswer> {
+  if (request.method !== "POST") return { status: 404 };
+  switch (request.path) {
+    case HELLO.path:
+      return { status: 204 };
+    case NUDGE.path:
+      return answerNudge(handlers);
+    case PROMISE.path:
+      return answerPromise(request, handlers);
+    case ROUTE.path:
+      return answerRoute(request, handlers);
+    case READER.path:
+      return answerReader(request, handlers);
+    case TAIL.path:
+      return answerTail(request, handlers);
+    default:
+      return { status: 404 };
+  }
+}
+
+/** Does nothing. Its answer shows that this agent encrypts: older ones do not know it. */
+export const HELLO = { method: "POST", path: "/hello" } as const;
+
+export const NUDGE = { method: "POST", path: "/nudge", body: "" } as const;
+
+export async function answerNudge({ onNudge }: Pick<PeerHandlers, "onNudge">): Promise<PeerAnswer> {
+  onNudge();
+  // A poll that is ready leaves first: clients may wait for that, and nobody waits for this answer.
+  await setImmediate();
+  return { status: 204 };
+}
+
+export const PROMISE = { method: "POST", path: "/promise" } as const;
+
+export async function answerPromise({ from, body }: PeerRequest, { onPromise }: PeerHandlers): Promise<PeerAnswer> {
+  const request = readJson(body, zPromiseRequest);
+  // A member asks only for itself.
+  if (!request || request.holder !== from) return { status: 400 };
+  const answer = await onPromise(request);
+  if (typeof answer === "string") return { status: 409, body: JSON.stringify({ refusal: answer }) };
+  return { status: 200, ...(answer && { body: JSON.stringify(answer) }) };
+}
+
+export const READER = { method: "POST", path: "/reader" } as const;
+
+/** Spec: READ-2 */
+export function answerReader(
+  { body }: Pick<PeerRequest, "body">,
+  { readable }: Pick<PeerHandlers, "readable">,
+): PeerAnswer {
+  const question = readJson(body, zReaderQuestion);
+  if (!question) return { status: 400 };
+  const target = readable(question);
+  return target ? { status: 200, body: JSON.stringify(target) } : { status: 404 };
+}
+
+/** The server in an answer; null when it names none. */
+export function readReader(body: string): Upstream | null {
+  return readJson(body, zUpstream);
+}
+
+export const ROUTE = { method: "POST", path: "/route" } as const;
+
+/** Spec: DOOR-6 */
+export function answerRoute({ from }: Pick<PeerRequest, "from">, { route }: Pick<PeerHandlers, "route">): PeerAnswer {
+  const known = route(from);
+  return known ? { status: 200, body: JSON.stringify(known) } : { status: 404 };
+}
+
+/** The route in an answer; null when there is none. */
+export function readRoute(body: string): Route | null {
+  return readJson(body, zRoute);
+}

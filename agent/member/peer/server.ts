@@ -1,0 +1,142 @@
+/** The listening side of the peer channel. A request that is not authentic learns nothing and changes nothing. */
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
+import type { AddressInfo, Socket } from "node:net";
+import { TLSSocket } from "node:tls";
+import type { ConfigurationSource } from "../../engine/configuration.ts";
+import { TUNNEL } from "./asking.ts";
+import { CONFIGURATION, giveConfiguration } from "./configuration.ts";
+import { COPY, COPY_QUESTION, type CopyGiver } from "./copy.ts";
+import { answerPeer, type PeerHandlers } from "./requests.ts";
+import { ANSWER_HEADER, isSigned, isTimely, readClaim, signAnswer, SIGNATURE_HEADER, type Claim } from "./signature.ts";
+import { acceptBoth } from "./tls.ts";
+import { refuseTunnel } from "./tunnel.ts";
+
+const MAX_BODY_BYTES = 65_536;
+const MAX_CONNECTIONS = 256;
+const REQUEST_TIMEOUT_MS = 2_000;
+const IDLE_TIMEOUT_MS = 300_000;
+const CHECK_EVERY_MS = 1_000;
+
+export interface PeerServerOptions {
+  /** This host's name: requests for other hosts are refused. */
+  self: string;
+  /** That of the newest reply comes first. Empty before the first reply. */
+  keys: () => readonly string[];
+  nowWallMs: () => number;
+  handlers: PeerHandlers;
+  copies: CopyGiver;
+  configuration?: ConfigurationSource | null | undefined;
+  /** Connects an authentic peer to the coordinator. */
+  carry: (asker: Socket, head: Buffer) => void;
+}
+
+/** Listens; rejects with the system's error when it cannot. */
+export async function listenToPeers(
+  address: { host: string; port: number },
+  options: PeerServerOptions,
+): Promise<{ port: number; close: () => Promise<void> }> {
+  const server = createServer(
+    {
+      requestTimeout: REQUEST_TIMEOUT_MS,
+      headersTimeout: REQUEST_TIMEOUT_MS,
+      connectionsCheckingInterval: CHECK_EVERY_MS,
+      keepAliveTimeout: IDLE_TIMEOUT_MS,
+      noDelay: true,
+    },
+    (request, response) => receive(request, response, options),
+  );
+  server.maxConnections = MAX_CONNECTIONS;
+  // The server's own listener gets a connection only when it is known what is spoken on it.
+  const [serveHttp] = server.listeners("connection") as [(socket: Socket) => void];
+  const serve = (socket: Socket): void => serveHttp.call(server, socket);
+  server.removeAllListeners("connection");
+  server.on("connection", acceptBoth({ ...options, timeoutMs: REQUEST_TIMEOUT_MS, serve }));
+  const sockets = new Set<Socket>();
+  server.on("connection", (socket) => {
+    sockets.add(socket);
+    socket.once("close", () => sockets.delete(socket));
+  });
+  server.on("checkExpectation", (request, response) => refuse(request, response, 417));
+  server.on("connect", (request, socket, head) => tunnel({ request, socket: socket as Socket, head }, options));
+  await new Promise<void>((resolve, reject) => {
+    server.once("error", reject);
+    server.listen(address.port, address.host, resolve);
+  });
+  return { port: (server.address() as AddressInfo).port, close: () => close(server, sockets) };
+}
+
+/** Node's server forgets a connection that became a tunnel, but still waits for its end. Spec: PEER-3 */
+function close(server: Server, sockets: ReadonlySet<Socket>): Promise<void> {
+  return new Promise((resolve) => {
+    server.close(() => resolve());
+    for (const socket of sockets) socket.destroy();
+  });
+}
+
+/** Nobody without the key can repeat a request inside TLS, so there the hosts' clocks need not agree. Spec: PEER-1 */
+function isCurrent(claim: Claim, { socket }: IncomingMessage, { self, nowWallMs }: PeerServerOptions): boolean {
+  return socket instanceof TLSSocket ? claim.to === self : isTimely(claim, self, nowWallMs());
+}
+
+/** Spec: PEER-1 */
+function receive(request: IncomingMessage, response: ServerResponse, options: PeerServerOptions): void {
+  const claim = readClaim(request.headers[SIGNATURE_HEADER]);
+  if (!claim || !isCurrent(claim, request, options)) return refuse(request, response, 401);
+  const chunks: Buffer[] = [];
+  let size = 0;
+  request.on("error", () => request.destroy());
+  request.on("data", (chunk: Buffer) => {
+    size += chunk.length;
+    if (size <= MAX_BODY_BYTES) return void chunks.push(chunk);
+    if (!response.headersSent) refuse(request, response, 413);
+  });
+  request.on("end", () => {
+    if (response.headersSent) return;
+    void answer({ request, response, claim, body: Buffer.concat(chunks).toString() }, options);
+  });
+}
+
+function tunnel(
+  { request, socket, head }: { request: IncomingMessage; socket: Socket; head: Buffer },
+  options: PeerServerOptions,
+): void {
+  const { keys, carry } = options;
+  socket.on("error", () => socket.destroy());
+  const claim = readClaim(request.headers[SIGNATURE_HEADER]);
+  const isAuthentic =
+    claim !== null &&
+    isCurrent(claim, request, options) &&
+    keys().some((key) => isSigned(key, claim, { method: request.method ?? "", path: request.url ?? "", body: "" }));
+  if (!isAuthentic || request.url !== TUNNEL.path) return refuseTunnel(socket, "401 refused");
+  carry(socket, head);
+}
+
+async function answer(
+  {
+    request,
+    response,
+    claim,
+    body,
+  }: { request: IncomingMessage; response: ServerResponse; claim: Claim; body: string },
+  { keys, handlers, copies, configuration }: PeerServerOptions,
+): Promise<void> {
+  const { method = "", url: path = "" } = request;
+  const held = keys().find((key) => isSigned(key, claim, { method, path, body }));
+  if (held === undefined) return refuse(request, response, 401);
+  if (method === COPY.method && path === COPY.path) return copies.give({ from: claim.from, body }, response);
+  if (method === COPY_QUESTION.method && path === COPY_QUESTION.path) return copies.answer(response);
+  if (method === CONFIGURATION.method && path === CONFIGURATION.path)
+    return giveConfiguration(configuration, body, response);
+  const { status, body: text = "" } = await answerPeer({ method, path, from: claim.from, body }, handlers).catch(
+    () => ({
+      status: 503,
+      body: "",
+    }),
+  );
+  response.writeHead(status, { [ANSWER_HEADER]: signAnswer(held, claim.mac, { status, body: text }) }).end(text);
+}
+
+/** The rest of the request is not read. Spec: PEER-3 */
+function refuse(request: IncomingMessage, response: ServerResponse, status: number): void {
+  response.writeHead(status, { connection: "close" }).end(() => request.destroy());
+}

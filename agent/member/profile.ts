@@ -1,0 +1,115 @@
+/** Reads the server's profile when the coordinator asks, and now and then, and reports it. Spec: ALIKE-1 */
+import { createHash, createHmac } from "node:crypto";
+import { canHoldSecret } from "#shared/domain/host-settings.ts";
+import type { Reply } from "#shared/domain/messages.ts";
+import type { EngineName } from "#shared/domain/position.ts";
+import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import {
+  HASHED,
+  MAX_PROFILE,
+  PROFILE_TIMEOUT_MS,
+  type ProfileReport,
+  type ServerProfile,
+} from "#shared/domain/server-profile.ts";
+import { zServerProfile } from "#shared/protocol/server-profile.ts";
+import type { Reading } from "../engine/reading.ts";
+
+/** A reading costs the server a login and some milliseconds. */
+const READ_EVERY_MS = 30_000;
+/** After a poll with the profile got no reply. It may be too large for a proxy, and the lease needs polls that arrive. */
+const RESEND_AFTER_MS = 10_000;
+const PLAIN_OPTION =
+  /^(?:map|clientcert|clientname|include_realm|krb_realm|pamservice|ldap(?:server|port|scheme|tls))=/;
+
+interface Readable {
+  readProfile: (deadlineMs: number) => Promise<Reading>;
+}
+
+export class ProfileWatch {
+  readonly #engine: Readable;
+  readonly #onNews: () => void;
+  #last: ProfileReport = { id: 0, digest: "" };
+  #key = "";
+  #readMs = -Infinity;
+  #isReading = false;
+  #isWanted = false;
+  #sent = { digest: "", ms: -Infinity };
+
+  /** `onNews` is called when the coordinator should hear of a reading. */
+  constructor(engine: Readable, onNews: () => void) {
+    this.#engine = engine;
+    this.#onNews = onNews;
+  }
+
+  /** For the next poll. */
+  report(): ProfileReport {
+    const { profile: _, ...head } = this.#last;
+    const nowMs = performance.now();
+    const wasSent = this.#sent.digest === head.digest && nowMs - this.#sent.ms < RESEND_AFTER_MS;
+    if (!this.#isWanted || wasSent) return head;
+    this.#sent = { digest: head.digest, ms: nowMs };
+    return this.#last;
+  }
+
+  hear({ profile: order, peerKey }: Pick<Reply, "profile" | "peerKey">): void {
+    this.#isWanted = order !== undefined && order.digest !== this.#last.digest;
+    if (!order) return;
+    if (!this.#isWanted) this.#sent = { digest: "", ms: -Infinity };
+    const isDue =
+      order.id !== this.#last.id || peerKey !== this.#key || performance.now() - this.#readMs >= READ_EVERY_MS;
+    if (isDue && !this.#isReading) void this.#read(order.id, peerKey, order.digest);
+  }
+
+  async #read(id: number, key: string, known: string): Promise<void> {
+    const before = this.#last;
+    this.#isReading = true;
+    try {
+      const reading = await this.#engine.readProfile(PROFILE_TIMEOUT_MS);
+      const profile = profileOf(reading, key);
+      const digest = createHash("sha256").update(JSON.stringify(profile)).digest("hex").slice(0, 32);
+      this.#last = { id, digest, profile, ...(reading.sessions !== undefined && { sessions: reading.sessions }) };
+    } catch (error) {
+      const why = withoutPasswords(error instanceof Error ? error.message : String(error));
+      this.#last = { ...before, id, failure: why.slice(0, MAX_PROFILE.failure) };
+    }
+    this.#isReading = false;
+    this.#key = key;
+    this.#readMs = performance.now();
+    this.#isWanted = known !== this.#last.digest;
+    if (id !== before.id || this.#last.digest !== before.digest) this.#onNews();
+  }
+}
+
+/**
+ * Replaces what can hold a secret by its HMAC under a key that all agents share, so that equal values can be recognised, and none
+ * guessed. Throws if a poll with the result would be refused.
+ */
+export function profileOf({ engine, version, values, chosen, needed, rules }: Reading, key: string): ServerProfile {
+  const hash = (...words: string[]) =>
+    createHmac("sha256", key)
+      .update(JSON.stringify(["interrex-profile", ...words]))
+      .digest("hex")
+      .slice(0, 32);
+  const entries = [...values].toSorted(([a], [b]) => (a < b ? -1 : 1));
+  const option = (text: string) => (PLAIN_OPTION.test(text) ? text : `${text.split("=", 1)[0]}=${HASHED}${hash(text)}`);
+  const profile = {
+    version,
+    key: hash(),
+    values: Object.fromEntries(
+      entries.map(([name, value]) => [name, isHidden(engine, name, value) ? HASHED + hash(name, value) : value]),
+    ),
+    chosen: chosen.filter((name) => values.has(name)).toSorted(),
+    needed: needed.toSorted(),
+    rules: rules.map((rule) => Object.assign({}, rule, { options: rule.options.map(option) })),
+  };
+  const [issue] = zServerProfile.safeParse(profile).error?.issues ?? [];
+  if (issue) throw new Error(issue.code === "custom" ? issue.message : `${issue.path.join(".")}: ${issue.message}`);
+  if (Buffer.byteLength(JSON.stringify(profile)) > MAX_PROFILE.json)
+    throw new Error(`it has more than ${MAX_PROFILE.json} bytes`);
+  return profile;
+}
+
+function isHidden(engine: EngineName, name: string, value: string): boolean {
+  const isSetting = !name.includes(":") && name !== "pg_hba.conf";
+  return value.length > MAX_PROFILE.value || (value !== "" && isSetting && canHoldSecret(engine, name));
+}

@@ -1,0 +1,138 @@
+/**
+ * Changes the password with which replicas log in. A server knows only one, so the members know both: each keeps that one in its
+ * file which the primary accepts. That also holds after a failover to a replica that had not received the change.
+ * Spec: TOKEN-7
+ */
+import type { Logger } from "pino";
+import type { Endpoint } from "#shared/domain/messages.ts";
+import type { PasswordOrder } from "#shared/domain/secrets.ts";
+import type { ReplicationLogin } from "../../engine/replication-login.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { repeat, until } from "../../os/wait.ts";
+
+const LOOK_EVERY_MS = 500;
+/** After a rotation, for a server that is stopped or has not replayed it yet. */
+const LONGEST_PAUSE_MS = 30_000;
+/** Streams are ended one after the other, so that synchronous commits always have a replica. A stranger's does not return. */
+const STREAM_MS = { each: 5_000, all: 20_000, look: 100 };
+
+interface PasswordOptions {
+  login: ReplicationLogin;
+  /** As the last reply has named it. */
+  primary: () => Endpoint | null;
+  /** As far as is known before the first look. */
+  hasOwnLogin: boolean;
+  onNews: () => void;
+  log: Pick<Logger, "info">;
+}
+
+export class PasswordChange {
+  readonly #order: PasswordOrder;
+  readonly #options: PasswordOptions;
+  readonly #end = new AbortController();
+  #waits: string | null = "it has not looked at its server yet";
+  #isPassedOn = false;
+  #areSessionsEnded = false;
+  hasOwnLogin: boolean;
+
+  constructor(order: PasswordOrder, options: PasswordOptions) {
+    this.#order = order;
+    this.#options = options;
+    this.hasOwnLogin = options.hasOwnLogin;
+    const everyMs = (before: number) =>
+      order.former === undefined ? Math.min(LONGEST_PAUSE_MS, LOOK_EVERY_MS * 2 ** before) : LOOK_EVERY_MS;
+    void repeat({ everyMs, signal: this.#end.signal }, async () => {
+      const waits = await this.#step().catch((error: Error) => `the password is not changed yet: ${error.message}`);
+      const isNews = waits !== this.#waits;
+      this.#waits = waits;
+      if (isNews && !this.#end.signal.aborted) options.onNews();
+    });
+  }
+
+  /** What is not done yet. Nobody waits for what a member makes up for after a rotation. */
+  get waits(): string | null {
+    return this.#order.former === undefined ? null : this.#waits;
+  }
+
+  stop(): void {
+    this.#end.abort();
+  }
+
+  async #step(): Promise<string | null> {
+    const { login, log } = this.#options;
+    const { wanted, former, endsSessions } = this.#order;
+    const isInUse = login.isFromSetup() || [wanted, former].some((each) => each !== undefined && login.isStored(each));
+    let server = await login.look(wanted);
+    this.hasOwnLogin = !isInUse || server?.hasPassword === null;
+    if (server?.hasPassword === null) return this.#finish();
+    // An operator's own account may have the same name.
+    const isOurs = isInUse || server?.hasPassword || (former !== undefined && (await login.look(former))?.hasPassword);
+    if (!isOurs) return this.#finish();
+    if (server?.isWritable && !server.hasPassword && former !== undefined && !this.#end.signal.aborted) {
+      await login.change(wanted);
+      log.info("the password of the replicas' login was changed");
+      server = await login.look(wanted);
+    }
+    const accepted = await this.#accepted(server);
+    if (isInUse && accepted !== null && !login.isStored(accepted) && !this.#end.signal.aborted)
+      await login.store(accepted);
+    if (accepted !== wanted) {
+      // The operator has changed it since.
+      if (former === undefined && server?.isWritable) return this.#finish();
+      return "no primary accepts the new password yet: `rex ls` says whether there is one";
+    }
+    // A stopped server lets nobody in, and gets the password with the log.
+    if (server === null) return null;
+    if (!server.hasPassword) {
+      this.#isPassedOn = false;
+      const primary = this.#options.primary();
+      if (!primary || !(await login.repair?.(primary, wanted)))
+        return "its server has not replayed the new password yet. If it does not replicate, run `rex recover`";
+      log.info("the password of the replicas' login was set again: the server had lost its change");
+    }
+    if (!this.#isPassedOn) await login.passOn();
+    this.#isPassedOn = true;
+    if (endsSessions && !this.#areSessionsEnded) await this.#endSessions();
+    return this.#finish();
+  }
+
+  /** During a rotation a failover can still undo the change. */
+  #finish(): null {
+    if (this.#order.former === undefined) this.stop();
+    return null;
+  }
+
+  /** The password that the primary has; null if that is neither, or is not known. */
+  async #accepted(server: Awaited<ReturnType<ReplicationLogin["look"]>>): Promise<string | null> {
+    const { login } = this.#options;
+    const { wanted, former } = this.#order;
+    const primary = server?.isWritable ? null : this.#options.primary();
+    const isAccepted = primary && (await login.isAcceptedAt(primary, wanted));
+    // Where the primary cannot be asked, this server's log says what it has.
+    if (isAccepted ?? server?.hasPassword) return wanted;
+    return primary && isAccepted === false && former !== undefined && (await login.isAcceptedAt(primary, former))
+      ? former
+      : null;
+  }
+
+  /** A session stays open when its password is changed, and nothing says with which it began. */
+  async #endSessions(): Promise<void> {
+    const { login } = this.#options;
+    const { signal } = this.#end;
+    const streams = async () => (await login.sessions()).filter(({ isStream }) => isStream);
+    const patience = new Deadline(STREAM_MS.all);
+    const old = await login.sessions();
+    for (const { id, isStream } of old) {
+      if (signal.aborted) return;
+      const before = isStream ? (await streams()).length : 0;
+      await login.terminate(id);
+      const deadline = new Deadline(Math.min(STREAM_MS.each, patience.remainingMs));
+      const isBack = async () => (await streams()).filter((each) => each.id !== id).length >= before;
+      if (isStream) await until({ everyMs: STREAM_MS.look, deadline, signal }, isBack);
+    }
+    const areGone = async () => !(await login.sessions()).some(({ id }) => old.some((each) => each.id === id));
+    if (!(await until({ everyMs: STREAM_MS.look, deadline: new Deadline(STREAM_MS.each), signal }, areGone)))
+      throw new Error("a session that logged in with the old password is still open");
+    this.#areSessionsEnded = true;
+  }
+}

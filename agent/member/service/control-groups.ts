@@ -1,0 +1,68 @@
+/**
+ * Moves what the agent has started out of its own unit: the server into the server's service, the guardian into a scope.
+ * That happens after the start, and nothing depends on it. docs/internals/decisions/0033 gives the reasons.
+ */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import type { Logger } from "pino";
+import type { ServerConfig } from "../../config/config.ts";
+import { serverProcesses, unitOf } from "../../os/processes.ts";
+import { OrderFiles } from "./order.ts";
+import { outputOf } from "../../os/programs.ts";
+
+export const AGENT_UNIT = "interrex-agent.service";
+/** Drop-ins are read in the order of their names, and the last word counts. */
+export const DROP_IN = "zz-interrex.conf";
+/** The clients of a failover go first. */
+const DELAY_MS = 200;
+const CALL_MS = 5_000;
+const MANAGER = ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
+
+/** Returns what is to be told each state of the server. It does nothing unless the agent runs in its usual unit. */
+export function keepUnitTidy(server: ServerConfig, stateDirectory: string, log: Logger): (state: string) => void {
+  if (unitOf(process.pid) !== AGENT_UNIT) return () => {};
+  const failed = (error: unknown) => log.debug({ error: String(error) }, "systemd was not told of the server");
+  const tidy = async (state: string): Promise<void> => {
+    const mayRevive = state === "running" && new OrderFiles(stateDirectory).order !== "stop";
+    if (mayRevive && server.unit !== undefined) await revive(server.unit).catch(failed);
+    // A second round takes the children that were born during the first.
+    for (let round = 0; round < 2; round += 1)
+      await move(serverProcesses(server.data_directory), { unit: server.unit, scope: "server" });
+    const guardian = Number(readFileSync(join(stateDirectory, "guardian.pid"), "utf8"));
+    await move([guardian], { unit: undefined, scope: "guardian" });
+  };
+  let last = "";
+  return (state) => {
+    if (state === last) return;
+    last = state;
+    setTimeout(() => void tidy(state).catch(failed), DELAY_MS).unref();
+  };
+}
+
+/** A unit whose start has failed would neither reload nor stop the server that the agent has started since. */
+async function revive(unit: string): Promise<void> {
+  const systemctl = (...words: string[]) =>
+    outputOf({ file: "systemctl", args: [...words, unit] }, { timeoutMs: CALL_MS });
+  const stdout = await systemctl("show", "--property=ActiveState,DropInPaths");
+  // Without the drop-in it would start a second server.
+  if (/^ActiveState=failed$/m.test(stdout) && stdout.includes(DROP_IN)) await systemctl("start");
+}
+
+async function move(all: number[], { unit, scope }: { unit: string | undefined; scope: string }): Promise<void> {
+  const pids = all.filter((pid) => unitOf(pid) === AGENT_UNIT).map(String);
+  if (pids.length === 0) return;
+  const list = [String(pids.length), ...pids];
+  const name = `interrex-${scope}-${Math.min(...all)}.scope`;
+  // The host's shutdown must not end it before its time. A delegated unit is not stopped when one process is out of memory.
+  const properties = ["PIDs", "au", ...list, "DefaultDependencies", "b", "0", "Delegate", "b", "1"];
+  const toScope = () =>
+    call("StartTransientUnit", "ssa(sv)a(sa(sv))", name, "fail", "4", ...properties, "TasksMax", "t", NO_LIMIT, "0");
+  const attach = (to: string) => call("AttachProcessesToUnit", "ssau", to, "", ...list);
+  await attach(unit ?? name).catch(() => toScope().catch(() => attach(name)));
+}
+
+const NO_LIMIT = String(2n ** 64n - 1n);
+
+async function call(...words: string[]): Promise<void> {
+  await outputOf({ file: "busctl", args: ["call", ...MANAGER, ...words] }, { timeoutMs: CALL_MS });
+}

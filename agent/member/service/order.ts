@@ -1,0 +1,64 @@
+/**
+ * How the server's service unit and the agent talk: two small files in the state directory. The unit writes its order, and
+ * the agent copies it into the answer once the server may stop, or has started. An order ends with its boot.
+ */
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import type { HostOrder } from "#shared/domain/messages.ts";
+import { readBootId } from "../../os/clocks.ts";
+
+export class OrderFiles {
+  readonly directory: string;
+  readonly #order: string;
+  readonly #answer: string;
+  readonly #bootId = readBootId();
+
+  constructor(stateDirectory: string) {
+    this.directory = join(stateDirectory, "service");
+    this.#order = join(this.directory, "order");
+    this.#answer = join(this.directory, "answer");
+  }
+
+  get order(): HostOrder | undefined {
+    const text = textOf(this.#order);
+    return (["stop", "start"] as const).find((order) => text === this.#textOf(order));
+  }
+
+  /** Also in an earlier boot. */
+  get wasStopped(): boolean {
+    return textOf(this.#order).startsWith("stop ");
+  }
+
+  isAnswered(order: HostOrder): boolean {
+    return textOf(this.#answer) === this.#textOf(order);
+  }
+
+  /** Throws the system's error, as `answer` does. */
+  give(order: HostOrder): void {
+    if (this.order === order) return;
+    mkdirSync(this.directory, { recursive: true, mode: 0o700 });
+    rmSync(this.#answer, { force: true });
+    writeFileSync(this.#order, this.#textOf(order));
+  }
+
+  answer(order: HostOrder): void {
+    if (!this.isAnswered(order)) writeFileSync(this.#answer, this.#textOf(order));
+  }
+
+  withdraw(): void {
+    for (const path of [this.#order, this.#answer]) rmSync(path, { force: true });
+  }
+
+  #textOf(order: HostOrder): string {
+    return `${order} ${this.#bootId}\n`;
+  }
+}
+
+/** This is asked with every poll, and an exception would cost more than the rest. */
+function textOf(path: string): string {
+  try {
+    return existsSync(path) ? readFileSync(path, "utf8") : "";
+  } catch {
+    return "";
+  }
+}

@@ -1,0 +1,223 @@
+/**
+ * Runs the agent's shell on a real host: with its clocks and timers, its disk, its server, the coordinator and the
+ * other agents. `shared/core/shell/` decides in which order they are used; the simulator runs that code as well.
+ */
+import type { ConnectorOrders, ConnectorReport, Poll, Reply } from "#shared/domain/messages.ts";
+import type { MemberLogEvent, MemberState, MemberStep, Task } from "#shared/core/member/state.ts";
+import { nextDeadlineMs, step } from "#shared/core/member/step.ts";
+import type { ConfigPort } from "#shared/core/shell/config.ts";
+import { AgentShell } from "#shared/core/shell/shell.ts";
+import type { BackupHost } from "../backup/host.ts";
+import { readClocks } from "../os/clocks.ts";
+import type { OnLate, PollOutcome } from "./coordinator/client.ts";
+import type { FirewallPort } from "./firewall/lease-firewall.ts";
+import { carryOut, type Means, type Rebuilds } from "../engine/carry-out.ts";
+import type { Engine, EngineOutcome } from "../engine/engine.ts";
+import type { ConfigDriver } from "../engine/config-driver.ts";
+import { isReached } from "../engine/reach.ts";
+import { ordersOf } from "../engine/conditions.ts";
+import type { RoleHook } from "./hooks.ts";
+import type { JobRunner } from "./jobs/runner.ts";
+import type { PeerPort } from "./peer/port.ts";
+import { routesOf } from "./coordinator/routes.ts";
+import type { ServiceLink } from "./service/link.ts";
+import { StateFileError } from "./state/state-file.ts";
+import { ProfileWatch } from "./profile.ts";
+import { withoutOrders } from "./watch/orders.ts";
+import type { ManagerWatch } from "./watch/other-manager.ts";
+
+const NO_SERVER: EngineOutcome = { ok: false, code: "no-server", detail: "this host carries no server" };
+const NO_FIREWALL: EngineOutcome = { ok: false, code: "no-door", detail: "this host has no lease firewall" };
+
+/** What this host gives the shell. `engine` is null on a host that has only a connector. */
+export interface HostPorts {
+  engine: Engine | null;
+  rebuilds?: Rebuilds | undefined;
+  backups?: BackupHost | null;
+  jobs?: JobRunner;
+  agentKeys?: Poll["agentKeys"];
+  streamTag?: Poll["streamTag"];
+  /** The server's lease firewall; null on a host without a server. */
+  firewall: FirewallPort | null;
+  /** The orders of the server's service unit; null on a host without a server. */
+  service?: Pick<ServiceLink, "order" | "hear"> | null;
+  hook?: RoleHook | undefined;
+  managers?: ManagerWatch | undefined;
+  /** The agent takes no orders, and logs in to no other server. */
+  watchesOnly?: boolean;
+  /** `isAlone`: the coordinator has not answered for a while, so the poll also goes through peers. */
+  poll: (poll: Poll, isAlone: boolean, onLate: OnLate) => Promise<PollOutcome>;
+  /** Of the coordinators' addresses that are stored. */
+  coordinatorsId?: () => number | undefined;
+  /** The agents on other hosts; null while there is no peer channel. */
+  readonly peers: PeerPort | null;
+  /** Reports the member's state to the guardian, after it was stored and before anything depends on it. */
+  guard: (state: MemberState) => void;
+  /** Writes the durable state; throws a StateFileError when it could not. */
+  keep: (durable: MemberState["durable"], fsync: boolean) => void;
+  connectorReport: () => ConnectorReport | null;
+  /** The routes of a reply; `sentBootMs` is when its poll was sent, by the clock that includes sleep. */
+  onRoutes: (routes: Reply["routes"], sentBootMs: number) => void;
+  onConnectorOrders: (orders: ConnectorOrders) => void;
+  onLogEvent: (reason: MemberLogEvent) => void;
+  onWarning?: (text: string) => void;
+  onPollOutcome: (outcome: PollOutcome) => void;
+  onKeepFailure: (error: StateFileError) => void;
+  /** An invariant is broken: the shell has stopped, and the server must be fenced. */
+  onBroken: (error: unknown) => void;
+}
+
+/** `first` is the result of the state machine's `begin`; its durable part has been stored already. */
+export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
+  const { engine, firewall, service, hook, managers, connectorReport } = ports;
+  let starts = 0;
+  let diverged: Reply["diverged"];
+  const orders = () => ordersOf(shell.state);
+  const profile = engine && new ProfileWatch(engine, () => shell.pollSoon());
+  const shell: AgentShell = new AgentShell(
+    {
+      machine: { step, nextDeadlineMs },
+      clocks: readClocks,
+      after: (ms, then) => {
+        const timer = setTimeout(then, ms);
+        return () => clearTimeout(timer);
+      },
+      soon: setImmediate,
+      keep: (durable, fsync) => isKept(ports, durable, fsync),
+      guard: (state) => {
+        ports.guard(state);
+        hook?.observe(state);
+      },
+      hasServer: engine !== null,
+      observe: (then) =>
+        void engine
+          ?.observe({
+            mayRestart: mayRestart(shell.state) && service?.order !== "stop",
+            orders,
+            divergedFrom: diverged?.primary,
+          })
+          .then((view) => managers?.withTrouble(view, shell.state) ?? view)
+          .then((view) => then(hook?.withFailure(view) ?? view)),
+      run: (task, { mayOpen, mayReplace, onProgress }, then) => {
+        const count = Number(task.kind === "start" || task.kind === "restart");
+        starts += count;
+        void run(ports, task, {
+          mayOpen: () => new Promise(mayOpen),
+          mayReplace: () => new Promise(mayReplace),
+          mayRepair: diverged?.mayRepair === true,
+          rebuilds: ports.rebuilds,
+          onProgress,
+          onWarning: ports.onWarning,
+        })
+          .finally(() => (starts -= count))
+          .then(then);
+      },
+      cancelCopy: () => engine?.cancelCopy(),
+      setFirewall: (rule, then) => void (firewall?.set(rule) ?? Promise.resolve(NO_FIREWALL)).then(then),
+      aboutHost: () => ({
+        connector: connectorReport(),
+        peer: ports.peers?.endpoint ?? null,
+        hostOrder: service?.order,
+        rebuild: ports.rebuilds && { method: ports.rebuilds.method, losses: ports.rebuilds.retention.losses },
+        backup: ports.backups?.report,
+        jobs: ports.jobs?.report,
+        profile: profile?.report(),
+        agentKeys: ports.agentKeys,
+        streamTag: ports.streamTag,
+        watch: managers?.report(shell.state),
+        coordinatorsId: ports.coordinatorsId?.(),
+      }),
+      poll: (poll, isAlone, then, onLate) => {
+        const hearLate: OnLate = (outcome) => {
+          if (poll.seq > shell.state.live.answeredSeq) hear(poll, outcome, (reply) => reply && onLate(reply));
+        };
+        void ports.poll(poll, isAlone, hearLate).then((outcome) => hear(poll, outcome, then));
+      },
+      letsClientsThrough: () => routes.letsClientsThrough,
+      nudge: (hosts) => ports.peers?.nudge(hosts),
+      askPromises: (...asked) => ports.peers?.askPromises(...asked),
+      reach:
+        engine && ports.watchesOnly !== true ? (server, then) => void isReached(engine, server).then(then) : undefined,
+      config: engine?.config && configPort(engine.config),
+      onLogEvent: ports.onLogEvent,
+      onBroken: ports.onBroken,
+    },
+    first,
+  );
+  const routes = routesOf(ports, shell);
+  const hear = (poll: Poll, outcome: PollOutcome, then: (reply: Reply | null) => void): void => {
+    if (shell.isStopped) return;
+    ports.onPollOutcome(outcome);
+    service?.hear(poll, outcome, starts > 0);
+    if (outcome.kind !== "reply") {
+      routes.askPeers();
+      return then(null);
+    }
+    const reply = ports.watchesOnly === true ? withoutOrders(outcome.reply) : outcome.reply;
+    ({ diverged } = reply);
+    // Before the routes, so that no client is let in whom an operator keeps out.
+    ports.onConnectorOrders(reply.connector ?? NO_ORDERS);
+    ports.peers?.learn(reply);
+    routes.hear(reply.routes, poll.clocks);
+    then(reply);
+    if (reply.installation?.decides !== false) ports.jobs?.obey(reply.jobs);
+    profile?.hear(reply);
+    // Before the bootstrap a server belongs to its owner.
+    if (reply.logNeeds && shell.state.durable.founded) engine?.keepLog(reply.logNeeds);
+  };
+  engine?.onHint(() => shell.observe());
+  shell.start();
+  return shell;
+}
+
+function configPort(driver: ConfigDriver): ConfigPort {
+  return {
+    held: () => driver.document,
+    run: (action, document, then) => {
+      const ending = new AbortController();
+      void driver[action](document, ending.signal).then(then);
+      return () => ending.abort();
+    },
+  };
+}
+
+const NO_ORDERS: ConnectorOrders = { order: "online", draining: [] };
+
+function isKept({ keep, onKeepFailure }: HostPorts, durable: MemberState["durable"], fsync: boolean): boolean {
+  try {
+    keep(durable, fsync);
+    return true;
+  } catch (error) {
+    if (!(error instanceof StateFileError)) throw error;
+    onKeepFailure(error);
+    return false;
+  }
+}
+
+/** Only AUTOMATIC restarts a replica by itself. Before the bootstrap a server belongs to its owner. */
+function mayRestart({ durable, phase }: MemberState): boolean {
+  return durable.founded && durable.policy === "automatic" && phase.kind === "closed";
+}
+
+async function run(
+  { engine, peers, backups, jobs }: HostPorts,
+  task: Task,
+  during: Omit<Means, "fetchTail">,
+): Promise<EngineOutcome> {
+  if (!engine) return NO_SERVER;
+  const means: Means = {
+    ...during,
+    restore: backups?.restore,
+    mayReplace: async () => {
+      await backups?.handOverLog();
+      return during.mayReplace();
+    },
+    ...(peers?.fetchCopy && { fetchCopy: peers.fetchCopy.bind(peers) }),
+    fetchTail: async ({ from: peer, epoch, until }, { from, bytes, offset, withinMs }) => {
+      if (!peers) throw new Error("this agent speaks to no peers");
+      return peers.fetchTail(peer, { epoch, until, from, bytes, ...(offset !== undefined && { offset }) }, withinMs);
+    },
+  };
+  const work = () => carryOut(engine, task, means);
+  return jobs ? jobs.giveWayTo(task.kind, work) : work();
+}

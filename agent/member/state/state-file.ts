@@ -1,0 +1,271 @@
+/**
+ * The agent's durable state, in two files. `state.json` is replaced as a whole, with fsync. `lease.json` holds what may
+ * be lost with the kernel (the running lease, the bare version), so that an extension of the lease costs no fsync and
+ * can never damage the other file.
+ */
+import { randomBytes } from "node:crypto";
+import { constants, existsSync, fsyncSync, readFileSync, rmSync } from "node:fs";
+import { open } from "node:fs/promises";
+import { join } from "node:path";
+import * as z from "zod";
+import { isExtension } from "#shared/core/member/lease.ts";
+import type { MemberDurable } from "#shared/core/member/state.ts";
+import { furtherPosition, type Position } from "#shared/domain/position.ts";
+import { readJson } from "../../os/json.ts";
+import { replaceWhole, syncDirectory } from "../../os/files.ts";
+import {
+  zClocks,
+  zInstallation,
+  zLocalReigns,
+  zName,
+  zPosition,
+  zReleaseCause,
+  zUpstream,
+} from "#shared/protocol/wire.ts";
+
+const zCount = z.int().min(0);
+/** Each has room for a replaced file, until the old one's blocks are free again. */
+const RESERVE_BYTES = 8_192;
+const RESERVES = 8;
+/**
+ * 1: the first release. 2: adds what the server wrote outside a reign. 3: adds the coordinator's installation. 4: adds long
+ * promises, and what `rex agent continue` has ordered.
+ */
+const FORMAT = 4;
+const zState = z.strictObject({
+  format: z.union([z.literal(1), z.literal(2), z.literal(3), z.literal(FORMAT)]),
+  dataservice: zName,
+  host: zName,
+  startCount: zCount,
+  incarnation: z.string().min(1),
+  place: z.string().nullable().default(null),
+  systemId: z.string().nullable(),
+  founded: z.boolean(),
+  epochSeen: zCount,
+  opSeen: zCount,
+  attempted: zCount,
+  /** Not recorded before format 2. */
+  wroteOutsideReign: z.boolean().default(false),
+  /** Missing in an older file: then the log may hold writes of the last epoch attempted. */
+  ownEpoch: zCount.optional(),
+  isDamaged: z.boolean().default(false),
+  released: zCount,
+  releaseCause: zReleaseCause,
+  policy: z.enum(["automatic", "manual", "maintenance"]),
+  policyVersion: zCount,
+  electorate: z.strictObject({ version: zCount, members: z.array(z.string()) }),
+  syncSet: z.strictObject({ version: zCount, k: zCount, members: z.array(z.string()) }),
+  frozenOp: zCount.nullable(),
+  frozenEpoch: zCount.nullable().default(null),
+  promiseBindsMs: zCount.default(0),
+  promise: z
+    .strictObject({
+      holder: z.string(),
+      epoch: zCount,
+      bindsMs: zCount,
+      base: zClocks,
+      bootId: z.string(),
+      long: z.strictObject({ asker: z.string(), firmMs: zCount }).optional(),
+    })
+    .nullable()
+    .default(null),
+  waived: z.array(zName).optional(),
+  localReigns: zLocalReigns.optional(),
+  upstream: zUpstream.nullable(),
+  version: zCount,
+  mac: z.string(),
+  installation: zInstallation.nullable().default(null),
+  furthest: zPosition.nullable().default(null),
+});
+const zLease = z.strictObject({
+  format: z.literal(1),
+  version: zCount,
+  mac: z.string(),
+  opened: zCount.default(0),
+  lease: z
+    .strictObject({
+      epoch: zCount,
+      ttlMs: zCount,
+      base: zClocks,
+      bootId: z.string(),
+      hasLeaseDoor: z.boolean().default(false),
+    })
+    .nullable(),
+  /** The data directory to which `furthest` belongs: for another one it does not count. */
+  incarnation: z.string().default(""),
+  furthest: zPosition.nullable().default(null),
+});
+
+/** Whether one state can hold all that: no member attempts or releases an epoch that it has not seen. */
+function isConsistent({ attempted, ownEpoch, released, epochSeen }: z.infer<typeof zState>): boolean {
+  return attempted <= epochSeen && released <= epochSeen && (ownEpoch ?? 0) <= attempted;
+}
+
+/** The state file cannot be read or written; the message names it and the remedy. */
+export class StateFileError extends Error {}
+
+export class StateFile {
+  readonly #directory: string;
+  readonly #stateJson: string;
+  readonly #leaseJson: string;
+  /** They take up room that is given to the state, one at a time, when the disk is full. */
+  readonly #reserves: string[];
+  readonly #onLateFailure: (error: StateFileError) => void;
+  /** What was written last, or is being written in the background. */
+  #newest: MemberDurable | null = null;
+  /** What is still to be written to `lease.json` in the background. */
+  #extension: string | null = null;
+  #background: Promise<void> | null = null;
+
+  /** `onLateFailure` is told when an extension could not be written. */
+  constructor(directory: string, onLateFailure: (error: StateFileError) => void = () => {}) {
+    this.#onLateFailure = onLateFailure;
+    this.#directory = directory;
+    this.#stateJson = join(directory, "state.json");
+    this.#leaseJson = join(directory, "lease.json");
+    this.#reserves = Array.from({ length: RESERVES }, (_, index) => join(directory, `reserve.${index}`));
+  }
+
+  /** What was stored; null when nothing was yet. A damaged state is refused, never guessed at. Spec: ID-3 */
+  read(): MemberDurable | null {
+    const text = readIfThere(this.#stateJson);
+    if (text === null) return null;
+    const state = readJson(text, zState);
+    if (!state || !isConsistent(state)) {
+      throw new StateFileError(
+        `state file ${this.#stateJson} is damaged or of another format: restore it, or move it away and have this member readmitted`,
+      );
+    }
+    const { format: _, ...durable } = state;
+    // A missing or torn lease file only means that no lease is held: the agent then fences.
+    const kept = readJson(readIfThere(this.#leaseJson) ?? "", zLease);
+    const newer = kept && kept.version > durable.version ? { version: kept.version, mac: kept.mac } : {};
+    const ownEpoch = durable.ownEpoch ?? durable.attempted;
+    return {
+      ...durable,
+      ownEpoch,
+      ...newer,
+      opened: Math.min(kept?.opened ?? 0, durable.attempted),
+      furthest: furtherOf(durable, kept),
+      lease: kept?.lease ?? null,
+    };
+  }
+
+  /**
+   * Stores `durable`; with `fsync` it is on disk when this returns. Throws a StateFileError when that fails. An
+   * extension of the lease is written in the background: a disk that hangs must not stop the agent.
+   * Spec: ID-5
+   */
+  write(durable: MemberDurable, fsync: boolean): void {
+    const { lease, opened, wroteOutsideReign, installation, ...state } = durable;
+    const { version, mac, incarnation, furthest: mark } = state;
+    const leaseText = textOf({ format: 1, version, mac, opened, lease, incarnation, furthest: mark });
+    if (!fsync && this.#newest !== null && isExtension(this.#newest, durable)) {
+      this.#extension = leaseText;
+      this.#background ??= this.#extend();
+    } else {
+      // Without anything new to store, the file stays readable for agents of earlier releases.
+      const earlier = wroteOutsideReign ? { format: 2, wroteOutsideReign } : { format: 1 };
+      const released = installation ? { format: 3, wroteOutsideReign, installation } : earlier;
+      const format =
+        state.promise?.long || state.waived || state.localReigns ? { ...released, format: FORMAT } : released;
+      if (fsync) this.#replace(this.#stateJson, textOf({ ...format, ...state }), true);
+      this.#replace(this.#leaseJson, leaseText, false);
+      this.#extension = null;
+      if (fsync) this.#keepReserves();
+    }
+    this.#newest = durable;
+  }
+
+  /** Settles when nothing is written in the background any more. */
+  async flush(): Promise<void> {
+    await this.#background;
+  }
+
+  /**
+   * Overwrites `lease.json` in place, which takes no room on a full disk. If the file is replaced meanwhile, that goes to
+   * the old one.
+   */
+  async #extend(): Promise<void> {
+    while (this.#extension !== null) {
+      const text = this.#extension;
+      try {
+        const file = await open(this.#leaseJson, constants.O_RDWR | constants.O_CREAT, 0o600);
+        try {
+          const { size } = await file.stat();
+          // One write, so that a killed agent leaves no part of it. Spaces cover the end of a longer text.
+          if (this.#extension === text) await file.write(text.padEnd(size), 0);
+        } finally {
+          await file.close();
+        }
+      } catch (error) {
+        this.#onLateFailure(failureOf(this.#leaseJson, error));
+      }
+      if (this.#extension === text) this.#extension = null;
+    }
+    this.#background = null;
+  }
+
+  #replace(path: string, content: string, fsync: boolean): void {
+    const finish = (file: number) => {
+      if (fsync) fsyncSync(file);
+    };
+    const replace = (): void => {
+      try {
+        replaceWhole(path, { temporary: `${path}.new`, content, finish });
+      } catch (error) {
+        const reserve = this.#reserves.findLast(existsSync);
+        if ((error as NodeJS.ErrnoException).code !== "ENOSPC" || reserve === undefined) throw error;
+        rmSync(reserve);
+        replace();
+      }
+    };
+    try {
+      replace();
+      if (fsync) syncDirectory(this.#directory);
+    } catch (error) {
+      throw failureOf(path, error);
+    }
+  }
+
+  /** Without them, an agent that restarts on a full disk could not count its start, and would cost a healthy primary. */
+  #keepReserves(): void {
+    try {
+      for (const path of this.#reserves.filter((each) => !existsSync(each))) {
+        // A file system may compress anything else.
+        const content = randomBytes(RESERVE_BYTES / 2).toString("hex");
+        replaceWhole(path, { temporary: `${path}.new`, content });
+      }
+    } catch {
+      // The disk is full: the next write tries again.
+    }
+  }
+}
+
+function textOf(content: object): string {
+  return `${JSON.stringify(content)}\n`;
+}
+
+function failureOf(path: string, error: unknown): StateFileError {
+  const { code } = error as NodeJS.ErrnoException;
+  const remedy = code === "ENOSPC" ? "free some space on its disk" : "make its directory writable for the agent";
+  return new StateFileError(`state file ${path} cannot be written (${code ?? String(error)}): ${remedy}`);
+}
+
+/** The position stored without fsync is the newer one, unless it belongs to an earlier data directory. */
+function furtherOf(
+  state: Pick<MemberDurable, "incarnation" | "furthest">,
+  kept: z.infer<typeof zLease> | null,
+): Position | null {
+  if (!kept?.furthest || kept.incarnation !== state.incarnation) return state.furthest;
+  return furtherPosition(state.furthest, kept.furthest);
+}
+
+function readIfThere(path: string): string | null {
+  try {
+    return readFileSync(path, "utf8");
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
+    throw new StateFileError(`state file ${path} cannot be read (${(error as NodeJS.ErrnoException).code})`);
+  }
+}

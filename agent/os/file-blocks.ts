@@ -1,0 +1,91 @@
+/** Lines of Interrex's own in a file of the operator's, between two comments. */
+import { lstatSync, readFileSync, realpathSync, statSync } from "node:fs";
+import { putFile, SetupError, textOf, type Change } from "../tools/setup/changes.ts";
+
+export interface Block {
+  /** Completes "Interrex: ...", and tells the block from others in the file. */
+  title: string;
+  lines: readonly string[];
+  /** Where a new block goes: in some files the first line that matches counts, in others the last. `next`: below the other blocks. */
+  place: "first" | "next" | "last";
+  /** The lines are not shown. */
+  isSecret?: boolean;
+}
+
+const MARK = "# Interrex: ";
+const END = `${MARK}end\n`;
+const beginOf = (title: string): string => `${MARK}${title}\n`;
+
+/**
+ * The text before a block, its lines, and the text after it; null if there is no such block. One whose end was deleted is none:
+ * the operator's lines would count as its own, up to the end of the next.
+ */
+function around(text: string, title: string): [before: string, inside: string, after: string] | null {
+  const begin = beginOf(title);
+  for (let from = text.indexOf(begin); from >= 0; from = text.indexOf(begin, from + 1)) {
+    const to = text.indexOf(END, from);
+    if (to < 0) return null;
+    const inside = text.slice(from + begin.length, to);
+    if (!`\n${inside}`.includes(`\n${MARK}`)) return [text.slice(0, from), inside, text.slice(to + END.length)];
+  }
+  return null;
+}
+
+export function blockIn(text: string, title: string): string[] {
+  return around(text, title)?.[1].split("\n") ?? [];
+}
+
+export function withBlock(text: string, { title, lines, place }: Block): string {
+  const block = `${beginOf(title)}${lines.join("\n")}\n${END}`;
+  const parts = around(text, title);
+  if (parts !== null) return parts[0] + block + parts[2];
+  if (place === "last") return `${text}${text === "" || text.endsWith("\n") ? "" : "\n"}${block}`;
+  const at = place === "next" && text.includes(END) ? text.lastIndexOf(END) + END.length : 0;
+  return text.slice(0, at) + block + text.slice(at);
+}
+
+export function withoutBlock(text: string, title: string): string {
+  return around(text, title)?.toSpliced(1, 1).join("") ?? text;
+}
+
+/** Files are edited as Latin-1, which keeps the operator's bytes whatever their encoding. Ours are UTF-8. */
+const asBytes = (text: string): string => Buffer.from(text).toString("latin1");
+
+const ROOTS_FILE = { uid: 0, gid: 0, mode: 0o644 };
+
+/** No change if the file has the block. `fresh`: the owner and mode of a file that is not there yet. */
+export function putBlock(path: string, block: Block, fresh = ROOTS_FILE): Change[] {
+  if (block.lines.length === 0 || withBlock(textOf(path) ?? "", block) === textOf(path)) return [];
+  const apply = (): void => edit(path, (text) => withBlock(text, { ...block, lines: block.lines.map(asBytes) }), fresh);
+  return [
+    { what: `write into ${path}: ${block.title}`, details: block.isSecret === true ? [] : [...block.lines], apply },
+  ];
+}
+
+/** No change if the file does not have the block. */
+export function deleteBlock(path: string, title: string): Change[] {
+  if (around(textOf(path) ?? "", title) === null) return [];
+  const without = (text: string): string => withoutBlock(text, title);
+  return [{ what: `take out of ${path}: ${title}`, details: [], apply: () => edit(path, without, ROOTS_FILE) }];
+}
+
+/** Makes a block part of the operator's text. `lines` take the place of its own. No change if the file does not have the block. */
+export function dissolveBlock(path: string, title: string, lines?: readonly string[]): Change[] {
+  if (around(textOf(path) ?? "", title) === null) return [];
+  const plain = (text: string): string => {
+    const [before, inside, after] = around(text, title) ?? [text, null, ""];
+    return inside === null ? text : before + (lines ? asBytes(`${lines.join("\n")}\n`) : inside) + after;
+  };
+  return [
+    { what: `keep as plain lines of ${path}: ${title}`, details: [], apply: () => edit(path, plain, ROOTS_FILE) },
+  ];
+}
+
+function edit(path: string, change: (text: string) => string, fresh: typeof ROOTS_FILE): void {
+  const link = lstatSync(path, { throwIfNoEntry: false });
+  const { uid, gid, mode } = link ? statSync(path) : fresh;
+  if (link && link.uid !== 0 && link.uid !== uid)
+    throw new SetupError([`${path} is a link to a file of another account: write the lines there yourself`]);
+  const content = Buffer.from(change(link ? readFileSync(path, "latin1") : ""), "latin1");
+  putFile({ path: link ? realpathSync(path) : path, content, mode: mode & 0o777, owner: { uid, gid } });
+}

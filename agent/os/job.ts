@@ -1,0 +1,69 @@
+/** Runs the programs of a backup or restore: as the server's account, and never for longer than the agent lives. */
+import { basename } from "node:path";
+import { PassThrough } from "node:stream";
+import type { Job } from "../backup/driver.ts";
+import { commandAs, type RunAs } from "./account.ts";
+import { Deadline } from "./deadline.ts";
+import { lastOutput, type ProgramEnd, run } from "./programs.ts";
+
+/**
+ * The first line of input says that the agent has set the priority. The input ends when the agent does, however it dies,
+ * and then the whole process group is killed.
+ */
+const TETHER = `read _ || exit; exec 3<&0 </dev/null
+( (read _ <&3; kill -KILL 0) >/dev/null 2>&1 & )
+exec "$@" 3<&-`;
+
+/** pgBackRest lists its backups on one line, with about a kilobyte for each. */
+const MAX_OUTPUT_CHARS = 4_000_000;
+
+interface Options {
+  isBackground?: boolean;
+  warn?: Job["warn"] | undefined;
+}
+
+export function jobOf(runAs: RunAs | null, signal: AbortSignal, { isBackground = false, warn }: Options = {}): Job {
+  return {
+    signal,
+    warn: warn ?? (() => {}),
+    run: async (words, variables = {}, onEnd) => {
+      signal.throwIfAborted();
+      const args = ["-c", TETHER, "sh", ...(isBackground ? ["nice", "-n", "10"] : []), ...words];
+      const own = { LC_ALL: "C", ...variables };
+      const stdin = new PassThrough();
+      stdin.write("\n");
+      const end = await run({
+        command: () => commandAs(runAs, { path: "/bin/sh", args, usual: {}, given: {}, own }),
+        workingDirectory: "/",
+        stdin,
+        keptChars: MAX_OUTPUT_CHARS,
+        signal,
+        // A backup takes as long as it takes. Whoever aborts the signal has the deadline.
+        deadline: new Deadline(Number.POSITIVE_INFINITY),
+      });
+      onEnd?.(end);
+      if (end.ok) return end.stdout;
+      throw new Error(`${basename(words[0])}: ${lastOutput(end)}`);
+    },
+  };
+}
+
+/** Runs shell commands. Their text is in no argument, which every account could read. */
+export function runScript(
+  job: Job,
+  script: string,
+  args: readonly string[],
+  variables: Record<string, string> = {},
+  onEnd?: (end: ProgramEnd) => void,
+): Promise<string> {
+  return job.run(
+    ["sh", "-c", 'eval "$INTERREX_SCRIPT"', "sh", ...args],
+    { ...variables, INTERREX_SCRIPT: script },
+    onEnd,
+  );
+}
+
+/** Only the server's account can read the file, and its text is in no argument. */
+export async function writePrivately(job: Job, path: string, text: string): Promise<void> {
+  await runScript(job, 'umask 077; rm -f "$1" && printf %s "$TEXT" >"$1"', [path], { TEXT: text });
+}

@@ -1,0 +1,148 @@
+/**
+ * Resolves host names. Each name has one question under way at a time, and its last good answer is kept: that is used
+ * while a question hangs or fails, until a new answer replaces it. Connections are still made by name: certificates are
+ * verified against the name, never against an address.
+ *
+ * Each question is a process of its own. Node asks the system on one of four threads, and a question without an answer
+ * keeps its thread for ten seconds and more, whatever the caller's deadline. Four polls of a coordinator whose name
+ * service hangs would take the threads from every peer and every server, even for names in this host's own files. And a
+ * process that ends waits for its threads.
+ */
+import { lookup as askOnThread } from "node:dns/promises";
+import { isIP, type LookupFunction } from "node:net";
+import { causeOf } from "../member/coordinator/failures.ts";
+import { pause } from "./wait.ts";
+import { askProgram } from "./programs.ts";
+
+export interface Address {
+  address: string;
+  family: number;
+}
+
+/** Asks the system; rejects with its error, or when `signal` is aborted. */
+export type Ask = (name: string, signal: AbortSignal) => Promise<Address[]>;
+
+export interface NameServiceOptions {
+  ask: Ask;
+  /** A monotonic clock, in ms. */
+  nowMs: () => number;
+  /** A question failed, and the name's last address is used. Called once in each outage of the name. */
+  onTrouble: (name: string, address: string, why: string) => void;
+}
+
+/** After an answer or a failure, no new question is asked for this long. */
+const FRESH_MS = 1_000;
+/** How long a new answer is waited for when there is an earlier one, counted from the question. */
+const TIMEOUT_MS = 100;
+/** Longer than a resolver takes to skip one or two servers that are down. */
+const LONGEST_MS = 15_000;
+/** The exit status of getent for a name that it does not know, or cannot resolve. */
+const NOT_FOUND = 2;
+
+interface Known {
+  /** Of the last answer; empty before the first. */
+  addresses: Address[];
+  /** When the last question began, and when it was settled. */
+  askedMs: number;
+  settledMs: number;
+  asking: Promise<Address[]> | null;
+  isInTrouble: boolean;
+}
+
+export class NameService {
+  readonly #options: NameServiceOptions;
+  readonly #known = new Map<string, Known>();
+  readonly #closing = new AbortController();
+
+  constructor(options: NameServiceOptions) {
+    this.#options = options;
+  }
+
+  /** Replaces Node's own lookup wherever a connection is made. */
+  readonly lookup: LookupFunction = (name, options, callback) => void this.#answer(name, options, callback);
+
+  /**
+   * At least one address. Rejects with the system's error if there never was an answer. Settles within 15 s.
+   * Spec: NET-4
+   */
+  async resolve(name: string): Promise<Address[]> {
+    const known = this.#entryOf(name);
+    const { addresses } = known;
+    const nowMs = this.#options.nowMs();
+    if (addresses.length > 0 && nowMs - known.settledMs < FRESH_MS) return addresses;
+    const asking = (known.asking ??= this.#askFor(name, known));
+    if (addresses.length === 0) return asking;
+    const leftMs = known.askedMs + TIMEOUT_MS - nowMs;
+    return leftMs > 0 ? Promise.race([asking, pause(leftMs, { ref: false }).then(() => addresses)]) : addresses;
+  }
+
+  /** Ends the questions that are under way. */
+  close(): void {
+    this.#closing.abort();
+  }
+
+  async #answer(...[name, { all, family }, callback]: Parameters<LookupFunction>): Promise<void> {
+    let addresses: Address[];
+    try {
+      addresses = await this.resolve(name);
+    } catch (error) {
+      return callback(error as NodeJS.ErrnoException, "");
+    }
+    const wanted = family === 4 || family === "IPv4" ? 4 : family === 6 || family === "IPv6" ? 6 : 0;
+    const fitting = addresses.filter((address) => wanted === 0 || address.family === wanted);
+    const [first] = fitting;
+    if (!first) callback(notFound(name), "");
+    else if (all === true) callback(null, fitting);
+    else callback(null, first.address, first.family);
+  }
+
+  #entryOf(name: string): Known {
+    const before = this.#known.get(name);
+    if (before) return before;
+    const entry = { addresses: [], askedMs: 0, settledMs: 0, asking: null, isInTrouble: false };
+    this.#known.set(name, entry);
+    return entry;
+  }
+
+  /** Rejects only if there is no earlier answer. */
+  async #askFor(name: string, known: Known): Promise<Address[]> {
+    const { ask, nowMs, onTrouble } = this.#options;
+    known.askedMs = nowMs();
+    try {
+      const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(LONGEST_MS)]);
+      const answer = await ask(name, signal);
+      if (answer.length === 0) throw notFound(name);
+      known.addresses = answer;
+      known.isInTrouble = false;
+    } catch (error) {
+      if (known.addresses.length === 0) throw error;
+      if (!known.isInTrouble) onTrouble(name, known.addresses[0]?.address ?? "", causeOf(error));
+      known.isInTrouble = true;
+    } finally {
+      known.settledMs = nowMs();
+      known.asking = null;
+    }
+    return known.addresses;
+  }
+}
+
+/** The system's own answer, from its files, its name servers or whatever else it is configured to ask. */
+export async function askSystem(name: string, signal: AbortSignal): Promise<Address[]> {
+  const end = await askProgram({ file: "getent", args: ["ahosts", "--", name] }, { timeoutMs: Infinity, signal });
+  if (end.ok) return addressesIn(end.stdout);
+  if (signal.aborted) throw Object.assign(new Error(`the lookup of ${name} timed out`), { code: "ETIMEDOUT" });
+  if (end.status === NOT_FOUND) throw notFound(name);
+  // This system has no getent.
+  if (end.how.includes("ENOENT")) return askOnThread(name, { all: true });
+  throw new Error(`getent: ${end.how}`);
+}
+
+/** getent prints each address once for each kind of socket. */
+function addressesIn(text: string): Address[] {
+  const addresses = new Set(text.split("\n").map((line) => line.split(/\s/, 1)[0] ?? ""));
+  return [...addresses].flatMap((address) => (isIP(address) === 0 ? [] : [{ address, family: isIP(address) }]));
+}
+
+function notFound(name: string): Error {
+  return Object.assign(new Error(`${name} cannot be resolved`), { code: "ENOTFOUND" });
+}

@@ -1,0 +1,129 @@
+/** `rex agent --check`: checks everything that the agent will need, also on the other hosts. Changes nothing. */
+import { pino } from "pino";
+import type { HostView } from "#shared/protocol/hosts.ts";
+import { CONNECTOR_TLS } from "./connector-certificate.ts";
+import { askCoordinator, COORDINATOR, STANDBY } from "./coordinator.ts";
+import { HOOK } from "./hooks.ts";
+import { CONFIGURATION, HOST } from "./host.ts";
+import { PASSWORD_FILES } from "./password-files.ts";
+import { checkPeers, PEERS } from "./peers.ts";
+import { Backups } from "../../backup/backups.ts";
+import { BACKUPS } from "../../backup/check.ts";
+import type { AgentConfig } from "../../config/config.ts";
+import { FIREWALL } from "../../member/firewall/find.ts";
+import type { EngineCheck, Surroundings } from "../../engine/engine.ts";
+import { about, type Declared, failing, foundBy, judge, lineOf, messageOf } from "../../engine/requirements.ts";
+import { makeEngine } from "../../engine/registry.ts";
+import { within } from "../../os/deadline.ts";
+
+/** The limit for each part of the checks. Every question in it has a shorter one. */
+const PART_MS = 8_000;
+const PROGRESS_EVERY_MS = 1_000;
+
+const OF_HOST = [CONFIGURATION, ...PASSWORD_FILES, ...HOST];
+const FINISHES: Declared = { code: "check-finishes", line: "*", must: "each part of the check ends within 8 s" };
+
+/** What is required of every host, whatever its engine. */
+export const HOST_REQUIREMENTS: Record<string, Declared[]> = {
+  "The host": [...OF_HOST, FIREWALL, ...CONNECTOR_TLS, HOOK, FINISHES],
+  "The coordinator": [...COORDINATOR, STANDBY],
+  "The other agents": PEERS,
+  "The backups": BACKUPS,
+};
+
+/** What is waited for, and its findings. */
+type Part = [string, Promise<EngineCheck[]>];
+
+/** Prints the findings (or one JSON document). The exit status is 0 when nothing stops a failover. */
+export async function checkAgent(config: AgentConfig, { json }: { json: boolean }): Promise<number> {
+  const checks = await agentChecks(config, (awaited) => process.stderr.write(`waiting for ${awaited.join(" and ")}\n`));
+  const ok = checks.every((check) => check.ok);
+  process.stdout.write(json ? `${JSON.stringify({ ok, checks: checks.flatMap(documented) })}\n` : showChecks(checks));
+  return ok ? 0 : 1;
+}
+
+function documented(line: EngineCheck): EngineCheck[] {
+  const { alias, setup: _setup, sameAs: _sameAs, ...check } = line;
+  return alias === undefined ? [check] : [check, { ...check, name: alias }];
+}
+
+/**
+ * All findings, in the order in which things are checked. `onWait` is called each second with what is still waited for.
+ * Throws a ConfigError if the agent could not even start.
+ * Spec: FOUND-5
+ */
+export async function agentChecks(
+  config: AgentConfig,
+  onWait: (awaited: string[]) => void = () => {},
+): Promise<EngineCheck[]> {
+  const { server, host } = config;
+  const log = pino({ level: "silent" });
+  const engine = server && (await makeEngine(server, host, log));
+  const awaited = new Set<string>();
+  const timer = setInterval(() => onWait([...awaited]), PROGRESS_EVERY_MS);
+  /** A part that fails or hangs becomes one line among the others. */
+  const part = async ([name, checks]: Part): Promise<EngineCheck[]> => {
+    awaited.add(name);
+    try {
+      return await within(checks, PART_MS, name);
+    } catch (error) {
+      return [lineOf(FINISHES, about(name, failing(messageOf(error))))];
+    } finally {
+      awaited.delete(name);
+    }
+  };
+  try {
+    const asked = askCoordinator(config);
+    const among = asked.then(({ view }) => view && surroundingsOf(view));
+    const parts: Part[] = [
+      ["the coordinator", asked.then((answer) => answer.checks)],
+      ["the other agents", asked.then((answer) => checkPeers(answer.view))],
+    ];
+    if (engine) parts.push(["the servers", engine.check(among)]);
+    if (server) parts.push(["the lease firewall", judge([FIREWALL], config, failing)]);
+    if (server?.backup_tool !== undefined) {
+      const opened = Backups.open(server, host, log);
+      parts.push(["the backups", opened.then((backups) => backups.check())]);
+    }
+    parts.push(
+      ["the connector's certificate", judge(CONNECTOR_TLS, config, failing)],
+      ["the hook", judge([HOOK], config)],
+    );
+    const found = await Promise.all(parts.map((each) => part(each)));
+    return [...(await judge(OF_HOST, config, failing)), ...found.flat()];
+  } finally {
+    clearInterval(timer);
+    await engine?.close();
+  }
+}
+
+/** The other members, for the check of a server that may be their primary or their replica. */
+function surroundingsOf({ host, durability, members }: HostView): Surroundings {
+  const others = members.filter(({ member }) => member !== host);
+  return { durability, others: others.map(({ member: name, role, server }) => ({ name, role, server })) };
+}
+
+const LEVELS = [
+  { level: "fail", label: "FAIL", count: "FAIL (stops a failover, or the agent)" },
+  { level: "warning", label: "WARN", count: "WARN (hurts one)" },
+  { level: "ok", label: "ok  ", count: "ok" },
+] as const;
+
+export function showChecks(checks: readonly EngineCheck[]): string {
+  const lines: string[] = [];
+  const counts: string[] = [];
+  for (const { level, label, count } of LEVELS) {
+    const its = checks.filter((check) => check.level === level);
+    lines.push(...its.flatMap((check) => linesOf(label, check)));
+    if (its.length > 0) counts.push(`${its.length} ${count}`);
+  }
+  return `${[...lines, "", counts.join(", ")].join("\n")}\n`;
+}
+
+/** The remedy gets a line of its own, so that it can be copied. */
+function linesOf(label: string, check: EngineCheck): string[] {
+  return [
+    `${label}  ${check.name}: ${foundBy(check)}`,
+    ...(check.remedy === undefined ? [] : [`      -> ${check.remedy}`]),
+  ];
+}

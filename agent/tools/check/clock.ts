@@ -1,0 +1,25 @@
+/**
+ * Compares this host's clock with another's. No lease depends on it, but the measured age of a replica's data does, and
+ * so do certificates and the comparison of logs after a failover.
+ */
+import { type Verdict, warning, well } from "../../engine/requirements.ts";
+
+/** A `Date` header has whole seconds. */
+const TOLERANCE_MS = 2_000;
+
+/** The other host has read its clock at some moment between this host's two readings. */
+export interface ClockReadings {
+  sentMs: number;
+  theirsMs: number;
+  receivedMs: number;
+}
+
+export function judgeClock({ sentMs, theirsMs, receivedMs }: ClockReadings): Verdict {
+  const aheadMs = Math.max(sentMs - theirsMs, Math.min(0, receivedMs - theirsMs));
+  if (Number.isNaN(aheadMs)) return well("not known: the answer has no time");
+  if (Math.abs(aheadMs) <= TOLERANCE_MS)
+    return well(`the same within ${Math.floor((TOLERANCE_MS + receivedMs - sentMs) / 1_000)} s`);
+  const seconds = Math.round(Math.abs(aheadMs) / 1_000);
+  const found = `this host's is ${seconds} s ${aheadMs > 0 ? "ahead" : "behind"}: the age of replicas' data is measured wrongly`;
+  return warning(found, "timedatectl set-ntp true, on the host that is wrong");
+}

@@ -1,0 +1,204 @@
+/** Whether this host reaches the coordinator and its standby, and whether its token is accepted. */
+import { ACCOUNT_LIMIT_REMEDY, accountLimitIn } from "#shared/domain/account-limit.ts";
+import { USER_AGENT } from "#shared/domain/version.ts";
+import { handshake } from "#shared/net/certificates.ts";
+import { isLoopback } from "#shared/net/proxy.ts";
+import { fetchBy, mayFollow, urlOf, wayTo, type Way } from "#shared/net/way.ts";
+import { zHostView, type HostView } from "#shared/protocol/hosts.ts";
+import { STANDBY_CHECK } from "#shared/protocol/readiness.ts";
+import { zAddress } from "#shared/protocol/wire.ts";
+import type { EngineCheck } from "../../engine/engine.ts";
+import {
+  failing,
+  judge,
+  judgeExpiry,
+  type Requirement,
+  type Verdict,
+  warning,
+  well,
+} from "../../engine/requirements.ts";
+import type { AgentConfig } from "../../config/config.ts";
+import { Addresses, configuredFor } from "../../member/coordinator/addresses.ts";
+import { causeOf, detailOf, UNREACHABLE } from "../../member/coordinator/failures.ts";
+import { type ClockReadings, judgeClock } from "./clock.ts";
+
+const TLS_TIMEOUT_MS = 2_000;
+const TIMEOUT_MS = 3_000;
+
+export interface CoordinatorAnswer {
+  checks: EngineCheck[];
+  /** Null if the coordinator is of an earlier version, refuses this agent or cannot be reached. */
+  view: HostView | null;
+}
+
+interface Answer {
+  status: number;
+  body: unknown;
+  /** The limit of a Cloudflare account that blocks the coordinator. */
+  limit: string | null;
+  clocks: ClockReadings;
+}
+
+/** What a coordinator has answered. */
+interface Contact {
+  config: AgentConfig;
+  way: Way;
+  health: PromiseSettledResult<Answer>;
+  /** To a question that needs the token; null unless the coordinator is healthy. */
+  host: PromiseSettledResult<Answer> | null;
+  /** When its certificate expires; null without TLS. */
+  validTo: string | null;
+  view: HostView | null;
+}
+
+export const COORDINATOR: Requirement<Contact>[] = [
+  {
+    code: "coordinator",
+    must: "the coordinator answers",
+    judge({ way, health }) {
+      const { href } = urlOf(way, "healthz");
+      if (health.status === "rejected") {
+        const { found, remedy } = reasonOf(health.reason);
+        return failing(`${href}: ${found}`, remedy);
+      }
+      const { status, body, limit } = health.value;
+      const found = `${href} answers ${status}`;
+      if (limit !== null) return failing(`${found}: ${limit}`, ACCOUNT_LIMIT_REMEDY);
+      return status === 200 ? well(found) : failing(found, problemOf(body)?.detail ?? UNREACHABLE.status.remedy);
+    },
+  },
+  {
+    code: "coordinator-encryption",
+    line: "encryption",
+    must: "a coordinator on another host is reached by https",
+    judge({ way: { url }, host }) {
+      if (host === null || url.protocol === "https:" || isLoopback(url)) return [];
+      return warning(
+        "the coordinator is reached by plain http, so tokens and the peer key cross the network in the clear",
+        "run `rex coordinator setup --tls --apply` on its host; then write https into `coordinator`, name a copy of its ca.pem in `ca_file`, and restart the agent (docs/operate/tls.md)",
+      );
+    },
+  },
+  {
+    code: "coordinator-certificate",
+    line: "coordinator's certificate",
+    must: "the coordinator's certificate is valid for 30 more days",
+    judge: ({ validTo }) => (validTo ? judgeExpiry(validTo, "no agent can connect after that", "renew it") : []),
+  },
+  {
+    code: "token",
+    must: "the coordinator accepts the token, which is this host's own",
+    judge({ config, host }) {
+      if (host?.status === "rejected") return warning(`not known whether it is good: ${reasonOf(host.reason).found}`);
+      return host ? judgeToken(config, host.value) : [];
+    },
+  },
+  {
+    code: "clock-differs",
+    line: "clock against the coordinator",
+    must: "this host's clock agrees with the coordinator's within 2 s",
+    judge: ({ host, view }) =>
+      host?.status === "fulfilled" ? judgeClock({ ...host.value.clocks, ...(view && { theirsMs: view.wallMs }) }) : [],
+  },
+];
+
+export const STANDBY: Requirement<AgentConfig> = {
+  code: STANDBY_CHECK,
+  line: "standby coordinator",
+  must: "this host reaches the standby coordinator, which otherwise never takes over",
+  async judge(config) {
+    const [url, remedy] = [config.coordinator, "start it, and let this host reach its port"];
+    try {
+      const { status } = await ask(wayTo(url, config), "healthz");
+      return status === 200 ? well(`${url} answers`) : warning(`${url} answers ${status}`, remedy);
+    } catch (error) {
+      return warning(`${url}: ${reasonOf(error).found}`, remedy);
+    }
+  },
+};
+
+/** Asks the coordinator that the agent polls, and its standby. Never rejects. */
+export async function askCoordinator(config: AgentConfig): Promise<CoordinatorAnswer> {
+  const { current, pair } = new Addresses(config);
+  const [contact, ...standby] = await Promise.all([
+    contactAt(configuredFor(config, current), true),
+    ...pair.filter(({ url }) => url !== current.url).map((other) => judge([STANDBY], configuredFor(config, other))),
+  ]);
+  return { checks: [...(await judge(COORDINATOR, contact, failing)), ...standby.flat()], view: contact.view };
+}
+
+async function contactAt(config: AgentConfig, mayBeReferred: boolean): Promise<Contact> {
+  const way = wayTo(config.coordinator, config);
+  const hostPath = `v1/dataservices/${config.dataservice}/hosts/${config.host}`;
+  const authorization = `Bearer ${config.token}`;
+  const validTo = expiryOf(way);
+  const [health, host] = await Promise.allSettled([ask(way, "healthz"), ask(way, hostPath, { authorization })]);
+  if (health.status === "rejected" || health.value.status !== 200)
+    return { config, way, health, host: null, validTo: null, view: null };
+  const answer = host.status === "fulfilled" ? host.value : null;
+  const other = zAddress.safeParse((answer?.body as { coordinator?: unknown } | undefined)?.coordinator).data;
+  if (other && mayBeReferred && mayFollow(config.coordinator, other.url))
+    return contactAt(configuredFor(config, other), false);
+  const view = answer?.status === 200 ? (zHostView.safeParse(answer.body).data ?? null) : null;
+  return { config, way, health, host, validTo: await validTo, view };
+}
+
+/** Null if no TLS connection comes about. */
+export async function expiryOf(way: Way): Promise<string | null> {
+  if (way.url.protocol !== "https:") return null;
+  return (await handshake(way, AbortSignal.timeout(TLS_TIMEOUT_MS)).catch(() => null))?.chain[0]?.validTo ?? null;
+}
+
+async function ask(way: Way, path: string, headers: Record<string, string> = {}): Promise<Answer> {
+  const sentMs = Date.now();
+  // The token is sent to a coordinator only.
+  const response = await fetchBy(way, path, {
+    headers: { ...headers, "user-agent": USER_AGENT.agent },
+    redirect: "manual",
+    signal: AbortSignal.timeout(TIMEOUT_MS),
+  });
+  const receivedMs = Date.now();
+  const theirsMs = Date.parse(response.headers.get("date") ?? "");
+  const limit = response.ok
+    ? null
+    : await response
+        .clone()
+        .text()
+        .then(accountLimitIn, () => null);
+  const body: unknown = await response.json().catch(() => null);
+  return { status: response.status, body, limit, clocks: { sentMs, theirsMs, receivedMs } };
+}
+
+function reasonOf(error: unknown): { found: string; remedy: string } {
+  // The system's error, or the deadline's, is wrapped.
+  const inner = (error as Error | null)?.cause ?? error;
+  const { means, remedy } = UNREACHABLE[causeOf(inner)];
+  const what = causeOf(inner) === "timeout" ? `no whole answer came within ${TIMEOUT_MS / 1_000} s` : means;
+  return { found: `${what} (${detailOf(inner)})`, remedy };
+}
+
+function judgeToken({ dataservice, host, token }: AgentConfig, { status, body }: Answer): Verdict {
+  const another = `rex token create agent --host ${host} --service ${dataservice}, then put what it prints into token_file`;
+  const problem = problemOf(body);
+  if (status === 200) {
+    if (token.startsWith("rex_agent_")) return well(`good for ${host} in ${dataservice}`);
+    return warning("it is the administrator's, which opens everything", another);
+  }
+  switch (problem?.code ?? "") {
+    case "not-found":
+      return well("accepted; this coordinator is of a version that does not say for which host");
+    case "unauthorized":
+      return failing("the coordinator does not know it, or it was revoked", another);
+    case "forbidden":
+      return failing(problem?.detail ?? "", another);
+    case "unknown-dataservice":
+      return failing(problem?.detail ?? "", `rex create ${dataservice} --members ${host},... --primary ...`);
+    default:
+      return warning(`not known whether it is good: the coordinator answers ${status} ${problem?.detail ?? ""}`.trim());
+  }
+}
+
+function problemOf(body: unknown): { code: string; detail: string } | null {
+  const { code, detail } = (body ?? {}) as { code?: unknown; detail?: unknown };
+  return typeof code === "string" && typeof detail === "string" ? { code, detail } : null;
+}

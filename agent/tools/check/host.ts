@@ -1,0 +1,86 @@
+/** Checks what the agent needs of its host: programs, a high priority, and a place for its state. */
+import { accessSync, constants, existsSync, readFileSync, statfsSync } from "node:fs";
+import { getPriority } from "node:os";
+import { dirname, join } from "node:path";
+import type { AgentConfig } from "../../config/config.ts";
+import { about, failing, messageOf, type Requirement, type Verdict, warning, well } from "../../engine/requirements.ts";
+import { runningAgent } from "../../os/lock.ts";
+import { StateFile } from "../../member/state/state-file.ts";
+
+/** Room for the agent's state, of which there are two copies while it is written. */
+const FEWEST_BYTES = 1_048_576;
+const CAP_SYS_NICE = 23n;
+
+export const CONFIGURATION: Requirement<AgentConfig> = {
+  code: "configuration-file",
+  line: "configuration file",
+  must: "the agent's configuration file has no fault, and is the one that the agent runs with",
+  judge: ({ warnings }) => warnings.map(({ found, remedy }) => warning(found, remedy)),
+};
+
+export const PRIORITY: Requirement<AgentConfig> = {
+  code: "agent-priority",
+  line: "priority of the agent",
+  must: "the agent may raise its priority, so that it renews its lease when the host is busiest",
+  judge({ server }) {
+    // A router holds no lease, and runs without root.
+    if (!server) return [];
+    if (mayHurry()) return well("it has priority over other processes");
+    const found = "this account may not raise the agent's priority: on a busy host a lease may run out";
+    return warning(found, "run it as root, or with AmbientCapabilities=CAP_SYS_NICE in its unit");
+  },
+};
+
+export const HOST: Requirement<AgentConfig>[] = [
+  {
+    code: "programs",
+    line: "program *",
+    must: "`flock` and `getent` are installed, and `setpriv` for `run_as`",
+    judge({ server }) {
+      const needed = {
+        flock: "util-linux",
+        getent: "the programs of glibc (libc-bin, or glibc-common)",
+        ...(server?.run_as !== undefined && { setpriv: "util-linux" }),
+      };
+      const places = (process.env["PATH"] ?? "").split(":");
+      return Object.entries(needed)
+        .filter(([program]) => !places.some((place) => existsSync(join(place, program))))
+        .map(([program, its]) => about(program, failing("it is not there", `install ${its}`)));
+    },
+  },
+  PRIORITY,
+  {
+    code: "state-directory",
+    line: "state directory",
+    must: "`state_directory` is this agent's own, can be written, and has room",
+    judge: judgeState,
+  },
+];
+
+/** This process has a raised priority, or the right to raise it. */
+function mayHurry(): boolean {
+  const rights = /^CapEff:\s*([0-9a-f]+)$/m.exec(readFileSync("/proc/self/status", "utf8"))?.[1] ?? "0";
+  return getPriority() < 0 || ((BigInt(`0x${rights}`) >> CAP_SYS_NICE) & 1n) === 1n;
+}
+
+function judgeState(config: AgentConfig): Verdict {
+  const directory = config.state_directory;
+  try {
+    const existing = existsSync(directory) ? directory : dirname(directory);
+    accessSync(existing, constants.W_OK | constants.R_OK);
+    const kept = existsSync(directory) ? new StateFile(directory).read() : null;
+    if (kept && (kept.host !== config.host || kept.dataservice !== config.dataservice)) {
+      return failing(`${directory} belongs to '${kept.host}@${kept.dataservice}'`, "give this agent its own");
+    }
+    const { bavail, bsize } = statfsSync(existing);
+    if (bavail * bsize < FEWEST_BYTES) {
+      const found = `${existing} has ${Math.floor((bavail * bsize) / 1_024)} KiB left: an agent that cannot save its state accepts no commands`;
+      return failing(found, "free some space on its disk");
+    }
+    const used = kept ? `${directory}, started ${kept.startCount} times` : `${directory}, not used yet`;
+    const running = existsSync(directory) ? runningAgent(directory) : null;
+    return well(running === null ? used : `${used}; its agent runs (${running}): another one would wait for its end`);
+  } catch (error) {
+    return failing(messageOf(error));
+  }
+}

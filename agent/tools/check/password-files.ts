@@ -1,0 +1,65 @@
+/**
+ * Finds what people cannot see in a password file, and what makes a login fail. A password may hold any character, so these
+ * are warnings. No line is quoted.
+ */
+import { readFileSync } from "node:fs";
+import { type Misprint, misprintIn } from "#shared/domain/misprints.ts";
+import type { AgentConfig } from "../../config/config.ts";
+import { passwordFileFault } from "../../member/connector/password-file.ts";
+import { type Requirement, type Verdict, warning } from "../../engine/requirements.ts";
+
+export const PASSWORD_FILES: Requirement<Pick<AgentConfig, "server" | "connector">>[] = [
+  {
+    code: "password-misprints",
+    line: "password file",
+    must: "no password file has stray spaces or invisible characters",
+    judge: ({ server, connector }) => [
+      ...judgeFile(server?.password_file, server?.engine === "postgres" ? inLibpqLine : inOptionLine),
+      ...judgeFile(connector?.password_file, inLibpqLine),
+    ],
+  },
+  {
+    code: "application-passwords",
+    line: "applications' passwords",
+    must: "a connector that keeps sessions can use its `password_file`",
+    judge({ connector }) {
+      const path = connector?.keep_sessions === true ? connector.password_file : undefined;
+      const [found, ...remedy] = (path && passwordFileFault(path)?.split(": ")) || [];
+      return found ? warning(`connector.password_file ${path} is ignored: ${found}`, remedy.join(": ")) : [];
+    },
+  },
+];
+
+function judgeFile(path: string | undefined, judge: (line: string) => Misprint | undefined): Verdict[] {
+  for (const [index, line] of linesOf(path).entries()) {
+    const misprint = judge(line);
+    if (misprint) return [warning(`${path}: line ${index + 1} ${misprint.found}`, misprint.remedy)];
+  }
+  return [];
+}
+
+/** A file that cannot be read is reported by whoever needs it. */
+function linesOf(path: string | undefined): string[] {
+  try {
+    const text = path === undefined ? "" : readFileSync(path, "utf8");
+    return text.replace(/^\uFEFF/, "").split(/\r*\n/);
+  } catch {
+    return [];
+  }
+}
+
+/** libpq trims nothing. */
+function inLibpqLine(line: string): Misprint | undefined {
+  if (/^#[^\r]*$/.test(line) || line.trim() === "") return undefined;
+  const fields = line.replace(/\r+$/, "").split(/(?<!\\):/);
+  const padded = fields.findIndex((field) => /^[ \t]|[ \t]$/.test(field));
+  const field = ["host", "port", "database", "user", "password"][padded];
+  if (field === undefined) return misprintIn(line);
+  return { found: `has a space before or after the ${field}`, remedy: `remove it, unless it is part of the ${field}` };
+}
+
+/** The agent takes every line end here, and trims the names of options. */
+function inOptionLine(text: string): Misprint | undefined {
+  const lines = text.split("\r").filter((line) => !/^\s*[#;]/.test(line));
+  return lines.map((line) => misprintIn(line.replace(/ #.*/, "").replace(/^\s*[\w-]+\s*=/, ""))).find(Boolean);
+}

@@ -1,0 +1,66 @@
+/**
+ * Whether this host reaches the other members' agents, and whether their clocks agree with its own. An agent refuses a
+ * request without a signature, but its answer still names its time.
+ */
+import { AGENT_DOWN } from "#shared/domain/host-check.ts";
+import type { Endpoint } from "#shared/domain/messages.ts";
+import { hostAndPort } from "#shared/domain/names.ts";
+import { USER_AGENT } from "#shared/domain/version.ts";
+import { getDirectly } from "#shared/net/way.ts";
+import type { HostView } from "#shared/protocol/hosts.ts";
+import { causeOf, detailOf, UNREACHABLE } from "../../member/coordinator/failures.ts";
+import type { EngineCheck } from "../../engine/engine.ts";
+import { about, judge, type Requirement, type Verdict, warning, well } from "../../engine/requirements.ts";
+import { type ClockReadings, judgeClock } from "./clock.ts";
+
+const TIMEOUT_MS = 2_000;
+
+interface Peer {
+  member: string;
+  answer: Verdict;
+  clocks?: ClockReadings;
+}
+
+export const PEERS: Requirement<Peer[]>[] = [
+  {
+    code: "agent-answers",
+    line: "agent of *",
+    must: "this host reaches each other member's agent",
+    warningSameAs: AGENT_DOWN,
+    judge: (peers) => peers.map(({ member, answer }) => about(member, answer)),
+  },
+  {
+    code: "clock-differs",
+    line: "clock against *",
+    must: "this host's clock agrees with each other member's within 2 s",
+    judge: (peers) => peers.flatMap(({ member, clocks }) => (clocks ? about(member, judgeClock(clocks)) : [])),
+  },
+];
+
+/** Never rejects. */
+export async function checkPeers(view: HostView | null): Promise<EngineCheck[]> {
+  const asked = view?.members.flatMap(({ member, agent }) =>
+    agent && member !== view.host ? [ask(member, agent)] : [],
+  );
+  return judge(PEERS, await Promise.all(asked ?? []));
+}
+
+async function ask(member: string, { host, port }: Endpoint): Promise<Peer> {
+  const address = hostAndPort(host, port);
+  const sentMs = Date.now();
+  try {
+    const response = await getDirectly(`http://${address}`, "/", {
+      headers: { "user-agent": USER_AGENT.agent },
+      signal: AbortSignal.timeout(TIMEOUT_MS),
+    });
+    const clocks = { theirsMs: Date.parse(response.headers.get("date") ?? ""), sentMs, receivedMs: Date.now() };
+    return { member, answer: well(`answers at ${address}`), clocks };
+  } catch (error) {
+    const inner = (error as Error | null)?.cause ?? error;
+    const { means } = UNREACHABLE[causeOf(inner)];
+    const what = causeOf(inner) === "timeout" ? `no answer within ${TIMEOUT_MS / 1_000} s` : means;
+    const found = `${address}: ${what} (${detailOf(inner)}): while the coordinator is away, a primary needs the others' promises`;
+    const remedy = `if that agent runs, let this host through to port ${port} of ${member}; a fixed one is set by [peer] port`;
+    return { member, answer: warning(found, remedy) };
+  }
+}

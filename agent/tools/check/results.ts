@@ -1,0 +1,62 @@
+/** The failures and warnings that a running agent reports about its host. */
+import { MAX_CHECK, type CheckResult } from "#shared/domain/host-check.ts";
+import { agentChecks } from "./check.ts";
+import { ConfigError, readConfig, type AgentConfig } from "../../config/config.ts";
+import type { EngineCheck } from "../../engine/engine.ts";
+import { failing, foundBy, lineOf, warning } from "../../engine/requirements.ts";
+import { CONFIGURATION, PRIORITY } from "./host.ts";
+import type { CheckOrder } from "../../member/jobs/check.ts";
+
+const RESTART = "systemctl restart interrex-agent";
+
+/** Spec: VALIDATE-2 */
+export async function checkResults({ config, configPath, isAhead }: CheckOrder): Promise<CheckResult[]> {
+  const checks = await checksOfBoth(config, configPath);
+  const results = checks.filter(({ code }) => code !== PRIORITY.code || !isAhead).flatMap((check) => resultOf(check));
+  const reported = results.toSorted((a, b) => a.level.localeCompare(b.level)).slice(0, MAX_CHECK.results);
+  while (JSON.stringify(reported).length > MAX_CHECK.json) reported.pop();
+  return reported;
+}
+
+/** The file counts at the agent's next start, and until then what the agent read at its last. */
+async function checksOfBoth(running: AgentConfig, path: string): Promise<EngineCheck[]> {
+  let written: AgentConfig;
+  try {
+    written = readConfig(path);
+  } catch (error) {
+    return [...refused(error), ...(await checksOf(running))];
+  }
+  if (textOf(written) === textOf(running)) return checksOf(written);
+  const [next, now] = await Promise.all([checksOf(written), checksOf(running)]);
+  const fixed = now.filter(
+    (old) => !old.ok && !next.some(({ code, subject, ok }) => !ok && code === old.code && subject === old.subject),
+  );
+  const found = `${path} or the token has changed since the agent started`;
+  if (fixed.length === 0) return [...next, lineOf(CONFIGURATION, warning(found, RESTART))];
+  const still = `${found}, and the configuration in use fails (${fixed.map(({ name }) => name).join(", ")})`;
+  return [...next, lineOf(CONFIGURATION, failing(still, RESTART))];
+}
+
+/** Warnings are about the file, and end without a restart. A rotation needs none either. */
+function textOf(config: AgentConfig): string {
+  return JSON.stringify({ ...config, warnings: [], token: "", ca: "", rotated: null });
+}
+
+function checksOf(config: AgentConfig): Promise<EngineCheck[]> {
+  return agentChecks(config).catch(refused);
+}
+
+function refused(error: unknown): EngineCheck[] {
+  if (!(error instanceof ConfigError)) throw error;
+  return error.lines.map((line) => lineOf(CONFIGURATION, failing(`the agent would not start again: ${line}`)));
+}
+
+function resultOf(check: EngineCheck): CheckResult[] {
+  const { code, sameAs, level, remedy = "" } = check;
+  if (level === "ok") return [];
+  const [name, subject] = [check.name.slice(0, MAX_CHECK.name), check.subject?.slice(0, MAX_CHECK.name)];
+  const found = foundBy(check).slice(0, MAX_CHECK.text);
+  // Half a command must not be typed.
+  const whole = remedy.length <= MAX_CHECK.text ? remedy : "rex agent --check";
+  return [{ code, name, subject, sameAs: sameAs && [...sameAs], level, found, remedy: whole }];
+}

@@ -1,0 +1,44 @@
+/** Keeps a container's agent running, as a service unit does on a host. */
+import { once } from "node:events";
+import { Deadline } from "../../os/deadline.ts";
+import { startProcess, type ChildProcess } from "../../os/programs.ts";
+import { repeat } from "../../os/wait.ts";
+import { SetupError } from "../setup/changes.ts";
+import { agentFile, type Host } from "../setup/host.ts";
+
+/** Well within a lease. */
+const AGAIN_MS = 200;
+/** An agent that ends sooner has not started. */
+const STARTED_MS = 10_000;
+const MAX_FAILED_STARTS = 5;
+const CANNOT_START = 1;
+
+export class KeptAgent {
+  /** Rejects with a SetupError if the agent cannot start, unless a server would end with the container. */
+  readonly kept: Promise<void>;
+  readonly #ending = new AbortController();
+  #child: ChildProcess | null = null;
+
+  constructor(host: Host, hasServer: () => boolean) {
+    // The agent has its own files for that.
+    const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.endsWith("_PASSWORD")));
+    const command = { file: host.node, args: [host.rex, "agent", "--config", agentFile(host)], env };
+    let failed = 0;
+    this.kept = repeat({ everyMs: AGAIN_MS, signal: this.#ending.signal }, async () => {
+      const young = new Deadline(STARTED_MS);
+      this.#child = startProcess(command, { cwd: "/", stdio: ["ignore", "inherit", "inherit"] });
+      const [status, killer] = await once(this.#child, "exit").catch((error: unknown) => [null, String(error)]);
+      if (this.#ending.signal.aborted) return;
+      failed = status === CANNOT_START && !young.isOver ? failed + 1 : 0;
+      if (failed >= MAX_FAILED_STARTS && !hasServer())
+        throw new SetupError(["the agent does not start: its lines above say why"]);
+      host.complain(`the agent has ended (${killer ?? `exit status ${status}`}), and is started again\n`);
+    });
+  }
+
+  async end(): Promise<void> {
+    this.#ending.abort();
+    this.#child?.kill("SIGTERM");
+    await this.kept;
+  }
+}

@@ -1,0 +1,28 @@
+/** The daily backup of members in containers, which `interrex-backup.timer` asks for on a host. */
+import { join } from "node:path";
+import { DUE_FILE } from "../../config/backup-keys.ts";
+import { repeat } from "../../os/wait.ts";
+import { putFile } from "../setup/changes.ts";
+import { readConfigured } from "../setup/config-files.ts";
+import type { Host } from "../setup/host.ts";
+
+const DAY_MS = 86_400_000;
+/** 02:00 UTC, the same moment on every member: the coordinator makes one backup of their requests. */
+const DUE_MS = 7_200_000;
+const LOOK_EVERY_MS = 1_000;
+
+/** Never rejects. */
+export function askForBackups(host: Host, signal: AbortSignal, wallMs = Date.now): Promise<void> {
+  const today = (): number => Math.floor((wallMs() - DUE_MS) / DAY_MS);
+  let asked = today();
+  return repeat({ everyMs: LOOK_EVERY_MS, signal }, () => {
+    if (today() <= asked) return;
+    asked = today();
+    try {
+      if (readConfigured(host)?.tables["server"]?.["backup_tool"] === undefined) return;
+      putFile({ path: join(host.state, DUE_FILE), content: "", mode: 0o644 });
+    } catch (error) {
+      host.complain(`today's backup cannot be asked for: ${String(error)}\n`);
+    }
+  });
+}

@@ -1,0 +1,191 @@
+/** `rex agent container`: the entry point of a member's or router's container. docs/internals/decisions/0102 gives the reasons. */
+import { chmodSync, readFileSync } from "node:fs";
+import { hostname } from "node:os";
+import { parseDuration } from "#shared/domain/values.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { until } from "../../os/wait.ts";
+import { staySmall } from "../../process/memory.ts";
+import { OrderFiles } from "../../member/service/order.ts";
+import { putFile, SetupError } from "../setup/changes.ts";
+import { readConfigured } from "../setup/config-files.ts";
+import { differences, renderConfig, type ConfigValues } from "../setup/config-text.ts";
+import { readState } from "../setup/guards.ts";
+import { agentFile, type Host } from "../setup/host.ts";
+import { ownHost } from "../setup/carry-out.ts";
+import type { SetupOptions } from "../setup/server.ts";
+import { serve } from "../setup/service.ts";
+import { findServer } from "../setup/setup.ts";
+import { LockError } from "../../os/lock.ts";
+import { StateFileError } from "../../member/state/state-file.ts";
+import { KeptAgent } from "./agent.ts";
+import { askForBackups } from "./backups.ts";
+import { binlogImage } from "./binlog.ts";
+import { programNamed, type Image } from "./image.ts";
+import { joinDataservice, serverKeysOf, type Container } from "./join.ts";
+import { postgresImage } from "./postgres.ts";
+import { ContainerServer } from "./server.ts";
+import { ownVolume, type Volume } from "./volume.ts";
+
+const LOOK_EVERY_MS = 250;
+const START_MS = 900_000;
+/** After so long Docker and podman kill a container that they stop. */
+const USUAL_STOP_TIMEOUT = "10";
+/** The rest of that time is for the server's own stop. */
+const SWITCH_SHARE = 0.6;
+const CAP_NET_ADMIN = 1n << 12n;
+
+/** `command`: the server's arguments. Exit statuses: 0 stopped by a signal, 1 something prevents the start. */
+export async function containerMain(typed: SetupOptions, command: string[]): Promise<never> {
+  const host = ownHost();
+  const stopped = new Promise<void>((resolve) => {
+    for (const name of ["SIGTERM", "SIGINT"]) process.on(name, () => resolve());
+  });
+  process.on("SIGHUP", () => void serve(host, "reload").catch(() => {}));
+  // Whatever still waits for something must not keep the container alive.
+  process.exit(await runContainer(host, { typed, command, stopped }));
+}
+
+interface Call {
+  typed: SetupOptions;
+  command: string[];
+  stopped: Promise<void>;
+}
+
+async function runContainer(host: Host, { typed, command, stopped }: Call): Promise<number> {
+  let server: ContainerServer | null = null;
+  try {
+    const volume = ownVolume();
+    if (volume === null)
+      throw new SetupError(["this is the entry point of the images: on a host run `rex agent setup`"]);
+    const switchMs = stopTimeoutMs() * SWITCH_SHARE;
+    await volume.open();
+    const image = imageOf(host, volume, command);
+    server = image && new ContainerServer(image, volume);
+    const address = typed.address ?? (process.env["REX_ADDRESS"] || hostname());
+    const hasFirewall = mayChangeFirewall() && programNamed("nft") !== null;
+    const container = { host, volume, server, address, hasFirewall };
+    const configured = await Promise.race([prepare(container, typed), stopped]);
+    if (configured) await supervise(container, configured, { stopped, switchMs });
+    return 0;
+  } catch (error) {
+    if (![SetupError, StateFileError, LockError].some((kind) => error instanceof kind)) throw error;
+    host.complain(`${(error as Error).message}\n`);
+    return 1;
+  } finally {
+    await server?.stop();
+  }
+}
+
+function stopTimeoutMs(): number {
+  const text = process.env["REX_STOP_TIMEOUT"] || USUAL_STOP_TIMEOUT;
+  const ms = parseDuration(text, 1_000);
+  if (ms === null) throw new SetupError([`REX_STOP_TIMEOUT is '${text}': give seconds, or a time such as 2min`]);
+  return ms;
+}
+
+function imageOf(host: Host, volume: Volume, command: string[]): Image | null {
+  const [postgres, mariadb, mysql] = ["postgres", "mariadbd", "mysqld"].map(programNamed);
+  if (postgres) return postgresImage(postgres, volume, command);
+  if (mariadb) return binlogImage("mariadb", mariadb, { host, volume, command });
+  return mysql ? binlogImage("mysql", mysql, { host, volume, command }) : null;
+}
+
+/** Does all that comes before the agent's start, and returns its configuration. */
+async function prepare(container: Container, typed: SetupOptions): Promise<ConfigValues> {
+  const { host, volume, server } = container;
+  server?.image.mustBeFit(volume.hasData ? volume.data : null);
+  server?.showLog();
+  closeSocket(container);
+  if (readConfigured(host) === null) await joinDataservice(container, typed);
+  // The base image's entry point opens it again.
+  closeSocket(container);
+  volume.finish();
+  const configured = readConfigured(host);
+  if (configured === null) throw new SetupError([`setup has not written ${agentFile(host)}`]);
+  if (configured.tables["server"] === undefined) return configured;
+  if (server === null) throw new SetupError(["this volume is a member's, and this image has no server"]);
+  const values = updateConfiguration(container, server.image, configured);
+  if (server.isRunning) return values;
+  if (isFounded(values)) server.image.beforeStart();
+  else await server.start();
+  return values;
+}
+
+/** The lease firewall cannot close a Unix socket. Spec: KERNEL-5 */
+function closeSocket({ server, hasFirewall }: Container): void {
+  if (server && hasFirewall) chmodSync(server.image.socketDirectory, 0o700);
+}
+
+function isFounded(values: ConfigValues): boolean {
+  return readState(values)?.founded === true;
+}
+
+function updateConfiguration(container: Container, image: Image, before: ConfigValues): ConfigValues {
+  const table = before.tables["server"] ?? {};
+  const isRequired = table["kernel_door"] === "require";
+  const server = { ...table, ...serverKeysOf(container, image), ...(isRequired && { kernel_door: "require" }) };
+  const values = { ...before, tables: { ...before.tables, server } };
+  if (differences(before, values).length > 0)
+    putFile({ path: agentFile(container.host), content: renderConfig(values), mode: 0o600 });
+  return values;
+}
+
+function mayChangeFirewall(): boolean {
+  const ambient = /^CapAmb:\s+(\w+)/m.exec(readFileSync("/proc/self/status", "ascii"))?.[1] ?? "0";
+  return (BigInt(`0x${ambient}`) & CAP_NET_ADMIN) !== 0n;
+}
+
+/** Runs the agent until the container is stopped. A primary is switched first. Spec: SERVICE-1 */
+async function supervise(
+  { host, volume, server: installed }: Container,
+  values: ConfigValues,
+  { stopped, switchMs }: { stopped: Promise<void>; switchMs: number },
+): Promise<void> {
+  const server = values.tables["server"] === undefined ? null : installed;
+  const stopping = new AbortController();
+  if (server) void orderStart(new OrderFiles(volume.state), stopping.signal);
+  if (server) void askForBackups(host, stopping.signal);
+  const agent = new KeptAgent(host, () => server?.isRunning === true);
+  staySmall({ hasConnector: false, hasServer: false });
+  const bootstrap = server ? awaitBootstrap(host, server, values, stopping.signal) : Promise.resolve();
+  await Promise.race([stopped, agent.kept, bootstrap.then(() => stopped)]);
+  stopping.abort();
+  if (server) await serve(host, "stop", switchMs);
+  await agent.end();
+}
+
+/**
+ * An order ends with its boot, and a new container has the boot of the old one. After a clean stop the server is started in every policy.
+ * After a crash the policy decides: the end of a dead primary's log may still be needed. Spec: SERVICE-3
+ */
+async function orderStart(files: OrderFiles, signal: AbortSignal): Promise<void> {
+  const { wasStopped } = files;
+  files.withdraw();
+  if (!wasStopped) return;
+  files.give("start");
+  await until({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(START_MS), signal }, () => files.isAnswered("start"));
+  if (!signal.aborted) files.withdraw();
+}
+
+/** Until then no agent starts the server, so the container ends with it. From then on every start is read-only. Spec: FOUND-9 */
+async function awaitBootstrap(
+  host: Host,
+  server: ContainerServer,
+  values: ConfigValues,
+  signal: AbortSignal,
+): Promise<void> {
+  const isOver = await until({ everyMs: LOOK_EVERY_MS, signal }, () => {
+    const { isRunning } = server;
+    if (isFounded(values)) return true;
+    if (!isRunning) throw new SetupError([`${server.software.title} has ended before the bootstrap: its log says why`]);
+    return false;
+  });
+  if (!isOver) return;
+  try {
+    const found = await findServer(host, {}, values);
+    for (const change of found ? server.software.startReadOnly(host, found) : []) await change.apply();
+  } catch (error) {
+    // The agent's own starts are read-only all the same.
+    host.complain(`the server's option files cannot be made to say read-only: ${String(error)}\n`);
+  }
+}

@@ -1,0 +1,97 @@
+/** The image `postgres`, and those that are built on it. */
+import { appendFileSync, existsSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { Readable } from "node:stream";
+import { requiredSettings } from "../../engine/postgres/files/control-file.ts";
+import { lockFileSocket } from "../../engine/postgres/host/postmaster.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { readIfThere, writeDurably } from "../../os/files.ts";
+import { lastOutput, run, runSync } from "../../os/programs.ts";
+import { putBlock } from "../../os/file-blocks.ts";
+import { SetupError } from "../setup/changes.ts";
+import type { Image } from "./image.ts";
+import type { Volume } from "./volume.ts";
+
+const QUESTION_MS = 30_000;
+/** It may begin with crash recovery. */
+const SINGLE_USER_MS = 3_600_000;
+/** With POSTGRES_USER the image makes no such role. Without a password it cannot log in from elsewhere. */
+const ADMINISTRATOR_SQL = `DO $$ BEGIN IF to_regrole('postgres') IS NULL THEN CREATE ROLE postgres SUPERUSER LOGIN; END IF; END $$\n`;
+
+export function postgresImage(program: string, { data, configuration }: Volume, command: string[]): Image {
+  const port = Number(settingsIn(command).get("port") ?? process.env["PGPORT"] ?? 5432);
+  // For pg_rewind. Setup then need not write to a configuration file that is mounted read-only.
+  // A copy would listen at its advertised address, which behind a published port is none of the container's.
+  const args = ["-c", "wal_log_hints=on", "-c", "listen_addresses=*", ...command];
+  const startArgs = ["-D", data, ...args, "-p", String(port)];
+  return {
+    engine: "postgres",
+    program,
+    usualData: process.env["PGDATA"] ?? "/var/lib/postgresql/data",
+    socketDirectory: "/var/run/postgresql",
+    marks: { data: "PG_VERSION", running: "postmaster.pid" },
+    initialising: { args: ["postgres", ...args, "-c", "listen_addresses="], env: { PGDATA: data } },
+    startArgs: () => [...startArgs, ...raisedLimits(program, data, startArgs)],
+    ownSettings: [],
+    keys: { port },
+    mustBeFit: (directory) => mustBeSameVersion(program, directory),
+    beforeStart: () => {
+      const socket = lockFileSocket(data);
+      if (socket) rmSync(join(socket.socketDirectory, `.s.PGSQL.${socket.port}.lock`), { force: true });
+      rmSync(join(data, "postmaster.pid"), { force: true });
+      // The image's /etc/pgbackrest.conf leads here.
+      appendFileSync(join(configuration, "pgbackrest.conf"), "", { mode: 0o600 });
+      if (!existsSync(join(data, "PG_VERSION"))) return;
+      // The agent starts the server with the arguments of its last start.
+      writeDurably(join(data, "postmaster.opts"), `${program} ${startArgs.map((each) => `"${each}"`).join(" ")}\n`);
+    },
+    admitAgent: async () => {
+      const rules = join(data, "pg_hba.conf");
+      if (!existsSync(rules)) return;
+      if (!/^local\s+all\s+all\s+trust/m.test(readIfThere(rules) ?? "")) {
+        const block = { title: "the agent", lines: ["local all postgres peer"], place: "first" } as const;
+        for (const change of putBlock(rules, block)) await change.apply();
+      }
+      const end = await run({
+        command: () => ({ file: program, args: ["--single", ...startArgs, "-c", "exit_on_error=on", "template1"] }),
+        stdin: Readable.from([ADMINISTRATOR_SQL]),
+        workingDirectory: data,
+        deadline: new Deadline(SINGLE_USER_MS),
+      });
+      if (!end.ok) throw new SetupError([`PostgreSQL does not open ${data}: ${lastOutput(end)}`]);
+    },
+  };
+}
+
+/** `-c name=value`, `--name=value` and `-p port`. */
+export function settingsIn(command: readonly string[]): Map<string, string> {
+  const found = command.flatMap((word, at) => {
+    const [, letter, joined = ""] = /^-([cp-])(.*)$/s.exec(word) ?? [];
+    const text = joined === "" ? (command[at + 1] ?? "") : joined;
+    const [, name, value = ""] = /^([\w.-]+)=(.*)$/s.exec(letter === "p" ? `port=${text}` : text) ?? [];
+    return letter === undefined || name === undefined
+      ? []
+      : [[name.replaceAll("-", "_").toLowerCase(), value] as const];
+  });
+  return new Map(found);
+}
+
+/** A standby does not start with lower limits than its primary has, which may have kept those of an earlier command. */
+function raisedLimits(program: string, data: string, startArgs: string[]): string[] {
+  if (!existsSync(join(data, "standby.signal"))) return [];
+  return Object.entries(requiredSettings(data) ?? {}).flatMap(([name, value]) => {
+    const own = runSync({ file: program, args: ["-C", name, ...startArgs] }, { timeoutMs: QUESTION_MS }).stdout;
+    return Number.parseInt(own) < value ? ["-c", `${name}=${value}`] : [];
+  });
+}
+
+function mustBeSameVersion(program: string, data: string | null): void {
+  const made = data === null ? undefined : readIfThere(join(data, "PG_VERSION"))?.trim();
+  if (made === undefined) return;
+  const own = /\) (\d+)/.exec(runSync({ file: program, args: ["--version"] }, { timeoutMs: QUESTION_MS }).stdout)?.[1];
+  if (own === undefined || own === made) return;
+  throw new SetupError([
+    `${data} is of PostgreSQL ${made}, and this image has ${own}. Nothing was changed.`,
+    `Build the image on a base of version ${made}.`,
+  ]);
+}

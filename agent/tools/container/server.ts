@@ -1,0 +1,111 @@
+/** The server of a container while no agent controls it: before the bootstrap. */
+import { once } from "node:events";
+import { closeSync, existsSync, openSync, statSync, truncateSync } from "node:fs";
+import { connect } from "node:net";
+import { join } from "node:path";
+import { livingPostmaster } from "../../engine/postgres/host/postmaster.ts";
+import { commandAs } from "../../os/account.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { isServerOf, serverProcesses, signal } from "../../os/processes.ts";
+import { startProcess, type ChildProcess } from "../../os/programs.ts";
+import { listeningSocketsOf } from "../../os/sockets.ts";
+import { repeat, until } from "../../os/wait.ts";
+import { SetupError } from "../setup/changes.ts";
+import type { Software } from "../setup/server.ts";
+import { softwareOf } from "../setup/software.ts";
+import type { Image } from "./image.ts";
+import type { Volume } from "./volume.ts";
+
+const BASE_ENTRY_POINT = "docker-entrypoint.sh";
+const LOOK_EVERY_MS = 50;
+/** The scripts of an initialisation may load a large dump. */
+const INITIALISE_MS = 86_400_000;
+const START_OR_STOP_MS = 3_600_000;
+const GREETING_TIMEOUT_MS = 5_000;
+const MAX_LOG_BYTES = 64 * 2 ** 20;
+const TRIM_EVERY_MS = 60_000;
+
+export class ContainerServer {
+  readonly image: Image;
+  readonly software: Software;
+  readonly #data: string;
+  readonly #log: string;
+
+  constructor(image: Image, { data, state }: Volume) {
+    this.image = image;
+    this.software = softwareOf(image);
+    this.#data = data;
+    this.#log = join(state, `${this.software.title.toLowerCase()}.log`);
+  }
+
+  get isRunning(): boolean {
+    return serverProcesses(this.#data).length > 0;
+  }
+
+  /** Copies the server's log to the container's, which keeps it, so the file need not grow. */
+  showLog(): void {
+    closeSync(openSync(this.#log, "a", 0o600));
+    const args = ["-c", `+${statSync(this.#log).size + 1}`, "-F", `--pid=${process.pid}`, this.#log];
+    startProcess({ file: "tail", args }, { stdio: ["ignore", "inherit", "ignore"] }).on("error", () => {});
+    void repeat({ everyMs: TRIM_EVERY_MS, ref: false }, () => {
+      if (existsSync(this.#log) && statSync(this.#log).size > MAX_LOG_BYTES) truncateSync(this.#log);
+    });
+  }
+
+  /** The base image's entry point makes the database, and then becomes the server. That is stopped again. */
+  async initialise(): Promise<void> {
+    const { args, env } = this.image.initialising;
+    this.image.beforeStart();
+    const command = { file: BASE_ENTRY_POINT, args, env: { ...process.env, ...env } };
+    const child = startProcess(command, { cwd: "/", stdio: ["ignore", "inherit", "inherit"] });
+    await this.#untilUp(child, BASE_ENTRY_POINT, INITIALISE_MS);
+    await this.stop();
+  }
+
+  async start(): Promise<void> {
+    const { program, startArgs, beforeStart } = this.image;
+    beforeStart();
+    const log = openSync(this.#log, "a", 0o600);
+    const command = commandAs(null, { path: program, args: startArgs(), usual: {}, given: {}, own: {} });
+    const child = startProcess(command, { cwd: this.#data, stdio: ["ignore", log, log], rank: "server" });
+    closeSync(log);
+    await this.#untilUp(child, this.software.title, START_OR_STOP_MS);
+  }
+
+  async stop(): Promise<void> {
+    const main = this.software.mainProcess(this.#data);
+    if (main !== null) signal(main, `SIG${this.software.stopSignal}`);
+    if (!(await until({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(START_OR_STOP_MS) }, () => !this.isRunning)))
+      throw new SetupError([`${this.software.title} does not end: its log above may say why`]);
+  }
+
+  async #untilUp(child: ChildProcess, name: string, withinMs: number): Promise<void> {
+    let end: string | null = null;
+    child.once("error", ({ message }) => (end = `cannot be run (${message})`));
+    child.once("exit", (status, killer) => (end = `has ended (${killer ?? `exit status ${status}`})`));
+    const patience = { everyMs: LOOK_EVERY_MS, deadline: new Deadline(withinMs), asLongAs: () => end === null };
+    if (await until(patience, () => child.pid !== undefined && this.#isUp(child.pid))) return;
+    throw new SetupError([`${name} ${end ?? "does not come up"}: its log above may say why`]);
+  }
+
+  async #isUp(pid: number): Promise<boolean> {
+    if (!isServerOf(pid, this.#data)) return false;
+    if (this.image.engine === "postgres")
+      return ["ready", "standby"].includes(livingPostmaster(this.#data)?.status ?? "");
+    const path = listeningSocketsOf(pid).find((each) => !each.endsWith("mysqlx.sock"));
+    return path !== undefined && greets(path);
+  }
+}
+
+/** MariaDB listens before its start is complete, and hangs for ever on a SIGTERM in between. */
+async function greets(path: string): Promise<boolean> {
+  const socket = connect(path);
+  try {
+    await once(socket, "data", { signal: AbortSignal.timeout(GREETING_TIMEOUT_MS) });
+    return true;
+  } catch {
+    return false;
+  } finally {
+    socket.destroy();
+  }
+}

@@ -1,0 +1,88 @@
+/** Fetches the primary's configuration for a host that is about to be copied, and plans what becomes of it. Spec: PEER-6 */
+import { hostAndPort } from "#shared/domain/names.ts";
+import type { HostView } from "#shared/protocol/hosts.ts";
+import type { Configuration } from "../../engine/configuration.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { retry } from "../../os/wait.ts";
+import { fetchConfiguration } from "../../member/peer/configuration.ts";
+import type { Adoption } from "./adoption.ts";
+import { SetupError, taskLines } from "./changes.ts";
+import type { Host } from "./host.ts";
+import type { Arrangement, FoundServer, SetupOptions } from "./server.ts";
+import { softwareOf } from "./software.ts";
+
+/** An agent that has just reported may not have the peer key yet. */
+const PATIENCE_MS = 5_000;
+const ASK_EVERY_MS = 500;
+
+interface Joining {
+  found: FoundServer;
+  view: HostView;
+  words: SetupOptions;
+  login: Arrangement["login"];
+}
+
+export interface Adopted extends Omit<Adoption, "obstacles"> {
+  /** Whether the primary's rules for logins take the place of this host's. */
+  hasRules: boolean;
+}
+
+const NOTHING = { details: [], write: () => {}, hasRules: false };
+
+/** Changes nothing. Throws a SetupError that names all that this host cannot meet. */
+export async function planAdoption(host: Host, joining: Joining): Promise<Adopted> {
+  const { found, view, words, login } = joining;
+  const own = new Set(words.ownSettings);
+  const keepsAll = own.has("all");
+  const primary = await configurationOf(joining, keepsAll);
+  if (typeof primary === "string") {
+    const why = `This host keeps its own configuration, unchecked, because ${primary}. Make it like the primary's: \`rex config diff\` compares them`;
+    return { ...NOTHING, tasks: [{ why, lines: [], isAdvice: keepsAll }] };
+  }
+  const software = softwareOf(found.server);
+  const keeps = (name: string): boolean => keepsAll || own.has(name);
+  const { obstacles, ...adoption } = await software.adopt(host, found, { primary, keeps, keepsAll });
+  if (obstacles.length > 0)
+    throw new SetupError([
+      `This host cannot run a clone of ${view.primary} yet. Nothing was copied.`,
+      ...taskLines(obstacles),
+    ]);
+  if (keepsAll) return { ...NOTHING, tasks: adoption.tasks };
+  const hasRules = primary.files.length > 0;
+  const write = async (): Promise<void> => {
+    await adoption.write();
+    if (!hasRules) return;
+    const admitted = login === null ? [] : software.admit(host, found, words.allow);
+    const closed = words.hasFirewall === true ? await software.closeSocket(host, found, true) : [];
+    for (const change of [...admitted, ...closed]) await change.apply();
+  };
+  const [first, ...rest] = adoption.details;
+  const details = [`with the configuration of ${view.primary}, ${first}`, ...rest.map((line) => `  ${line}`)];
+  return { ...adoption, details, hasRules, write };
+}
+
+/** Or why this host must do without it. */
+async function configurationOf(
+  { found, view, words, login }: Joining,
+  isOptional: boolean,
+): Promise<Configuration | string> {
+  const { member: to = "", agent: endpoint, server } = view.members.find(({ member }) => member === view.primary) ?? {};
+  const { peerKey: key } = view;
+  if (!endpoint || !server || key === undefined) return "the coordinator is of an earlier version";
+  const user = login?.name ?? words.replicationUser ?? "";
+  const password = softwareOf(found.server).passwordFor(found, { user, given: login?.password ?? null, server });
+  if (password === "") return `it has no password for ${user}, which is needed to read the primary's configuration`;
+  try {
+    const fetch = () => fetchConfiguration({ from: view.host, to, endpoint, key }, { user, password });
+    const patience = { everyMs: ASK_EVERY_MS, deadline: new Deadline(PATIENCE_MS) };
+    return (await retry(patience, fetch, () => true)) ?? `the agent of ${to} is of an earlier version`;
+  } catch (error) {
+    const why = `the agent of ${to} at ${hostAndPort(endpoint.host, endpoint.port)} did not send its server's configuration (${(error as Error).message})`;
+    if (isOptional) return why;
+    throw new SetupError([
+      `${why}. Nothing was copied.`,
+      `That agent and its server must run, this host must reach that port, and both must have the same password for ${user}.`,
+      "To do without the primary's configuration, add --own-settings all.",
+    ]);
+  }
+}

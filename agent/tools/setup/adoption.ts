@@ -1,0 +1,88 @@
+/** What is the same for all engines when a host that joins adopts the primary's configuration. Spec: PEER-6 */
+import { existsSync } from "node:fs";
+import { canHoldSecret } from "#shared/domain/host-settings.ts";
+import type { EngineName } from "#shared/domain/position.ts";
+import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import { hostFacts, type Configuration } from "../../engine/configuration.ts";
+import type { Task } from "./changes.ts";
+
+const MAX_SHOWN_CHARS = 100;
+/** The rest is for sessions and the system. */
+const MAX_BUFFER_SHARE = 0.85;
+
+export interface Adopting {
+  primary: Configuration;
+  /** Whether this host keeps its own value of a setting, by `--own-settings`. */
+  keeps: (name: string) => boolean;
+  /** It keeps its files as they are, and is only checked. */
+  keepsAll: boolean;
+}
+
+export interface Adoption {
+  /** What this host cannot meet: the copy would not start, or applications would fail on it. */
+  obstacles: Task[];
+  tasks: Task[];
+  /** What is adopted, for people. */
+  details: string[];
+  /** Writes this host's files. Its server is down. */
+  write: () => Promise<void> | void;
+  /** Changes the files that have come with the copy, before its first start. */
+  inCopy?: (directory: string) => void;
+}
+
+/** A line of the plan. */
+export function shown(engine: EngineName, name: string, value: string | null): string {
+  if (value === null) return name;
+  const text = canHoldSecret(engine, name) ? "(not shown)" : withoutPasswords(value.replaceAll(/\p{Cc}/gu, " "));
+  return `${name} = ${text.length > MAX_SHOWN_CHARS ? `${text.slice(0, MAX_SHOWN_CHARS)}...` : text}`;
+}
+
+export function otherSeries({ primary }: Adopting, series: string | undefined): Task[] {
+  if (series === undefined || series === primary.series) return [];
+  const why = `The primary runs version ${primary.series}, and this host has ${series}. Install ${primary.series} in its place`;
+  return [{ why, lines: [] }];
+}
+
+export function missingLibraries({ primary }: Adopting, isInstalled: (name: string) => boolean): Task[] {
+  const missing = primary.libraries.filter(({ name }) => !isInstalled(name));
+  if (missing.length === 0) return [];
+  // The line is pasted into root's shell.
+  const packages = new Set(missing.flatMap((each) => /^[a-z0-9][a-z0-9+.-]*$/.exec(each.package ?? "") ?? []));
+  const why = `The primary uses ${missing.map(({ name }) => name).join(", ")}, which this host lacks. Install what is missing`;
+  return [{ why, lines: packages.size === 0 ? [] : [`apt-get install ${[...packages].join(" ")}`] }];
+}
+
+/** `name`: the setting that sizes the buffers. A host with as much memory as the primary's is never refused. */
+export function tooLittleMemory({ primary, keeps }: Adopting, name: string): Task[] {
+  const { memoryBytes } = hostFacts();
+  const isEnough = primary.bufferBytes <= memoryBytes * MAX_BUFFER_SHARE || memoryBytes >= primary.memoryBytes * 0.98;
+  if (isEnough || keeps(name)) return [];
+  const [buffers, memory] = [primary.bufferBytes, memoryBytes].map((bytes) => `${Math.round(bytes / 2 ** 20)} MiB`);
+  const why = `The primary's ${name} is ${buffers}, and this host has ${memory} of memory. Give it more, or set a smaller value in this host's own file and add`;
+  return [{ why, lines: [`--own-settings ${name}`] }];
+}
+
+/**
+ * Keys and certificates do not travel. This host uses the primary's path if it has a file there, and else its own.
+ * `named`: the primary's paths, by their settings. `own`: this host's.
+ */
+export function keyFiles(
+  { keeps }: Adopting,
+  named: readonly (readonly [string, string])[],
+  own: (name: string) => string | undefined,
+): { taken: [string, string][]; tasks: Task[]; obstacles: Task[] } {
+  const found = { taken: [] as [string, string][], tasks: [] as Task[], obstacles: [] as Task[] };
+  for (const [name, path] of named) {
+    if (keeps(name) || path === "") continue;
+    const why = `The primary's ${name} is ${path}, which this host lacks`;
+    if (existsSync(path)) found.taken.push([name, path]);
+    else if (existsSync(own(name) ?? ""))
+      found.tasks.push({ why: `${why}. It keeps ${own(name)}: check that clients accept this`, lines: [] });
+    else
+      found.obstacles.push({
+        why: `${why}. Put such a file there, or name another in this host's own file and add`,
+        lines: [`--own-settings ${name}`],
+      });
+  }
+  return found;
+}

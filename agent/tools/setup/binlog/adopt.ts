@@ -1,0 +1,184 @@
+/** Gives a host that joins one more option file, with what the primary's operator has set and this host's files do not say. */
+import { existsSync } from "node:fs";
+import { dirname, isAbsolute, join } from "node:path";
+import { isCommonSetting, variableOf } from "#shared/domain/host-settings.ts";
+import { keyFiles, missingLibraries, otherSeries, shown, tooLittleMemory } from "../adoption.ts";
+import type { Adopting, Adoption } from "../adoption.ts";
+import { putFile, SetupError, textOf, type Task } from "../changes.ts";
+import type { Host } from "../host.ts";
+import type { FoundServer } from "../server.ts";
+import { hostFacts } from "../../../engine/configuration.ts";
+import { managedChanges } from "../../../engine/binlog/config/files.ts";
+import type { Option } from "../../../engine/binlog/connection/option-file.ts";
+import { isList, optionsInFiles, withoutOptions } from "../../../engine/binlog/server/option-files.ts";
+import { variablesOf } from "./administrator.ts";
+import type { SetupDialect, Variables } from "./dialect.ts";
+import { OwnOptions } from "../../../engine/binlog/config/own-options.ts";
+
+/** It is read after the package's files and an operator's usual ones, and before the agent's. */
+const ADOPTED = { file: "y-from-primary.cnf", title: "the primary's configuration" };
+const HEAD = [
+  "# The primary's configuration when this host joined, where it differed from the other files here. It is yours to change.",
+  "# It overrides the files before it. `loose-` lets the server start before the plugin of an option is installed.",
+];
+
+/** Options of a host that are no variables, and what setup or the agent sets beside the dialect's. */
+const NOT_ADOPTED =
+  /^(?:user|chroot|(?:skip_|disable_)?log_bin|log_basename|skip_networking|skip_grant_tables|max_connect_errors|gtid_domain_id|slave_connections_needed_for_purge|(?:plugin_)?(?:wsrep|mysqlx|group_replication).*|log_slave_updates|slave_preserve_commit_order)$/;
+/** Variables for which there is no option. */
+const NO_OPTION =
+  /^(?:(?:foreign_key|unique)_checks|tx_read_only|sql_(?:auto_is_null|big_selects|buffer_result|notes|quote_show_create|safe_updates|select_limit|warnings)|(?:character_set|collation)_(?:client|connection|results|database))$/;
+const KEY_FILES = /^(?:ssl_(?:ca|capath|cert|key|crl|crlpath)|file_key_management_file(?:name|key)|keyring_\w+_data)$/;
+/** A server opens no data that was made with other values. With their defaults. */
+const OF_THE_DATA = { lower_case_table_names: "0", innodb_page_size: "16384" };
+
+export async function adopt(
+  dialect: SetupDialect,
+  host: Host,
+  found: FoundServer,
+  adopting: Adopting,
+): Promise<Adoption> {
+  const { primary, keeps, keepsAll } = adopting;
+  const { configFile, account } = found.facts;
+  const place = new OwnOptions(host, configFile, ADOPTED);
+  const path = join(dirname(place.path), ADOPTED.file);
+  const read = (): Option[] => optionsInFiles(dialect.engine, primary.series, configFile);
+  // An interrupted setup may have written the file.
+  const [filed] = withoutOptions(read(), textOf(path)?.split("\n") ?? []);
+  const own = valuesOf(filed);
+  const agents = new Set(Object.keys(dialect.startSettings).map(variableOf));
+  const isAdopted = ([option, value]: Option): boolean => {
+    const name = variableOf(option);
+    const isPath = /(?:^|[=;])\//.test(value ?? "") && !name.startsWith("init_");
+    return (
+      isCommonSetting(dialect.engine, name) &&
+      !NOT_ADOPTED.test(name) &&
+      !NO_OPTION.test(name) &&
+      !agents.has(name) &&
+      !keeps(name) &&
+      !isPath
+    );
+  };
+  const theirs = valuesOf(primary.options);
+  const keys = keysOf(adopting, theirs, own);
+  const running: Variables = found.facts.role === "down" ? {} : await variablesOf(found.facts);
+  // This host's unused server has it without any option.
+  const isDefault = ([name, value]: Option): boolean =>
+    !own.has(name) &&
+    running[name] === value &&
+    !primary.options.some(([other, was]) => variableOf(other) === name && was !== value);
+  const options = differences(
+    [
+      // What only this host's files set gets the value that the primary runs with.
+      ...[...own.keys()].flatMap((name): Option[] =>
+        theirs.has(name) || !(name in primary.running) ? [] : [[name, primary.running[name] ?? ""]],
+      ),
+      ...primary.options.filter((option) => !isDefault(option)),
+    ]
+      .filter(isAdopted)
+      .concat(keys.taken),
+    filed,
+  );
+  const managed = primary.managed.filter(isAdopted);
+  const plugins = own.get("plugin_dir") ?? running["plugin_dir"] ?? primary.running["plugin_dir"] ?? "";
+  const libraries = missingLibraries(adopting, (name) => existsSync(join(plugins, name)));
+  const { stdout } = await host.run(join(found.server.binDirectory ?? "", dialect.program), [
+    "--no-defaults",
+    "--version",
+  ]);
+  const write = async (): Promise<void> => {
+    const content = [...HEAD, `[${dialect.program}]`, ...options.map(lineOf), ""].join("\n");
+    // It may hold passwords.
+    putFile({ path, content, mode: 0o640, owner: { uid: host.container ? account.uid : 0, gid: account.gid } });
+    const settings = Object.fromEntries(managed.map(([name, value]) => [name, value ?? "1"]));
+    const changes = [
+      ...(path === place.path ? [] : place.put([`!include ${path}`], { what: "", details: [] })),
+      ...managedChanges(configFile, { settings, hba: [] }, account.gid),
+    ];
+    for (const change of changes) await change.apply();
+    mustBeInForce([...options, ...managed], valuesOf(read()), path);
+  };
+  return {
+    obstacles: [
+      ...otherSeries(adopting, /Ver (\d+\.\d+)/.exec(stdout)?.[1]),
+      ...(keepsAll ? [] : libraries),
+      ...tooLittleMemory(adopting, "innodb_buffer_pool_size"),
+      ...otherDataFormat(dialect, adopting, own),
+      ...otherZone(adopting),
+      ...keys.obstacles,
+    ],
+    tasks: keepsAll ? libraries : keys.tasks,
+    details: [
+      `into ${path}; this host's other files stay`,
+      ...[...options, ...managed].map(([name, value]) => shown(dialect.engine, variableOf(name), value)),
+    ],
+    write,
+  };
+}
+
+/** The last word on each option. */
+function valuesOf(options: readonly Option[]): Map<string, string | null> {
+  return new Map(options.map(([name, value]) => [variableOf(name), value]));
+}
+
+/** Those of `wanted` that count, and that `filed` does not have already. */
+function differences(wanted: readonly Option[], filed: readonly Option[]): Option[] {
+  const own = valuesOf(filed);
+  return wanted.filter(([option, value], at) => {
+    const name = variableOf(option);
+    const isSame = ([other]: Option) => variableOf(other) === name;
+    if (isList(name)) return !filed.some((each) => isSame(each) && each[1] === value);
+    return wanted.findLastIndex(isSame) === at && own.get(name) !== value;
+  });
+}
+
+function lineOf([name, value]: Option): string {
+  const escaped = value?.replaceAll(/["\\]/g, "\\$&").replaceAll("\n", "\\n").replaceAll("\r", "\\r");
+  const text = escaped === undefined ? "" : ` = ${/^[\w.,:+/-]+$/.test(escaped) ? escaped : `"${escaped}"`}`;
+  return `loose-${variableOf(name)}${text}`;
+}
+
+function mustBeInForce(written: readonly Option[], now: ReadonlyMap<string, string | null>, path: string): void {
+  const overridden = [...valuesOf(written)].filter(([name, value]) => !isList(name) && now.get(name) !== value);
+  if (overridden.length === 0) return;
+  const names = overridden.map(([name]) => name).join(",");
+  throw new SetupError([
+    `an option file after ${path} sets ${names}: remove that there, or add --own-settings ${names}`,
+  ]);
+}
+
+function keysOf(
+  adopting: Adopting,
+  theirs: ReadonlyMap<string, string | null>,
+  own: ReadonlyMap<string, string | null>,
+): ReturnType<typeof keyFiles> {
+  const pathIn = (value: string | null | undefined) => value?.replace(/^FILE:/, "") ?? "";
+  const named = [...theirs].filter(([name, value]) => KEY_FILES.test(name) && isAbsolute(pathIn(value)));
+  const paths = named.map(([name, value]) => [name, pathIn(value)] as const);
+  const found = keyFiles(adopting, paths, (name) => pathIn(own.get(name)));
+  return { ...found, taken: found.taken.map(([name]) => [name, theirs.get(name) ?? ""]) };
+}
+
+function otherDataFormat(
+  { program }: SetupDialect,
+  { primary, keeps }: Adopting,
+  own: ReadonlyMap<string, string | null>,
+): Task[] {
+  const numberOf = (value: string) => Number.parseInt(value, 10) * (/k$/i.test(value) ? 1_024 : 1);
+  const lines = Object.entries(OF_THE_DATA).flatMap(([name, usual]) => {
+    const [wanted, value] = [Number(primary.running[name]), own.has(name) ? (own.get(name) ?? "1") : usual];
+    return keeps(name) && numberOf(value) !== wanted ? [`${name} = ${wanted}`] : [];
+  });
+  const why =
+    "A copy needs the values with which the primary's data was made. Write this to an option file, and do not restart the server";
+  return lines.length === 0 ? [] : [{ why, lines: [`[${program}]`, ...lines] }];
+}
+
+function otherZone({ primary: { running, zone }, keeps }: Adopting): Task[] {
+  const here = hostFacts().zone;
+  if (running["default_time_zone"] !== "SYSTEM" || keeps("default_time_zone") || here.offsets === zone.offsets)
+    return [];
+  const name = zone.name.replaceAll(/[^\w/+-]/g, "");
+  const why = `The primary uses the time zone of its host, ${name}, and this host has ${here.name}. Add --own-settings default_time_zone, or run`;
+  return [{ why, lines: [`timedatectl set-timezone ${name}`] }];
+}

@@ -1,0 +1,130 @@
+/** What setup does in its own way for MySQL, as Oracle's deb and rpm packages and Ubuntu's lay it out. */
+import { existsSync } from "node:fs";
+import { unfitError, type Change, type Task } from "../changes.ts";
+import { on, type Host } from "../host.ts";
+import type { Arrangement, ServerFacts, Software } from "../server.ts";
+import { quoted, type Row } from "../../../engine/binlog/connection/connection.ts";
+import { socketPathOf } from "../../../engine/binlog/options.ts";
+import { tryLogins } from "../../../engine/binlog/replication/login.ts";
+import { channelOf, forChannel } from "../../../engine/binlog/replication/status.ts";
+import { ask, commandFor } from "./administrator.ts";
+import type { Arranging, Variables } from "./dialect.ts";
+import { softwareFor } from "./software.ts";
+import { MYSQL_CHECKS } from "../../../engine/mysql/check.ts";
+import { AT_EACH_START, START_SETTINGS } from "../../../engine/mysql/start.ts";
+import { mysqlPassword } from "../../../engine/binlog/replication/login-password.ts";
+
+const CLIENT = { client: "mysql" };
+
+/** Only the agent's own starts have these. A plugin that is named twice is an error in the log. */
+const AGENTS_OWN = /^(?:plugin-load|loose-|replicate-same-server-id|event-scheduler)/;
+
+export const MYSQL: Software = softwareFor({
+  ...CLIENT,
+  engine: "mysql",
+  program: "mysqld",
+  units: ["mysql.service", "mysqld.service"],
+  checks: MYSQL_CHECKS,
+  accounts: { table: "mysql.user", needsTls: "ssl_type <> ''" },
+  notWhileApplying: ["binlog_format"],
+  // The packages' file is called mysqld.cnf.
+  replicationFile: "z-interrex-replication.cnf",
+  startSettings: Object.fromEntries(Object.entries(START_SETTINGS).filter(([name]) => !AGENTS_OWN.test(name))),
+  unfit: ({ variables, replica }, typed) => [...withoutGtids(variables, typed), ...byPosition(replica, typed)],
+  passwordOf: mysqlPassword,
+  makeAccount,
+  arrange,
+  giveBack,
+});
+
+type Typed = (sql: string) => string;
+
+const GTID_MODES = ["OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"];
+
+/** No server may be more than one step ahead of another. */
+function withoutGtids(variables: Variables, typed: Typed): Task[] {
+  const mode = variables["gtid_mode"] ?? "";
+  if (mode === "ON") return [];
+  const steps = [
+    ...(variables["enforce_gtid_consistency"] === "ON" ? [] : ["enforce_gtid_consistency = ON"]),
+    ...GTID_MODES.slice(GTID_MODES.indexOf(mode) + 1).map((next) => `gtid_mode = ${next}`),
+  ];
+  const why = `gtid_mode is ${mode}. Run each line on all servers before the next, and the last when all replicas have applied what was written before. No session is interrupted, but statements that GTIDs do not allow fail from then on`;
+  return [{ why, lines: steps.map((step) => typed(`SET PERSIST ${step}`)) }];
+}
+
+function byPosition(replica: Row | undefined, typed: Typed): Task[] {
+  if (replica === undefined || Number(replica["Auto_Position"]) === 1) return [];
+  const channel = channelOf(replica) === "" ? "" : ` ${forChannel(replica)}`;
+  const change = `STOP REPLICA; CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1${channel}; START REPLICA`;
+  return [
+    { why: "It replicates by file and position. When all servers have gtid_mode = ON, run", lines: [typed(change)] },
+  ];
+}
+
+/** The server hides the password in its logs. */
+async function makeAccount(
+  facts: ServerFacts,
+  { name, password }: { name: string; password: string },
+): Promise<Change[]> {
+  const rights = `SELECT 1 FROM mysql.global_grants WHERE user = ${quoted(name)} AND priv = 'BACKUP_ADMIN'`;
+  const login = { at: { socketPath: socketPathOf(facts) }, user: name, password: () => password };
+  if ((await ask(facts, rights)).length > 0 && (await tryLogins([login])).trial === "accepted") return [];
+  const account = `${name}@'%'`;
+  const identified = `${account} IDENTIFIED BY ${quoted(password)} PASSWORD EXPIRE NEVER`;
+  const apply = async (): Promise<void> => {
+    const known = await ask(facts, `SELECT 1 FROM mysql.user WHERE user = ${quoted(name)} AND host = '%'`);
+    const statement = `${known.length > 0 ? "ALTER" : "CREATE"} USER ${identified}`;
+    await ask(facts, statement, `GRANT REPLICATION SLAVE, BACKUP_ADMIN ON *.* TO ${account}`);
+  };
+  return [{ what: `create the account ${account}, which may replicate and copy`, details: [], apply }];
+}
+
+async function arrange(
+  host: Host,
+  { facts, variables }: { facts: ServerFacts; variables: Variables | null },
+  { isPrimary, isCopied }: Arrangement,
+): Promise<Arranging> {
+  const steps = variables === null ? [] : withoutGtids(variables, (sql) => commandFor(CLIENT, facts, sql));
+  // A restart with GTIDs would end its replication.
+  if (steps.length > 0 && (facts.upstream !== null || facts.replicas.length > 0)) throw unfitError("MySQL", steps);
+  return {
+    afterRestart: variables?.["gtid_mode"] === "ON" ? [] : ["gtid_mode = ON", "enforce_gtid_consistency = ON"],
+    others: [],
+    // The plugin has variables of its own.
+    changes: isPrimary && variables?.["clone_ssl_ca"] === undefined ? [installClone(facts)] : [],
+    tasks: isCopied ? afterCopy(host) : [],
+  };
+}
+
+function installClone(facts: ServerFacts): Change {
+  const apply = async (): Promise<void> => void (await ask(facts, "INSTALL PLUGIN clone SONAME 'mysql_clone.so'"));
+  return { what: "install the plugin clone, with which the other members copy this server", details: [], apply };
+}
+
+/** The login of `debian-sys-maint`, whose password Ubuntu's package chooses for each host. */
+const DEBIANS_LOGIN = "/etc/mysql/debian.cnf";
+
+function afterCopy(host: Host): Task[] {
+  if (!existsSync(on(host, DEBIANS_LOGIN))) return [];
+  const why = `A copy has the accounts of the primary. Replace ${DEBIANS_LOGIN} by that of the primary's host, or log rotation and the package's scripts cannot log in`;
+  return [{ why, lines: [], isAdvice: true }];
+}
+
+/** Only a server that is known to be the primary starts writable again. */
+function giveBack(facts: ServerFacts): { changes: Change[]; tasks: Task[] } {
+  const resetting = (names: string[]): string[] => names.map((name) => `RESET PERSIST IF EXISTS ${name}`);
+  const isAsked = facts.role !== "down" && facts.trouble === null;
+  const now = AT_EACH_START.filter((name) => isAsked && (facts.role === "primary" || !name.endsWith("read_only")));
+  const left = AT_EACH_START.filter((name) => !now.includes(name));
+  const apply = async (): Promise<void> => void (await ask(facts, ...resetting(now)));
+  const why = `The server keeps starting with ${left.join(", ")}. To change that, run this while the server is up`;
+  return {
+    changes:
+      now.length === 0 ? [] : [{ what: `take ${now.join(", ")} out of the persisted variables`, details: [], apply }],
+    tasks:
+      left.length === 0
+        ? []
+        : [{ why, lines: [commandFor(CLIENT, facts, resetting(left).join("; "))], isAdvice: isAsked }],
+  };
+}

@@ -1,0 +1,163 @@
+/** Why a MariaDB or MySQL server cannot be taken over as it is, with the lines that change that. */
+import { ENGINES } from "#shared/domain/engines.ts";
+import { passwordOf } from "../../../engine/binlog/connection/option-file.ts";
+import { isEnabled, type Row } from "../../../engine/binlog/connection/connection.ts";
+import type { EngineCheck } from "../../../engine/engine.ts";
+import { loggingSettings, settingsOf } from "../../../engine/binlog/settings.ts";
+import { linesOfReplica } from "../../../engine/binlog/replication/tls-clause.ts";
+import { judgeVariables } from "../../../engine/binlog/support.ts";
+import { isInner } from "../address.ts";
+import { type Task, unfitError, timeoutError } from "../changes.ts";
+import { passwordsFile, type Host } from "../host.ts";
+import type { FoundServer, ServerFacts } from "../server.ts";
+import { isEmptyDirectory } from "../unit-files.ts";
+import { commandFor } from "./administrator.ts";
+import type { SetupDialect, Variables } from "./dialect.ts";
+
+/** Why no setting makes this server fit; null if one may. */
+export function unsupported(dialect: SetupDialect, variables: Variables): Task | null {
+  const { level, found, remedy } = judgeVariables(dialect.checks.needs, variables);
+  if (level !== "fail") return null;
+  return { why: remedy === undefined ? found : `version: ${found}: ${remedy}`, lines: [] };
+}
+
+/** `replica`: what the server says of itself as a replica. */
+export function unfitness(
+  dialect: SetupDialect,
+  facts: ServerFacts,
+  { variables, replica }: { variables: Variables; replica: Row | undefined },
+): Task[] {
+  const typed = (sql: string): string => commandFor(dialect, facts, sql);
+  const receiving = replica?.["Slave_IO_Running"] === "No" ? undefined : replica;
+  const tasks = [...withoutRestart(dialect, { variables, replica }, typed), ...withRestart(dialect, variables)];
+  if (receiving && !isEnabled(variables["read_only"])) {
+    const why = `It replicates from ${String(receiving["Master_Host"])} and accepts writes, like a second primary. If no application writes on it, run`;
+    tasks.push({ why, lines: [typed("SET GLOBAL read_only = 1")] });
+  }
+  return [...tasks, ...dialect.unfit({ variables, replica: receiving }, typed)];
+}
+
+/** What a running server can be told, as statements and option files say it. */
+export function liveSettings({ engine }: SetupDialect, unlike?: Variables): { name: string; line: string }[] {
+  return settingsOf(engine)
+    .filter(({ name, setup, isBroken }) => setup === "live" && (!unlike || isBroken(unlike[name] ?? "", unlike)))
+    .map(({ name, wanted }) => ({ name, line: `${name} = ${/^\d/.test(wanted) ? wanted : `'${wanted}'`}` }));
+}
+
+/** The settings that the running server lacks and can be told, and the statements that tell it. */
+export function liveChanges(
+  dialect: SetupDialect,
+  { variables, replica }: { variables: Variables; replica: Row | undefined },
+): { names: string[]; statements: string[] } {
+  const others = liveSettings(dialect, variables);
+  const names = others.map(({ name }) => name);
+  const set = `SET GLOBAL ${others.map(({ line }) => line).join(", ")}`;
+  const mustPause =
+    replica?.["Slave_SQL_Running"] === "Yes" && names.some((name) => dialect.notWhileApplying.includes(name));
+  const statements = mustPause ? ["STOP REPLICA SQL_THREAD", set, "START REPLICA SQL_THREAD"] : [set];
+  return { names, statements: names.length === 0 ? [] : statements };
+}
+
+function withoutRestart(
+  dialect: SetupDialect,
+  server: { variables: Variables; replica: Row | undefined },
+  typed: (sql: string) => string,
+): Task[] {
+  const { names, statements } = liveChanges(dialect, server);
+  if (names.length === 0) return [];
+  const found = names.map((name) => `${name} is ${server.variables[name]}`).join(", ");
+  const why = `${found}. A failover needs other values. This interrupts nobody, and Interrex keeps them at later starts`;
+  return [{ why, lines: [typed(statements.join("; "))] }];
+}
+
+function withRestart({ engine, program }: SetupDialect, variables: Variables): Task[] {
+  const missing = loggingSettings(engine).filter(({ name }) => !isEnabled(variables[name]));
+  if (missing.length === 0) return [];
+  const why = `${missing.map(({ name }) => name).join(" and ")} must be on. Write this to an option file, then restart the server`;
+  return [{ why, lines: [`[${program}]`, ...missing.map(({ name, wanted }) => `${name} = ${wanted}`)] }];
+}
+
+/** Whether it listens for its own host alone. */
+export function isUnreachable({ listenAddresses }: ServerFacts): boolean {
+  return listenAddresses.split(",").every((address) => isInner(address.trim()));
+}
+
+/** `isRequired`: whether the account of replicas may log in with TLS alone. */
+export function withoutTls(
+  host: Host,
+  user: string,
+  { replica, version, isRequired }: { replica: Row | undefined; version: string; isRequired: boolean },
+): Task[] {
+  const lines = linesOfReplica(replica, version);
+  if (lines.length === 0 && !isRequired) return [];
+  const why = `Replicas log in with TLS. After a failover this server must do so, too: add this to ${passwordsFile(host)}`;
+  const usual = ["ssl-ca = /etc/mysql/tls/ca.pem", "ssl-verify-server-cert = 1"];
+  return [{ why, lines: [`[${user}]`, ...(lines.length > 0 ? lines : usual)] }];
+}
+
+/** Throws a SetupError that names everything at once. A place for a new server is always fit. */
+export function mustBeFit(dialect: SetupDialect, host: Host, found: FoundServer, checks: readonly EngineCheck[]): void {
+  const { server, facts } = found;
+  if (isEmptyDirectory(host, server.dataDirectory)) return;
+  if (facts.hasTimedOut) throw timeoutError(server.name);
+  const tasks =
+    facts.role === "down"
+      ? [down(found)]
+      : facts.trouble === null
+        ? obstacles(dialect, host, found, checks)
+        : [...facts.unfit, locked(host, facts)];
+  if (tasks.length > 0) throw unfitError(`${ENGINES[dialect.engine].title} ${server.name}`, tasks);
+}
+
+function down({ server: { starter } }: FoundServer): Task {
+  const why = "It is down, so setup cannot inspect it. Start it first";
+  return { why, lines: starter.kind === "nobody" ? [] : [`systemctl start ${starter.unit}`] };
+}
+
+function locked(host: Host, { trouble }: ServerFacts): Task {
+  const why = `It does not let root in over its Unix socket (${trouble}). If root has a password there, write it to ${passwordsFile(host)}, for root alone (mode 600)`;
+  return { why, lines: ["[root]", "password = PASSWORD"] };
+}
+
+function obstacles(dialect: SetupDialect, host: Host, found: FoundServer, checks: readonly EngineCheck[]): Task[] {
+  const { facts } = found;
+  // Only the check asks for statements.
+  const lacksStatement = ({ code, ok }: EngineCheck) => code === "version" && !ok && facts.unfit.length === 0;
+  const failed = checks.filter((check) => (check.setup === "stops" && check.level !== "ok") || lacksStatement(check));
+  // The server was asked over its own socket. If the agent does not reach it, one of these is the cause.
+  const others = facts.unfit.length > 0 ? failed.filter(({ code }) => code !== "server-answers") : failed;
+  return [
+    ...facts.unfit,
+    ...others.map(({ name, detail }) => ({ why: `${name}: ${detail}`, lines: [] })),
+    ...login(dialect, host, found, checks),
+  ];
+}
+
+/** After a failover this server's replicas must get in here, and this one must get in elsewhere. */
+function login(dialect: SetupDialect, host: Host, { facts }: FoundServer, checks: readonly EngineCheck[]): Task[] {
+  const check = checks.find(({ code }) => code === "replication-account");
+  if (check === undefined || check.ok) return [];
+  const user = facts.replicationUser?.name;
+  if (user === undefined) {
+    const why = "It has no account for replication alone. Create one on the primary, with a password of your own";
+    return [
+      {
+        why,
+        lines: [
+          "CREATE USER replicator@'%' IDENTIFIED BY 'PASSWORD';",
+          `GRANT ${["REPLICATION SLAVE", ...dialect.checks.copyRights].join(", ")} ON *.* TO replicator@'%';`,
+        ],
+      },
+    ];
+  }
+  if (facts.passwordFile === null || passwordOf(facts.passwordFile, user) === "") {
+    const why = `When another host is the primary, this server logs in there as ${user}. Write the password to ${passwordsFile(host)}, for root alone (mode 600)`;
+    return [{ why, lines: [`[${user}]`, "password = PASSWORD"] }];
+  }
+  if (isUnreachable(facts)) {
+    const why = `The other hosts cannot reach it: it listens on ${facts.listenAddresses} alone. Write this to an option file, then restart the server`;
+    return [{ why, lines: [`[${dialect.program}]`, "bind-address = 0.0.0.0"] }];
+  }
+  // What was named already may be the cause, as missing words about TLS are.
+  return facts.unfit.length > 0 ? [] : [{ why: `replication account: ${check.detail}`, lines: [] }];
+}

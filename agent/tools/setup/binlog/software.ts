@@ -1,0 +1,103 @@
+/** What setup does for a server that replicates by binary log. */
+import { join } from "node:path";
+import { ENGINES } from "#shared/domain/engines.ts";
+import { processSeen } from "../../../os/processes.ts";
+import { deleteFile, type Change } from "../changes.ts";
+import { on, type Host } from "../host.ts";
+import type { Software, ServerFacts } from "../server.ts";
+import type { EngineCheck } from "../../../engine/engine.ts";
+import { passwordOf } from "../../../engine/binlog/connection/option-file.ts";
+import { MANY_ERRORS } from "../../../engine/binlog/settings.ts";
+import { ADMINISTRATOR, ask, commandFor } from "./administrator.ts";
+import { adopt } from "./adopt.ts";
+import { arrange, isUnused, useOf } from "./arrange.ts";
+import type { SetupDialect } from "./dialect.ts";
+import { factsOf } from "./facts.ts";
+import { packagedServers, serverAt } from "./find.ts";
+import { OwnOptions } from "../../../engine/binlog/config/own-options.ts";
+import { mustBeFit } from "./requirements.ts";
+import { leaveManagedAsPlain } from "../../../engine/binlog/config/files.ts";
+import { forgetRole, keepRole, leavePlain } from "./plain.ts";
+import { closeSocket, hasOwnDirectory, openSocket } from "./socket.ts";
+
+/** What its agent keeps in the data directory. */
+const AGENTS_FILE = "interrex.json";
+
+export function softwareFor(dialect: SetupDialect): Software {
+  const { engine, program } = dialect;
+  return {
+    title: ENGINES[engine].title,
+    stopSignal: "TERM",
+    canReload: false,
+    packaged: (host) => packagedServers(dialect, host),
+    mainProcess: processSeen,
+    at: (host, dataDirectory) => serverAt(dialect, host, dataDirectory),
+    facts: (host, server) => factsOf(dialect, host, server),
+    values: () => ({ engine, user: ADMINISTRATOR }),
+    mustBeFit: (host, found, checks) => mustBeFit(dialect, host, found, checks),
+    // What is missing makes it unfit.
+    tasks: () => [],
+    settingsBefore: () => [],
+    prepare: ({ facts }, checks) => makeServiceTable(dialect, facts, checks),
+    startCommand: (host, { server, facts }) => {
+      const options = facts.configFile === null ? "" : ` --defaults-file=${facts.configFile}`;
+      const log = join(host.state, `${engine}.log`);
+      return `runuser -u ${facts.account.name} -- setsid -f ${server.binDirectory}/${program}${options} >> ${log} 2>&1`;
+    },
+    startReadOnly: (host, { facts }) => [...startReadOnly(dialect, host, facts), ...forgetRole(host, facts)],
+    giveBack: async (host, { server, facts }, { isFounded, isLast }) => [
+      ...(isFounded ? await keepRole(dialect, host, facts) : []),
+      ...leaveManagedAsPlain(host, facts.configFile),
+      ...(isFounded ? dialect.giveBack(facts).changes : []),
+      ...new OwnOptions(host, facts.configFile, READ_ONLY).delete(),
+      ...openSocket(host, { server, facts }),
+      ...(isFounded ? await leavePlain(dialect, { server, facts }, isLast) : []),
+      ...deleteFile(on(host, join(server.dataDirectory, AGENTS_FILE))),
+    ],
+    // Its package makes a server.
+    create: () => null,
+    isUnused: (host, found) => isUnused(dialect, host, found),
+    arrange: (host, found, wanted) => arrange(dialect, host, found, wanted),
+    adopt: (host, found, adopting) => adopt(dialect, host, found, adopting),
+    passwordFor: ({ facts }, { user, given }) =>
+      given === null ? passwordOf(facts.passwordFile, user) : dialect.passwordOf(given),
+    admit: () => [],
+    closeSocket: async (host, found, isWanted) =>
+      hasOwnDirectory(host, found) && (isWanted || (await useOf(dialect, found))?.accounts === 0)
+        ? closeSocket(host, found)
+        : [],
+    // Binary logs are kept for days.
+    holdLog: async () => async () => {},
+    tasksAfter: ({ facts }, isFounded, isLast) => {
+      if (!isFounded) return [];
+      if (isLast || facts.role !== "primary") return dialect.giveBack(facts).tasks;
+      const why = "The database interrex stays for the other members. When no agent is left, run";
+      const drop = { why, lines: [commandFor(dialect, facts, "DROP DATABASE interrex")], isAdvice: true };
+      return [...dialect.giveBack(facts).tasks, drop];
+    },
+  };
+}
+
+/** `checks`: what the agent's own checks found. */
+function makeServiceTable(dialect: SetupDialect, facts: ServerFacts, checks: readonly EngineCheck[]): Change[] {
+  const isMissing = checks.some(({ code, ok }) => code === "interrex-service" && !ok);
+  if (facts.role !== "primary" || !isMissing) return [];
+  const apply = async (): Promise<void> => void (await ask(facts, ...dialect.checks.serviceTable));
+  return [{ what: "create the table interrex.service, by which members know their dataservice", details: [], apply }];
+}
+
+/** The last word on an option counts, and the files of a directory are read in the order of their names. */
+const READ_ONLY = { file: "zz-interrex.cnf", title: "every start is read-only" };
+
+/** Options with which the server starts read-only and replicates from nobody, whoever starts it. Spec: OPEN-4 */
+function startReadOnly({ program, startSettings }: SetupDialect, host: Host, facts: ServerFacts): Change[] {
+  const file = new OwnOptions(host, facts.configFile, READ_ONLY);
+  const settings = Object.entries({ ...startSettings, "max-connect-errors": MANY_ERRORS });
+  const lines = [
+    "# Written by `rex agent setup`, taken away by `rex agent remove`.",
+    "# Only Interrex opens this server for writes, and says whom it follows. This file must be read after all others.",
+    `[${program}]`,
+    ...settings.map(([name, value]) => `${name} = ${value}`),
+  ];
+  return file.put(lines, { what: `write ${file.path}: every start is read-only from now on`, details: [] });
+}

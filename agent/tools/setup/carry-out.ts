@@ -1,0 +1,102 @@
+/** Shows a plan of changes to this host, and with `--apply` makes them. */
+import { realpathSync } from "node:fs";
+import { inVolume } from "../container/volume.ts";
+import { StateFileError } from "../../member/state/state-file.ts";
+import { indented, SetupError, taskLines, type Change, type Task } from "./changes.ts";
+import { thisHost, type Host } from "./host.ts";
+import { lockHost } from "./host-lock.ts";
+import type { Plan } from "./setup.ts";
+import { confirm } from "./terminal.ts";
+
+export interface How {
+  apply: boolean;
+  json: boolean;
+  /** Without `apply`: whether the person is asked. */
+  mayAsk?: boolean;
+}
+
+/** A link in the path of `rex` may lead to another version later, so the unit names the program itself. */
+export function ownHost(): Host {
+  return inVolume(thisHost(realpathSync(process.argv[1] ?? "")));
+}
+
+export async function carryOut(host: Host, given: How, makePlan: () => Promise<Plan>): Promise<number> {
+  const done: string[] = [];
+  const how = { ...given };
+  let unlock: (() => void) | undefined;
+  try {
+    if (!host.isRoot)
+      throw new SetupError(["this command reads processes and files that only root may see: run it as root"]);
+    if (how.apply || how.mayAsk === true) unlock = await lockHost(host);
+    let plan = await makePlan();
+    if (!how.json) host.write(renderFound(plan));
+    if (how.mayAsk === true && plan.changes.length > 0) {
+      host.write(`${toBeDone(plan).join("\n")}\n`);
+      how.apply = await confirm();
+      if (!how.apply) host.write("Nothing was changed.\n");
+      if (!how.apply) return 0;
+    }
+    while (how.apply) {
+      plan.mayBegin?.();
+      await apply(host, plan.changes, { done, json: how.json });
+      await plan.finish?.();
+      if (plan.next === undefined) break;
+      plan = await plan.next.plan();
+      if (!how.json) host.write(`\n${renderFound(plan)}`);
+    }
+    host.write(how.json ? renderJson(plan, how.apply ? done : null) : renderRest(plan, how, done));
+    return 0;
+  } catch (error) {
+    if (!(error instanceof SetupError) && !(error instanceof StateFileError)) throw error;
+    const lines = error instanceof SetupError ? error.lines : [error.message];
+    if (how.json) host.write(`${JSON.stringify({ ok: false, done, error: lines })}\n`);
+    else
+      host.complain(
+        `${lines.join("\n")}\n${done.length > 0 ? "Completed steps are kept; run the same command again to continue.\n" : ""}`,
+      );
+    return 1;
+  } finally {
+    unlock?.();
+  }
+}
+
+async function apply(host: Host, changes: Change[], { done, json }: { done: string[]; json: boolean }): Promise<void> {
+  if (!json && changes.length > 0) host.write("\nDone:\n");
+  for (const change of changes) {
+    await change.apply();
+    done.push(change.what);
+    if (!json) host.write([`  ${change.what}`, ...change.details.map(indented), ""].join("\n"));
+  }
+}
+
+function renderFound({ found }: Plan): string {
+  return found.map((line) => `${line}\n`).join("");
+}
+
+function toBeDone({ changes, next }: Plan): string[] {
+  const lines = changes.flatMap(({ what, details }) => [`  ${what}`, ...details.map(indented)]);
+  return changes.length === 0 ? [] : ["", "To be done:", ...lines, ...(next ? [`  then ${next.what}`] : [])];
+}
+
+function renderRest(plan: Plan, { apply: isApplied }: How, done: string[]): string {
+  const { tasks } = plan;
+  const changes = isApplied ? done : plan.changes;
+  const lines = isApplied ? [] : toBeDone(plan);
+  const needed = tasks.filter(({ isAdvice }) => isAdvice !== true);
+  const advice = tasks.filter(({ isAdvice }) => isAdvice === true);
+  lines.push(...listed("Left to you:", needed), ...listed("Worth doing:", advice));
+  if (changes.length + needed.length === 0) lines.push("", "Everything is as it should be: nothing was changed.");
+  else if (changes.length === 0) lines.push("", "Nothing was changed: there is nothing else to do.");
+  else if (!isApplied) lines.push("", `Nothing was changed. To do it, run the same command with --apply.`);
+  return `${lines.join("\n")}\n`;
+}
+
+function listed(title: string, tasks: Task[]): string[] {
+  if (tasks.length === 0) return [];
+  return ["", title, ...taskLines(tasks)];
+}
+
+function renderJson({ found, changes, tasks }: Plan, done: string[] | null): string {
+  const open = done === null ? changes.map(({ what, details }) => ({ what, details })) : [];
+  return `${JSON.stringify({ ok: true, found, done: done ?? [], changes: open, tasks })}\n`;
+}

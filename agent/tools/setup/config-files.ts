@@ -1,0 +1,131 @@
+/** Reads the agent's configuration and token on this host, and plans how they must change. */
+import { existsSync } from "node:fs";
+import type * as z from "zod";
+import { resolve } from "node:path";
+import type { EngineName } from "#shared/domain/position.ts";
+import { TomlError } from "smol-toml";
+import { whyNotToml } from "#shared/domain/misprints.ts";
+import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
+import { proxyFor } from "#shared/net/proxy.ts";
+import { CONNECTOR_PATHS, SERVER_PATHS } from "../../config/config.ts";
+import { beforeFile } from "./before.ts";
+import { SetupError, textOf, unitIs, writeFile, type Change } from "./changes.ts";
+import { differences, renderConfig, valuesOf, type ConfigValues, type Table } from "./config-text.ts";
+import { agentFile, proxyFile, tokenFile, type Host } from "./host.ts";
+import type { FoundServer, SetupOptions } from "./server.ts";
+import { softwareOf } from "./software.ts";
+import { parseToml, TABLES, zConfig } from "../../config/keys.ts";
+import { inForce, rotatedIn } from "../../config/rotated-secrets.ts";
+
+export function readConfigured(host: Host): ConfigValues | null {
+  const path = agentFile(host);
+  const text = textOf(path);
+  if (text === null) return null;
+  try {
+    const { top, tables } = valuesOf(normalized(parseToml(text), zConfig));
+    const { server, connector } = tables;
+    return {
+      top: { ...top, ...placed(host, top, ["state_directory"]) },
+      tables: {
+        ...tables,
+        ...(server && { server: { ...server, ...placed(host, server, SERVER_PATHS) } }),
+        ...(connector && { connector: { ...connector, ...placed(host, connector, CONNECTOR_PATHS) } }),
+      },
+    };
+  } catch (error) {
+    const misprint = error instanceof TomlError ? whyNotToml(text, error.line) : undefined;
+    throw new SetupError([
+      `${path} exists but cannot be parsed (${misprint ?? String(error).split("\n")[0]}): fix it, or move it away`,
+    ]);
+  }
+}
+
+/** Spells valid values as setup does. Times keep their units. */
+function normalized(table: Record<string, unknown>, schema: z.ZodObject): Record<string, unknown> {
+  const entries = Object.entries(table).map(([key, value]) => {
+    if (typeof value === "object") return [key, TABLES[key] ? normalized(value as Table, TABLES[key]) : value];
+    const read = key.endsWith("_ms") ? undefined : (schema.shape[key] as z.ZodType | undefined)?.safeParse(value).data;
+    return [key, read ?? value];
+  });
+  return Object.fromEntries(entries) as Table;
+}
+
+/** Those of `keys` that are there. The agent reads paths relative to its file, and setup writes that again elsewhere. */
+function placed(host: Host, table: Table, keys: readonly string[]): Table {
+  const named = keys.filter((key) => typeof table[key] === "string");
+  return Object.fromEntries(named.map((key) => [key, resolve(host.configuration, String(table[key]))]));
+}
+
+/** The engine of the configured server; undefined without one. */
+export function engineIn(configured: ConfigValues | null): EngineName | undefined {
+  const server = configured?.tables["server"];
+  return server && ((server["engine"] ?? "postgres") as EngineName);
+}
+
+export function readToken(host: Host, { tokenFile: typed }: SetupOptions): string {
+  const path = typed ?? tokenFile(host);
+  const text = textOf(path);
+  if (text === null) {
+    const why = typed === undefined ? "--token-file is missing" : `--token-file ${typed}: there is no such file`;
+    throw new SetupError([
+      `${why}: write this host's token into a file, as \`rex create\` or \`rex token create agent\` printed it`,
+    ]);
+  }
+  // The file may hold all that `rex create` printed, if there is one token in it.
+  const words = new Set(text.split(/\s+/).filter((word) => word.startsWith("rex_agent_")));
+  const [token = ""] = words.size === 1 ? words : [text.trim()];
+  if (!canBeToken(token)) throw new SetupError([`${path} holds no token, or more than one: ${TOKEN_REMEDY}`]);
+  return token;
+}
+
+export function writeToken(host: Host, token: string): Change[] {
+  const path = tokenFile(host);
+  const [present, { rotated }] = [textOf(path)?.trim(), rotatedIn(host.state)];
+  // A join line that is typed again has a token that the agent has exchanged since.
+  const isExchanged =
+    present !== undefined &&
+    present !== token &&
+    inForce(rotated, { token }).token === inForce(rotated, { token: present }).token;
+  return isExchanged ? [] : writeFile({ path, content: `${token}\n`, mode: 0o600 }, `copy the token to ${path}`);
+}
+
+/** Stores what the server was like before Interrex, as long as its settings still show that. */
+export async function keepBefore(host: Host, found: FoundServer | null): Promise<Change[]> {
+  if (found === null || existsSync(beforeFile(host))) return [];
+  const { dataDirectory, starter } = found.server;
+  const settings = softwareOf(found.server).settingsBefore(host, dataDirectory);
+  if (settings === null) return [];
+  const isAsked = starter.kind === "unit" && host.hasSystemd;
+  const wasEnabled = !isAsked || (await unitIs(host, "is-enabled", starter.unit)) === "enabled";
+  const unit = starter.kind === "unit" ? starter.unit : null;
+  const content = `${JSON.stringify({ unit, wasEnabled, settings }, null, 2)}\n`;
+  const what = `note in ${beforeFile(host)} what \`rex agent remove\` gives back`;
+  // A connection string may hold a password.
+  return writeFile({ path: beforeFile(host), content, mode: 0o600 }, what);
+}
+
+export function configFiles(
+  host: Host,
+  { values, configured, token }: { values: ConfigValues; configured: ConfigValues | null; token: string },
+): Change[] {
+  const path = agentFile(host);
+  const differs = configured === null ? [] : differences(configured, values);
+  const isSame = configured !== null && differs.length === 0;
+  const beside = [...writeToken(host, token), ...keepProxy(host, values)];
+  if (isSame) return beside;
+  const what = configured === null ? `write ${path}` : `change ${path}`;
+  return [...beside, ...writeFile({ path, content: renderConfig(values), mode: 0o600 }, what, differs)];
+}
+
+function keepProxy(host: Host, { top }: ConfigValues): Change[] {
+  const coordinator = String(top["coordinator"]);
+  const isAsked =
+    host.hasSystemd && top["proxy"] === undefined && coordinator.startsWith("https:") && URL.canParse(coordinator);
+  const proxy = isAsked ? proxyFor(new URL(coordinator), undefined, process.env) : undefined;
+  if (proxy === undefined) return [];
+  const path = proxyFile(host);
+  return writeFile(
+    { path, content: `HTTPS_PROXY=${proxy.url.href}\n`, mode: 0o600 },
+    `keep this shell's HTTPS_PROXY in ${path}`,
+  );
+}

@@ -1,0 +1,135 @@
+/** Makes an unused server a replica, by the copy that `provision` makes. */
+import { chmodSync, chownSync, mkdirSync, realpathSync, renameSync, statSync } from "node:fs";
+import { dirname } from "node:path";
+import { labelLike } from "../../os/selinux.ts";
+import { pino } from "pino";
+import { copyLeftMs, copyText, type CopyProgress } from "#shared/domain/copy-progress.ts";
+import type { HostView } from "#shared/protocol/hosts.ts";
+import { always, type Engine, type EngineOutcome } from "../../engine/engine.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { serverProcesses, signal } from "../../os/processes.ts";
+import { isEmptyDirectory } from "./unit-files.ts";
+import type { Adopted } from "./adopt.ts";
+import { SetupError, systemctl, unitOf, type Change } from "./changes.ts";
+import type { ConfigValues } from "./config-text.ts";
+import type { Host } from "./host.ts";
+import { beginStateWithCopy } from "./inherit.ts";
+import type { FoundServer } from "./server.ts";
+import { softwareOf } from "./software.ts";
+import { withTrialFile } from "./trial.ts";
+import { readConfig } from "../../config/config.ts";
+import { engineForCopy } from "./engine-for-copy.ts";
+import { until } from "../../os/wait.ts";
+
+/** For each step, and for a copy that makes no progress. */
+const STEP_MS = 600_000;
+const TELL_EVERY_MS = 2_000;
+const ORDERLY_STOP = { fastMs: STEP_MS, killMs: STEP_MS + 10_000, deadlineMs: STEP_MS + 20_000 };
+
+interface Copying {
+  found: FoundServer;
+  values: () => ConfigValues;
+  token: string;
+  /** The primary's agent has reported in it. */
+  view: HostView;
+  adopted: Adopted;
+}
+
+export function copyPrimary(host: Host, { found, values, token, view, adopted }: Copying): Change {
+  const { dataDirectory } = found.server;
+  const unit = unitOf(host, found.server);
+  const software = softwareOf(found.server);
+  const apply = async (): Promise<void> => {
+    const primary = view.members.find(({ member }) => member === view.primary)?.server;
+    if (!primary) throw new SetupError(["the dataservice has no primary just now: run this command again"]);
+    const config = await withTrialFile(host, values(), token, async (file) => readConfig(file));
+    // Without systemd the copy writes its error log there, before any agent has run.
+    mkdirSync(config.state_directory, { recursive: true, mode: 0o700 });
+    const release = await software.holdLog(config, primary);
+    await setAside(host, found, unit)
+      .then(adopted.write)
+      .catch(async (error: unknown) => {
+        await release();
+        throw error;
+      });
+    beginStateWithCopy(config, view);
+    const engine = await engineForCopy(config, view, pino({ level: "silent" }));
+    const cancel = (): void => engine.cancelCopy();
+    for (const name of ENDING) process.on(name, cancel);
+    try {
+      await must(
+        "the clone has failed",
+        engine.provision(primary, STEP_MS, { mayReplace: always, onProgress: teller(host), inCopy: adopted.inCopy }),
+      );
+    } catch (error) {
+      await Promise.all([release(), engine.close()]);
+      throw error;
+    } finally {
+      for (const name of ENDING) process.off(name, cancel);
+    }
+    for (const change of software.startReadOnly(host, found)) await change.apply();
+    try {
+      await follow(engine, primary, unit === null);
+    } finally {
+      await engine.close();
+    }
+    // Until the bootstrap its package runs it.
+    if (unit !== null) await systemctl(host, "start", unit);
+  };
+  const details = isEmptyDirectory(host, dataDirectory)
+    ? []
+    : [`the unused data directory is saved as ${dataDirectory}.unused-*, which you can delete`];
+  return {
+    what: `copy the primary into ${dataDirectory}, and start it as a replica`,
+    details: [...details, ...adopted.details],
+    apply,
+  };
+}
+
+/** Leaves an empty directory: a copy replaces no server of another system, and an interrupted one is simply made again. */
+async function setAside(host: Host, found: FoundServer, unit: string | null): Promise<void> {
+  const { dataDirectory, mainProcess } = found.server;
+  if (isEmptyDirectory(host, dataDirectory)) return;
+  const software = softwareOf(found.server);
+  // The primary may have been waited for.
+  if (!(await software.isUnused(host, found)))
+    throw new SetupError([`${dataDirectory} is now in use, so it is not replaced`]);
+  const directory = realpathSync(dataDirectory);
+  const { uid, gid, mode, dev } = statSync(directory);
+  if (dev !== statSync(dirname(directory)).dev)
+    throw new SetupError([
+      `${directory} is a mount point, and a clone replaces the directory itself: give the server a directory below it`,
+    ]);
+  if (unit !== null) await systemctl(host, "stop", unit);
+  else if (mainProcess !== null) signal(mainProcess, `SIG${software.stopSignal}`);
+  if (!(await until({ everyMs: 100, deadline: new Deadline(STEP_MS) }, () => serverProcesses(directory).length === 0)))
+    throw new SetupError([`the server of ${directory} does not stop: stop it, and empty the directory`]);
+  const unused = `${directory}.unused-${new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "")}`;
+  renameSync(directory, unused);
+  mkdirSync(directory);
+  chownSync(directory, uid, gid);
+  chmodSync(directory, mode);
+  labelLike(directory, unused);
+}
+
+const ENDING = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
+
+async function follow(engine: Engine, primary: Engine["endpoint"], staysUp: boolean): Promise<void> {
+  await must("the clone does not start", engine.start(STEP_MS));
+  await must("the clone does not follow the primary", engine.follow(primary, STEP_MS));
+  if (!staysUp) await must("the clone does not stop", engine.fence(ORDERLY_STOP));
+}
+
+async function must(failure: string, work: Promise<EngineOutcome>): Promise<void> {
+  const outcome = await work;
+  if (!outcome.ok) throw new SetupError([`${failure} (${outcome.code}): ${outcome.detail}`]);
+}
+
+function teller(host: Host): (progress: CopyProgress) => void {
+  let next = new Deadline(TELL_EVERY_MS / 2);
+  return (progress) => {
+    if (!next.isOver) return;
+    next = new Deadline(TELL_EVERY_MS);
+    host.complain(`copying: ${copyText({ ...progress, leftMs: copyLeftMs(progress) })}\n`);
+  };
+}

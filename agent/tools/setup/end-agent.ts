@@ -1,0 +1,64 @@
+/** Ends the agent of a state directory and its guardian. The server continues. */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { listFirewalls, removeFirewall } from "../../member/firewall/lease-firewall.ts";
+import { FirewallRecord } from "../../member/firewall/record.ts";
+import { claimTable } from "../../member/firewall/ruleset.ts";
+import { isAlive, signal, titleOf } from "../../os/processes.ts";
+import { agentPid } from "./guards.ts";
+import { SetupError, type Change } from "./changes.ts";
+import { until } from "../../os/wait.ts";
+import { Deadline } from "../../os/deadline.ts";
+
+const TIMEOUT_MS = 15_000;
+const POLL_EVERY_MS = 20;
+
+export function endAgent(stateDirectory: string): Change[] {
+  const pid = agentPid(stateDirectory);
+  if (pid === null) return [];
+  const apply = async (): Promise<void> => {
+    // Stopping its unit may have ended it already.
+    if (agentPid(stateDirectory) === pid) await end(pid, "the agent");
+  };
+  return [{ what: `end the agent (process ${pid}): the server continues`, details: [], apply }];
+}
+
+/** If no agent comes back, the guardian would end the server when the lease is over. */
+export function endGuardian(stateDirectory: string): Change[] {
+  const pid = guardianOf(stateDirectory);
+  if (pid === null) return [];
+  const apply = async (): Promise<void> => {
+    // The agent may have started another guardian since.
+    const now = guardianOf(stateDirectory);
+    if (now !== null) await end(now, "the guardian");
+  };
+  return [{ what: `end the guardian (process ${pid})`, details: [], apply }];
+}
+
+function guardianOf(stateDirectory: string): number | null {
+  try {
+    const pid = Number(readFileSync(join(stateDirectory, "guardian.pid"), "utf8"));
+    const isGuardian = titleOf(pid).includes("guardian") && titleOf(pid).includes(stateDirectory);
+    return isGuardian && isAlive(pid) ? pid : null;
+  } catch {
+    return null;
+  }
+}
+
+async function end(pid: number, who: string): Promise<void> {
+  signal(pid, "SIGTERM");
+  if (!(await until({ everyMs: POLL_EVERY_MS, deadline: new Deadline(TIMEOUT_MS) }, () => !isAlive(pid))))
+    throw new SetupError([`${who} (process ${pid}) does not end: kill -9 ${pid}, then try again`]);
+}
+
+/** Removes the lease firewall, which would close the server's port when the lease ends. */
+export async function openPort(table: string, stateDirectory: string): Promise<Change[]> {
+  const firewalls = await listFirewalls();
+  if (!firewalls.includes(table) && !firewalls.includes(claimTable(table))) return [];
+  const apply = async (): Promise<void> => {
+    const outcome = await removeFirewall(table);
+    if (!outcome.ok) throw new SetupError([`nft does not remove table inet ${table}: ${outcome.detail}`]);
+    new FirewallRecord(stateDirectory, table).clear();
+  };
+  return [{ what: `remove the kernel's rules for the server's port (table inet ${table})`, details: [], apply }];
+}

@@ -1,0 +1,98 @@
+/** Ends the manager from which a host is taken over, and notes how it comes back. Spec: FOUND-14 */
+import { existsSync, mkdirSync, statSync, chownSync } from "node:fs";
+import { join } from "node:path";
+import * as z from "zod";
+import { findManager, isManagersUnit, isPaused, PATRONI, remedyFor, type Presence } from "../../os/managers.ts";
+import { unitOf } from "../../os/processes.ts";
+import { putFile, SetupError, systemctl, textOf, type Change, type Task } from "./changes.ts";
+import type { Host } from "./host.ts";
+import type { LocalServer } from "./server.ts";
+import { softwareOf } from "./software.ts";
+
+export const formerManagerFile = (host: Host): string => join(host.configuration, "former-manager.json");
+
+const zFormer = z.object({ units: z.array(z.string()) });
+
+/**
+ * Only a Patroni that is paused is stopped here, because the server continues without it. Throws a SetupError for every other manager
+ * that runs, and says how to end it.
+ */
+export function endManager(host: Host, server: LocalServer): Change[] {
+  const find = (): Presence | null =>
+    server.engine === "postgres" ? findManager({ dataDirectory: server.dataDirectory, units: host.units }) : null;
+  const units = unitsToEnd(host, server, find());
+  if (units.length === 0) return [];
+  const apply = async (): Promise<void> => {
+    // It may have been resumed since.
+    unitsToEnd(host, server, find());
+    putFile({ path: formerManagerFile(host), content: `${JSON.stringify({ units })}\n`, mode: 0o600 });
+    const restore = await keepRuntimeDirectories(host, units);
+    await systemctl(host, "disable", "--now", ...units);
+    restore();
+    const left = find();
+    if (left !== null) throw new SetupError([`${left.manager.title} is still there: ${remedyFor(left)}`]);
+    if (softwareOf(server).mainProcess(server.dataDirectory) !== server.mainProcess)
+      throw new SetupError([`the server has ended with Patroni: run \`systemctl enable --now ${units.join(" ")}\``]);
+  };
+  return [{ what: `stop and disable ${units.join(" and ")}: the server continues`, details: [], apply }];
+}
+
+function unitsToEnd(host: Host, server: LocalServer, found: Presence | null): string[] {
+  if (found === null) return [];
+  const { manager, processes, enabled } = found;
+  const refuse = (state: string, remedy: string): never => {
+    throw new SetupError([`${manager.title} manages this server, and ${state}. Nothing was changed.`, remedy]);
+  };
+  if (manager !== PATRONI || !host.hasSystemd) {
+    const paused = "Run `patronictl pause --wait`, and end Patroni on this host so that it does not start again.";
+    refuse(processes.length > 0 ? "runs" : "starts with this host", manager === PATRONI ? paused : remedyFor(found));
+  }
+  if (!isPaused(found, server.dataDirectory))
+    refuse(
+      "is not paused",
+      "Run `patronictl pause --wait`, then this command again. There is no failover until `rex adopt`.",
+    );
+  const around = server.mainProcess === null ? null : unitOf(server.mainProcess);
+  // The Patroni of another server may not be paused, and would stop that one.
+  const running = processes.map(({ pid, unit, isNamed }) =>
+    unit !== null && isManagersUnit(unit) && (isNamed || unit === around)
+      ? unit
+      : refuse(
+          `process ${pid} may belong to it`,
+          "End it so that it does not start again, then run this command again.",
+        ),
+  );
+  return [...new Set([...running, ...enabled])];
+}
+
+/** systemd deletes these with the service. PostgreSQL 13 and 14 keep their statistics there. Returns what makes them again. */
+async function keepRuntimeDirectories(host: Host, units: string[]): Promise<() => void> {
+  const settings = await systemctl(host, "show", "--property=KillMode,RuntimeDirectory", ...units);
+  if (/^KillMode=(?!process|none)/m.test(settings)) {
+    throw new SetupError([
+      `systemd would end the server with ${units.join(" and ")}: run \`systemctl edit ${units.join(" ")}\`, and add the lines [Service] and KillMode=process`,
+    ]);
+  }
+  const names = [...settings.matchAll(/^RuntimeDirectory=(.+)/gm)].flatMap(([, list = ""]) => list.split(" "));
+  const kept = names.map((name) => join("/run", name)).filter((path) => existsSync(path));
+  const before = kept.map((path) => ({ path, stats: statSync(path) }));
+  return () => {
+    for (const { path, stats } of before) {
+      mkdirSync(path, { recursive: true, mode: stats.mode & 0o7777 });
+      chownSync(path, stats.uid, stats.gid);
+    }
+  };
+}
+
+/** What brings it back, after the removal. Empty if setup has ended none. */
+export function formerManagerTasks(host: Host): Task[] {
+  let units: string[];
+  try {
+    ({ units } = zFormer.parse(JSON.parse(textOf(formerManagerFile(host)) ?? "")));
+  } catch {
+    return [];
+  }
+  const why =
+    "To go back to Patroni, first remove the agents of all members. Then start it on the primary, wait until it is the leader, and start it on the replicas";
+  return [{ why, lines: [`systemctl enable --now ${units.join(" ")}`] }];
+}

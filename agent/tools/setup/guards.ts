@@ -1,0 +1,94 @@
+/** What setup refuses to do before a person has decided. */
+import { existsSync, readFileSync, realpathSync, statSync } from "node:fs";
+import { dirname } from "node:path";
+import { covers } from "#shared/core/member/lease.ts";
+import type { MemberDurable } from "#shared/core/member/state.ts";
+import { readBootId, readClocks, bootNowMs } from "../../os/clocks.ts";
+import { StateFile } from "../../member/state/state-file.ts";
+import { SetupError, type Task } from "./changes.ts";
+import type { ConfigValues } from "./config-text.ts";
+import { agentFile, identityOf, type Host } from "./host.ts";
+import type { FoundServer } from "./server.ts";
+import { runningAgent } from "../../os/lock.ts";
+
+/** A host has one agent, which controls one server. */
+export function mustBeSame(host: Host, configured: ConfigValues | null, found: FoundServer | null): void {
+  const before = configured?.tables["server"]?.["data_directory"];
+  if (before === undefined) return;
+  if (found && identityOf(host, String(before)) === identityOf(host, found.server.dataDirectory)) return;
+  throw new SetupError([
+    `this host's agent has the server of ${before}, not ${found ? `that of ${found.server.dataDirectory}` : "none"}: \`rex agent remove\` first (${agentFile(host)})`,
+  ]);
+}
+
+export function readState({ top }: ConfigValues): MemberDurable | null {
+  const directory = String(top["state_directory"]);
+  const state = existsSync(directory) ? new StateFile(directory).read() : null;
+  if (state === null || (state.dataservice === top["dataservice"] && state.host === top["host"])) return state;
+  throw new SetupError([
+    `${directory} holds the agent state of '${state.host}' in '${state.dataservice}', not of '${top["host"]}' in '${top["dataservice"]}': correct the names, or move that directory away`,
+  ]);
+}
+
+/** An agent that comes back to a server which writes without a lease fences it. That must not be a surprise. */
+export function mustNotFence({
+  values,
+  state,
+  found,
+}: {
+  values: ConfigValues;
+  state: MemberDurable | null;
+  found: FoundServer | null;
+}): void {
+  if (!state?.founded || found?.facts.role !== "primary") return;
+  if (agentPid(String(values.top["state_directory"])) !== null) return;
+  const isOpen = state.attempted > state.released;
+  if (isOpen && covers(state, state.attempted, { bootId: readBootId(), clocks: readClocks() })) return;
+  throw new SetupError([
+    `${found.server.name} accepts writes, and this host's agent has no valid lease any more. If it starts now, it stops the server at once, with all sessions`,
+    "stop the server yourself when its clients can accept an outage, then run this command again: the agent starts it read-only, and the dataservice decides who writes",
+  ]);
+}
+
+/** The kernel counts a process's start in hundredths of a second since it booted. */
+const TICK_MS = 10;
+const START_FIELD = 22;
+
+/** Null when no agent runs. */
+export function agentPid(stateDirectory: string): number | null {
+  const holder = existsSync(stateDirectory) ? runningAgent(stateDirectory) : null;
+  const pid = /\d+/.exec(holder ?? "")?.[0];
+  return pid === undefined ? null : Number(pid);
+}
+
+/** When a process was started, by the present wall clock. */
+export function startedMs(pid: number): number {
+  const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
+  // The second field is the process's name in parentheses, which may hold spaces itself.
+  const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+  return Date.now() - bootNowMs() + Number(fields[START_FIELD - 3]) * TICK_MS;
+}
+
+const WRITABLE_BY_OTHERS = 0o022;
+/** In a sticky directory others can only add files. */
+const STICKY = 0o1000;
+
+export function trustTasks(programs: readonly string[]): Task[] {
+  const places = new Set(programs.flatMap((program) => changeable(program) ?? []));
+  return [...places].map((place) => ({
+    why: `${place} can be changed by accounts other than root, and root runs what is in it: install Interrex and Node as root, where nobody else writes`,
+    lines: [],
+    isAdvice: true,
+  }));
+}
+
+/** The outermost place on the way to `program` that others may change; null if there is none. */
+function changeable(program: string): string | null {
+  const way: string[] = [];
+  for (let path = realpathSync(program); path !== dirname(path); path = dirname(path)) way.unshift(path);
+  const found = way.find((path) => {
+    const { uid, mode } = statSync(path);
+    return uid !== 0 || ((mode & WRITABLE_BY_OTHERS) !== 0 && (mode & STICKY) === 0);
+  });
+  return found ?? null;
+}

@@ -1,0 +1,29 @@
+/** One command at a time changes this host. A second one would carry out a plan that the first has outdated. */
+import { Deadline } from "../../os/deadline.ts";
+import { until } from "../../os/wait.ts";
+import { holderOfFile, LockError, lockUntilFreed } from "../../os/lock.ts";
+import { SetupError } from "./changes.ts";
+import type { Host } from "./host.ts";
+
+const RETRY_EVERY_MS = 200;
+/** Ten minutes on a real host. The unit that runs setup after the bootstrap often meets one that a person has typed, and must not fail. */
+const TIMEOUT_FACTOR = 20;
+
+/** Returns what frees the lock. Throws a SetupError if another command keeps it. */
+export async function lockHost(host: Host): Promise<() => void> {
+  const attempt = (): (() => void) | null => {
+    try {
+      return lockUntilFreed(host.lockFile);
+    } catch (error) {
+      throw error instanceof LockError ? new SetupError([error.message]) : error;
+    }
+  };
+  const atOnce = attempt();
+  if (atOnce !== null) return atOnce;
+  const other = (): string => `another setup or removal runs on this host (${holderOfFile(host.lockFile)})`;
+  host.complain(`${other()}: waiting for its end\n`);
+  const deadline = new Deadline(TIMEOUT_FACTOR * host.patienceMs);
+  const later = await until({ everyMs: RETRY_EVERY_MS, deadline }, attempt);
+  if (later) return later;
+  throw new SetupError([`${other()}. Nothing was changed. Run this command again when that has ended.`]);
+}

@@ -1,0 +1,102 @@
+/** The host as setup and removal see it: where files are, and how programs are run. Tests provide their own. */
+import { existsSync, statSync } from "node:fs";
+import { join, resolve } from "node:path";
+import { agentChecks } from "../check/check.ts";
+import { readConfig } from "../../config/config.ts";
+import type { EngineCheck } from "../../engine/engine.ts";
+import { askProgram } from "../../os/programs.ts";
+
+const COMMAND_TIMEOUT_MS = 120_000;
+
+export interface Host {
+  /** Prefix of every path that a package or the system defines; empty on the host itself. */
+  root: string;
+  /** Interrex's own configuration: `agent.toml`, the token, and the note of what was there before. */
+  configuration: string;
+  state: string;
+  /** Locked by a command that changes this host. */
+  lockFile: string;
+  /** The directory for an administrator's units. */
+  units: string;
+  /** The directories of all other units, in the order in which systemd looks into them. */
+  packagedUnits: readonly string[];
+  /** What a unit starts: this Node and this `rex`, by their absolute paths. */
+  node: string;
+  rex: string;
+  isRoot: boolean;
+  hasSystemd: boolean;
+  /** In a container of `rex agent container`, which starts the agent and, before the bootstrap, the server. */
+  container?: { restartServer?: () => Promise<void> };
+  /** How long setup waits for an agent or a coordinator that it has started. */
+  patienceMs: number;
+  run: (program: string, args: readonly string[]) => Promise<Ended>;
+  /** What the agent's checks find in a configuration file. Throws a ConfigError if it cannot be used. */
+  check: (file: string) => Promise<EngineCheck[]>;
+  /** For the person who typed the command: answers here, errors by `complain`. */
+  write: (text: string) => void;
+  complain: (text: string) => void;
+}
+
+export interface Ended {
+  /** Null if the program could not be started, or a signal ended it. */
+  status: number | null;
+  stdout: string;
+  stderr: string;
+}
+
+/** The host on which this process runs; `rex` is the path of the program that was called. */
+export function thisHost(rex: string): Host {
+  return {
+    root: "",
+    configuration: "/etc/interrex",
+    state: "/var/lib/interrex",
+    lockFile: "/run/interrex-setup.lock",
+    units: "/etc/systemd/system",
+    packagedUnits: ["/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"],
+    node: process.execPath,
+    rex,
+    isRoot: process.getuid?.() === 0,
+    hasSystemd: existsSync("/run/systemd/system"),
+    patienceMs: 30_000,
+    run: runProgram,
+    check: (file) => agentChecks(readConfig(file)),
+    write: (text) => void process.stdout.write(text),
+    complain: (text) => void process.stderr.write(text),
+  };
+}
+
+export async function runProgram(file: string, args: readonly string[]): Promise<Ended> {
+  // The output of programs is parsed here, so it must always be in one language.
+  const env = { ...process.env, LC_ALL: "C" };
+  const { status, stdout, stderr, how } = await askProgram({ file, args, env }, { timeoutMs: COMMAND_TIMEOUT_MS });
+  return { status, stdout, stderr: stderr || (status === null ? `${file}: ${how}` : "") };
+}
+
+/** Runs a program as the server's account. In a container this process has that already. */
+export function runAs(host: Host, account: string, [program = "", ...args]: readonly string[]): Promise<Ended> {
+  return host.container ? host.run(program, args) : host.run("runuser", ["-u", account, "--", program, ...args]);
+}
+
+/** Where to read a path that the host's packages define. */
+export function on(host: Pick<Host, "root">, path: string): string {
+  return host.root === "" ? path : join(host.root, path);
+}
+
+/** The same for every path that leads to a directory, also through links. */
+export function identityOf(host: Pick<Host, "root">, directory: string): string {
+  const path = resolve(on(host, directory));
+  try {
+    const { dev, ino } = statSync(path);
+    return `${dev}:${ino}`;
+  } catch {
+    return path;
+  }
+}
+
+export const agentFile = (host: Host): string => join(host.configuration, "agent.toml");
+export const tokenFile = (host: Host): string => join(host.configuration, "token");
+/** The egress proxy of the shell in which setup was typed: a unit does not see its variables. */
+export const proxyFile = (host: Host): string => join(host.configuration, "proxy.env");
+export const caFile = (host: Host): string => join(host.configuration, "ca.pem");
+/** The passwords of the accounts with which the agents of MariaDB and MySQL log in. */
+export const passwordsFile = (host: Host): string => join(host.configuration, "passwords");

@@ -1,0 +1,89 @@
+/** Gives a host what the host had that it replaces, and tells the coordinator that its data is a new copy. Spec: HOSTS-3 */
+import { randomUUID } from "node:crypto";
+import { existsSync, mkdirSync } from "node:fs";
+import { freshDurable } from "#shared/core/member/state.ts";
+import { type AgentKeys, incarnationOfCopy, type Legacy } from "#shared/domain/successor.ts";
+import type { HostView } from "#shared/protocol/hosts.ts";
+import { BACKUP_TIMER } from "../../config/backup-keys.ts";
+import type { AgentConfig } from "../../config/config.ts";
+import { configChanges } from "./postgres/pgbackrest.ts";
+import { isPassedOn, STANZA_KEYS } from "../../member/inherited-config.ts";
+import { StateFile } from "../../member/state/state-file.ts";
+import { backupTimerChanges } from "./backup-timer.ts";
+import { systemctl, unitIs, type Change, type Task } from "./changes.ts";
+import type { ConfigValues } from "./config-text.ts";
+import { agentFile, on, type Host } from "./host.ts";
+import type { FoundServer, SetupOptions } from "./server.ts";
+
+/** The agent does not start with a part of such a group. */
+const TOGETHER = [/^server\.backup_/, /^connector\.(?:keep_|password_file|client_tls|tls_)/, /^connector\.server_/];
+
+export interface Inherited {
+  /** With the old host's address in `server.host`. */
+  values: ConfigValues;
+  tasks: Task[];
+}
+
+/** Keys that name a program, or a file that this host lacks, are left to the operator. */
+export function inherit(host: Host, legacy: Legacy): Inherited {
+  const { [STANZA_KEYS.directory]: _, [STANZA_KEYS.days]: __, ...keys } = legacy.keys;
+  const isLacking = ([key, value]: [string, AgentKeys[string]]): boolean =>
+    value === null || !isPassedOn(key) || (key.endsWith("_file") && !existsSync(on(host, String(value))));
+  const lacking = Object.entries(keys).filter(isLacking);
+  const broken = TOGETHER.filter((group) => lacking.some(([key]) => group.test(key)));
+  const values: ConfigValues = { top: {}, tables: {} };
+  const lines: string[] = [];
+  for (const [key, value] of Object.entries(keys)) {
+    const [name = "", inner] = key.split(".");
+    if (value === null || isLacking([key, value]) || broken.some((group) => group.test(key))) {
+      lines.push(`${key} = ${value === null || !isPassedOn(key) ? "..." : JSON.stringify(value)}`);
+    } else if (inner === undefined) values.top[name] = value;
+    else (values.tables[name] ??= {})[inner] = value;
+  }
+  const why = `The host that this one replaces also had these keys, some of which name its own files or programs. Provide those, add the keys to ${agentFile(host)}, and run \`rex agent setup --apply\``;
+  return { values, tasks: lines.length === 0 ? [] : [{ why, lines }] };
+}
+
+/** The server gets the primary's `archive_command` and `restore_command`, which need the stanza. */
+export function inheritStanza(
+  host: Host,
+  found: FoundServer,
+  { keys }: Legacy = { keys: {}, hasTimer: false },
+): Change[] {
+  const [stanza, directory, days] = ["server.backup_stanza", STANZA_KEYS.directory, STANZA_KEYS.days].map(
+    (key) => keys[key],
+  );
+  if (typeof stanza !== "string" || typeof directory !== "string" || typeof days !== "number") return [];
+  // A line break would add options, and some of them run programs.
+  if (!/^[\w.-]+$/.test(stanza) || !/^\/\P{Cc}*$/u.test(directory)) return [];
+  return configChanges(host, found, { stanza, directory, days });
+}
+
+/** What `--join` adds to the typed words. */
+export function wordsOfLegacy({ legacy, streamTag }: HostView, typed: SetupOptions): SetupOptions {
+  const rebuild = typed.rebuild ?? legacy?.keys["server.rebuild"];
+  return { legacy, streamTag, ...(typeof rebuild === "string" && { rebuild }) };
+}
+
+/** To be made before the agent starts, which looks for the timer then. */
+export async function inheritTimer(
+  host: Host,
+  legacy: Legacy | undefined,
+  { top, tables }: ConfigValues,
+): Promise<Change[]> {
+  if (!legacy?.hasTimer || !host.hasSystemd || tables["server"]?.["backup_tool"] === undefined) return [];
+  if ((await unitIs(host, "is-enabled", BACKUP_TIMER)) === "enabled") return [];
+  const apply = async (): Promise<void> => {
+    for (const change of backupTimerChanges(host, String(top["state_directory"]))) await change.apply();
+    await systemctl(host, "daemon-reload");
+    await systemctl(host, "enable", "--now", BACKUP_TIMER);
+  };
+  return [{ what: `enable ${BACKUP_TIMER}, as on the host that this one replaces`, details: [], apply }];
+}
+
+/** To be called when the data directory is empty, before the copy. An agent that the coordinator knows keeps its state. */
+export function beginStateWithCopy({ state_directory, dataservice, host }: AgentConfig, { members }: HostView): void {
+  if (members.some(({ member, server }) => member === host && server !== null)) return;
+  mkdirSync(state_directory, { recursive: true, mode: 0o700 });
+  new StateFile(state_directory).write(freshDurable({ dataservice, host }, incarnationOfCopy(randomUUID())), true);
+}

@@ -1,0 +1,285 @@
+/** `rex agent setup --join`: makes this host's server fit for its dataservice, a copy if need be, before the agent is set up. */
+import { existsSync, realpathSync, statfsSync, statSync } from "node:fs";
+import { hostname } from "node:os";
+import { dirname, join } from "node:path";
+import { ENGINES } from "#shared/domain/engines.ts";
+import type { HostView } from "#shared/protocol/hosts.ts";
+import { LOGIN } from "../../engine/configuration.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { lowBytesOf } from "../../os/disks.ts";
+import { sizeOf } from "../../os/files.ts";
+import { planAdoption } from "./adopt.ts";
+import { SetupError, writeFile, type Change } from "./changes.ts";
+import { readConfigured, writeToken } from "./config-files.ts";
+import type { ConfigValues } from "./config-text.ts";
+import { readState } from "./guards.ts";
+import { copyPrimary } from "./copy.ts";
+import { inheritStanza, wordsOfLegacy } from "./inherit.ts";
+import { caFile, on, type Host } from "./host.ts";
+import { answers } from "./new-address.ts";
+import type { Arrangement, FoundServer, SetupOptions } from "./server.ts";
+import { findServer, planSetup, valuesFor, type Plan } from "./setup.ts";
+import { ALL, findServers, softwareOf } from "./software.ts";
+import { lookAtDataservice } from "./trial.ts";
+import { watchKeys } from "./watch.ts";
+import { fetchCa } from "../../member/coordinator/fetch-ca.ts";
+import { parseJoin, type Join } from "#shared/protocol/join.ts";
+import { until } from "../../os/wait.ts";
+
+const CONNECTOR_PORTS = { postgres: 6432, mysql: 3306 };
+/** The hosts may be set up in any order, or all at once. */
+const PRIMARY_MS = 600_000;
+const ASK_EVERY_MS = 500;
+
+interface Joining {
+  words: SetupOptions;
+  token: string;
+  /** The token and the CA's certificate. */
+  files: () => Change[];
+  look: () => Promise<HostView>;
+}
+
+/** `text` holds the join line of this host. */
+export async function joiningBy(host: Host, typed: SetupOptions, text: string): Promise<Joining> {
+  const { coordinator, fingerprint, dataservice, host: name, token } = lineIn(text, typed.host);
+  mustBeMeant(host, { dataservice, host: name }, readConfigured(host));
+  const ca =
+    fingerprint === null ? null : await fetchCa(typed.coordinator ?? coordinator, fingerprint).catch(unreached);
+  const words = {
+    coordinator,
+    ...typed,
+    dataservice,
+    host: name,
+    caFile: ca === null ? (typed.caFile ?? null) : caFile(host),
+  };
+  const files = (): Change[] => [
+    ...writeToken(host, token),
+    ...(ca === null ? [] : writeFile({ path: caFile(host), content: ca, mode: 0o644 }, `write ${caFile(host)}`)),
+  ];
+  return { words, token, files, look: () => lookAtDataservice(host, words, { token, ca }) };
+}
+
+/** Looks at the host, and changes nothing. Spec: FOUND-11 */
+export async function planJoin(host: Host, typed: SetupOptions, text: string): Promise<Plan> {
+  const joining = await joiningBy(host, typed, text);
+  const { words, files } = joining;
+  const configured = readConfigured(host);
+  const view = await joining.look();
+  Object.assign(words, wordsOfLegacy(view, typed));
+  // A host that has joined before only gets the new address and token.
+  if (configured !== null) return beforeSetup(host, { found: [], changes: files() }, words);
+  await mustBeVacant(host, view);
+  if (view.isMember && view.watched === true) return planWatcher(host, joining);
+  return view.isMember ? planMember(host, joining, view) : planRouter(host, joining, view);
+}
+
+/** The line of another host must not replace this one's token. */
+function mustBeMeant(host: Host, line: Pick<Join, "dataservice" | "host">, configured: ConfigValues | null): void {
+  const top = { state_directory: host.state, ...line, ...configured?.top };
+  if (top.dataservice !== line.dataservice || top.host !== line.host) {
+    throw new SetupError([
+      `this host is ${top.host} of ${top.dataservice}, and the line is for ${line.host} of ${line.dataservice}. Nothing was changed.`,
+      "Paste this host's own line. To give the host another name, run `rex agent remove --apply` first.",
+    ]);
+  }
+  readState({ top, tables: {} });
+}
+
+function unreached(error: unknown): never {
+  throw new SetupError([error instanceof Error ? error.message : String(error)]);
+}
+
+/** The text may be all that `rex create --join` has printed. */
+function lineIn(text: string, wanted = hostname().split(".")[0]?.toLowerCase()): Join {
+  const words = text.split(/\s+/).filter((word) => word.startsWith("rex_join_"));
+  const lines = (words.length > 1 ? words : [text]).map((word) => {
+    const parsed = parseJoin(word);
+    if ("refusal" in parsed) throw new SetupError([`--join: ${parsed.refusal}`]);
+    return parsed;
+  });
+  const line = lines.length === 1 ? lines[0] : lines.find(({ host }) => host === wanted);
+  if (line) return line;
+  throw new SetupError([
+    `--join: there are lines for ${lines.map(({ host }) => host).join(", ")}: choose this host's line with --host`,
+  ]);
+}
+
+/** The agent is planned when the server is as it should be. */
+export async function beforeSetup(
+  host: Host,
+  first: Omit<Plan, "tasks"> & Partial<Plan>,
+  words: SetupOptions | (() => Promise<SetupOptions>),
+): Promise<Plan> {
+  const { tasks = [] } = first;
+  const next = async (): Promise<Plan> => {
+    const plan = await planSetup(host, typeof words === "function" ? await words() : words);
+    return { ...plan, tasks: [...tasks, ...plan.tasks] };
+  };
+  if (first.changes.length === 0) return next();
+  return { ...first, tasks, next: { what: "set up this host's agent, and start it", plan: next } };
+}
+
+async function planRouter(host: Host, { words, files, look }: Joining, first: HostView): Promise<Plan> {
+  const { engine: seen } = words.engine ? first : await awaitView(host, look, "a member", ({ engine }) => !!engine);
+  const engine = words.engine ?? seen ?? "postgres";
+  const port = CONNECTOR_PORTS[ENGINES[engine].protocol];
+  const hasPorts = (words.connectorPort ?? words.legacy?.keys["connector.port"]) !== undefined;
+  const ports = !hasPorts ? { connectorPort: port, readOnlyPort: port + 1 } : {};
+  const found = [`This host is the router ${words.host} of ${words.dataservice}.`];
+  return beforeSetup(host, { found, changes: files() }, { ...ports, ...words, engine, isWithoutServer: true });
+}
+
+/** Spec: FOUND-13 */
+async function planWatcher(host: Host, { words, files }: Joining): Promise<Plan> {
+  const found = await findServer(host, words, null);
+  if (found === null)
+    throw new SetupError([`${words.host} is a member, and needs a server: leave --without-server out`]);
+  const more = { ...words, serverKeys: watchKeys(found, words) };
+  // An address that must be asked for is asked for before anything is changed.
+  valuesFor(host, more, { found, configured: null });
+  const intro = `This host is ${words.host} of ${words.dataservice}, which is only watched.`;
+  return beforeSetup(host, { found: [intro], changes: files() }, more);
+}
+
+async function planMember(host: Host, joining: Joining, view: HostView): Promise<Plan> {
+  const { words, token, files } = joining;
+  const { primary } = view;
+  if (primary === undefined)
+    throw new SetupError([`${words.dataservice} has no primary just now: \`rex ls\` says why`]);
+  const isPrimary = primary === words.host;
+  const intro = `This host is ${words.host} of ${words.dataservice}, ${isPrimary ? "the primary" : `a replica of ${primary}`}.`;
+  const isNamed = words.cluster !== undefined || words.dataDirectory !== undefined;
+  if (!isNamed && (await findServers(host)).length === 0) {
+    const next = {
+      what: "prepare it for the dataservice, and set up its agent",
+      plan: () => planMember(host, joining, view),
+    };
+    return { found: [intro], changes: [createServer(host, view)], tasks: [], next };
+  }
+  const found = await findServer(host, words, null);
+  if (found === null)
+    throw new SetupError([`${words.host} is a member, and needs a server: leave --without-server out`]);
+  const software = softwareOf(found.server);
+  const isCopied = !isPrimary && (await needsCopy(host, found));
+  const arrangement: Arrangement = {
+    member: words.host ?? "",
+    streamTag: view.streamTag,
+    isPrimary,
+    isCopied,
+    login: words.replicationUser === undefined ? { name: LOGIN, password: passwordIn(view) } : null,
+    allow: words.allow,
+  };
+  const arranged = await software.arrange(host, found, arrangement);
+  const role = isCopied ? undefined : await software.inheritRole?.(host, found, view);
+  const more = { ...words, hasFirewall: false, ...arranged.words, ...(words.rebuild && { rebuild: words.rebuild }) };
+  const values = () => valuesFor(host, more, { found, configured: null });
+  // An address that must be asked for is asked for before anything is changed.
+  values();
+  const seen = [intro, `${software.title} ${found.server.name} ${isCopied ? "holds no data" : "keeps its data"}.`];
+  const mayBegin = (): void => software.mustBeAlone?.(found, arranged.checks ?? []);
+  if (isCopied && !hasPrimary(view))
+    return { found: seen, tasks: [], mayBegin, ...awaitPrimary(host, joining, primary) };
+  const adopted = isCopied ? await planAdoption(host, { found, view, words, login: arrangement.login }) : null;
+  // A host that gets the primary's rules lets in whom the primary does.
+  const closes = words.hasFirewall === true || (isCopied && !adopted?.hasRules);
+  const stanza = inheritStanza(host, found, words.legacy);
+  const changes = [
+    ...files(),
+    ...(adopted?.hasRules ? [] : await software.closeSocket(host, found, closes)),
+    ...arranged.changes,
+    ...(role?.changes ?? []),
+    ...stanza,
+    ...(adopted ? [copyPrimary(host, { found, values, token, view, adopted })] : []),
+  ];
+  const tasks = [...arranged.tasks, ...(role?.tasks ?? []), ...(adopted?.tasks ?? [])].filter(
+    ({ requirement }) => requirement !== "stanza" || stanza.length === 0,
+  );
+  return beforeSetup(host, { found: seen, changes, tasks, mayBegin }, async () => {
+    const isCloned = words.rebuild === undefined && (await fitsTwice(on(host, found.server.dataDirectory)));
+    return isCloned ? { ...more, rebuild: "clone" } : more;
+  });
+}
+
+function awaitPrimary(host: Host, joining: Joining, primary: string): Pick<Plan, "changes" | "next"> {
+  const reported = () => awaitView(host, joining.look, `the agent of ${primary}`, hasPrimary);
+  const apply = async (): Promise<void> => void (await reported());
+  return {
+    changes: [{ what: `wait until the agent of ${primary} has reported`, details: [], apply }],
+    next: {
+      what: "take over its configuration, copy it, and set up this host's agent",
+      plan: async () => planMember(host, joining, await reported()),
+    },
+  };
+}
+
+/** Whether a rebuild can put a copy beside the data. That mends more than a rewind does, and gives nothing up. */
+export async function fitsTwice(dataDirectory: string): Promise<boolean> {
+  const directory = realpathSync(dataDirectory);
+  if (statSync(directory).dev !== statSync(dirname(directory)).dev) return false;
+  const { bavail, blocks, bsize } = statfsSync(directory);
+  return (await sizeOf(directory)) + lowBytesOf(blocks * bsize) < bavail * bsize;
+}
+
+export function passwordIn({ replicationPassword }: HostView): string {
+  if (replicationPassword !== undefined) return replicationPassword;
+  throw new SetupError(["the coordinator is of an earlier version: upgrade it, or give --replication-user"]);
+}
+
+function hasPrimary({ members, primary }: HostView): boolean {
+  return members.some(({ member, server, agent }) => member === primary && server !== null && agent !== null);
+}
+
+/** A second agent under one name would take both hosts out of service, and the coordinator refuses one with a new state. */
+async function mustBeVacant(host: Host, { host: name, members, primary }: HostView): Promise<void> {
+  const { server = null, agent = null } = members.find(({ member }) => member === name) ?? {};
+  if (server === null) return;
+  if (existsSync(join(host.state, "state.json")) && !(agent !== null && (await answers(agent)))) return;
+  throw new SetupError([
+    `the line is for ${name}, which is the host at ${server.host}${name === primary ? " and the primary" : ""}. Nothing was changed.`,
+    `Paste this host's own line; \`rex member add NAME --join\` makes one. If this host is to replace that one, \`rex member replace ${name}\` does.`,
+  ]);
+}
+
+function createServer(host: Host, { engine }: HostView): Change {
+  const asked = engine ? [ALL[engine]] : Object.values(ALL);
+  const [change] = asked.flatMap((software) => software.create(host) ?? []);
+  if (change) return change;
+  const title = engine ? ENGINES[engine].title : "the database server";
+  throw new SetupError([
+    `there is no database server on this host: install ${title} in the version of the other members, or name an empty directory for it with --data-directory`,
+  ]);
+}
+
+/** Only a server in which nobody has stored anything is replaced. */
+async function needsCopy(host: Host, found: FoundServer): Promise<boolean> {
+  const { server, facts } = found;
+  const software = softwareOf(server);
+  if (facts.upstream !== null) return false;
+  if (await software.isUnused(host, found)) return true;
+  // The output of an interrupted copy, or a replica that gets its log otherwise.
+  if (facts.role === "replica") return false;
+  const state =
+    facts.role === "down" ? "is down, so setup cannot check it for data: start it" : "holds data, and is not a replica";
+  throw new SetupError([
+    `${software.title} ${server.name} ${state}. Nothing was changed.`,
+    `To have it replaced by a clone of the primary, stop it, move everything out of ${server.dataDirectory}, and run this command again.`,
+  ]);
+}
+
+async function awaitView(
+  host: Host,
+  look: Joining["look"],
+  whom: string,
+  isSo: (view: HostView) => boolean,
+): Promise<HostView> {
+  const found = await until({ everyMs: ASK_EVERY_MS, deadline: new Deadline(PRIMARY_MS) }, async (asked) => {
+    const view = await look();
+    if (isSo(view)) return view;
+    if (asked % 20 === 2) host.complain(`waiting for ${whom} to report: run \`rex agent setup --join\` there\n`);
+    return null;
+  });
+  if (found) return found;
+  throw new SetupError([
+    `${whom} has not reported within ${PRIMARY_MS / 60_000} min: set that host up, then run this command again`,
+  ]);
+}

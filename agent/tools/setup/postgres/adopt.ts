@@ -1,0 +1,260 @@
+/** Gives a host that joins the primary's `postgresql.conf`, `pg_hba.conf` and `pg_ident.conf`, but for what belongs to a host. */
+import { chownSync, existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, isAbsolute, join } from "node:path";
+import { isCommonSetting, settingKind } from "#shared/domain/host-settings.ts";
+import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import { commandAs } from "../../../os/account.ts";
+import { askProgram } from "../../../os/programs.ts";
+import { keyFiles, missingLibraries, otherSeries, shown, tooLittleMemory } from "../adoption.ts";
+import type { Adopting, Adoption } from "../adoption.ts";
+import { withBlock } from "../../../os/file-blocks.ts";
+import { putFile, textOf, type Task } from "../changes.ts";
+import { on, type Host } from "../host.ts";
+import type { FoundServer } from "../server.ts";
+import { SETTINGS_FILE } from "../../../engine/postgres/files/configuration.ts";
+import { libraryFile } from "../../../engine/postgres/files/libraries.ts";
+import { quoted } from "../../../engine/postgres/files/references.ts";
+import { settingsFiles } from "../../../engine/postgres/files/setting-files.ts";
+import { adoptedFiles, keepFormer, MAIN_FILE, putFiles, without, type Files } from "./adopted-files.ts";
+
+type Values = Map<string, string>;
+
+const TRIAL_MS = 30_000;
+const TITLE = "what belongs to this host. The rest has come from the primary";
+/** A standby does not start with less than its primary has. With their defaults. */
+const LIMITS = {
+  max_connections: 100,
+  max_worker_processes: 8,
+  max_wal_senders: 10,
+  max_prepared_transactions: 0,
+  max_locks_per_transaction: 64,
+};
+/** The only commands that another host may choose. They can do nothing but what this host's `pgbackrest.conf` says. */
+const PGBACKREST = /^(?:\/usr\/bin\/)?pgbackrest --stanza=[\w-]+ (?:archive-push "?%p"?|archive-get %f "?%p"?)$/;
+
+const SERIALIZABLE: Task = {
+  why: "Transactions are serializable by default, which a replica refuses. Applications that read from replicas need",
+  lines: ["SET default_transaction_isolation = 'repeatable read'"],
+  isAdvice: true,
+};
+
+export async function adopt(host: Host, found: FoundServer, adopting: Adopting): Promise<Adoption> {
+  const { primary, keeps, keepsAll } = adopting;
+  const { server, facts } = found;
+  const mainFile = on(host, facts.configFile ?? join(server.dataDirectory, MAIN_FILE));
+  const readOwn = (): Values => valuesIn([mainFile, on(host, join(server.dataDirectory, SETTINGS_FILE))]);
+  const own = readOwn();
+  // The agent only adds to the operator's `hot_standby_feedback`.
+  const isOwn = (name: string): boolean =>
+    keeps(name) || (!isCommonSetting("postgres", name) && name !== "hot_standby_feedback");
+  const theirs = staged(found, adoptedFiles(primary, never), (directory) => valuesIn([join(directory, MAIN_FILE)]));
+  const altered = primary.options.map(([name, value]) => [name, value ?? ""] as const);
+  const wanted: Values = new Map([...(await theirs), ...altered]);
+  const special = ofAHost(adopting, wanted, own);
+  const filesWith = (values: Values): Files => {
+    const lines = [...ownLines(found, new Map([...ownValues(values, isOwn), ...special.taken])), ...special.withheld];
+    const files = adoptedFiles(primary, isOwn);
+    const { text, mode } = files.texts.get(MAIN_FILE) ?? { text: "", mode: 0o600 };
+    const block = {
+      title: TITLE,
+      lines: lines.map((line) => Buffer.from(line).toString("latin1")),
+      place: "last",
+    } as const;
+    files.texts.set(MAIN_FILE, {
+      text: withBlock(text, block),
+      mode: special.withheld.length > 0 ? mode & 0o640 : mode,
+    });
+    return files;
+  };
+  const common = [...wanted].filter(([name]) => !isOwn(name));
+  // A copy brings what `ALTER SYSTEM` has set.
+  const next: Values = new Map(keepsAll ? [...own, ...altered] : [...ownValues(own, isOwn), ...common]);
+  const isInstalled = (name: string) => !!libraryFile(name, server.binDirectory ?? "", own.get("dynamic_library_path"));
+  const libraries = missingLibraries(adopting, isInstalled);
+  const obstacles = [
+    ...otherSeries(adopting, await seriesOf(host, found)),
+    ...(keepsAll ? [] : libraries),
+    ...(await missingLocales(host, adopting, next)),
+    ...tooLittleMemory(adopting, "shared_buffers"),
+    ...withoutHugePages(adopting, next),
+    ...lowerLimits(adopting, next, mainFile),
+    ...special.obstacles,
+  ];
+  if (obstacles.length === 0 && !keepsAll) obstacles.push(...(await tryOut(found, filesWith(own), common)));
+  const former = `before-join-${new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "")}`;
+  const directory = dirname(mainFile);
+  const changed = [...common, ...special.taken].filter(([name, value]) => own.get(name) !== value);
+  const dropped = [...own.keys()].filter((name) => !next.has(name) && !isOwn(name));
+  return {
+    obstacles,
+    tasks: keepsAll
+      ? libraries
+      : [
+          ...special.tasks,
+          ...commandTasks(special.withheld, mainFile),
+          ...(next.get("default_transaction_isolation")?.toLowerCase() === "serializable" ? [SERIALIZABLE] : []),
+        ],
+    details: [
+      `into ${directory}: ${[...filesWith(own).texts.keys()].join(", ")}`,
+      ...(facts.configFile === null ? [] : [`this host's former files stay in ${join(directory, former)}`]),
+      ...changed.map(([name, value]) => shown("postgres", name, value)),
+      ...dropped.map((name) => `${name}: the default`),
+    ],
+    write: () => {
+      if (facts.configFile === null) return;
+      // Setup has added to them since.
+      const files = filesWith(new Map([...own, ...readOwn()]));
+      const read = settingsFiles(mainFile).map(({ path }) => path);
+      keepFormer(directory, former, files, read);
+      putFiles(directory, files, facts.account);
+    },
+    inCopy: (copy) => {
+      const path = join(copy, SETTINGS_FILE);
+      const isLeftOut = (name: string) => keeps(name) || settingKind("postgres", name) === "host";
+      const text = without(existsSync(path) ? readFileSync(path, "latin1") : "", isLeftOut);
+      putFile({ path, content: Buffer.from(text, "latin1"), mode: 0o600, owner: facts.account });
+      if (facts.configFile === null) putFiles(copy, filesWith(own.set("wal_log_hints", "on")), facts.account);
+    },
+  };
+}
+
+const never = (): boolean => false;
+
+function valuesIn(paths: string[]): Values {
+  const settings = paths.flatMap((path) => settingsFiles(path)).flatMap((file) => file.settings);
+  return new Map(settings.map(({ name, value }) => [name, value]));
+}
+
+/** Setup may have turned `wal_log_hints` on here, where the primary could not be restarted for it. */
+function ownValues(values: Values, isOwn: (name: string) => boolean): [string, string][] {
+  return [...values].filter(([name, value]) => isOwn(name) || (name === "wal_log_hints" && value === "on"));
+}
+
+function ownLines({ facts: { configFile } }: FoundServer, values: Values): string[] {
+  for (const [name, file] of Object.entries({ hba_file: "pg_hba.conf", ident_file: "pg_ident.conf" })) {
+    if (configFile === null) values.delete(name);
+    else values.set(name, join(dirname(configFile), file));
+  }
+  return [...values].map(([name, value]) => `${name} = ${quoted(value)}`);
+}
+
+/** Of the settings that belong to a host, those that clients or the archive would miss. `withheld`: lines that are comments. */
+function ofAHost(
+  adopting: Adopting,
+  wanted: Values,
+  own: Values,
+): ReturnType<typeof keyFiles> & { withheld: string[] } {
+  const { primary, keeps } = adopting;
+  const set = [...wanted].filter(([name, value]) => value !== "" && !keeps(name));
+  const isUsed = (name: string) => name === "krb_server_keyfile" || primary.running["ssl"] === "on";
+  const keys = set.filter(([name]) => /^(?:ssl_\w+_(?:file|dir)|krb_server_keyfile)$/.test(name) && isUsed(name));
+  const found = keyFiles(
+    adopting,
+    keys.filter(([, path]) => isAbsolute(path)),
+    (name) => own.get(name),
+  );
+  const commands = set.filter(([name]) => /^\w+_command$/.test(name) && !own.get(name));
+  const isHarmless = (command: string) => PGBACKREST.test(command) && existsSync("/usr/bin/pgbackrest");
+  // A relative path leads into the data directory, and the copy brings that file.
+  found.taken.push(
+    ...keys.filter(([, path]) => !isAbsolute(path)),
+    ...commands.filter(([, value]) => isHarmless(value)),
+  );
+  const stanzas = new Set(commands.flatMap(([, value]) => /^\S*pgbackrest .*--stanza=([\w-]+)/.exec(value)?.[1] ?? []));
+  found.tasks.push(...[...stanzas].flatMap(stanzaTasks));
+  const withheld = commands.filter(([, value]) => !isHarmless(value));
+  return { ...found, withheld: withheld.map(([name, value]) => `# ${name} = ${quoted(value)}`) };
+}
+
+function stanzaTasks(stanza: string): Task[] {
+  const files = ["/etc/pgbackrest.conf", "/etc/pgbackrest/pgbackrest.conf"];
+  if (files.some((path) => textOf(path)?.includes(`[${stanza}]`))) return [];
+  const why = `The primary archives with pgBackRest, and this host lacks its stanza ${stanza}. Set it up as there, or run`;
+  return [{ why, lines: ["rex agent setup --backups DIRECTORY --apply"], requirement: "stanza" }];
+}
+
+function commandTasks(withheld: string[], file: string): Task[] {
+  if (withheld.length === 0) return [];
+  const names = withheld.map((line) => line.split(" ")[1]).join(" and ");
+  const why = `The primary has ${names}. No host takes a shell command from another: read it at the end of ${file}, remove the # before it, and reload`;
+  return [{ why, lines: [] }];
+}
+
+async function seriesOf(host: Host, { server }: FoundServer): Promise<string | undefined> {
+  const { stdout } = await host.run(join(server.binDirectory ?? "", "postgres"), ["--version"]);
+  return /\) (\d+)/.exec(stdout)?.[1];
+}
+
+async function missingLocales(host: Host, { primary, keeps }: Adopting, next: Values): Promise<Task[]> {
+  const { status, stdout } = await host.run("locale", ["-a"]);
+  const plain = (name: string) => name.replace(/\.[^@]*/, (codeset) => codeset.toLowerCase().replaceAll("-", ""));
+  const installed = new Set(stdout.split("\n").map(plain));
+  const set = [...next].filter(([name]) => name.startsWith("lc_") && !keeps(name)).map(([, value]) => value);
+  const missing = [...new Set([...primary.locales, ...set])].filter((name) => !installed.has(plain(name)));
+  return (status === 0 ? missing : []).map((name) => {
+    const [, codeset] = /^[\w@]+\.([\w-]+)$/.exec(name.replace(/\.utf8$/, ".UTF-8")) ?? [];
+    const debian = codeset !== undefined && existsSync(on(host, "/etc/locale.gen"));
+    const lines = debian ? [`echo '${name.split(".")[0]}.${codeset} ${codeset}' >> /etc/locale.gen && locale-gen`] : [];
+    return { why: `The primary uses the locale ${name}, which this host lacks. Install it`, lines };
+  });
+}
+
+function withoutHugePages({ primary, keeps }: Adopting, next: Values): Task[] {
+  if (!/^(?:on|true|yes|1)$/i.test(next.get("huge_pages") ?? "") || keeps("shared_buffers")) return [];
+  const reservedKib = Number(/^Hugetlb:\s+(\d+)/m.exec(textOf("/proc/meminfo") ?? "")?.[1] ?? Infinity);
+  if (reservedKib * 1_024 >= primary.bufferBytes) return [];
+  const why = "The primary has huge_pages = on, and this host has too few. Set vm.nr_hugepages as it is there, or add";
+  return [{ why, lines: ["--own-settings huge_pages"] }];
+}
+
+function lowerLimits({ primary, keeps }: Adopting, next: Values, file: string): Task[] {
+  const lower = Object.entries(LIMITS).filter(
+    ([name, usual]) => keeps(name) && Number(next.get(name) ?? usual) < Number(primary.running[name]),
+  );
+  const lines = lower.map(([name]) => `${name} = ${Number(primary.running[name])}`);
+  return lines.length === 0
+    ? []
+    : [{ why: `A replica needs at least the primary's values. Write into ${file}`, lines }];
+}
+
+/** Has this host's server read the files, and the values that will be in force. */
+function tryOut(found: FoundServer, files: Files, values: [string, string][]): Promise<Task[]> {
+  const { server, facts } = found;
+  const { uid, gid } = facts.account;
+  const text = Buffer.from(values.map(([name, value]) => `${name} = ${quoted(value)}\n`).join("")).toString("latin1");
+  files.texts.set(SETTINGS_FILE, { text, mode: 0o600 });
+  return staged(found, files, async (directory) => {
+    const args = ["-D", directory, "-c", `data_directory=${directory}`, "-C", "port"];
+    const call = {
+      path: join(server.binDirectory ?? "", "postgres"),
+      args,
+      usual: {},
+      given: {},
+      own: { LC_ALL: "C" },
+    };
+    const { ok, stderr } = await askProgram(commandAs({ uid, gid }, call), { timeoutMs: TRIAL_MS, cwd: "/" });
+    if (ok) return [];
+    const said = stderr.split("\n").map((line) => line.replace(/^.*?\b(?:LOG|FATAL|DETAIL|HINT): +/, ""));
+    const why =
+      "This host's PostgreSQL refuses the primary's settings. Correct that on this host or on the primary, or name the setting after --own-settings";
+    return [
+      {
+        why,
+        lines: [...new Set(said)].filter(Boolean).map((line) => withoutPasswords(line.replaceAll(`${directory}/`, ""))),
+      },
+    ];
+  });
+}
+
+/** Lends a directory with the files, which only the server's account can enter. */
+async function staged<T>({ facts }: FoundServer, files: Files, use: (directory: string) => T | Promise<T>): Promise<T> {
+  const directory = mkdtempSync(join(tmpdir(), "interrex-setup-"));
+  try {
+    putFiles(directory, files, facts.account);
+    chownSync(directory, facts.account.uid, facts.account.gid);
+    return await use(directory);
+  } finally {
+    rmSync(directory, { recursive: true, force: true });
+  }
+}

@@ -1,0 +1,218 @@
+/** What a PostgreSQL server needs so that any member can stream from any other, and be rewound after a failover. */
+import { existsSync } from "node:fs";
+import { dirname, join } from "node:path";
+import type { Endpoint } from "#shared/domain/messages.ts";
+import { hostAndPort } from "#shared/domain/names.ts";
+import type { AgentConfig } from "../../../config/config.ts";
+import { signal } from "../../../os/processes.ts";
+import { deleteBlock, putBlock } from "../../../os/file-blocks.ts";
+import { restartOrAsk, SetupError, textOf, type Change, timeoutError } from "../changes.ts";
+import { on, type Host } from "../host.ts";
+import type { Arranged, Arrangement, FoundServer } from "../server.ts";
+import { isEmptyDirectory } from "../unit-files.ts";
+import { OTHER_MANAGER } from "../../../engine/postgres/check/managers.ts";
+import { FUNCTIONS } from "../../../engine/postgres/rebuild/source.ts";
+import { MAY_READ } from "../../../engine/postgres/check/facts.ts";
+import { judge } from "../../../engine/requirements.ts";
+import { codeOf, ServerConnection, type Row } from "../../../engine/postgres/connection/connection.ts";
+import { tlsOf } from "../../../engine/postgres/connection/tls.ts";
+import { settingIn, settingsFiles } from "../../../engine/postgres/files/setting-files.ts";
+import { isOnlyFor } from "../../../engine/postgres/files/socket-rules.ts";
+import { livingPostmaster } from "../../../engine/postgres/host/postmaster.ts";
+import { slotOf } from "../../../engine/postgres/replication/slots.ts";
+import { NO_ROOM } from "../../../engine/postgres/replication/upstream-slot.ts";
+import { connectionTo } from "./facts.ts";
+import { REPLICAS_RULES } from "../../../engine/postgres/config/member-rules.ts";
+import { verifierOf } from "../../../engine/postgres/connection/verifier.ts";
+import { LOGIN_BLOCK } from "../../../engine/replication-login.ts";
+
+const SOCKET_RULES = "the lease firewall cannot close a Unix socket, so others connect by TCP";
+const QUESTION_MS = 10_000;
+/** The values of `listen_addresses` with which no other host can connect. */
+export const ONLY_THIS_HOST = /^\s*(localhost|127\.0\.0\.1|::1|)\s*$/;
+/** Objects that initdb has not made have this oid or a higher one. */
+const FIRST_OID = 16_384;
+
+const STATE_SQL = `
+  SELECT (SELECT count(*) FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND backend_type IN ('client backend', 'walsender'))::int AS sessions,
+    current_setting('wal_log_hints')::bool OR current_setting('data_checksums')::bool AS can_rewind,
+    (SELECT coalesce(json_agg(rolname), '[]') FROM pg_roles WHERE rolcanlogin AND rolname <> current_user) AS roles,
+    EXISTS (SELECT FROM pg_hba_file_rules WHERE type = 'local' AND (auth_method NOT IN ('peer', 'reject') OR options IS NOT NULL)) AS lets_any_in,
+    EXISTS (SELECT FROM pg_database WHERE oid >= ${FIRST_OID}) OR EXISTS (SELECT FROM pg_roles WHERE oid >= ${FIRST_OID} AND rolname <> 'interrex')
+      OR EXISTS (SELECT FROM pg_class WHERE oid >= ${FIRST_OID}) OR EXISTS (SELECT FROM pg_proc WHERE oid >= ${FIRST_OID})
+      OR EXISTS (SELECT FROM pg_largeobject_metadata) AS is_used`;
+
+/** Null if the server is down. */
+async function stateOf({ server, facts }: FoundServer): Promise<Row | null> {
+  if (facts.role === "down") return null;
+  if (facts.hasTimedOut) throw timeoutError(server.name);
+  if (facts.trouble !== null)
+    throw new SetupError([`PostgreSQL ${server.name} does not let ${facts.account.name} in: ${facts.trouble}`]);
+  const [row = {}] = await connectionTo(facts).askOnce(STATE_SQL, QUESTION_MS);
+  return row;
+}
+
+export async function isUnused(host: Host, found: FoundServer): Promise<boolean> {
+  if (isEmptyDirectory(host, found.server.dataDirectory)) return true;
+  const state = await stateOf(found);
+  return state !== null && state["is_used"] === false && state["sessions"] === 0;
+}
+
+export async function arrange(host: Host, found: FoundServer, wanted: Arrangement): Promise<Arranged> {
+  const { server, facts } = found;
+  const { login, isCopied, isPrimary } = wanted;
+  const state = await stateOf(found);
+  if (state === null && !isCopied)
+    throw new SetupError([`PostgreSQL ${server.name} is down: start it, then run this command again`]);
+  const files = filesOf(host, found);
+  const isIdle = isCopied || state?.["sessions"] === 0;
+  const canRewind = isIdle || state?.["can_rewind"] === true;
+  const lines = [
+    ...(ONLY_THIS_HOST.test(facts.listenAddresses) ? ["listen_addresses = '*'"] : []),
+    // A copy has the primary's checksums, not these.
+    ...(isCopied || (isIdle && state?.["can_rewind"] !== true) ? ["wal_log_hints = on"] : []),
+  ];
+  const passwordFile = facts.passwordFile ?? join(facts.account.home ?? host.configuration, ".pgpass");
+  const changes = files
+    ? putBlock(files.settings, { title: "for replicas and their rewind", lines, place: "last" })
+    : [];
+  if (login !== null) {
+    const password = {
+      title: LOGIN_BLOCK,
+      lines: [`*:*:*:${login.name}:${login.password}`],
+      place: "first",
+      isSecret: true,
+    } as const;
+    changes.push(
+      ...putBlock(on(host, passwordFile), password, { ...facts.account, mode: 0o600 }),
+      ...admit(host, found, wanted.allow),
+      ...(isPrimary ? await makeRole(found, login) : []),
+    );
+  }
+  const restart = isCopied || lines.length === 0 ? { changes: [], tasks: [] } : restartOrAsk(host, server, isIdle);
+  // A replica keeps the role with which it streams, and the operator's own may lack the rights for a rewind.
+  const own = facts.upstream === null || facts.replicationUser?.name === login?.name ? login : null;
+  const rebuild = canRewind && own !== null ? "rewind" : "clone";
+  return {
+    changes: [...changes, ...restart.changes],
+    tasks: restart.tasks,
+    checks: await judge([OTHER_MANAGER], server),
+    words: { rebuild, ...(own && { replicationUser: own.name, passwordFile }) },
+  };
+}
+
+/** Null for an empty data directory that is to hold them: the copy brings the primary's. */
+function filesOf(
+  host: Host,
+  { server, facts }: FoundServer,
+): { settings: string; rules: string; hasTls: boolean } | null {
+  const settings = on(host, facts.configFile ?? join(server.dataDirectory, "postgresql.conf"));
+  if (!existsSync(settings)) return null;
+  const setting = (name: string) => settingIn(settingsFiles(settings), name);
+  const rules = facts.rules?.file ?? setting("hba_file") ?? join(dirname(settings), "pg_hba.conf");
+  return { settings, rules, hasTls: /^(on|true|yes|1)$/i.test(setting("ssl") ?? "") };
+}
+
+/** Lets the login in from `allow`, a list of networks. Without one, rules that are there stay as they are. */
+export function admit(host: Host, found: FoundServer, allow: string[] | undefined): Change[] {
+  const files = filesOf(host, found);
+  const title = REPLICAS_RULES;
+  if (files === null || (allow === undefined && textOf(files.rules)?.includes(title))) return [];
+  const lines = (allow ?? ["samenet"]).flatMap((network) =>
+    ["replication", "postgres"].map(
+      (database) => `${files.hasTls ? "hostssl" : "host"} ${database} interrex ${network} scram-sha-256`,
+    ),
+  );
+  return withReload(found, putBlock(files.rules, { title, lines, place: "first" }));
+}
+
+/** Leaves the Unix socket to the administrator, where that shuts nobody out or `isWanted`. Spec: KERNEL-5 */
+export async function closeSocket(host: Host, found: FoundServer, isWanted: boolean): Promise<Change[]> {
+  const files = filesOf(host, found);
+  const { name } = found.facts.account;
+  if (files === null || isOnlyFor(textOf(files.rules) ?? "", name)) return [];
+  if (!isWanted) {
+    const state = await stateOf(found);
+    const roles = (state?.["roles"] ?? []) as string[];
+    const accounts = roles.length === 0 ? "" : (await host.run("getent", ["passwd", "--", ...roles])).stdout;
+    if (state?.["lets_any_in"] !== false || accounts !== "") return [];
+  }
+  const own = (textOf(files.rules) ?? "").match(
+    new RegExp(`^local\\s+all\\s+(?:all|${name})\\s+(?!reject)([^#\\n]+)`, "m"),
+  )?.[1];
+  const lines = [`local all ${name} ${own?.trim() ?? "peer"}`, "local all all reject"];
+  return withReload(found, putBlock(files.rules, { title: SOCKET_RULES, lines, place: "first" }));
+}
+
+export function openSocket(host: Host, found: FoundServer): Change[] {
+  const files = filesOf(host, found);
+  return files === null ? [] : withReload(found, deleteBlock(files.rules, SOCKET_RULES));
+}
+
+export function withReload({ server }: FoundServer, changes: Change[]): Change[] {
+  return changes.map((change) => ({
+    ...change,
+    apply: async () => {
+      await change.apply();
+      const postmaster = livingPostmaster(server.dataDirectory);
+      if (postmaster !== null) signal(postmaster.pid, "SIGHUP");
+    },
+  }));
+}
+
+async function makeRole(
+  { facts }: FoundServer,
+  { name, password }: { name: string; password: string },
+): Promise<Change[]> {
+  const verifier = verifierOf(password);
+  const known = `SELECT rolpassword = '${verifier}' AND rolreplication AND rolcanlogin AND ${MAY_READ} AS is_fit FROM pg_authid WHERE rolname = '${name}'`;
+  const [role] = await connectionTo(facts).askOnce(known, QUESTION_MS);
+  if (role?.["is_fit"] === true) return [];
+  if (facts.role !== "primary")
+    throw new SetupError([`this server is read-only, and the role ${name} cannot be created: give --replication-user`]);
+  const statements = [
+    `${role ? "ALTER" : "CREATE"} ROLE ${name} LOGIN REPLICATION PASSWORD '${verifier}'`,
+    `GRANT EXECUTE ON FUNCTION ${FUNCTIONS.join(", ")} TO ${name}`,
+  ];
+  const apply = async (): Promise<void> => {
+    for (const sql of statements) await connectionTo(facts).askOnce(sql, QUESTION_MS);
+  };
+  return [
+    {
+      what: `${role ? "change" : "create"} the role ${name}, which may replicate, and read what pg_rewind reads`,
+      details: [],
+      apply,
+    },
+  ];
+}
+
+/**
+ * Creates the member's slot before its copy: the checkpoint of another host's copy would remove WAL that this one needs.
+ * Returns what drops it again.
+ */
+export async function holdLog({ host: member, server }: AgentConfig, primary: Endpoint): Promise<() => Promise<void>> {
+  const user = server?.replication_user ?? "";
+  const passwordFile = server?.password_file ?? null;
+  const target = {
+    ...primary,
+    user,
+    passwordFile,
+    database: "replication",
+    replication: "true",
+    applicationName: "rex agent setup",
+  } as const;
+  const ask = (sql: string) =>
+    new ServerConnection({ ...target, tls: tlsOf(new Map(), null) }).askOnce(sql, QUESTION_MS);
+  try {
+    await ask(`CREATE_REPLICATION_SLOT ${slotOf(member)} PHYSICAL RESERVE_WAL`);
+  } catch (error) {
+    // It is there already, or the primary has no slot left: the copy may do without.
+    if (codeOf(error) === "42710" || NO_ROOM.has(codeOf(error))) return async () => {};
+    throw new SetupError([
+      `the primary at ${hostAndPort(primary.host, primary.port)} does not let ${user} in: ${(error as Error).message}`,
+      "If this host is in another network, run `rex agent setup --allow NETWORK,NETWORK --apply` on each member.",
+      "If the members log in with a role of yours, give --replication-user, and write its password into ~postgres/.pgpass.",
+    ]);
+  }
+  return async () => void (await ask(`DROP_REPLICATION_SLOT ${slotOf(member)}`).catch(() => {}));
+}

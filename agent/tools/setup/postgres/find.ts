@@ -1,0 +1,111 @@
+/** Finds the PostgreSQL servers that this host's packages and units know. */
+import { existsSync, readFileSync } from "node:fs";
+import { dirname, join, resolve } from "node:path";
+import { namesSeenIn } from "../../../os/files.ts";
+import { on, type Host } from "../host.ts";
+import type { LocalServer } from "../server.ts";
+import { isEmptyDirectory, unitNames, unitText } from "../unit-files.ts";
+import { SetupError, type Change } from "../changes.ts";
+
+export async function packagedServers(host: Host): Promise<LocalServer[]> {
+  const { status, stdout } = await host.run("pg_lsclusters", ["--no-header"]);
+  return [...(status === 0 ? parseClusters(stdout) : []), ...unitServers(host)];
+}
+
+/** Parses `pg_lsclusters`: version, name, port, status, owner, data directory and log, one cluster a line. */
+export function parseClusters(text: string): LocalServer[] {
+  return text.split("\n").flatMap((line) => {
+    const [version, cluster, , , , dataDirectory, log = ""] = line.trim().split(/\s+/);
+    if (!version || !cluster || !dataDirectory?.startsWith("/")) return [];
+    const ownLog = `/var/log/postgresql/postgresql-${version}-${cluster}.log`;
+    return [
+      {
+        engine: "postgres" as const,
+        name: `${version}/${cluster}`,
+        dataDirectory: resolve(dataDirectory),
+        mainProcess: null,
+        starter: {
+          kind: "debian" as const,
+          version,
+          cluster,
+          startFile: `/etc/postgresql/${version}/${cluster}/start.conf`,
+          unit: `postgresql@${version}-${cluster}.service`,
+        },
+        binDirectory: `/usr/lib/postgresql/${version}/bin`,
+        // A name with a date pattern belongs to the server's own log collector.
+        logFile: /^\/[^%,]+$/.test(log) ? log : ownLog,
+      },
+    ];
+  });
+}
+
+/** Servers whose unit names their data directory, as those of Red Hat's packages do. */
+function unitServers(host: Host): LocalServer[] {
+  const units = unitNames(host).filter((name) => /^postgresql(-[\w.]+)?\.service$/.test(name));
+  return units.flatMap((unit) => {
+    const text = unitText(host, unit);
+    const named = /.*^\s*Environment="?PGDATA=([^"\s]+)/ms.exec(text)?.[1];
+    if (named === undefined || !existsSync(on(host, join(named, "PG_VERSION")))) return [];
+    const dataDirectory = resolve(named);
+    const server: LocalServer = {
+      engine: "postgres",
+      name: dataDirectory,
+      dataDirectory,
+      mainProcess: null,
+      starter: { kind: "unit", unit },
+      binDirectory: programsOf(host, dataDirectory),
+      logFile: null,
+    };
+    return [server];
+  });
+}
+
+/** A server that is down and belongs to no package, or a place for one; null if there is none. */
+export function serverAt(host: Host, dataDirectory: string): LocalServer | null {
+  if (!existsSync(on(host, join(dataDirectory, "PG_VERSION"))) && !isEmptyDirectory(host, dataDirectory)) return null;
+  const binDirectory = programsOf(host, dataDirectory);
+  return {
+    engine: "postgres",
+    name: dataDirectory,
+    dataDirectory,
+    mainProcess: null,
+    starter: { kind: "nobody" },
+    binDirectory,
+    logFile: null,
+  };
+}
+
+/** The directory named by the record of the last start, else the one where packages put this version. */
+function programsOf(host: Host, dataDirectory: string): string | null {
+  const [version, options] = ["PG_VERSION", "postmaster.opts"].map((name) => {
+    const path = on(host, join(dataDirectory, name));
+    return existsSync(path) ? readFileSync(path, "utf8") : "";
+  });
+  const started = /^\/\S+/.exec(options ?? "")?.[0];
+  const major = (version ?? "").trim() || onlyVersion(host);
+  const places = [`/usr/lib/postgresql/${major}/bin`, `/usr/pgsql-${major}/bin`, "/usr/bin"];
+  const all = started === undefined ? places : [dirname(started), ...places];
+  return all.find((place) => existsSync(on(host, join(place, "postgres")))) ?? null;
+}
+
+/** With Debian's tools; null without them, or where several versions are installed. */
+export function createCluster(host: Host): Change | null {
+  const version = onlyVersion(host);
+  if (!existsSync(on(host, `/usr/lib/postgresql/${version}/bin/initdb`))) return null;
+  const words = [version, "main", "--start"];
+  const apply = async (): Promise<void> => {
+    const { status, stderr } = await host.run("pg_createcluster", words);
+    if (status !== 0) throw new SetupError([`pg_createcluster: ${stderr.trim()}`]);
+  };
+  return { what: `pg_createcluster ${words.join(" ")}`, details: [], apply };
+}
+
+/** The version that a new server will have: the only one that is installed; empty where there are several. */
+function onlyVersion(host: Host): string {
+  const installed = [
+    ...namesSeenIn(on(host, "/usr/lib/postgresql")),
+    ...namesSeenIn(on(host, "/usr")).flatMap((name) => /^pgsql-(\d+)$/.exec(name)?.[1] ?? []),
+  ];
+  const [only = "", ...more] = new Set(installed);
+  return more.length === 0 ? only : "";
+}

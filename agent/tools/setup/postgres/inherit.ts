@@ -1,0 +1,79 @@
+/** What a server that another manager has managed needs, so that it does without. Spec: FOUND-14 */
+import { dirname, join } from "node:path";
+import { standbysAwaited } from "#shared/domain/standby-names.ts";
+import type { HostView } from "#shared/protocol/hosts.ts";
+import { configurationsOf, hasLeftFiles, PATRONI } from "../../../os/managers.ts";
+import { neverPromotedBy } from "../../../os/never-promoted.ts";
+import { putBlock } from "../../../os/file-blocks.ts";
+import { SetupError, type Change, type Task } from "../changes.ts";
+import { on, type Host } from "../host.ts";
+import type { FoundServer, Inheritance } from "../server.ts";
+import { findPassword } from "../../../engine/postgres/files/password-file.ts";
+import { connectionTo } from "./facts.ts";
+import { planSlots } from "./managers-slots.ts";
+
+const QUESTION_MS = 10_000;
+
+export async function inherit(host: Host, found: FoundServer, view: HostView): Promise<Inheritance> {
+  const { server, facts } = found;
+  const [row = {}] = await connectionTo(facts).askOnce("SHOW synchronous_standby_names", QUESTION_MS);
+  const names = String(row["synchronous_standby_names"]);
+  if (names !== "" && facts.role === "primary" && view.durability !== "sync") {
+    throw new SetupError([
+      `commits wait for the standbys '${names}', and the dataservice is asynchronous. Nothing was changed.`,
+      `To keep commits synchronous, run \`rex set durability sync ${standbysAwaited(names)}\`; with \`degrade\` they continue without a replica.`,
+      "Otherwise run `ALTER SYSTEM SET synchronous_standby_names = ''; SELECT pg_reload_conf()`. With Patroni, resume it and turn synchronous_mode off instead.",
+    ]);
+  }
+  const role = await inheritRole(host, found, view);
+  if (!hasLeftFiles(PATRONI, server.dataDirectory)) return { ...role, passwordFile: facts.passwordFile };
+  // Patroni writes its own password file for one primary at a time, often in /tmp or /run.
+  const passwordFile = join(facts.account.home ?? host.configuration, ".pgpass");
+  return { ...role, changes: [...keepPassword(found, passwordFile), ...role.changes], passwordFile };
+}
+
+export async function inheritRole(
+  host: Host,
+  found: FoundServer,
+  view: HostView,
+): Promise<Omit<Inheritance, "passwordFile">> {
+  const promotion = promotionTasks(host, found, view);
+  const { changes, tasks } = await planSlots(
+    host,
+    found,
+    view.members.map(({ member }) => member),
+  );
+  return { changes, tasks: [...promotion, ...tasks] };
+}
+
+/** Throws a SetupError if the former manager was never to promote this server, and Interrex would. */
+function promotionTasks(host: Host, { server: { dataDirectory }, facts }: FoundServer, view: HostView): Task[] {
+  if (view.isNeverPrimary === true) return [];
+  const command = `rex member set ${view.host} never-primary on`;
+  const files = configurationsOf(dataDirectory, on(host, dirname(host.configuration)));
+  for (const { path, text } of files) {
+    const setting = neverPromotedBy(text);
+    if (setting === null) continue;
+    const why = `${setting} in ${path} keeps this server from being promoted, and Interrex would promote it`;
+    // The primary cannot be set so, and an earlier coordinator does not say whether a member is.
+    if (facts.role === "primary" || view.isNeverPrimary === undefined)
+      return [{ why: `${why}. While it is a replica, run`, lines: [command], isAdvice: true }];
+    throw new SetupError([
+      `${why}. Nothing was changed.`,
+      `Run \`${command}\`, or take that setting out of the file. Then run this command again.`,
+    ]);
+  }
+  if (files.length > 0 || !hasLeftFiles(PATRONI, dataDirectory)) return [];
+  const why = "Patroni's configuration file was not found. If it has the tag nofailover, run";
+  return [{ why, lines: [command], isAdvice: true }];
+}
+
+function keepPassword({ facts }: FoundServer, path: string): Change[] {
+  const { upstream, replicationUser, passwordFile, account } = facts;
+  if (upstream === null || replicationUser === null || passwordFile === null) return [];
+  const password = findPassword(passwordFile, { ...upstream, database: "replication", user: replicationUser.name });
+  if (!password) return [];
+  const line = [replicationUser.name, password].map((word) => word.replaceAll(/([\\:])/g, String.raw`\$1`)).join(":");
+  const block = { title: "the login that Patroni has used", lines: [`*:*:*:${line}`], isSecret: true };
+  return putBlock(path, { ...block, place: "last" }, { ...account, mode: 0o600 });
+}

@@ -1,0 +1,103 @@
+/** What becomes of the replication slots that Patroni or repmgr has left on a server. Spec: FOUND-14 */
+import { mkdirSync } from "node:fs";
+import { patronisConfiguration } from "../../../os/managers.ts";
+import type { Change, Task } from "../changes.ts";
+import type { Host } from "../host.ts";
+import type { FoundServer } from "../server.ts";
+import { inheritedSlots, keepInheritedSlots } from "../../../engine/postgres/replication/inherited-slots.ts";
+import { isMemberSlot } from "../../../engine/postgres/replication/slots.ts";
+import { connectionTo } from "./facts.ts";
+
+const QUESTION_MS = 10_000;
+
+/** The server itself maintains the copies of failover slots. */
+const SLOTS_SQL = `SELECT coalesce(json_agg(json_build_object('name', slot_name, 'type', slot_type, 'database', database,
+    'plugin', plugin, 'isActive', active) ORDER BY slot_name), '[]') AS slots
+  FROM pg_replication_slots s
+  WHERE NOT temporary AND NOT coalesce((to_jsonb(s) ->> 'synced')::bool OR (to_jsonb(s) ->> 'failover')::bool, false)`;
+
+export interface Slot {
+  name: string;
+  type: string;
+  database: string | null;
+  plugin: string | null;
+  isActive: boolean;
+}
+
+interface PatronisSlots {
+  postgresql?: { use_slots?: boolean | number | string } | null;
+  ignore_slots?: Partial<Slot>[] | null;
+  [key: string]: unknown;
+}
+
+/** Patroni reads the first of these that is not empty. */
+const PERMANENT_KEYS = ["permanent_replication_slots", "permanent_slots", "slots"];
+const MAX_SLOT_NAME = 63;
+
+/**
+ * `members`: the slots that the manager has made for its members. `others`: those that it has kept or left alone for somebody else.
+ * `patroni`: its dynamic configuration, or nothing. A slot that is in use under no member's name is never among `members`: if a member
+ * streams through it, that member's agent drops it.
+ */
+export function sortSlots(
+  all: readonly Slot[],
+  patroni: PatronisSlots,
+  memberNames: readonly string[],
+): { members: string[]; others: string[] } {
+  const slots = all.filter(({ name }) => !isMemberSlot(name));
+  const usesSlots =
+    Object.keys(patroni).length > 0 && /^(?:on|true|yes|1)$/i.test(String(patroni.postgresql?.use_slots ?? true));
+  const permanent =
+    PERMANENT_KEYS.map((key) => Object.keys(patroni[key] ?? {})).find((names) => names.length > 0) ?? [];
+  const isIgnored = (slot: Slot): boolean =>
+    (patroni.ignore_slots ?? []).some((entry) =>
+      (["name", "type", "database", "plugin"] as const).every((key) => !entry[key] || entry[key] === slot[key]),
+    );
+  const named = new Set(memberNames.map((name) => name.replaceAll(/[.-]/g, "_").slice(0, MAX_SLOT_NAME)));
+  // Patroni drops every idle slot that is neither a member's nor in its configuration.
+  const isPatronis = (slot: Slot): boolean =>
+    named.has(slot.name) || (!slot.isActive && !permanent.includes(slot.name) && !isIgnored(slot));
+  const isRepmgrs = ({ name, isActive }: Slot): boolean => !isActive && /^repmgr_slot_\d+$/.test(name);
+  const isMembers = (slot: Slot) => slot.type === "physical" && (isRepmgrs(slot) || (usesSlots && isPatronis(slot)));
+  const isOthers = (slot: Slot) => usesSlots && !isMembers(slot) && (permanent.includes(slot.name) || isIgnored(slot));
+  return {
+    members: slots.filter(isMembers).map(({ name }) => name),
+    others: slots.filter(isOthers).map(({ name }) => name),
+  };
+}
+
+export async function planSlots(
+  host: Host,
+  { server, facts }: FoundServer,
+  memberNames: readonly string[],
+): Promise<{ changes: Change[]; tasks: Task[] }> {
+  const [row = {}] = await connectionTo(facts).askOnce(SLOTS_SQL, QUESTION_MS);
+  const { members, others } = sortSlots(
+    row["slots"] as Slot[],
+    patronisConfiguration(server.dataDirectory),
+    memberNames,
+  );
+  const note: Change = {
+    what: `have the agent drop the former manager's slots ${members.join(", ")}, once the members use its own`,
+    details: [],
+    apply: () => {
+      // The agent may never have run.
+      mkdirSync(host.state, { recursive: true, mode: 0o700 });
+      keepInheritedSlots(host.state, members);
+    },
+  };
+  return {
+    changes: members.length === 0 || members.join() === inheritedSlots(host.state).join() ? [] : [note],
+    tasks: others.length === 0 ? [] : [othersTask(others, facts.role === "primary")],
+  };
+}
+
+function othersTask(names: string[], isPrimary: boolean): Task {
+  if (isPrimary) {
+    const why = `Interrex does not carry Patroni's permanent or ignored slots (${names.join(", ")}) to the next primary: after a switch or a failover their consumers need new ones`;
+    return { why, lines: [], isAdvice: true };
+  }
+  const why =
+    "Nothing advances this replica's copies of Patroni's permanent or ignored slots, and they hold WAL back. Unless a consumer uses them on this server, run here";
+  return { why, lines: names.map((name) => `SELECT pg_drop_replication_slot('${name}');`) };
+}

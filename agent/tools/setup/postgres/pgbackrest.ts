@@ -1,0 +1,115 @@
+/** What `rex agent setup --backups` arranges on PostgreSQL: pgBackRest's stanza, and the server's settings for it. */
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { blockIn, putBlock } from "../../../os/file-blocks.ts";
+import { type Change, restartOrAsk, SetupError, type Task, textOf } from "../changes.ts";
+import { type Host, on, runAs } from "../host.ts";
+import type { FoundServer } from "../server.ts";
+import { settingIn, settingsFiles } from "../../../engine/postgres/files/setting-files.ts";
+import { withReload } from "./arrange.ts";
+import { connectionTo } from "./facts.ts";
+
+const QUESTION_MS = 10_000;
+const TITLE = "backups and the WAL archive";
+/** pgBackRest reads the first that exists. */
+const CONFIG_FILES = ["/etc/pgbackrest/pgbackrest.conf", "/etc/pgbackrest.conf"] as const;
+
+interface Stanza {
+  stanza: string;
+  directory: string;
+  /** For how long backups are kept. */
+  days: number;
+}
+
+/** The stanza exists before the server is told to archive into it. */
+export async function arrangePgbackrest(host: Host, found: FoundServer, wanted: Stanza): Promise<Change[]> {
+  if ((await host.run("pgbackrest", ["version"])).status !== 0)
+    throw new SetupError([
+      "pgBackRest is not installed: run `apt-get install pgbackrest`, then run this command again",
+    ]);
+  const settings = settingChanges(host, found, wanted.stanza);
+  return [...configChanges(host, found, wanted), ...stanzaChanges(host, found, wanted), ...settings];
+}
+
+export function configChanges(
+  host: Host,
+  { server, facts }: FoundServer,
+  { stanza, directory, days }: Stanza,
+): Change[] {
+  const path = on(host, CONFIG_FILES.find((file) => existsSync(on(host, file))) ?? CONFIG_FILES[1]);
+  const text = textOf(path) ?? "";
+  const heading = `[${stanza}]`;
+  const block = blockIn(text, TITLE);
+  if (!block.includes(heading) && text.split("\n").some((line) => line.trim() === heading))
+    throw new SetupError([`${path} has a stanza ${stanza} of yours: docs/operate/backups.md says how to use it`]);
+  // The operator may have changed the other lines.
+  if (block.includes(`repo1-path=${directory}`) && block.includes(`pg1-path=${server.dataDirectory}`)) return [];
+  const lines = [
+    heading,
+    `pg1-path=${server.dataDirectory}`,
+    `pg1-port=${facts.port}`,
+    `pg1-socket-path=${facts.socketDirectory}`,
+    `repo1-path=${directory}`,
+    "repo1-retention-full-type=time",
+    `repo1-retention-full=${days}`,
+    "repo1-bundle=y",
+  ];
+  return putBlock(path, { title: TITLE, lines, place: "last" });
+}
+
+/** `--no-online` reads the control file, so that a replica can do it. A stanza that exists is left to the agent's check. */
+function stanzaChanges(host: Host, { facts }: FoundServer, { stanza, directory }: Stanza): Change[] {
+  const words = ["pgbackrest", `--stanza=${stanza}`, "--no-online", "stanza-create"];
+  if (existsSync(on(host, join(directory, "backup", stanza, "backup.info")))) return [];
+  const apply = async (): Promise<void> => {
+    const { status, stdout, stderr } = await runAs(host, facts.account.name, words);
+    if (status !== 0) throw new SetupError([`${words.join(" ")}: ${`${stdout}${stderr}`.trim()}`]);
+  };
+  return [{ what: `create the stanza ${stanza}`, details: [], apply }];
+}
+
+function settingChanges(host: Host, found: FoundServer, stanza: string): Change[] {
+  const { server, facts } = found;
+  const path = on(host, facts.configFile ?? join(server.dataDirectory, "postgresql.conf"));
+  const files = [
+    ...settingsFiles(path),
+    ...settingsFiles(on(host, join(server.dataDirectory, "postgresql.auto.conf"))),
+  ];
+  const push = `pgbackrest --stanza=${stanza} archive-push %p`;
+  const other = ["archive_command", "archive_library"].find(
+    (name) => ![push, ""].includes(settingIn(files, name) ?? ""),
+  );
+  if (other) {
+    throw new SetupError([
+      `the server has an ${other} of yours, which --backups would replace. Nothing was changed.`,
+      "Remove it on every member, or keep it and choose a tool as docs/operate/backups.md says.",
+    ]);
+  }
+  if (settingIn(files, "archive_command") === push && settingIn(files, "archive_mode") === "on") return [];
+  const lines = [
+    "archive_mode = on",
+    `archive_command = '${push}'`,
+    `restore_command = 'pgbackrest --stanza=${stanza} archive-get %f %p'`,
+    "archive_timeout = 1min",
+  ];
+  return withReload(found, putBlock(path, { title: TITLE, lines, place: "last" }));
+}
+
+const STATE_SQL = `
+  SELECT current_setting('archive_mode') <> 'off' AS is_on, NOT EXISTS (SELECT FROM pg_stat_activity
+    WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND application_name !~ '^interrex(-|$)') AS is_idle`;
+
+/** Only a start reads `archive_mode`. The server's unit goes through the agent, which moves the primary first. */
+export async function archiveRestart(host: Host, found: FoundServer): Promise<{ changes: Change[]; tasks: Task[] }> {
+  const [row] = await connectionTo(found.facts).askOnce(STATE_SQL, QUESTION_MS);
+  if (row?.["is_on"] === true) return { changes: [], tasks: [] };
+  const { changes } = restartOrAsk(host, found.server, row?.["is_idle"] === true);
+  const details =
+    found.facts.role === "primary" ? ["Another member becomes the primary first: `rex ls` shows which."] : [];
+  const why =
+    "archive_mode needs a restart, which moves the primary. When all members are set up, and it suits their clients, run";
+  return {
+    changes: changes.map((change) => ({ ...change, details })),
+    tasks: changes.length > 0 ? [] : [{ why, lines: ["rex restart --rolling", "rex backup"] }],
+  };
+}

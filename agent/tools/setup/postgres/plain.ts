@@ -1,0 +1,119 @@
+/** What a PostgreSQL server needs beside its settings to run without its agent, and the look whether it does. Spec: FOUND-12 */
+import { join } from "node:path";
+import { standbysAwaited } from "#shared/domain/standby-names.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { hasLeftFiles, PATRONI } from "../../../os/managers.ts";
+import { until } from "../../../os/wait.ts";
+import { putBlock } from "../../../os/file-blocks.ts";
+import { SetupError, type Change } from "../changes.ts";
+import { on, type Host } from "../host.ts";
+import type { FoundServer, ServerFacts } from "../server.ts";
+import { codeOf, ServerConnection, type Row } from "../../../engine/postgres/connection/connection.ts";
+import { parseConninfo } from "../../../engine/postgres/connection/conninfo-params.ts";
+import { tlsOf } from "../../../engine/postgres/connection/tls.ts";
+import { configuredConninfo } from "../../../engine/postgres/files/configuration.ts";
+import { slotOf } from "../../../engine/postgres/replication/slots.ts";
+import { connectionTo } from "./facts.ts";
+
+const QUESTION_MS = 15_000;
+const LOOK_EVERY_MS = 100;
+const STREAM_MS = 30_000;
+/** Commits wait meanwhile. Senders only have to read their settings again. */
+const STANDBYS_MS = 1_500;
+const NO_SUCH_SLOT = "42704";
+
+/** A slot in use is dropped by its replica, when that leaves. */
+const IDLE = String.raw`FROM pg_replication_slots WHERE slot_name LIKE 'interrex\_%' AND slot_type = 'physical' AND NOT active`;
+
+const STANDBYS_SQL = `SELECT current_setting('synchronous_standby_names') AS names,
+  (SELECT count(*) FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum'))::int AS present`;
+const STREAM_SQL = "SELECT slot_name FROM pg_stat_wal_receiver WHERE status = 'streaming'";
+
+function ask(facts: ServerFacts, sql: string): Promise<Row[]> {
+  return connectionTo(facts).askOnce(sql, QUESTION_MS);
+}
+
+/** To be made when its agent has ended, and its settings are given back. */
+export async function leavePlain(host: Host, found: FoundServer, member: string): Promise<Change[]> {
+  const { facts } = found;
+  if (facts.role === "down" || facts.trouble !== null) return [];
+  const idle = (await ask(facts, `SELECT slot_name ${IDLE}`)).map(({ slot_name }) => String(slot_name));
+  const slots: Change = {
+    what: `drop the replication slots that would fill the disk without the agent${idle.length > 0 ? `: ${idle.join(", ")}` : ""}`,
+    details: [],
+    apply: async () => void (await ask(facts, `SELECT pg_drop_replication_slot(slot_name) ${IDLE}`)),
+  };
+  if (facts.role === "primary")
+    return [
+      slots,
+      { what: "see that commits wait for no absent standby", details: [], apply: () => unblock(host, found) },
+    ];
+  if (facts.upstream === null) return [slots];
+  const isStreaming = (await ask(facts, STREAM_SQL)).length > 0;
+  const apply = async (): Promise<void> => {
+    if (isStreaming) await untilStreams(facts, slotOf(member));
+    await dropOwnSlot(host, found, slotOf(member));
+  };
+  const what = `${isStreaming ? "see that it streams without" : "give up"} the slot ${slotOf(member)}, and drop that on the primary`;
+  return [slots, { what, details: [], apply }];
+}
+
+/** The operator's own value is in force again. Replicas have had their members' names since. */
+async function unblock(host: Host, found: FoundServer): Promise<void> {
+  const { facts } = found;
+  await ask(facts, "SELECT pg_reload_conf()");
+  let names = "";
+  const isFree = async (): Promise<boolean> => {
+    const [row = {}] = await ask(facts, STANDBYS_SQL);
+    names = String(row["names"]);
+    return Number(row["present"]) >= standbysAwaited(names);
+  };
+  const [own = {}] = await ask(
+    facts,
+    "SELECT setting, sourcefile FROM pg_file_settings WHERE name = 'synchronous_standby_names' ORDER BY seqno DESC LIMIT 1",
+  );
+  const isFine = async () => (await isFree()) && names === (own["setting"] ?? names);
+  if (await until({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(STANDBYS_MS) }, isFine)) return;
+  const before = names;
+  await emptyStandbyNames(host, found, String(own["sourcefile"]));
+  await ask(facts, "SELECT pg_reload_conf()");
+  if (!(await until({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(QUESTION_MS) }, isFree)))
+    throw new SetupError([
+      `commits wait for the standbys '${names}', which do not stream: empty synchronous_standby_names`,
+    ]);
+  host.complain(`WARNING: synchronous_standby_names was '${before}', and too few of these stream. It is empty now.\n`);
+}
+
+/** Patroni names its standbys in postgresql.conf, which it writes anew. ALTER SYSTEM would overrule it for good. */
+async function emptyStandbyNames(host: Host, { server, facts }: FoundServer, source: string): Promise<void> {
+  const line = "synchronous_standby_names = ''";
+  const path = facts.configFile ?? join(server.dataDirectory, "postgresql.conf");
+  const isPatronis = source === path && hasLeftFiles(PATRONI, on(host, server.dataDirectory));
+  if (!isPatronis) return void (await ask(facts, `ALTER SYSTEM SET ${line}`));
+  const block = { title: "until Patroni names its standbys again", lines: [line], place: "last" } as const;
+  for (const change of putBlock(on(host, path), block)) await change.apply();
+}
+
+async function untilStreams(facts: ServerFacts, slot: string): Promise<void> {
+  const isSo = async () => (await ask(facts, STREAM_SQL)).some(({ slot_name }) => slot_name !== slot);
+  if (!(await until({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(STREAM_MS) }, isSo)))
+    throw new SetupError(["the server has not begun to stream again: its log says why"]);
+}
+
+/** A primary that is away keeps no host from being given back. */
+async function dropOwnSlot(host: Host, { server, facts }: FoundServer, slot: string): Promise<void> {
+  const { upstream, replicationUser, passwordFile, account } = facts;
+  if (upstream === null) return;
+  try {
+    const words = parseConninfo(configuredConninfo(on(host, server.dataDirectory)) ?? "");
+    const login = { user: replicationUser?.name ?? account.name, passwordFile, tls: tlsOf(words, account.home) };
+    const target = { database: "replication", replication: "true", applicationName: "rex agent remove" } as const;
+    const connection = new ServerConnection({ ...upstream, ...login, ...target });
+    await connection.askOnce(`DROP_REPLICATION_SLOT ${slot} WAIT`, QUESTION_MS);
+  } catch (error) {
+    if (codeOf(error) === NO_SUCH_SLOT) return;
+    host.complain(
+      `WARNING: ${upstream.host} may still hold WAL for this server (${(error as Error).message}). Unless an agent runs there, run on that server: SELECT pg_drop_replication_slot('${slot}')\n`,
+    );
+  }
+}

@@ -1,0 +1,90 @@
+/** Removes Interrex's settings from a server's files: its next start is its package's, as before. */
+import { existsSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import {
+  FIXED_SETTINGS,
+  MEMBER_FILE,
+  readSettings,
+  renderSettings,
+  settle,
+  type Setting,
+} from "../../../engine/postgres/files/configuration.ts";
+import { writeDurably, syncDirectory } from "../../../os/files.ts";
+import { PASSWORDS, WORDS } from "../../../engine/postgres/connection/upstream-login.ts";
+import { FORMER, isMemberSlot } from "../../../engine/postgres/replication/slots.ts";
+import { deleteReservedTimelines } from "../../../engine/postgres/wal/history.ts";
+import { livingPostmaster } from "../../../engine/postgres/host/postmaster.ts";
+import { signal } from "../../../os/processes.ts";
+import { openArchive } from "../../../engine/postgres/archive/restore-command.ts";
+import { deleteFile, type Change } from "../changes.ts";
+
+/** The standbys for which commits wait, and the slots for which logical consumers wait. */
+const OF_A_PRIMARY = ["synchronous_standby_names", "synchronized_standby_slots"];
+
+/** `before`: the settings of the same file before Interrex came. */
+export function giveSettingsBack(now: Setting[], before: Setting[], isPrimary: boolean): Setting[] {
+  // This restores the operator's own `restore_command` from where a freeze has put it.
+  const settled = settle(now, { kind: "unchanged" });
+  const ours = new Set([...Object.keys(FIXED_SETTINGS), ...OF_A_PRIMARY]);
+  // A replica must continue streaming. An empty `primary_conninfo` is that of a primary.
+  const hasFeed = !isPrimary && settled.some(({ name, value }) => name === "primary_conninfo" && value !== "");
+  if (!hasFeed) ours.add("primary_conninfo");
+  // No agent would drop that slot when this replica is gone. The operator's former one was dropped long ago.
+  const isOwnSlot = ({ name, value }: Setting): boolean =>
+    name === "primary_slot_name" && (value === "" || isMemberSlot(value));
+  return [
+    ...settled.filter((each) => !ours.has(each.name) && !isOwnSlot(each)),
+    ...before.filter(({ name }) => ours.has(name)),
+  ];
+}
+
+/** `hasOwnSlot`: whether `postgresql.conf` names a slot, as Patroni has it. That was dropped, and must stay overridden. */
+export function giveServerBack(
+  dataDirectory: string,
+  before: Setting[],
+  { role, hasOwnSlot = false }: { role: "primary" | "replica" | "down"; hasOwnSlot?: boolean },
+): Change[] {
+  const path = join(dataDirectory, "postgresql.auto.conf");
+  const now = readSettings(dataDirectory);
+  const after = giveSettingsBack(now, before, role === "primary");
+  const slot = { name: "primary_slot_name", value: "" };
+  if (hasOwnSlot && !after.some(({ name }) => name === slot.name) && now.some(({ name }) => name === slot.name))
+    after.push(slot);
+  const changes: Change[] = [];
+  const signalFile = join(dataDirectory, "standby.signal");
+  if (role === "primary" && existsSync(signalFile)) {
+    const apply = (): void => {
+      rmSync(signalFile, { force: true });
+      syncDirectory(dataDirectory);
+    };
+    changes.push({ what: `delete ${signalFile}: the next start is that of a primary`, details: [], apply });
+  }
+  if (existsSync(join(dataDirectory, MEMBER_FILE)) || JSON.stringify(now) !== JSON.stringify(after)) {
+    const apply = (): void => {
+      writeDurably(path, renderSettings(after).replace(/ and by Interrex\./, "."));
+      openArchive(dataDirectory);
+      deleteReservedTimelines(dataDirectory);
+      const postmaster = livingPostmaster(dataDirectory);
+      if (postmaster !== null) signal(postmaster.pid, "SIGHUP");
+    };
+    const gone = now.filter(({ name, value }) => !after.some((each) => each.name === name && each.value === value));
+    const details = gone.map(({ name }) => {
+      const other = after.find((each) => each.name === name);
+      return other ? `${name}: '${withoutPasswords(other.value)}' again` : `${name}: gone`;
+    });
+    changes.push({ what: `take Interrex's settings out of ${path}`, details, apply });
+  }
+  return [...changes, ...[MEMBER_FILE, ...filesOf(after)].flatMap((name) => deleteFile(join(dataDirectory, name)))];
+}
+
+/** In a connection string of either form. */
+export function withoutPasswords(value: string): string {
+  return value
+    .replaceAll(/(password\s*=\s*)(?:'(?:\\.|[^'\\])*'|(?:\\.|\S)+)/gi, "$1***")
+    .replace(/(:\/\/[^:@/]*:)[^@]*@/, "$1***@");
+}
+
+/** The agent's files in a data directory. A replica's connection to its primary may still read the password file. */
+export function filesOf(settings: Setting[]): string[] {
+  return [WORDS, FORMER, PASSWORDS].filter((name) => !settings.some(({ value }) => value.includes(name)));
+}

@@ -1,0 +1,66 @@
+/** What setup requires of a server before the agent's check can see it: while it is down, or no other member is known. */
+import { isIPv6 } from "node:net";
+import { join } from "node:path";
+import { isInner, networkOf } from "../address.ts";
+import type { Task } from "../changes.ts";
+import type { Table } from "../config-text.ts";
+import type { FoundServer } from "../server.ts";
+import type { EngineCheck } from "../../../engine/engine.ts";
+import type { Declared } from "../../../engine/requirements.ts";
+import { ONLY_THIS_HOST } from "./arrange.ts";
+
+/** `table`: the server's section of the configuration. */
+export const AT_SETUP: (Declared & { judge(found: FoundServer, table: Table): Task | null })[] = [
+  {
+    code: "server-reachable",
+    must: "`listen_addresses` lets other hosts connect",
+    judge({ server, facts }, { host }) {
+      if (isInner(String(host)) || !ONLY_THIS_HOST.test(facts.listenAddresses)) return null;
+      const file = facts.configFile ?? join(server.dataDirectory, "postgresql.conf");
+      const why = `The other hosts cannot reach the server: it listens to this host alone. In ${file}, before its next restart`;
+      return { why, lines: [`listen_addresses = '*'`] };
+    },
+  },
+  {
+    code: "replication-role",
+    must: "there is a role for replication",
+    judge({ facts }, { replication_user: user }) {
+      if (facts.role === "down" || facts.trouble !== null || (user ?? facts.replicationUser) !== null) return null;
+      const why =
+        "No role for replication exists. Create one on the primary, with your own password, then run `rex agent setup` again";
+      return { why, lines: ["CREATE ROLE replicator LOGIN REPLICATION PASSWORD '...';"] };
+    },
+  },
+  {
+    code: "replication-password",
+    must: "the server has the password of that role, which a primary needs when another host takes over",
+    judge({ facts }, { replication_user: user, password_file }) {
+      if (!facts.rules?.askPassword || user === undefined || password_file !== undefined) return null;
+      const file = join(facts.account.home ?? "/", ".pgpass");
+      const why = `When another host is the primary, this server logs in there as ${user}. Put the password into ${file}, for ${facts.account.name} alone (mode 600); then run this command again`;
+      return { why, lines: [`*:*:*:${user}:PASSWORD`] };
+    },
+  },
+  {
+    code: "streaming-to",
+    must: "`pg_hba.conf` has a rule for replicas on other hosts",
+    judge({ server, facts }, { host }) {
+      const [address, user] = [String(host), facts.replicationUser?.name];
+      const isFor = (name: string): boolean => name === "all" || name === user || name.startsWith("+");
+      if (isInner(address) || facts.rules === null || facts.rules.roles.some(isFor)) return null;
+      const network = networkOf(address);
+      const line = `host replication ${user ?? "replicator"} ${network ?? `ADDRESS/${isIPv6(address) ? 128 : 32}`} scram-sha-256`;
+      const reload = `kill -HUP $(head -1 ${join(server.dataDirectory, "postmaster.pid")})`;
+      const each = network === null ? " once for each other host, with that host's address" : "";
+      const why = `No rule lets replicas of other hosts in. Add the first line to ${facts.rules.file}${each}, then run the second`;
+      return { why, lines: [line, reload] };
+    },
+  },
+];
+
+/** The check's own verdict on a requirement counts instead, where there is one. */
+export function replicationTasks(found: FoundServer, table: Table, checks: readonly EngineCheck[]): Task[] {
+  return AT_SETUP.filter((row) => !checks.some(({ code }) => code === row.code)).flatMap(
+    (row) => row.judge(found, table) ?? [],
+  );
+}

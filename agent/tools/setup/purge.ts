@@ -1,0 +1,106 @@
+/** What `rex agent remove` deletes of the agent's own files, and what `--purge` asks first. Spec: FOUND-12 */
+import { existsSync, readdirSync, rmdirSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import type { MemberDurable } from "#shared/core/member/state.ts";
+import { JOB_KINDS } from "#shared/domain/jobs.ts";
+import { askCoordinator } from "../check/coordinator.ts";
+import { ConfigError, readConfig } from "../../config/config.ts";
+import { AGENT_SOCKET } from "../../member/service/continue.ts";
+import { LOADED_FILE } from "../../member/state/loaded.ts";
+import { deleteFile, SetupError, type Change } from "./changes.ts";
+import { agentFile, type Host } from "./host.ts";
+import { answers } from "./new-address.ts";
+
+/** With these the host could still speak to its peers, or for its connector. With the last, a later agent would write old settings again. */
+const KEYS = ["peers.json", "secrets.json", "connector.pem", "server-config.json"];
+/** All else may be the operator's, or the only copy of something: what rebuilds have saved, WAL that was not archived, a server's log. */
+const AGENTS_OWN = new Set([
+  ...KEYS,
+  ...["state", "lease", "coordinators", "server-options", ...JOB_KINDS].map((name) => `${name}.json`),
+  ...["lock", "log", "pid", "sock"].map((ending) => `guardian.${ending}`),
+  "agent.lock",
+  AGENT_SOCKET,
+  LOADED_FILE,
+  "firewall",
+  "service",
+  "backup-due",
+  "backup-label",
+  "compile-cache",
+  "inherited-slots",
+]);
+
+/** Also what a crash has left of a write. */
+function isOwn(name: string): boolean {
+  const whole = name.replace(/\.(?:new|interrex)$/, "");
+  return AGENTS_OWN.has(whole) || /^reserve\.\d+$/.test(whole);
+}
+
+export function deleteKeys(stateDirectory: string): Change[] {
+  return KEYS.flatMap((name) => deleteFile(join(stateDirectory, name)));
+}
+
+export function deleteState(stateDirectory: string): Change[] {
+  if (!existsSync(stateDirectory)) return [];
+  const apply = (): void => {
+    for (const name of readdirSync(stateDirectory)) {
+      const path = join(stateDirectory, name);
+      if (isOwn(name)) rmSync(path, { recursive: true, force: true });
+      else removeIfEmpty(path);
+    }
+    removeIfEmpty(stateDirectory);
+  };
+  return [{ what: `delete the agent's state in ${stateDirectory}`, details: [], apply }];
+}
+
+/** What a purge leaves there. */
+export function keptIn(stateDirectory: string): string[] {
+  if (!existsSync(stateDirectory)) return [];
+  return readdirSync(stateDirectory, { withFileTypes: true })
+    .filter((each) => !isOwn(each.name))
+    .filter((each) => !each.isDirectory() || readdirSync(join(stateDirectory, each.name)).length > 0)
+    .map(({ name }) => name);
+}
+
+export function removeIfEmpty(directory: string): void {
+  try {
+    rmdirSync(directory);
+  } catch {
+    // It holds something, or is no directory.
+  }
+}
+
+/**
+ * Throws a SetupError if the other members still depend on this one. Returns whether this is known to be the last agent of a
+ * member. A host that the coordinator no longer knows is free to go.
+ */
+export async function mayLeave(host: Host, state: MemberDurable | null, isPrimary: boolean): Promise<boolean> {
+  if (!state?.founded) return false;
+  const view = await viewOf(host);
+  if (!view) return false;
+  if (view.durability === "sync") {
+    throw new SetupError([
+      `commits in ${state.dataservice} wait for replicas, and a server without its agent acknowledges none. Nothing was changed. First run`,
+      "  rex set durability async    to remove Interrex from all hosts",
+      ...(isPrimary ? [] : [`  rex member remove ${state.host}    to remove only this host`]),
+    ]);
+  }
+  if (!isPrimary) return false;
+  const others = view.members.filter(({ member }) => member !== state.host);
+  const alive = await Promise.all(others.map(async ({ agent }) => agent !== null && answers(agent)));
+  const names = others.filter((_, index) => alive[index]).map(({ member }) => member);
+  if (names.length === 0) return true;
+  throw new SetupError([
+    `the primary's agent must be removed last, and agents still run on ${names.join(", ")}. Nothing was changed.`,
+    "Run `rex agent remove --purge --apply` there first.",
+  ]);
+}
+
+async function viewOf(host: Host) {
+  try {
+    return (await askCoordinator(readConfig(agentFile(host)))).view;
+  } catch (error) {
+    // An interrupted removal has deleted the token.
+    if (error instanceof ConfigError) return null;
+    throw error;
+  }
+}

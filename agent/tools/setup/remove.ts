@@ -1,0 +1,193 @@
+/** `rex agent remove`: the server continues, and is controlled by its package and its administrators again. */
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import type { MemberDurable } from "#shared/core/member/state.ts";
+import { firewallTable } from "../../member/firewall/ruleset.ts";
+import { beforeFile, ownStarter, readBefore } from "./before.ts";
+import { deleteFile, SetupError, systemctl, textOf, unitIs, type Change, type Task } from "./changes.ts";
+import { engineIn, readConfigured } from "./config-files.ts";
+import type { ConfigValues } from "./config-text.ts";
+import { backupTimerChanges } from "./backup-timer.ts";
+import { endAgent, endGuardian, openPort } from "./end-agent.ts";
+import { formerManagerFile, formerManagerTasks } from "./former-manager.ts";
+import { isWatching } from "./watch.ts";
+import { readState } from "./guards.ts";
+import { agentFile, caFile, passwordsFile, proxyFile, tokenFile, type Host } from "./host.ts";
+import { deleteKeys, deleteState, keptIn, mayLeave, removeIfEmpty } from "./purge.ts";
+import type { FoundServer, Leaving } from "./server.ts";
+import type { Plan } from "./setup.ts";
+import { findServers, serverAt, softwareOf } from "./software.ts";
+import { socketChanges } from "./socket-unit.ts";
+import { giveStartBack } from "./starter.ts";
+import { unitOf } from "../../os/processes.ts";
+import * as units from "./units.ts";
+
+/**
+ * Looks at the host and changes nothing. Throws a SetupError if another member would take over from this server.
+ * Spec: FOUND-9
+ */
+export async function planRemoval(host: Host, isPurged = false): Promise<Plan> {
+  const configured = readConfigured(host);
+  if (configured === null)
+    return { found: [`No agent is set up on this host: there is no ${agentFile(host)}.`], changes: [], tasks: [] };
+  const stateDirectory = String(configured.top["state_directory"]);
+  const state = readState(configured);
+  // An agent that has only watched has nothing to give back.
+  const found = isWatching(configured) ? null : await findServer(host, configured);
+  mustNotReign(configured, state, found);
+  const isLast = isPurged && found !== null && (await mayLeave(host, state, found.facts.role === "primary"));
+  const member = String(configured.top["host"]);
+  const leaving = { member, before: readBefore(host), isFounded: state?.founded === true, isLast };
+  const changes = [
+    ...(await stopUnits(host, [units.TAKEOVER_PATH, units.TAKEOVER_UNIT])),
+    // From here on the host can reboot at any time, and the server comes back.
+    ...(found ? await giveStartBack(host, found.server.starter, leaving.before?.wasEnabled ?? true) : []),
+    ...backupTimerChanges(host, null),
+    ...(await socketChanges(host, [])),
+    ...(await stopUnits(host, [units.SHUTDOWN_UNIT, units.AGENT_UNIT])),
+    ...endAgent(stateDirectory),
+    ...endGuardian(stateDirectory),
+    ...(found ? await openPort(tableOf(configured, found), stateDirectory) : []),
+    ...(found ? await softwareOf(found.server).giveBack(host, found, leaving) : []),
+    ...unitFiles(host),
+    ...(isPurged ? [...deleteState(stateDirectory), ...deleteFile(passwordsFile(host))] : deleteKeys(stateDirectory)),
+    ...[
+      tokenFile(host),
+      caFile(host),
+      proxyFile(host),
+      beforeFile(host),
+      formerManagerFile(host),
+      agentFile(host),
+    ].flatMap(deleteFile),
+  ];
+  const former = formerManagerTasks(host);
+  const tasks = [
+    ...former,
+    ...tasksAfter(state, found, { ...leaving, hasManager: former.length > 0 }),
+    ...stateTasks(stateDirectory, isPurged),
+  ];
+  const finish = async (): Promise<void> => (isPurged ? removeIfEmpty(host.configuration) : undefined);
+  return { found: sentences(configured, found), changes, tasks, finish };
+}
+
+async function findServer(host: Host, configured: ConfigValues): Promise<FoundServer | null> {
+  const dataDirectory = configured.tables["server"]?.["data_directory"];
+  if (dataDirectory === undefined) return null;
+  const at = { directory: String(dataDirectory), engine: engineIn(configured) };
+  const server = serverAt(host, await findServers(host), at);
+  if (server === null) return null;
+  const starter = ownStarter(host, server.starter);
+  return { server: { ...server, starter }, facts: await softwareOf(server).facts(host, server) };
+}
+
+/** Without its agent a primary is succeeded within seconds, and its guardian kills it; not in MAINTENANCE. */
+function mustNotReign({ top }: ConfigValues, state: MemberDurable | null, found: FoundServer | null): void {
+  if (!state?.founded || found?.facts.role !== "primary" || state.policy === "maintenance") return;
+  throw new SetupError([
+    `${top["host"]} is the primary of ${top["dataservice"]}: without its agent another member would take over, and this server would be ended`,
+    "  rex switch                    moves the primary to another host first",
+    "  rex set policy maintenance    leaves it here: no member takes over",
+  ]);
+}
+
+function tableOf({ top }: ConfigValues, { facts }: FoundServer): string {
+  return firewallTable({ dataservice: String(top["dataservice"]), host: String(top["host"]), port: facts.port });
+}
+
+const OWN_UNITS = [units.TAKEOVER_PATH, units.TAKEOVER_UNIT, units.SHUTDOWN_UNIT, units.AGENT_UNIT];
+
+async function stopUnits(host: Host, names: string[]): Promise<Change[]> {
+  if (!host.hasSystemd) return [];
+  const changes: Change[] = [];
+  for (const unit of names) {
+    if (textOf(join(host.units, unit)) === null) continue;
+    // Stopping this unit would stop the server.
+    const mayStop = unit !== units.SHUTDOWN_UNIT;
+    const isActive = mayStop && (await unitIs(host, "is-active", unit)) === "active";
+    if (!isActive && (await unitIs(host, "is-enabled", unit)) !== "enabled") continue;
+    const words = mayStop ? ["disable", "--now", unit] : ["disable", unit];
+    changes.push({
+      what: `${mayStop ? "stop and disable" : "disable"} ${unit}`,
+      details: [],
+      apply: async () => void (await systemctl(host, ...words)),
+    });
+  }
+  return changes;
+}
+
+function unitFiles(host: Host): Change[] {
+  const changes = OWN_UNITS.flatMap((unit) => deleteFile(join(host.units, unit)));
+  if (changes.length === 0 || !host.hasSystemd) return changes;
+  const apply = async (): Promise<void> => void (await systemctl(host, "daemon-reload"));
+  return [...changes, { what: "reload systemd's units", details: [], apply }];
+}
+
+function sentences({ top, tables }: ConfigValues, found: FoundServer | null): string[] {
+  const whose = `This host is ${top["host"]} of ${top["dataservice"]}.`;
+  const ending = [
+    ...(tables["connector"]
+      ? ["Its connector ends, with all sessions: point its applications at the primary first."]
+      : []),
+    ...(tables["server"]?.["backup_tool"] ? ["It makes no more backups. Those that exist stay."] : []),
+  ];
+  if (isWatching({ top, tables })) return [whose, "Its agent has only watched: the server is not touched.", ...ending];
+  if (found === null) return [whose, ...ending];
+  const { server, facts } = found;
+  const state =
+    facts.role === "down"
+      ? "is down, and stays so"
+      : `is a ${facts.role}. It continues, and its sessions are not affected`;
+  return [whose, `Its ${softwareOf(server).title} ${server.name} ${state}.`, ...ending];
+}
+
+function tasksAfter(
+  state: MemberDurable | null,
+  found: FoundServer | null,
+  leaving: Leaving & { hasManager: boolean },
+): Task[] {
+  const software = found && softwareOf(found.server);
+  const all = (found && software?.tasksAfter(found, leaving.isFounded, leaving.isLast)) ?? [];
+  // Advice is for a server that nobody manages.
+  const tasks = all.filter(({ isAdvice }) => !(leaving.hasManager && isAdvice === true));
+  if (
+    found &&
+    !leaving.hasManager &&
+    found.server.mainProcess !== null &&
+    unitOf(found.server.mainProcess) === units.AGENT_UNIT
+  ) {
+    const { starter, mainProcess } = found.server;
+    const why =
+      "The server still runs as the agent started it. To put it back under its own service, restart it when that suits you";
+    const lines =
+      starter.kind === "debian"
+        ? [`pg_ctlcluster ${starter.version} ${starter.cluster} stop`, `systemctl start ${starter.unit}`]
+        : [
+            `kill -${software?.stopSignal} ${mainProcess}`,
+            ...(starter.kind === "unit" ? [`systemctl start ${starter.unit}`] : []),
+          ];
+    tasks.push({ why, lines });
+  }
+  if (state?.founded && found?.facts.role === "replica" && found.facts.upstream === null)
+    tasks.push({
+      why: "The server is read-only, and follows no primary: make it a replica by hand, or stop it",
+      lines: [],
+    });
+  if (state?.founded && found && !leaving.isLast) tasks.push(membership(state, found.facts.role === "primary"));
+  return tasks;
+}
+
+function stateTasks(stateDirectory: string, isPurged: boolean): Task[] {
+  const kept = isPurged ? keptIn(stateDirectory) : ["the agent's state, its logs, and what rebuilds have saved"];
+  if (!existsSync(stateDirectory) || kept.length === 0) return [];
+  const why = `${stateDirectory} stays: ${kept.join(", ")}. When nobody needs them`;
+  return [{ why, lines: [`rm -r ${stateDirectory}`] }];
+}
+
+function membership({ dataservice, host }: MemberDurable, isPrimary: boolean): Task {
+  const why = `${dataservice} still counts ${host} among its members`;
+  if (!isPrimary) return { why: `If ${why}, and it is not to come back`, lines: [`rex member remove ${host}`] };
+  return {
+    why: `${why}: keep the policy MAINTENANCE, and do not run \`failover --force\`, while this server accepts writes. Otherwise there would be two primaries`,
+    lines: [],
+  };
+}

@@ -1,0 +1,101 @@
+/** A router's agent controls no server, and parses what strangers send. So it runs under an account without any rights. */
+import { existsSync, lstatSync, realpathSync, statSync } from "node:fs";
+import { dirname, resolve } from "node:path";
+import { CONNECTOR_PATHS } from "../../config/config.ts";
+import { type Change, SetupError, type Task } from "./changes.ts";
+import type { ConfigValues } from "./config-text.ts";
+import { agentFile, type Host, on } from "./host.ts";
+import { SANDBOX } from "./sandbox.ts";
+import { quoted } from "./unit-syntax.ts";
+
+const ACCOUNT = "interrex";
+const FIRST_OPEN_PORT = 1_024;
+/** Where systemd makes a unit's state directory. */
+const STATES = "/var/lib/";
+
+export interface RouterAccount {
+  /** For the unit's `[Service]`; null if the agent must remain root. */
+  lines: string[] | null;
+  changes: Change[];
+  tasks: Task[];
+}
+
+export async function routerAccount(host: Host, values: ConfigValues): Promise<RouterAccount> {
+  const { top, tables } = values;
+  if (tables["server"] !== undefined || !host.hasSystemd) return { lines: null, changes: [], tasks: [] };
+  const entry = (await host.run("getent", ["passwd", ACCOUNT])).stdout.split(":");
+  const ids = entry.length > 3 ? { uid: Number(entry[2]), gid: Number(entry[3]) } : null;
+  const changes = ids ? [] : [createAccount(host)];
+  const named = [top["token_file"], top["ca_file"], ...CONNECTOR_PATHS.map((key) => tables["connector"]?.[key])];
+  const files = named.filter((path) => typeof path === "string").map((path) => resolve(host.configuration, path));
+  // The agent's own files are given to it at each start, whoever has written them last.
+  const isOwn = (path: string): boolean =>
+    dirname(path) === host.configuration && !lstatSync(path, { throwIfNoEntry: false })?.isSymbolicLink();
+  const all = [agentFile(host), ...files];
+  const own = all.filter(isOwn);
+  const directory = existsSync(host.configuration) ? [host.configuration] : [];
+  const foreign = [host.node, host.rex, ...directory, ...all.filter((path) => !isOwn(path))];
+  const hidden = foreign.filter((path) => !isReadable(path, ids));
+  const state = String(top["state_directory"]);
+  const obstacles = [
+    ...hidden.map((path) => `let the account ${ACCOUNT} read ${path}`),
+    ...(state.startsWith(on(host, STATES)) ? [] : [`move state_directory below ${STATES}`]),
+  ];
+  if (obstacles.length > 0) {
+    const why = `This router's agent runs as root. To change that, ${obstacles.join(", ")}, and run this command again`;
+    return { lines: null, changes, tasks: [{ why, lines: [], isAdvice: true }] };
+  }
+  const ports = Object.values(tables).flatMap((table) => [table?.["port"], table?.["read_only_port"]].map(Number));
+  const rights = ports.some((port) => port > 0 && port < FIRST_OPEN_PORT) ? "CAP_NET_BIND_SERVICE" : "";
+  const lines = [
+    `User=${ACCOUNT}`,
+    `ExecStartPre=-+/bin/chown --no-dereference ${ACCOUNT} ${own.map(quoted).join(" ")}`,
+    `StateDirectory=${quoted(state.slice(on(host, STATES).length))}`,
+    "StateDirectoryMode=0700",
+    `Environment=${quoted(`XDG_CACHE_HOME=${state}/compile-cache`)}`,
+    "LimitNICE=-10",
+    "NoNewPrivileges=yes",
+    "ProtectSystem=strict",
+    "PrivateTmp=yes",
+    "RemoveIPC=yes",
+    "RestrictSUIDSGID=yes",
+    ...SANDBOX,
+    `CapabilityBoundingSet=${rights}`,
+    `AmbientCapabilities=${rights}`,
+  ];
+  return { lines, changes, tasks: [] };
+}
+
+function createAccount(host: Host): Change {
+  const apply = async (): Promise<void> => {
+    const words = [
+      "--system",
+      "--user-group",
+      "--no-create-home",
+      "--home-dir",
+      "/nonexistent",
+      "--shell",
+      "/usr/sbin/nologin",
+    ];
+    const { status, stderr } = await host.run("useradd", [...words, ACCOUNT]);
+    if (status !== 0)
+      throw new SetupError([`useradd: ${stderr.trim()}: create the system account ${ACCOUNT} yourself`]);
+  };
+  return { what: `create the system account ${ACCOUNT}, under which the agent runs`, details: [], apply };
+}
+
+/** By the modes of the file and its directories. The unit has a /tmp of its own. */
+function isReadable(path: string, ids: { uid: number; gid: number } | null): boolean {
+  const may = (each: string, right: number): boolean => {
+    const { mode, uid, gid } = statSync(each);
+    return ((uid === ids?.uid ? mode >> 6 : gid === ids?.gid ? mode >> 3 : mode) & right) !== 0;
+  };
+  const mayEnter = (directory: string): boolean =>
+    directory === "/" ||
+    (!["/tmp", "/var/tmp"].includes(directory) && may(directory, 1) && mayEnter(dirname(directory)));
+  try {
+    return may(path, 4) && mayEnter(dirname(path)) && mayEnter(dirname(realpathSync(path)));
+  } catch {
+    return false;
+  }
+}

@@ -1,0 +1,171 @@
+/** The units that start the agent with the host, and stop the server when the host shuts down. */
+import { statSync } from "node:fs";
+import { join } from "node:path";
+import { backupTimerChanges } from "./backup-timer.ts";
+import { agentPid, startedMs } from "./guards.ts";
+import { SetupError, systemctl, unitIs, writeFile, type Change, type Task } from "./changes.ts";
+import type { ConfigValues } from "./config-text.ts";
+import { agentFile, tokenFile, type Host } from "./host.ts";
+import { keepLease, leaseLeftMs } from "./keep-lease.ts";
+import type { FoundServer } from "./server.ts";
+import { signal, unitOf } from "../../os/processes.ts";
+import { socketAddresses, socketChanges } from "./socket-unit.ts";
+import * as units from "./units.ts";
+import { until } from "../../os/wait.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { hasLoaded } from "../../member/state/loaded.ts";
+import { routerAccount } from "./router-account.ts";
+
+export interface Services {
+  changes: Change[];
+  tasks: Task[];
+}
+
+export async function services(
+  host: Host,
+  { values, found, isChanged }: { values: ConfigValues; found: FoundServer | null; isChanged: boolean },
+): Promise<Services> {
+  if (host.container) return { changes: restartInContainer(host, values, isChanged), tasks: [] };
+  const account = await routerAccount(host, values);
+  const watchesOnly = values.tables["server"]?.["watch_only"] === true;
+  const facts = { ...unitFacts(values, found), confinement: account.lines, watchesOnly };
+  const addresses = socketAddresses(values);
+  const texts = [
+    { name: units.AGENT_UNIT, content: units.agentUnit(host, facts, addresses.length > 0) },
+    ...(found && !watchesOnly ? [{ name: units.SHUTDOWN_UNIT, content: units.shutdownUnit(host, facts) }] : []),
+  ];
+  const files = texts.flatMap(({ name, content }) => unitFile(host, name, content));
+  files.push(...(await socketChanges(host, addresses)));
+  const hasBackups = values.tables["server"]?.["backup_tool"] !== undefined;
+  files.push(...backupTimerChanges(host, hasBackups ? facts.stateDirectory : null));
+  const isOutdated = isChanged || (host.hasSystemd && files.length > 0) || isOlder(host, facts.stateDirectory);
+  await mustBeOwn(host, facts.stateDirectory);
+  const agent = { stateDirectory: facts.stateDirectory, isChanged: isOutdated, effect: effectOfRestart(values) };
+  if (!host.hasSystemd) return { changes: files, tasks: byHand(host, agent) };
+  return { changes: [...account.changes, ...files, ...(await enabled(host, texts, agent))], tasks: account.tasks };
+}
+
+interface Agent {
+  stateDirectory: string;
+  isChanged: boolean;
+  /** What its restart means for clients. */
+  effect: string;
+}
+
+function effectOfRestart({ tables }: ConfigValues): string {
+  const cut = "sessions through this host's connector are cut";
+  if (tables["server"] === undefined) return cut;
+  return tables["connector"] === undefined
+    ? "the server and its sessions continue"
+    : `the server continues, but ${cut}`;
+}
+
+const MAINTENANCE = "rex set policy maintenance";
+const POLL_EVERY_MS = 50;
+/** A file that changed this shortly after the agent's start counts as changed before it. */
+const SAME_MOMENT_MS = 1_000;
+
+/** Whether the agent was started before its files were changed, by an operator, an upgrade or an interrupted setup. */
+function isOlder(host: Host, stateDirectory: string): boolean {
+  const pid = agentPid(stateDirectory);
+  if (pid === null) return false;
+  const isLoaded = hasLoaded(stateDirectory, pid, agentFile(host));
+  if (isLoaded === false) return true;
+  const files = [join(host.units, units.AGENT_UNIT), ...(isLoaded ? [] : [agentFile(host), tokenFile(host)])];
+  const changedMs = Math.max(...files.map((path) => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0));
+  // A package keeps the time at which its files were built.
+  const installedMs = statSync(host.rex, { throwIfNoEntry: false })?.ctimeMs ?? 0;
+  return Math.max(changedMs, installedMs) > startedMs(pid) + SAME_MOMENT_MS;
+}
+
+/** Two units would start two agents, and one would wait for the other's end. */
+async function mustBeOwn(host: Host, stateDirectory: string): Promise<void> {
+  const pid = host.hasSystemd ? agentPid(stateDirectory) : null;
+  if (pid === null || (await unitIs(host, "is-active", units.AGENT_UNIT)) === "active") return;
+  const unit = unitOf(pid);
+  if (unit === units.AGENT_UNIT) return;
+  if (unit === null)
+    throw new SetupError([`an agent was started by hand: end it first (kill ${pid}), the server continues`]);
+  throw new SetupError([
+    `${unit} already runs an agent on this host, and must be disabled first. The server may stop with that unit, so:`,
+    `1. run \`systemctl show -p KillMode ${unit}\`. Unless it prints KillMode=process, run \`systemctl edit ${unit}\` and add the lines [Service] and KillMode=process`,
+    `2. run \`systemctl disable --now ${unit}\`, then this command again`,
+  ]);
+}
+
+/** The container's entry point starts the next one. */
+function restartInContainer(host: Host, values: ConfigValues, isChanged: boolean): Change[] {
+  const stateDirectory = String(values.top["state_directory"]);
+  const pid = agentPid(stateDirectory);
+  if (pid === null || !(isChanged || isOlder(host, stateDirectory))) return [];
+  const apply = async (): Promise<void> => {
+    await keepLease(host, stateDirectory);
+    signal(pid, "SIGTERM");
+    const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(host.patienceMs) };
+    if (!(await until(patience, () => ![null, pid].includes(agentPid(stateDirectory)))))
+      throw new SetupError(["the agent does not come up: the container's log says why"]);
+  };
+  return [{ what: `restart the agent: ${effectOfRestart(values)}`, details: [], apply }];
+}
+
+/** Without systemd, the operator's own service manager must start the agent. */
+function byHand(host: Host, { stateDirectory, isChanged, effect }: Agent): Task[] {
+  const pid = agentPid(stateDirectory);
+  if (pid === null) {
+    const why = "No systemd runs here. Have this started with the host, and started again whenever it ends";
+    return [{ why, lines: [`${host.node} ${host.rex} agent --config ${agentFile(host)}`] }];
+  }
+  if (!isChanged) return [];
+  const why = `Restart the agent (process ${pid}), so that it uses the changed file: ${effect}`;
+  if (leaseLeftMs(stateDirectory) === null) return [{ why, lines: [] }];
+  return [{ why: `${why}. So that the primary's lease cannot expire meanwhile, first run`, lines: [MAINTENANCE] }];
+}
+
+/** The agent's unit is enabled before it is started, and started before the agent takes over the server's start. */
+async function enabled(
+  host: Host,
+  texts: { name: string }[],
+  { stateDirectory, isChanged, effect }: Agent,
+): Promise<Change[]> {
+  const changes: Change[] = [];
+  for (const { name } of texts) {
+    const isEnabled = (await unitIs(host, "is-enabled", name)) === "enabled";
+    const isActive = (await unitIs(host, "is-active", name)) === "active";
+    const mustRestart = isActive && isChanged && name === units.AGENT_UNIT;
+    if (isEnabled && isActive && !mustRestart) continue;
+    changes.push({
+      what: mustRestart ? `restart ${name}: ${effect}` : `enable and start ${name}`,
+      details: [],
+      apply: async () => {
+        await systemctl(host, "daemon-reload");
+        await systemctl(host, "enable", name);
+        if (mustRestart) await keepLease(host, stateDirectory);
+        await systemctl(host, mustRestart ? "restart" : "start", name);
+        if (name === units.AGENT_UNIT) await untilUp(host, stateDirectory);
+      },
+    });
+  }
+  return changes;
+}
+
+/** systemd calls a service started before the agent has read its configuration. */
+async function untilUp(host: Host, stateDirectory: string): Promise<void> {
+  const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(host.patienceMs) };
+  if (host.patienceMs > 0 && !(await until(patience, () => agentPid(stateDirectory) !== null))) {
+    throw new SetupError([`the agent does not come up: journalctl --unit ${units.AGENT_UNIT} says why`]);
+  }
+}
+
+export function unitFile(host: Host, name: string, content: string): Change[] {
+  const path = join(host.units, name);
+  return writeFile({ path, content, mode: 0o644 }, `write ${path}`);
+}
+
+export function unitFacts({ top }: ConfigValues, found: FoundServer | null): units.UnitFacts {
+  return {
+    dataservice: String(top["dataservice"]),
+    host: String(top["host"]),
+    stateDirectory: String(top["state_directory"]),
+    dataDirectory: found?.server.dataDirectory ?? null,
+  };
+}

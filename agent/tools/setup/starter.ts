@@ -1,0 +1,161 @@
+/** Passes the server's start from its package to the agent, and back. */
+import { statSync } from "node:fs";
+import { join } from "node:path";
+import { deleteFile, putFile, systemctl, textOf, unitIs, writeFile, type Change } from "./changes.ts";
+import { OrderFiles } from "../../member/service/order.ts";
+import { on, type Host } from "./host.ts";
+import type { FoundServer, Starter } from "./server.ts";
+import { softwareOf } from "./software.ts";
+import { DROP_IN } from "../../member/service/control-groups.ts";
+import { unitText } from "./unit-files.ts";
+import { serverDropIn, wantingDropIn } from "./units.ts";
+
+const DEBIANS_UNIT = "postgresql.service";
+
+/** Whatever runs is not affected. */
+export async function takeStart(host: Host, found: FoundServer): Promise<Change[]> {
+  const { starter } = found.server;
+  if (starter.kind === "nobody") return [];
+  if (host.hasSystemd) return redirectUnit(host, found, starter);
+  if (starter.kind !== "debian") return [];
+  const command = softwareOf(found.server).startCommand(host, found);
+  const path = on(host, starter.startFile);
+  const before = textOf(path) ?? "";
+  if (startWord(before) === "disabled") return [];
+  const what = `leave the server's start to the agent: '${startWord(before)}' becomes 'disabled' in ${path}`;
+  const details = [`in MAINTENANCE you start it yourself: ${command}`];
+  return [{ what, details, apply: () => replaceText(host, path, disableStart(before, command)) }];
+}
+
+/** Earlier versions have masked the unit, or disabled the cluster. That is undone once the drop-in is in force. */
+async function redirectUnit(
+  host: Host,
+  { server }: FoundServer,
+  starter: Exclude<Starter, { kind: "nobody" }>,
+): Promise<Change[]> {
+  const { unit } = starter;
+  const [own, debians] = dropInsOf(host, starter);
+  const what = `leave the server's start to the agent: write ${own}`;
+  const details = [
+    `systemctl start, stop and restart of ${unit} then go through the agent, with a switch first on the primary`,
+  ];
+  const files = [
+    ...writeFile(
+      { path: own, content: serverDropIn(host, softwareOf(server), unitText(host, unit)), mode: 0o644 },
+      what,
+      details,
+    ),
+    ...(debians ? writeFile({ path: debians, content: wantingDropIn(unit), mode: 0o644 }, `write ${debians}`) : []),
+  ];
+  const freed = await letStart(host, starter, true);
+  // A unit that is not active is not stopped, by a package or by the host's shutdown.
+  const isStopped = new OrderFiles(host.state).order === "stop";
+  const idle: string[] = [];
+  for (const each of isStopped ? [] : [unit, ...(debians ? [DEBIANS_UNIT] : [])])
+    if (!/^(active|activating|reloading)$/.test(await unitIs(host, "is-active", each))) idle.push(each);
+  if (files.length + freed.length + idle.length === 0) return [];
+  const systemd = (...words: string[]): Change => ({
+    what: `systemctl ${words.join(" ")}`,
+    details: [],
+    apply: async () => void (await systemctl(host, ...words)),
+  });
+  return [...files, systemd("daemon-reload"), ...freed, ...idle.map((each) => systemd("start", "--no-block", each))];
+}
+
+function dropInsOf(host: Host, starter: Exclude<Starter, { kind: "nobody" }>): [string, string?] {
+  const pathOf = (unit: string): string => join(host.units, `${unit}.d`, DROP_IN);
+  return starter.kind === "debian" ? [pathOf(starter.unit), pathOf(DEBIANS_UNIT)] : [pathOf(starter.unit)];
+}
+
+/** `wasEnabled`: whether the unit started the server with the host. */
+export async function giveStartBack(host: Host, starter: Starter, wasEnabled: boolean): Promise<Change[]> {
+  if (starter.kind === "nobody") return [];
+  const files = dropInsOf(host, starter).flatMap((path) => (path === undefined ? [] : deleteFile(path)));
+  const isToDisable = starter.kind === "unit" && !wasEnabled;
+  const apply = async (): Promise<void> => {
+    await systemctl(host, "daemon-reload");
+    if (isToDisable) await systemctl(host, "disable", starter.unit);
+  };
+  const back = { what: `give the server's start back to ${starter.unit}`, details: [], apply };
+  return [
+    ...files,
+    ...(files.length > 0 && host.hasSystemd ? [back] : []),
+    ...(await letStart(host, starter, wasEnabled)),
+  ];
+}
+
+async function letStart(host: Host, starter: Starter, wasEnabled: boolean): Promise<Change[]> {
+  switch (starter.kind) {
+    case "debian": {
+      const path = on(host, starter.startFile);
+      const after = enableStart(textOf(path) ?? "");
+      if (after === null) return [];
+      const what = `let ${starter.unit} start again: '${startWord(after)}' in ${path}`;
+      return [{ what, details: [], apply: () => replaceText(host, path, after) }];
+    }
+    case "unit": {
+      const { unit } = starter;
+      const now = host.hasSystemd ? await unitIs(host, "is-enabled", unit) : "";
+      // A unit is disabled before it is masked, and setup may have been interrupted in between.
+      if (now !== "masked" && !(now === "disabled" && wasEnabled)) return [];
+      const words = [...(now === "masked" ? ["unmask"] : []), ...(wasEnabled ? ["enable"] : [])];
+      const apply = async (): Promise<void> => {
+        for (const word of words) await systemctl(host, word, unit);
+      };
+      return [{ what: `${words.join(" and ")} ${unit}`, details: [], apply }];
+    }
+    case "nobody":
+      return [];
+  }
+}
+
+async function replaceText(host: Host, path: string, content: string): Promise<void> {
+  const { uid, gid, mode } = statSync(path, { throwIfNoEntry: false }) ?? { uid: 0, gid: 0, mode: 0o644 };
+  putFile({ path, content, mode: mode & 0o777, owner: { uid, gid } });
+  // With this systemd works out again which clusters start with the host.
+  if (host.hasSystemd) await systemctl(host, "daemon-reload");
+}
+
+// Without systemd: the `start.conf` of a Debian cluster, in which one word says what may start it. `manual` only stops
+// `postgresql.service`. With `disabled` the tools always refuse: at boot, in an upgrade, and when a person calls
+// `pg_ctlcluster`.
+
+export type StartWord = "auto" | "manual" | "disabled";
+
+const WORD = /^[ \t]*(auto|manual|disabled)\b.*$/m;
+const OURS = "# Interrex: ";
+
+/** The word as Debian's tools read it; `auto` if there is none. */
+export function startWord(text: string): StartWord {
+  return (WORD.exec(text)?.[1] ?? "auto") as StartWord;
+}
+
+/**
+ * The text with `disabled`, and above it a note that says what wrote it, and how it is undone. `command` starts the
+ * server all the same, for a person in MAINTENANCE.
+ */
+export function disableStart(text: string, command: string): string {
+  const before = startWord(text);
+  if (before === "disabled") return text;
+  const lines = [
+    `${OURS}its agent starts this server, and nobody else may. This was '${before}'.`,
+    `${OURS}\`rex agent remove\` puts that back. By hand: write it here, then \`systemctl daemon-reload\`.`,
+    `${OURS}In MAINTENANCE you start the server yourself: ${command}`,
+    "disabled",
+  ].join("\n");
+  return WORD.test(text)
+    ? text.replace(WORD, () => lines)
+    : `${text}${text === "" || text.endsWith("\n") ? "" : "\n"}${lines}\n`;
+}
+
+/** The text as it was; null if Interrex has changed nothing in it. */
+export function enableStart(text: string): string | null {
+  if (!text.includes(OURS)) return null;
+  const before = new RegExp(`^${OURS}.*This was '(auto|manual)'`, "m").exec(text)?.[1] ?? "auto";
+  const others = text
+    .split("\n")
+    .filter((line) => !line.startsWith(OURS))
+    .join("\n");
+  // If a person has written another word since, that word stays.
+  return startWord(others) === "disabled" ? others.replace(WORD, before) : others;
+}

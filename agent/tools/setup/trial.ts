@@ -1,0 +1,84 @@
+/** Runs the agent's own checks on a configuration before it is written. */
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import type { HostView } from "#shared/protocol/hosts.ts";
+import { askCoordinator } from "../check/coordinator.ts";
+import type { SetupOptions } from "./server.ts";
+import { ConfigError, readConfig } from "../../config/config.ts";
+import type { EngineCheck } from "../../engine/engine.ts";
+import { foundBy } from "../../engine/requirements.ts";
+import { SetupError, taskLines, type Task } from "./changes.ts";
+import { renderConfig, type ConfigValues } from "./config-text.ts";
+import { agentFile, type Host } from "./host.ts";
+
+/** Throws a SetupError if the agent would not even start. */
+export function tryOut(host: Host, values: ConfigValues, token: string): Promise<EngineCheck[]> {
+  return withTrialFile(host, values, token, host.check);
+}
+
+/** What the coordinator tells a host that has no configuration yet. Throws a SetupError that says why it does not. */
+export async function lookAtDataservice(
+  host: Host,
+  words: SetupOptions,
+  { token, ca }: { token: string; ca: string | null },
+): Promise<HostView> {
+  const { coordinator = "", dataservice = "", host: name = "" } = words;
+  const top = {
+    coordinator,
+    dataservice,
+    host: name,
+    // The agent of this host may have exchanged the token.
+    state_directory: host.state,
+    ...(words.caFile && { ca_file: ca === null ? words.caFile : "ca.pem" }),
+  };
+  const { view, checks } = await withTrialFile(host, { top, tables: { connector: { port: 0 } } }, token, (file) => {
+    if (ca !== null) writeFileSync(join(dirname(file), "ca.pem"), ca);
+    return askCoordinator(readConfig(file));
+  });
+  if (view !== null) return view;
+  throw new SetupError([`${name} cannot join ${dataservice}. Nothing was changed.`, ...taskLines(tasksOf(checks))]);
+}
+
+/** The same for a host that has one. */
+export async function askDataservice(host: Host, configured: ConfigValues, token: string): Promise<HostView> {
+  const { view, checks } = await withTrialFile(host, configured, token, (file) => askCoordinator(readConfig(file)));
+  if (view !== null) return view;
+  throw new SetupError(["the coordinator cannot be asked. Nothing was changed.", ...taskLines(tasksOf(checks))]);
+}
+
+/** `use` gets a configuration file with these values. Its ConfigError becomes a SetupError. */
+export async function withTrialFile<T>(
+  host: Host,
+  values: ConfigValues,
+  token: string,
+  use: (file: string) => Promise<T>,
+): Promise<T> {
+  const directory = mkdtempSync(join(tmpdir(), "interrex-setup-"));
+  const file = join(directory, "agent.toml");
+  try {
+    const tokenPath = join(directory, "token");
+    writeFileSync(tokenPath, `${token}\n`, { mode: 0o600 });
+    writeFileSync(file, renderConfig({ ...values, top: { ...values.top, token_file: tokenPath } }), { mode: 0o600 });
+    return await use(file);
+  } catch (error) {
+    if (!(error instanceof ConfigError)) throw error;
+    throw new SetupError(error.lines.map((line) => line.replaceAll(file, agentFile(host))));
+  } finally {
+    rmSync(directory, { recursive: true, force: true });
+  }
+}
+
+export function tasksOf(checks: readonly EngineCheck[]): Task[] {
+  return checks.filter((each) => each.level !== "ok" && each.setup !== "meets").map(taskOf);
+}
+
+function taskOf(check: EngineCheck): Task {
+  const { code, name, remedy } = check;
+  return {
+    requirement: code,
+    why: `${name}: ${foundBy(check)}`,
+    lines: remedy === undefined ? [] : [remedy],
+    isAdvice: check.level === "warning",
+  };
+}

@@ -1,0 +1,90 @@
+/** Sets up an agent that only watches: its own files and its own unit, and nothing of the server's. Spec: FOUND-13 */
+import { existsSync, mkdirSync } from "node:fs";
+import type { EngineCheck } from "../../engine/engine.ts";
+import { LOGIN } from "../../engine/configuration.ts";
+import { foundBy, SERVER_TIMED_OUT } from "../../engine/requirements.ts";
+import { lookForManager, TAKE_OVER } from "../../member/watch/other-manager.ts";
+import { SetupError, type Change, timeoutError } from "./changes.ts";
+import { configFiles, readToken } from "./config-files.ts";
+import type { ConfigValues, Table } from "./config-text.ts";
+import { readState, trustTasks } from "./guards.ts";
+import { passwordsFile, type Host } from "./host.ts";
+import { addressTasks } from "./new-address.ts";
+import type { FoundServer, SetupOptions } from "./server.ts";
+import { services } from "./services.ts";
+import type { Plan } from "./setup.ts";
+import { tasksOf, tryOut } from "./trial.ts";
+
+export function isWatching(values: ConfigValues | null): boolean {
+  return values?.tables["server"]?.["watch_only"] === true;
+}
+
+/** The keys of `[server]` with which a host begins to watch. */
+export function watchKeys({ server }: FoundServer, { replicationUser }: SetupOptions): Table {
+  // The check logs in as the replicas would. Attempts without its password could lock the operator's account.
+  const isGuessed = server.engine !== "postgres" && replicationUser === undefined;
+  return { watch_only: true, ...(isGuessed && { replication_user: LOGIN }) };
+}
+
+interface Watched {
+  found: FoundServer;
+  values: ConfigValues;
+  configured: ConfigValues | null;
+  /** What was found of the server. */
+  sentences: string[];
+}
+
+export async function planWatch(host: Host, words: SetupOptions, watched: Watched): Promise<Plan> {
+  const { found, values, configured } = watched;
+  const state = String(values.top["state_directory"]);
+  if (words.allow !== undefined || words.hasFirewall === true)
+    throw new SetupError([`--allow and --firewall change the server's files: give them with \`${TAKE_OVER}\``]);
+  if (readState(values)?.founded === true)
+    throw new SetupError([
+      `${state} holds the state of an agent that has managed this server: move that directory away`,
+    ]);
+  const token = readToken(host, words);
+  const checks = await tryOut(host, values, token);
+  mustSee(host, watched, checks);
+  const files = configFiles(host, { values, configured, token });
+  const service = await services(host, { values, found, isChanged: files.length > 0 });
+  // The agent's unit may write nowhere else.
+  const apply = (): void => void mkdirSync(state, { recursive: true, mode: 0o700 });
+  const directory: Change[] = existsSync(state) ? [] : [{ what: `create ${state}`, details: [], apply }];
+  const advice = [...found.facts.unfit, ...tasksOf(checks)].map(({ why, lines }) => ({ why, lines, isAdvice: true }));
+  return {
+    found: [...watched.sentences, managerSentence(host, found), "Its agent only watches, and changes nothing in it."],
+    changes: [...files, ...directory, ...service.changes],
+    tasks: [...addressTasks(values), ...service.tasks, ...advice, ...trustTasks([host.node, host.rex])],
+  };
+}
+
+function managerSentence(host: Host, { server }: FoundServer): string {
+  const { manager, present } = lookForManager({ ...server, data_directory: server.dataDirectory }, host.units);
+  if (present !== null) return `${present.how}, and remains its manager.`;
+  if (manager.state === "none") return "No other manager runs on this host.";
+  return `${manager.name === "" ? "" : `${manager.name} runs here. `}Whether another manager acts cannot be seen from this host.`;
+}
+
+const GRANTS = {
+  postgres: "GRANT pg_monitor TO NAME;",
+  mariadb: "GRANT PROCESS, BINLOG MONITOR, SLAVE MONITOR ON *.* TO NAME@localhost;",
+  mysql:
+    "GRANT PROCESS, REPLICATION CLIENT ON *.* TO NAME@localhost; GRANT SELECT ON performance_schema.* TO NAME@localhost;",
+};
+
+/** An agent that its server does not let in would report it as unresponsive. */
+function mustSee(host: Host, { found: { server } }: Watched, checks: readonly EngineCheck[]): void {
+  const refusal = checks.find(({ code, ok }) => code === "server-answers" && !ok);
+  if (server.mainProcess === null || refusal === undefined) return;
+  if (refusal.remedy === SERVER_TIMED_OUT.remedy) throw timeoutError(server.name);
+  const place =
+    server.engine === "postgres"
+      ? "the .pgpass of the server's account: *:*:*:NAME:PASSWORD"
+      : `${passwordsFile(host)}, mode 600: the lines [NAME] and password = PASSWORD`;
+  throw new SetupError([
+    `the server cannot be queried by the agent: ${foundBy(refusal)}. Nothing was changed.`,
+    `Name an account that may log in over the Unix socket with --watch-user NAME. It needs: ${GRANTS[server.engine]}`,
+    `Write its password to ${place}`,
+  ]);
+}

@@ -1,0 +1,152 @@
+/**
+ * The agents of `rex coordinator check`: the real state machine, shell and connection to the coordinator, over simulated
+ * servers. They store nothing and listen on no port: nudges and promises are calls within this process.
+ */
+import { randomUUID } from "node:crypto";
+import { remainingMs } from "#shared/core/member/lease.ts";
+import { freshDurable, freshLive, NO_LEASE_FIREWALL, type MemberStep } from "#shared/core/member/state.ts";
+import { begin, nextDeadlineMs, step } from "#shared/core/member/step.ts";
+import type { ShellPorts } from "#shared/core/shell/ports.ts";
+import { AgentShell } from "#shared/core/shell/shell.ts";
+import type { Clocks } from "#shared/domain/clocks.ts";
+import type { Observed, SimulatedAgents, StartAgents, TimedPoll } from "#shared/domain/coordinator-check.ts";
+import type { Poll, Reply } from "#shared/domain/messages.ts";
+import type { MemberName } from "#shared/domain/names.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { CoordinatorClient, type PollOutcome } from "../../member/coordinator/client.ts";
+import { UNREACHABLE } from "../../member/coordinator/failures.ts";
+import { SimulatedServer } from "./server.ts";
+
+type Options = Parameters<StartAgents>[0];
+
+interface Host {
+  name: MemberName;
+  server: SimulatedServer;
+  client: CoordinatorClient;
+}
+
+export const startAgents: StartAgents = (options) => new Agents(options);
+
+class Agents implements SimulatedAgents {
+  readonly observed: Observed = { polls: [], openings: [], violations: new Set() };
+  readonly #servers = new Map<MemberName, SimulatedServer>();
+  readonly #agents = new Map<MemberName, Host & { shell: AgentShell }>();
+
+  constructor(options: Options) {
+    for (const { host: name, token } of options.tokens) {
+      const server = new SimulatedServer(name, name === options.primary, this.#servers);
+      const host = { name, server, client: new CoordinatorClient({ ...options, token }) };
+      this.#servers.set(name, server);
+      this.#agents.set(name, { ...host, shell: new AgentShell(this.#portsOf(host), firstStep(host, options)) });
+    }
+    for (const { shell } of this.#agents.values()) shell.start();
+  }
+
+  killServer(member: MemberName): void {
+    const server = this.#servers.get(member);
+    if (server) server.isRunning = false;
+    // Each agent notices by itself: its server has ended, or its stream.
+    for (const { shell } of this.#agents.values()) shell.observe();
+  }
+
+  loseHost(member: MemberName): void {
+    const agent = this.#agents.get(member);
+    if (!agent) return;
+    agent.server.isLost = true;
+    agent.shell.stop();
+    agent.client.close();
+  }
+
+  stop(): void {
+    for (const member of this.#agents.keys()) this.loseHost(member);
+  }
+
+  #portsOf(host: Host): ShellPorts {
+    const { name, server } = host;
+    const { openings, violations } = this.observed;
+    return {
+      machine: { step, nextDeadlineMs },
+      clocks,
+      after: (ms, then) => {
+        const timer = setTimeout(then, ms).unref();
+        return () => clearTimeout(timer);
+      },
+      soon: setImmediate,
+      keep: () => true,
+      guard: () => this.#countLeases(),
+      hasServer: true,
+      observe: (then) => void setImmediate(() => then(server.view())),
+      run: (task, { mayOpen }, then) =>
+        void setImmediate(() => mayOpen((may) => then(may.ok ? server.run(task) : may))),
+      cancelCopy: () => {},
+      setFirewall: (_, then) => void setImmediate(() => then({ ok: true })),
+      aboutHost: () => ({ connector: null, peer: null }),
+      poll: (poll, _, then) => void this.#poll(host, poll).then(then),
+      letsClientsThrough: () => false,
+      nudge: (hosts) => this.#tell(hosts, (shell) => shell.pollForPeer()),
+      askPromises: (of, request, onPromise) =>
+        this.#tell(of, (shell) => {
+          if (typeof shell.promise(request) !== "string") onPromise(shell.state.durable.host);
+        }),
+      onLogEvent: (event) => {
+        if (event.kind === "opened") openings.push({ member: name, epoch: event.epoch, atMs: performance.now() });
+      },
+      onBroken: (error) => void violations.add(`the agent of ${name} has ended: ${String(error)}`),
+    };
+  }
+
+  #tell(hosts: readonly MemberName[], hear: (shell: AgentShell) => void): void {
+    setImmediate(() => {
+      for (const { name, shell } of this.#agents.values()) if (hosts.includes(name) && !shell.isStopped) hear(shell);
+    });
+  }
+
+  async #poll({ name, server, client }: Host, poll: Poll): Promise<Reply | null> {
+    const sentMs = performance.now();
+    const outcome = await client.poll(poll);
+    if (server.isLost) return null;
+    const reply = outcome.kind === "reply" ? outcome.reply : null;
+    this.observed.polls.push({
+      member: name,
+      isFirst: poll.seq === 1,
+      sentMs,
+      tookMs: performance.now() - sentMs,
+      leaseEpoch: reply?.lease?.epoch ?? null,
+      failure: failureOf(outcome),
+    });
+    return reply;
+  }
+
+  /** The lease of a lost host counts until its end: that host may only be cut off. */
+  #countLeases(): void {
+    const now = clocks();
+    const holders = [...this.#agents.values()].filter(({ shell: { state } }) => {
+      const { lease } = state.durable;
+      return lease !== null && remainingMs(lease, state.live.bootId, now) > 0;
+    });
+    if (holders.length > 1)
+      this.observed.violations.add(`${holders.map(({ name }) => name).join(" and ")} held leases at the same time`);
+  }
+}
+
+/** The host has a lease firewall, as one has that `rex agent setup` has set up. */
+function firstStep({ name, server }: Host, { dataservice, fenceMs }: Options): MemberStep {
+  const durable = { ...freshDurable({ dataservice, host: name }, randomUUID()), startCount: 1 };
+  const [bootId, { endpoint }, nextPollMs] = [randomUUID(), server, DEFAULT_SETTINGS.pollMs];
+  const live = freshLive({ bootId, place: bootId, fenceMs, endpoint, view: server.view(), nextPollMs });
+  return begin(durable, { ...live, leaseFirewall: { ...NO_LEASE_FIREWALL, isAble: true } }, clocks());
+}
+
+/** Without /proc, because the console also runs where there is none. */
+function clocks(): Clocks {
+  const monoMs = Math.round(performance.now());
+  return { monoMs, bootMs: monoMs, wallMs: Date.now() };
+}
+
+function failureOf(outcome: PollOutcome): TimedPoll["failure"] {
+  if (outcome.kind === "reply") return null;
+  if (outcome.kind === "problem")
+    return { detail: `${outcome.code}: ${outcome.detail}`, remedy: "see the coordinator's log" };
+  const { means, remedy } = UNREACHABLE[outcome.cause];
+  return { detail: `${means} (${outcome.detail})`, remedy: remedy.replaceAll("`coordinator`", "--url") };
+}
