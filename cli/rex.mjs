@@ -51,7 +51,7 @@ async function run(words) {
   // Hosts start their agent with these words. Its lease may be about to end, so it does not wait for the console to
   // load.
   if (command === "agent" && option === "--config" && words.length === 3) {
-    goAhead();
+    raisePriority();
     const { AGENT, isBundleFresh } = await import(join(here, "..", "scripts", "bundled.mjs"));
     // The agent starts programs of its own, whose sources an older Node could not read.
     if (isCheckout && runningMajor < FIRST_WITH_TYPESCRIPT && !isBundleFresh() && !(await buildAgent())) return 1;
@@ -75,7 +75,7 @@ async function run(words) {
  * Gives this process the priority that the agent gives itself as soon as it is loaded (`agent/os/priority.ts`): on a busy host
  * loading it would take seconds.
  */
-function goAhead() {
+function raisePriority() {
   try {
     setPriority(0, -10);
     writeFileSync("/proc/self/autogroup", "-10");

@@ -3,29 +3,19 @@ import type { Logger } from "pino";
 import type { JobRun } from "#shared/domain/jobs.ts";
 import { warningsIn } from "#shared/domain/warnings.ts";
 import type { ServerConfig } from "../config/config.ts";
-import {
-  type ArchiveHost,
-  type ArchiveWatcher,
-  type BackupDriver,
-  type Job,
-  type MadeBackup,
-  NOT_COPIED,
-  type Restore,
-  type RestorePlace,
-  type ServerFacts,
-} from "./driver.ts";
+import type { ArchiveHost, ArchiveWatcher, BackupDriver, MadeBackup, ServerFacts } from "./driver.ts";
 import { ArchiveWatch } from "./binlog/archive/watch.ts";
-import type { EngineCheck } from "../engine/engine.ts";
-import { makeBackupDriver } from "../engine/registry.ts";
-import { judge } from "../engine/requirements.ts";
+import { judge, type EngineCheck } from "../engine/requirements.ts";
 import { Deadline } from "../os/deadline.ts";
 import { sizeOf } from "../os/files.ts";
 import { BACKUPS, CREATE_DIRECTORY } from "./check.ts";
 import { assertZstd, BackupDirectory, bytesIn, runRestoreCommand } from "./directory.ts";
 import { type Guard, guarded, lockGuard, timeGuard } from "./guards.ts";
-import { jobOf, runScript } from "../os/job.ts";
+import { jobOf, runScript, type Job } from "../os/job.ts";
 import { deleteExpired } from "./retention.ts";
 import { assertRoom, spaceAt, watchDataDisk } from "./space.ts";
+import { type Restore, type RestorePlace, NOT_COPIED } from "../engine/restore.ts";
+import { makeBackupDriver } from "./drivers.ts";
 
 /** Where a backup reports while it runs. */
 interface Reporting {

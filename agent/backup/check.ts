@@ -1,9 +1,8 @@
 /** What backups need of the host, whatever its engine. No failover depends on a backup, so all faults are warnings. */
 import type { ServerConfig } from "../config/config.ts";
-import type { Job } from "./driver.ts";
 import { messageOf, type Requirement, warning, well } from "../engine/requirements.ts";
 import { assertZstd, type BackupDirectory } from "./directory.ts";
-import { runScript } from "../os/job.ts";
+import { runScript, type Job } from "../os/job.ts";
 
 export const CREATE_DIRECTORY = "mount or create it, and give it to that account";
 

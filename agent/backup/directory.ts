@@ -11,9 +11,8 @@
  */
 import { basename, join } from "node:path";
 import { warningsIn } from "#shared/domain/warnings.ts";
-import type { Job } from "./driver.ts";
 import { RecoveryFailure } from "./recovery/driver.ts";
-import { runScript } from "../os/job.ts";
+import { runScript, type Job } from "../os/job.ts";
 import { type Manifest, parseManifest } from "./manifest.ts";
 
 export interface StoredBackup {

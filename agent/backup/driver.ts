@@ -4,43 +4,9 @@ import type { MemberState } from "#shared/core/member/state.ts";
 import type { ArchiveReport } from "#shared/domain/archive.ts";
 import type { Manifest } from "./manifest.ts";
 import type { RunAs } from "../os/account.ts";
-import type { ProgramEnd } from "../os/programs.ts";
-import type { CopyTask } from "../engine/driver.ts";
-import type { EngineCheck } from "../engine/engine.ts";
-
-/** What no copy of a MariaDB or MySQL server holds: binary logs, relay logs, the redo log and temporary tables. */
-export const NOT_COPIED = /^(?:[^/]+\.\d{6,}|ib_logfile\d+|ibtmp\d+|#innodb_(?:redo|temp)\/.*)$/;
-
-export interface Job {
-  signal: AbortSignal;
-  /** Passes a tool's warning on to the operator. The work continues. */
-  warn: (text: string) => void;
-  /**
-   * Runs a program as the server's account, and returns the end of its stdout. Rejects with its last lines. In both cases
-   * `onEnd` gets all that it has said before.
-   */
-  run: (
-    words: readonly [string, ...string[]],
-    variables?: Record<string, string>,
-    onEnd?: (end: ProgramEnd) => void,
-  ) => Promise<string>;
-}
-
-/** Where a backup is restored to. */
-export interface RestorePlace {
-  /** Exists, and is empty. */
-  directory: string;
-  /** PostgreSQL: a new directory for each tablespace, by oid. */
-  tablespaces?: ReadonlyMap<string, string>;
-  /** What a `clone_command` would get besides. */
-  variables?: Record<string, string>;
-}
-
-/** Restores the newest complete backup, and returns its name. Rejects with a sentence for people. */
-export type Restore = (
-  place: RestorePlace,
-  task: Pick<CopyTask, "signal" | "deadline" | "onProgress" | "warn">,
-) => Promise<string>;
+import type { Job } from "../os/job.ts";
+import type { RestorePlace } from "../engine/restore.ts";
+import type { EngineCheck } from "../engine/requirements.ts";
 
 export interface MadeBackup {
   label: string;

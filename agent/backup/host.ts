@@ -5,12 +5,13 @@ import type { Logger } from "pino";
 import type { BackupReport } from "#shared/domain/backup.ts";
 import type { ListedKind } from "#shared/domain/jobs.ts";
 import type { AgentConfig, ServerConfig } from "../config/config.ts";
-import type { ArchiveHost, ArchiveWatcher, Restore } from "./driver.ts";
+import type { ArchiveHost, ArchiveWatcher } from "./driver.ts";
 import type { Rival, Work } from "../member/jobs/runner.ts";
 import { Backups } from "./backups.ts";
 import { type Abilities, abilitiesOf, DUE_FILE } from "../config/backup-keys.ts";
 import { verifyWork } from "./verify-job.ts";
 import { watchInReigns, watchTimer } from "./watches.ts";
+import type { Restore } from "../engine/restore.ts";
 
 /** A timer's request outlasts an outage of the coordinator, and not the day. */
 const DUE_FOR_MS = 6 * 3_600_000;

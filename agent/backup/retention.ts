@@ -1,6 +1,6 @@
 /** Deletes the backups that no recovery within `backup_retention_ms` needs. */
-import type { Job } from "./driver.ts";
 import type { BackupDirectory, StoredBackup } from "./directory.ts";
+import type { Job } from "../os/job.ts";
 
 interface Keeping {
   /** The backup that was just made. Those of other dataservices are left alone. */

@@ -1,8 +1,8 @@
 /** Keeps a backup from filling a disk. */
 import { statfs } from "node:fs/promises";
-import type { Job } from "./driver.ts";
 import { Refusal } from "../engine/refusal.ts";
 import { lowBytesOf } from "../os/disks.ts";
+import type { Job } from "../os/job.ts";
 
 interface Space {
   freeBytes: number;

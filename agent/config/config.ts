@@ -10,9 +10,9 @@ import { whyNotToml } from "#shared/domain/misprints.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { certificatesIn } from "#shared/net/certificates.ts";
 import { backupComplaints } from "./backup-keys.ts";
-import type { Fault } from "../engine/engine.ts";
 import { parseToml, TABLES, zConfig, type zConnector, type zServer } from "./keys.ts";
 import { inForce, type Configured, type Rotated, rotatedIn } from "./rotated-secrets.ts";
+import type { Fault } from "../engine/requirements.ts";
 
 export type ServerConfig = z.infer<typeof zServer> & {
   user: string;

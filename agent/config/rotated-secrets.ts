@@ -18,8 +18,8 @@ import { join } from "node:path";
 import * as z from "zod";
 import { renewedCa } from "#shared/net/certificates.ts";
 import { zTrust } from "#shared/protocol/rotation.ts";
-import type { Fault } from "../engine/engine.ts";
 import { replaceWhole, writeDurably } from "../os/files.ts";
+import type { Fault } from "../engine/requirements.ts";
 
 const zRotated = z.object({
   format: z.literal(1),

@@ -23,7 +23,6 @@ import { landLater } from "./keep/cancels.ts";
 import { ChannelClosed, type Link } from "./keep/channel.ts";
 import { isFromThisHost } from "./keep/client-tls.ts";
 import type { LacksPassword } from "./keep/filed-passwords.ts";
-import { BeginAgain, CannotMove, LoginRefused, ServerUnavailable } from "./keep/keeper.ts";
 import { KeptSession, type Purpose, Talk } from "./keep/kept-session.ts";
 import type { Moves } from "./keep/moves.ts";
 import { Reception } from "./keep/reception.ts";
@@ -33,6 +32,7 @@ import type { ReadOnlyFilter, SessionEnds, WireProtocol } from "./protocol/wire-
 import { closeWith, partWith, type ClientError } from "./refusal.ts";
 import type { Destination, RouteChange } from "#shared/core/connector/route-rules.ts";
 import { resetLink, Session } from "./session.ts";
+import { BeginAgain, CannotMove, LoginRefused, ServerUnavailable } from "./keep/errors.ts";
 
 /** Whether servers are told the client's address by the PROXY protocol. A number: on this port of their hosts. */
 export type SendProxy = boolean | number;

@@ -2,10 +2,7 @@
 export { mariadbEngine, mariadbWatcher } from "./mariadb/engine.ts";
 export { mariadbCopySource } from "./mariadb/copy-source.ts";
 export { mysqlEngine, mysqlWatcher } from "./mysql/engine.ts";
-export { mariadbBackups } from "../backup/mariadb/driver.ts";
-export { mysqlBackups, mysqlCopySource } from "../backup/mysql/driver.ts";
-export { mariadbRecovery } from "../backup/mariadb/recovery.ts";
-export { mysqlRecovery } from "../backup/mysql/recovery.ts";
 export { binlogConfiguration } from "./binlog/configuration-source.ts";
 export { persistedIn } from "./mysql/start.ts";
 export { binlogLogin } from "./binlog/replication/login-password.ts";
+export { mysqlCopySource } from "./mysql/copy-source.ts";

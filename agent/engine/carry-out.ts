@@ -6,9 +6,9 @@ import { copyProgressValue, type CopyProgress } from "#shared/domain/copy-progre
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
 import { BUSY_TIMES } from "#shared/domain/timing.ts";
 import { detailWith, withWarning } from "#shared/domain/warnings.ts";
-import type { Restore } from "../backup/driver.ts";
 import type { Copying, CopyRequest, Engine, EngineOutcome, MayOpen, Saving, TailRange } from "./engine.ts";
 import type { Retention } from "./retention.ts";
+import type { Restore } from "./restore.ts";
 
 type FetchTailTask = Extract<Task, { kind: "fetch-tail" }>;
 /** Fetches a piece of the log that the task names from the peer that has it. */

@@ -13,8 +13,8 @@ import {
 } from "#shared/domain/messages.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
 import { isSynced } from "#shared/core/member/sync.ts";
-import type { EngineCheck, Observation } from "./engine.ts";
-import { type Declared, lineOf, well } from "./requirements.ts";
+import type { ServerView as Observation } from "#shared/core/member/state.ts";
+import { type Declared, lineOf, well, type EngineCheck } from "./requirements.ts";
 
 /** How a condition does not hold. */
 export interface Deviation {

@@ -18,12 +18,12 @@ import {
 } from "#shared/domain/messages.ts";
 import type { Lsn } from "#shared/domain/position.ts";
 import type { TransactionOrder, Transactions } from "#shared/domain/transactions.ts";
-import type { Restore } from "../backup/driver.ts";
 import type { OrdersNow } from "./conditions.ts";
 import type { ConfigDriver } from "./config-driver.ts";
 import type { ServerProblemCode } from "#shared/domain/problems/servers.ts";
-import type { Declared, Verdict } from "./requirements.ts";
+import type { EngineCheck } from "./requirements.ts";
 import type { Reading } from "./reading.ts";
+import type { Restore } from "./restore.ts";
 
 /** What the engine sees of its server at one moment. The member's state machine takes it in as it is. */
 export type Observation = ServerView;
@@ -48,26 +48,6 @@ export type EngineOutcome =
   | { ok: true; value?: string; detail?: string; transactions?: Transactions }
   /** `code`: a stable word in lower case, with dashes; `detail`: for people. */
   | { ok: false; code: TaskCode; detail: string; transactions?: Transactions };
-
-/** What is wrong, and what to do about it. */
-export interface Fault {
-  found: string;
-  remedy: string;
-}
-
-/** One line of `rex agent --check`: a verdict on a requirement (`requirements.ts`). */
-export interface EngineCheck extends Pick<Declared, "code" | "alias" | "setup" | "sameAs"> {
-  /** For people. */
-  name: string;
-  subject?: string;
-  /** False for what prevents a failover, or stops the agent itself. */
-  ok: boolean;
-  /** What was found, and the remedy. */
-  detail: string;
-  level: Verdict["level"];
-  /** The line or command that solves the problem. `detail` ends with it. */
-  remedy?: string;
-}
 
 export interface OtherMember {
   name: string;

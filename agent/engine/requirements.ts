@@ -2,7 +2,6 @@
  * What Interrex requires of a host and its server. Each requirement is a row of a table. Setup, `rex agent --check` and
  * `validate` print the same rows, and the agent watches those that are conditions (`conditions.ts`).
  */
-import type { EngineCheck } from "./engine.ts";
 
 export interface Verdict {
   /** `fail` stops a failover or the agent, `warning` hurts one. */
@@ -151,4 +150,24 @@ export function judgeExpiry(validTo: string, harm: string, remedy: string, soonD
   const days = Math.floor((Date.parse(validTo) - Date.now()) / DAY_MS);
   if (days >= soonDays) return well(`until ${validTo}`);
   return warning(`${days < 0 ? "has ended" : `ends in ${days} days`} (${validTo}): ${harm}`, remedy);
+}
+
+/** What is wrong, and what to do about it. */
+export interface Fault {
+  found: string;
+  remedy: string;
+}
+
+/** One line of `rex agent --check`: a verdict on a requirement (`requirements.ts`). */
+export interface EngineCheck extends Pick<Declared, "code" | "alias" | "setup" | "sameAs"> {
+  /** For people. */
+  name: string;
+  subject?: string;
+  /** False for what prevents a failover, or stops the agent itself. */
+  ok: boolean;
+  /** What was found, and the remedy. */
+  detail: string;
+  level: Verdict["level"];
+  /** The line or command that solves the problem. `detail` ends with it. */
+  remedy?: string;
 }

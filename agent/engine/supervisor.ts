@@ -11,7 +11,6 @@ import {
   type BlockTask,
   type Copying,
   type Engine,
-  type EngineCheck,
   type EngineHint,
   type EngineOutcome,
   type MayOpen,
@@ -25,6 +24,7 @@ import { assertNotCancelled, Refusal } from "./refusal.ts";
 import { until } from "../os/wait.ts";
 import type { Reading } from "./reading.ts";
 import { countingAllTime } from "../os/standstill.ts";
+import type { EngineCheck } from "./requirements.ts";
 
 /** How long, and how often, the agent checks for the exit of a server whose connection was lost. */
 const EXIT_TIMEOUT_MS = 10_000;

@@ -2,8 +2,8 @@
  * The engine of an agent that only watches. It is made of a probe, and holds no driver: nothing in it could change the server.
  * Spec: FOUND-13
  */
-import type { Engine, EngineCheck, EngineHint, EngineOutcome, Observation } from "./engine.ts";
-import { foundBy } from "./requirements.ts";
+import type { Engine, EngineHint, EngineOutcome, Observation } from "./engine.ts";
+import { foundBy, type EngineCheck } from "./requirements.ts";
 
 export interface Observer extends Pick<Engine, "endpoint" | "check" | "readProfile"> {
   observe(): Promise<Observation>;

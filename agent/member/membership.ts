@@ -3,9 +3,9 @@ import type { Logger } from "pino";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { Reply } from "#shared/domain/messages.ts";
 import type { ServerConfig } from "../config/config.ts";
-import type { PollOutcome } from "./coordinator/client.ts";
 import type { Engine } from "../engine/engine.ts";
 import { Deadline } from "../os/deadline.ts";
+import type { PollOutcome } from "./coordinator/failures.ts";
 
 const FREEZE_MS = 5_000;
 const RETRY_MS = 10_000;

@@ -9,7 +9,7 @@ import type { ConfigPort } from "#shared/core/shell/config.ts";
 import { AgentShell } from "#shared/core/shell/shell.ts";
 import type { BackupHost } from "../backup/host.ts";
 import { readClocks } from "../os/clocks.ts";
-import type { OnLate, PollOutcome } from "./coordinator/client.ts";
+import type { OnLate } from "./coordinator/client.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
 import { carryOut, type Means, type Rebuilds } from "../engine/carry-out.ts";
 import type { Engine, EngineOutcome } from "../engine/engine.ts";
@@ -25,6 +25,7 @@ import { StateFileError } from "./state/state-file.ts";
 import { ProfileWatch } from "./profile.ts";
 import { withoutOrders } from "./watch/orders.ts";
 import type { ManagerWatch } from "./watch/other-manager.ts";
+import type { PollOutcome } from "./coordinator/failures.ts";
 
 const NO_SERVER: EngineOutcome = { ok: false, code: "no-server", detail: "this host carries no server" };
 const NO_FIREWALL: EngineOutcome = { ok: false, code: "no-door", detail: "this host has no lease firewall" };

@@ -3,7 +3,7 @@
  * and with nothing else that the agent has, such as tokens and passwords.
  */
 import { existsSync } from "node:fs";
-import { type Command, runSync } from "./programs.ts";
+import { type Command, runSync, outputOf } from "./programs.ts";
 import { ENVIRONMENT } from "./processes.ts";
 
 /** The account that the server runs as when the agent runs as root. */
@@ -86,4 +86,13 @@ function environmentOf(runAs: RunAs | null): Record<string, string> {
     ...(home !== undefined && { HOME: home }),
     ...(name !== undefined && { USER: name, LOGNAME: name }),
   };
+}
+
+/** The name of an account, or the number itself where it has none. */
+export async function accountName(uid: number): Promise<string> {
+  try {
+    return (await outputOf({ file: "id", args: ["-un", String(uid)] }, { timeoutMs: LOOK_UP_MS })).trim();
+  } catch {
+    return String(uid);
+  }
 }

@@ -1,6 +1,6 @@
 /** Lines of Interrex's own in a file of the operator's, between two comments. */
 import { lstatSync, readFileSync, realpathSync, statSync } from "node:fs";
-import { putFile, SetupError, textOf, type Change } from "../tools/setup/changes.ts";
+import { putFile, SetupError, textOf, type Change } from "./file-changes.ts";
 
 export interface Block {
   /** Completes "Interrex: ...", and tells the block from others in the file. */

@@ -1,7 +1,6 @@
 /** Runs the programs of a backup or restore: as the server's account, and never for longer than the agent lives. */
 import { basename } from "node:path";
 import { PassThrough } from "node:stream";
-import type { Job } from "../backup/driver.ts";
 import { commandAs, type RunAs } from "./account.ts";
 import { Deadline } from "./deadline.ts";
 import { lastOutput, type ProgramEnd, run } from "./programs.ts";
@@ -66,4 +65,19 @@ export function runScript(
 /** Only the server's account can read the file, and its text is in no argument. */
 export async function writePrivately(job: Job, path: string, text: string): Promise<void> {
   await runScript(job, 'umask 077; rm -f "$1" && printf %s "$TEXT" >"$1"', [path], { TEXT: text });
+}
+
+export interface Job {
+  signal: AbortSignal;
+  /** Passes a tool's warning on to the operator. The work continues. */
+  warn: (text: string) => void;
+  /**
+   * Runs a program as the server's account, and returns the end of its stdout. Rejects with its last lines. In both cases
+   * `onEnd` gets all that it has said before.
+   */
+  run: (
+    words: readonly [string, ...string[]],
+    variables?: Record<string, string>,
+    onEnd?: (end: ProgramEnd) => void,
+  ) => Promise<string>;
 }

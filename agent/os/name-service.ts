@@ -10,7 +10,6 @@
  */
 import { lookup as askOnThread } from "node:dns/promises";
 import { isIP, type LookupFunction } from "node:net";
-import { causeOf } from "../member/coordinator/failures.ts";
 import { pause } from "./wait.ts";
 import { askProgram } from "./programs.ts";
 
@@ -116,7 +115,8 @@ export class NameService {
       known.isInTrouble = false;
     } catch (error) {
       if (known.addresses.length === 0) throw error;
-      if (!known.isInTrouble) onTrouble(name, known.addresses[0]?.address ?? "", causeOf(error));
+      if (!known.isInTrouble)
+        onTrouble(name, known.addresses[0]?.address ?? "", (error as NodeJS.ErrnoException).code ?? String(error));
       known.isInTrouble = true;
     } finally {
       known.settledMs = nowMs();
@@ -124,6 +124,13 @@ export class NameService {
     }
     return known.addresses;
   }
+}
+
+/** Asks the system, and logs the outages of names. */
+export function systemNames(log: { warn: (fields: object, message: string) => void }): NameService {
+  const onTrouble = (name: string, address: string, why: string) =>
+    log.warn({ name, address, why }, "the name service does not answer: continuing with the last address of this name");
+  return new NameService({ ask: askSystem, nowMs: () => performance.now(), onTrouble });
 }
 
 /** The system's own answer, from its files, its name servers or whatever else it is configured to ask. */

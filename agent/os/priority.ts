@@ -22,7 +22,7 @@ export function hurry(pid: number): void {
  * Gives this process priority over the database's: leases are renewed, and failovers made, just when the host is
  * busiest. So also for a process of the server whose end clients wait for. Returns whether the account may do that.
  */
-export function goAhead(pid = process.pid): boolean {
+export function raisePriority(pid = process.pid): boolean {
   try {
     raise(pid, AHEAD);
     return true;
@@ -45,7 +45,7 @@ export function stepBack(pid: number | undefined): void {
  * whatever place the agent's unit gives the agent. A server is spared, as by its packages, and itself takes that from
  * its children. Everything else gets the ordinary place.
  */
-export function inOrderOfMemory<T>(isSpared: boolean, start: () => T): T {
+export function withOomScore<T>(isSpared: boolean, start: () => T): T {
   const own = readOrder();
   const order = isSpared ? Math.min(own, SPARED) : Math.max(own, 0);
   const isChanged = order !== own && writeOrder(order);

@@ -10,7 +10,7 @@ import {
 import type { Readable, Writable } from "node:stream";
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
 import { Deadline } from "./deadline.ts";
-import { inOrderOfMemory, stepBack } from "./priority.ts";
+import { withOomScore, stepBack } from "./priority.ts";
 
 export type { ChildProcess };
 
@@ -170,7 +170,7 @@ export function startProcess(
   { rank, ...options }: Omit<SpawnOptions, "env"> & { rank?: "server" | "tool" | undefined },
 ): ChildProcess {
   if (rank === undefined) return spawn(file, args, { ...options, env });
-  const child = inOrderOfMemory(rank === "server", () => spawn(file, args, { ...options, env, detached: true }));
+  const child = withOomScore(rank === "server", () => spawn(file, args, { ...options, env, detached: true }));
   stepBack(child.pid);
   return child;
 }

@@ -6,7 +6,7 @@ RUN --mount=type=bind,target=/checkout set -e; \
     set -- /checkout/dist/packages/interrex-*-linux-"$(uname -m | sed 's/x86_64/x64/; s/aarch64/arm64/')".tar.gz; \
     [ $# = 2 ] || { echo 'dist/packages must hold one tar.gz each of interrex and interrex-coordinator: empty it, and type npm run package' >&2; exit 1; }; \
     for package; do tar -xzf "$package" -C /usr/local --strip-components=1; done; \
-    install -m 755 /checkout/containers/coordinator-entry /checkout/containers/create-dataservice /usr/local/bin/; \
+    install -m 755 /checkout/packaging/containers/coordinator-entry /checkout/packaging/containers/create-dataservice /usr/local/bin/; \
     groupadd --gid 8787 interrex; \
     useradd --uid 8787 --gid 8787 --create-home interrex; \
     install -d -o interrex -g interrex -m 700 /var/lib/interrex-coordinator; \

@@ -4,10 +4,10 @@ import { join } from "node:path";
 import { hostAndPort } from "#shared/domain/names.ts";
 import type { Seed } from "#shared/net/seed.ts";
 import { HTTP_CLIENTS_FILE, readIdentity, type CertificateFiles, type TlsOptions } from "#shared/net/served.ts";
-import { isInner } from "../../agent/tools/setup/address.ts";
-import { SetupError, textOf } from "../../agent/tools/setup/changes.ts";
 import { COORDINATOR_STATE, type Served } from "./unit.ts";
-import { on, type Host } from "../../agent/tools/setup/host.ts";
+import type { Host } from "../../agent/tools/setup/host.ts";
+import { SetupError, textOf, on } from "../../agent/os/file-changes.ts";
+import { isInner } from "../../agent/os/networks.ts";
 
 export interface CoordinatorSetup {
   typed: Partial<Omit<Served, "tls">> & { tls?: Partial<TlsOptions> };

@@ -3,11 +3,11 @@ import { join } from "node:path";
 import { rootCertificates } from "node:tls";
 import { certificatesIn } from "#shared/net/certificates.ts";
 import { CA_FILE, type TlsOptions } from "#shared/net/served.ts";
-import { SetupError, textOf, writeFile } from "../../agent/tools/setup/changes.ts";
 import { chainOf } from "./choice.ts";
 import { COORDINATOR_STATE } from "./unit.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
-import type { Plan } from "../../agent/tools/setup/setup.ts";
+import { SetupError, textOf, writeFile } from "../../agent/os/file-changes.ts";
+import type { Plan } from "../../agent/tools/setup/changes.ts";
 
 const HEAD = "# Written by `rex coordinator setup`. Delete this line to keep changes of your own.";
 

@@ -8,16 +8,7 @@ import { handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
 import { getDirectly, wayTo } from "#shared/net/way.ts";
 import { ownAddresses } from "../../agent/tools/setup/address.ts";
-import {
-  deleteFile,
-  SetupError,
-  systemctl,
-  textOf,
-  unitIs,
-  writeFile,
-  type Change,
-  type Task,
-} from "../../agent/tools/setup/changes.ts";
+import { systemctl, unitIs, type Plan } from "../../agent/tools/setup/changes.ts";
 import { chooseServed, mustNotCutOff, publicUrl, type CoordinatorSetup } from "./choice.ts";
 import { consoleFile } from "./console.ts";
 import { seeding } from "./seed.ts";
@@ -34,9 +25,10 @@ import {
   type Served,
 } from "./unit.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
-import type { Plan } from "../../agent/tools/setup/setup.ts";
 import { until } from "../../agent/os/wait.ts";
 import { Deadline } from "../../agent/os/deadline.ts";
+import { deleteFile, SetupError, textOf, writeFile, type Change } from "../../agent/os/file-changes.ts";
+import type { Task } from "../../agent/tools/setup/tasks.ts";
 
 export type { CoordinatorSetup };
 

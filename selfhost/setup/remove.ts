@@ -2,12 +2,12 @@
 import { existsSync, lstatSync, realpathSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { STANDBY_FILE } from "#shared/net/seed.ts";
-import { deleteFile, SetupError, systemctl, textOf, unitIs, type Change } from "../../agent/tools/setup/changes.ts";
+import { systemctl, unitIs, type Plan } from "../../agent/tools/setup/changes.ts";
 import { isOwnConsoleFile } from "./console.ts";
 import { COORDINATOR_STATE, COORDINATOR_UNIT, RENEWAL_PATH, RENEWAL_UNIT } from "./unit.ts";
-import { on, type Host } from "../../agent/tools/setup/host.ts";
+import type { Host } from "../../agent/tools/setup/host.ts";
 import { removeIfEmpty } from "../../agent/tools/setup/purge.ts";
-import type { Plan } from "../../agent/tools/setup/setup.ts";
+import { deleteFile, SetupError, textOf, type Change, on } from "../../agent/os/file-changes.ts";
 
 export interface CoordinatorRemoval {
   isForced: boolean;

@@ -2,9 +2,10 @@
 import { mkdirSync, realpathSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { type Seed, seedFiles, STANDBY_FILE, type StandbyFile, whyNoPair } from "#shared/net/seed.ts";
-import { type Change, indented, putFile, SetupError, textOf } from "../../agent/tools/setup/changes.ts";
 import { COORDINATOR_STATE, COORDINATOR_UNIT } from "./unit.ts";
-import { type Host, on } from "../../agent/tools/setup/host.ts";
+import type { Host } from "../../agent/tools/setup/host.ts";
+import { type Change, putFile, SetupError, textOf, on } from "../../agent/os/file-changes.ts";
+import { indented } from "../../agent/tools/setup/tasks.ts";
 
 /** `address`: this coordinator's. `other`: the address of the one whose standby it is, now or by an earlier setup. */
 export function seeding(

@@ -4,7 +4,7 @@
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
-import { goAhead } from "../../agent/os/priority.ts";
+import { raisePriority } from "../../agent/os/priority.ts";
 import { clientFor, RealCoordinator } from "../harness/coordinator.ts";
 import { median } from "../harness/figures.ts";
 import { clearDirectory, makeTempdir } from "../harness/tempdir.ts";
@@ -88,7 +88,7 @@ function countOf(option: string, text: string): number {
 
 async function measure({ services, runs, seconds, json }: Options): Promise<void> {
   // As agents do.
-  goAhead();
+  raisePriority();
   const tempdir = makeTempdir();
   const coordinator = await RealCoordinator.start(join(tempdir, "coordinator"));
   const workerd = withDescendants(coordinator.pid ?? process.pid).at(-1) ?? process.pid;

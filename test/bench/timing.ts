@@ -9,7 +9,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { TIMING_NAMES, TIMINGS, type TimingName } from "#shared/domain/timing.ts";
-import { goAhead, stepBack } from "../../agent/os/priority.ts";
+import { raisePriority, stepBack } from "../../agent/os/priority.ts";
 import { OwnedChild } from "../harness/child.ts";
 import { WritingClients } from "../harness/clients.ts";
 import { DATASERVICE, HOLD_TIMEOUT_MS, type RealCluster } from "../harness/cluster.ts";
@@ -105,7 +105,7 @@ async function measureBusy(): Promise<void> {
     stepBack((await OwnedChild.start(spinner)).pid);
   }
   // This process is the network of `distant`.
-  goAhead();
+  raisePriority();
   for (let left = seconds; left > 0; left -= 60) {
     const epochs = await Promise.all(clusters.map(async (cluster) => (await cluster.status()).epoch));
     console.error(`${left} s left; epochs: ${epochs.join(", ")}`);

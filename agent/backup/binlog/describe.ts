@@ -1,8 +1,7 @@
 /** What a recovery on another host must know about the server that is backed up. */
 import { basename } from "node:path";
 import type { ServerFacts } from "../driver.ts";
-import type { Ask } from "../../engine/binlog/conditions/table.ts";
-import { textOf } from "../../engine/binlog/connection/connection.ts";
+import { textOf, type Ask } from "../../engine/binlog/connection/connection.ts";
 import type { Dialect } from "../../engine/binlog/dialect.ts";
 
 const ALWAYS = /^(?:innodb_page_size|innodb_data_file_path|lower_case_table_names|aria_block_size)$/;

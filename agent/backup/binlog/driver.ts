@@ -1,24 +1,19 @@
 /** What the backups of MariaDB and MySQL servers have in common. */
 import { Deadline } from "../../os/deadline.ts";
-import type { BackupDriver, Job } from "../driver.ts";
+import type { BackupDriver } from "../driver.ts";
 import { Refusal } from "../../engine/refusal.ts";
 import { Archive } from "./archive/read.ts";
-import type { Ask } from "../../engine/binlog/conditions/table.ts";
-import { type Row, type ServerConnection, withConnection } from "../../engine/binlog/connection/connection.ts";
+import type { Row, ServerConnection, Ask } from "../../engine/binlog/connection/connection.ts";
 import { describeServer } from "./describe.ts";
 import type { Dialect } from "../../engine/binlog/dialect.ts";
 import { type BinlogOptions, socketPathOf } from "../../engine/binlog/options.ts";
 import { emptiedTables, TABLES_TIMEOUT_MS, volatileText, whyNotWhole } from "../../engine/binlog/rebuild/tables.ts";
 import { until } from "../../os/wait.ts";
-import { localTarget } from "../../engine/binlog/connection/targets.ts";
+import type { Job } from "../../os/job.ts";
+import { withSession } from "../../engine/binlog/local-session.ts";
 
 const KILL_TIMEOUT_MS = 10_000;
 const POLL_EVERY_MS = 20;
-
-/** Lends a session of the agent's account. */
-export function withSession<T>(options: BinlogOptions, use: (connection: ServerConnection) => Promise<T>): Promise<T> {
-  return withConnection(localTarget(options, true), use);
-}
 
 /** Lends a way to ask the server, whose session ends when `signal` is aborted. */
 function asking<T>(options: BinlogOptions, signal: AbortSignal, use: (ask: Ask) => Promise<T>): Promise<T> {
@@ -31,12 +26,6 @@ function asking<T>(options: BinlogOptions, signal: AbortSignal, use: (ask: Ask) 
     };
     return use(ask).finally(() => signal.removeEventListener("abort", end));
   });
-}
-
-export function copyObstacle(options: BinlogOptions, engine: Dialect["engine"]): Promise<string | null> {
-  return withSession(options, async (connection) =>
-    whyNotWhole(await emptiedTables((sql) => connection.ask(sql, TABLES_TIMEOUT_MS), engine, true)),
-  );
 }
 
 /**

@@ -1,5 +1,5 @@
 /** Backs this host's server up with `mariadb-backup`. */
-import type { BackupDriver, Job } from "../driver.ts";
+import type { BackupDriver } from "../driver.ts";
 import { assertCopiesAll, binlogBackups } from "../binlog/driver.ts";
 import type { BinlogOptions } from "../../engine/binlog/options.ts";
 import { judge, messageOf, type Requirement, warning, well } from "../../engine/requirements.ts";
@@ -7,6 +7,7 @@ import { Refusal } from "../../engine/refusal.ts";
 import { assertComplete, forgetSecrets, prepareCall } from "../../engine/mariadb/copy-files.ts";
 import { runTool } from "../../engine/mariadb/copy-output.ts";
 import { backupCall, backupProgram, loginsOf } from "../../engine/mariadb/copy-source.ts";
+import type { Job } from "../../os/job.ts";
 
 export const BACKUP_PROGRAM: Requirement<BinlogOptions> = {
   code: "mariadb-backup",

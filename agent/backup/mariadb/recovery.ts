@@ -5,12 +5,13 @@ import { quoted } from "../../engine/binlog/connection/connection.ts";
 import { relinkTables } from "../../engine/binlog/rebuild/linked-tables.ts";
 import type { RecoveryDialect } from "../binlog/recovery/dialect.ts";
 import { binlogRecovery } from "../binlog/recovery/driver.ts";
-import { loose, neededOf, type Option } from "../binlog/recovery/options.ts";
+import { loose } from "../binlog/recovery/options.ts";
 import { optionsIn } from "../../engine/binlog/server/defaults.ts";
 import { RecoveryFailure } from "../recovery/driver.ts";
 import { forgetSecrets, useOwnKeys } from "../../engine/mariadb/copy-files.ts";
 import { runTool } from "../../engine/mariadb/copy-output.ts";
 import { gtidText, parseGtids } from "../../engine/mariadb/gtid.ts";
+import { neededOf, type Option } from "../../engine/binlog/server/needed-options.ts";
 
 /** Installed plugins start by themselves. These would change tables on other hosts, or judge passwords that were accepted once. */
 const PLUGINS_OFF = [

@@ -1,14 +1,14 @@
 /** Backs this host's server up with its clone plugin. The server itself writes the copy, for a backup as for another host. */
 import type { BackupDriver } from "../driver.ts";
-import { assertCopiesAll, binlogBackups, copyObstacle, withSession } from "../binlog/driver.ts";
+import { assertCopiesAll, binlogBackups } from "../binlog/driver.ts";
 import { quoted, textOf } from "../../engine/binlog/connection/connection.ts";
 import type { BinlogOptions } from "../../engine/binlog/options.ts";
 import { TABLES_TIMEOUT_MS } from "../../engine/binlog/rebuild/tables.ts";
 import { judge, type Requirement, warning, well } from "../../engine/requirements.ts";
-import type { CopySource } from "../../engine/engine.ts";
 import { Refusal } from "../../engine/refusal.ts";
 import { ENDLESS_MS, PLUGIN_SQL } from "../../engine/mysql/clone.ts";
 import { MOVE_INSIDE, tablespacesOutside } from "../../engine/mysql/tablespaces.ts";
+import { withSession } from "../../engine/binlog/local-session.ts";
 
 const NAME = "clone plugin";
 /** By the comment a later agent tells this statement from an operator's. */
@@ -16,12 +16,6 @@ const CLONE = "CLONE LOCAL /* interrex */";
 const ENCRYPTED_SQL = `SELECT 1 FROM DUAL WHERE @@global.innodb_redo_log_encrypt
   OR EXISTS (SELECT * FROM information_schema.innodb_tablespaces WHERE encryption = 'Y')`;
 const NEEDS_KEYRING = "the backup has encrypted data, and can be restored only with the keyring";
-
-/** The agent only says whether a copy would be whole. */
-export function mysqlCopySource(options: BinlogOptions): CopySource {
-  const refuse = () => Promise.reject(new Error("it has no MariaDB server"));
-  return { obstacle: () => copyObstacle(options, "mysql"), password: refuse, prepare: refuse, write: refuse };
-}
 
 const restartOf = ({ applicationName }: BinlogOptions): string => `rex datasource ${applicationName} restart`;
 

@@ -1,8 +1,9 @@
 /** Gives a recovered server a copy of the host's keyring file. It adds keys of its own, and would overwrite those of a member. */
 import { join, resolve } from "node:path";
 import { runScript, writePrivately } from "../../os/job.ts";
-import type { Option, Software } from "../binlog/recovery/options.ts";
 import { RecoveryFailure, type RecoveryWork } from "../recovery/driver.ts";
+import type { Option } from "../../engine/binlog/server/needed-options.ts";
+import type { Software } from "../binlog/recovery/dialect.ts";
 
 const KEYRING_FILE = /^keyring-(?:encrypted-)?file-data$/;
 const MANIFEST = "mysqld.my";

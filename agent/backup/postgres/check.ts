@@ -1,7 +1,14 @@
 /** What `rex agent --check` says of pgBackRest: its repositories, its configuration, and the server's settings for it. */
-import type { Job } from "../driver.ts";
-import type { EngineCheck, Fault } from "../../engine/engine.ts";
-import { about, judge, type Requirement, type Verdict, warning, well } from "../../engine/requirements.ts";
+import {
+  about,
+  judge,
+  type Requirement,
+  type Verdict,
+  warning,
+  well,
+  type EngineCheck,
+  type Fault,
+} from "../../engine/requirements.ts";
 import { KEPT_RESTORE_COMMAND } from "../../engine/postgres/files/configuration.ts";
 import { operatorSetting } from "../../engine/postgres/files/operator-arguments.ts";
 import type { PostgresOptions } from "../../engine/postgres/options.ts";
@@ -17,6 +24,7 @@ import {
   type RepoState,
   usableBackups,
 } from "./repository.ts";
+import type { Job } from "../../os/job.ts";
 
 interface Facts {
   options: PostgresOptions;

@@ -3,9 +3,9 @@
  * The archive has a directory for each timeline and 4 GB of WAL. Each is listed by itself, and remembered as runs.
  */
 import * as z from "zod";
-import type { Job } from "../driver.ts";
 import { type Repository, runPgbackrest } from "./repository.ts";
 import { clipped, holesIn, joined, type Line, type Run, stretchesOf } from "../../engine/postgres/archive/line.ts";
+import type { Job } from "../../os/job.ts";
 
 const DIRECTORY = /^[0-9A-F]{16}$/;
 const HISTORY = /^[0-9A-F]{8}\.history$/;

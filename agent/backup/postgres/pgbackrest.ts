@@ -2,7 +2,7 @@
 import { realpathSync } from "node:fs";
 import { join } from "node:path";
 import { pause } from "../../os/wait.ts";
-import type { Job, MadeBackup, RestorePlace, Tool } from "../driver.ts";
+import type { MadeBackup, Tool } from "../driver.ts";
 import { Refusal } from "../../engine/refusal.ts";
 import type { ServerConnection } from "../../engine/postgres/connection/connection.ts";
 import { lacksTablespaces, tablesOfFiles } from "../../engine/postgres/probe/tables.ts";
@@ -21,6 +21,8 @@ import {
   type StoredBackup,
   usableBackups,
 } from "./repository.ts";
+import type { Job } from "../../os/job.ts";
+import type { RestorePlace } from "../../engine/restore.ts";
 
 const COMMIT_TIMEOUT_MS = 5_000;
 

@@ -2,7 +2,6 @@
 import { stat } from "node:fs/promises";
 import { extname, join } from "node:path";
 import type { RecoveryWindow } from "#shared/domain/archive.ts";
-import type { Job } from "../driver.ts";
 import {
   type Info,
   isSameCluster,
@@ -17,6 +16,7 @@ import { fileOn, joined, type Line, neededBy, type Run, runWith } from "../../en
 import { type Branch, doubtAbout, lastWrittenTo, noteLastCommits } from "./branches.ts";
 import { type Listed, Listing } from "./listing.ts";
 import { inTemporaryDirectory } from "./temporary.ts";
+import type { Job } from "../../os/job.ts";
 
 /** How many segments before the end of a run are searched for a commit. */
 export const MAX_SEARCHED = 64;

@@ -2,9 +2,9 @@
 import * as z from "zod";
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
 import type { ProgramEnd } from "../../os/programs.ts";
-import type { Job } from "../driver.ts";
 import { readControlFile } from "../../engine/postgres/files/control-file.ts";
 import { majorOfCluster } from "../../engine/postgres/server/version.ts";
+import type { Job } from "../../os/job.ts";
 
 /** A stanza, in all the repositories that pgBackRest's own configuration names. */
 export interface Repository {

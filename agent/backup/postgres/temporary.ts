@@ -1,6 +1,6 @@
 /** A place for a segment that is fetched from the archive. */
 import { rm } from "node:fs/promises";
-import type { Job } from "../driver.ts";
+import type { Job } from "../../os/job.ts";
 
 /** The directory belongs to the server's account, and is gone when `use` has settled. */
 export async function inTemporaryDirectory<T>(job: Job, use: (directory: string) => Promise<T>): Promise<T> {

@@ -7,7 +7,7 @@ import type { ArchiveReport } from "#shared/domain/archive.ts";
 import type { Lsn, Position } from "#shared/domain/position.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { repeat } from "../../os/wait.ts";
-import type { ArchiveHost, ArchiveWatcher, Job } from "../driver.ts";
+import type { ArchiveHost, ArchiveWatcher } from "../driver.ts";
 import { faultOf } from "./check.ts";
 import {
   clusterIn,
@@ -38,6 +38,7 @@ import { Listing } from "./listing.ts";
 import { MAX_SEARCHED, reachesOn, windowsOf } from "./reach.ts";
 import { inTemporaryDirectory } from "./temporary.ts";
 import { inLog, lastDue } from "../../engine/postgres/archive/status.ts";
+import type { Job } from "../../os/job.ts";
 
 const TICK_MS = 1_000;
 const LOOK_EVERY_MS = { primary: 15_000, replica: 30_000 };

@@ -10,8 +10,8 @@ import type {
 } from "#shared/domain/recovery.ts";
 import type { ServerConfig } from "../../config/config.ts";
 import type { RunAs } from "../../os/account.ts";
-import type { Job } from "../driver.ts";
 import { Refusal } from "../../engine/refusal.ts";
+import type { Job } from "../../os/job.ts";
 
 /** Any other error of a driver is reported as `tool-failed`. */
 export class RecoveryFailure extends Refusal {

@@ -5,6 +5,6 @@ import type { RecoveryDriver } from "./driver.ts";
 
 export async function recoveryDriverOf(engine: EngineName): Promise<RecoveryDriver> {
   if (engine === "postgres") return postgresRecovery;
-  const { mariadbRecovery, mysqlRecovery } = await import("../../engine/binlog-engines.ts");
+  const { mariadbRecovery, mysqlRecovery } = await import("../binlog-drivers.ts");
   return engine === "mariadb" ? mariadbRecovery : mysqlRecovery;
 }

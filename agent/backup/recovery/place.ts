@@ -1,13 +1,12 @@
 /** The directory of a recovery. Until that has succeeded a file in it says so, and names the process that works there. */
 import { readFileSync, realpathSync } from "node:fs";
 import { dirname, join } from "node:path";
-import type { Job } from "../driver.ts";
 import { RecoveryFailure, type RecoveryPlace } from "./driver.ts";
 import { killAll } from "../../guardian/kill.ts";
 import type { RunAs } from "../../os/account.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { serverProcesses, signal as sendSignal } from "../../os/processes.ts";
-import { jobOf, runScript } from "../../os/job.ts";
+import { jobOf, runScript, type Job } from "../../os/job.ts";
 
 const MARKER = "UNFINISHED";
 const MARKER_TEXT = "This recovery has not finished. The next one into this directory deletes everything in it.";

@@ -11,7 +11,6 @@ import {
   type Verified,
 } from "#shared/domain/recovery.ts";
 import type { ServerConfig } from "../../config/config.ts";
-import type { Job } from "../driver.ts";
 import {
   type Recovered,
   RecoveryFailure,
@@ -25,7 +24,7 @@ import { recoveryDriverOf } from "./drivers.ts";
 import { lastOutput } from "../../os/programs.ts";
 import { bytesIn } from "../directory.ts";
 import { type Guard, guarded } from "../guards.ts";
-import { jobOf, runScript } from "../../os/job.ts";
+import { jobOf, runScript, type Job } from "../../os/job.ts";
 import { lackOfRoom, spaceAt } from "../space.ts";
 import { Place } from "./place.ts";
 

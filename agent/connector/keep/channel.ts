@@ -5,8 +5,8 @@ import { connect, type SecureContext } from "node:tls";
 import type { Upstream } from "#shared/domain/messages.ts";
 import { ByteQueue } from "../bytes.ts";
 import { answerHandshake, type ClientTls } from "./client-tls.ts";
-import { CannotMove } from "./keeper.ts";
 import { queueHandshake } from "./strangers.ts";
+import { CannotMove } from "./errors.ts";
 
 /** A shorter message counts as so long: it takes memory too. */
 const MIN_READ_BYTES = 64;

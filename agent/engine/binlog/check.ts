@@ -3,7 +3,6 @@ import { join } from "node:path";
 import { NO_DATA, UNANSWERED } from "#shared/domain/host-check.ts";
 import { Deadline, isTimeout } from "../../os/deadline.ts";
 import { outputOf } from "../../os/programs.ts";
-import type { EngineCheck } from "../engine.ts";
 import {
   failing,
   judge,
@@ -14,11 +13,11 @@ import {
   warning,
   well,
   SERVER_TIMED_OUT,
+  type EngineCheck,
 } from "../requirements.ts";
 import { ownSemiSyncTrouble } from "./conditions/semi-sync.ts";
-import type { Ask } from "./conditions/table.ts";
 import { checkConditions } from "./conditions/watch.ts";
-import { codeOf, type Row, ServerConnection, textOf } from "./connection/connection.ts";
+import { codeOf, type Row, ServerConnection, textOf, type Ask } from "./connection/connection.ts";
 import { optionsOf } from "./connection/option-file.ts";
 import { tlsIn } from "./connection/tls.ts";
 import type { CheckTargets, Dialect } from "./dialect.ts";

@@ -3,13 +3,13 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { variableOf } from "#shared/domain/host-settings.ts";
 import { hostFacts, LOGIN, withPackages, type Configuration, type ConfigurationSource } from "../configuration.ts";
-import { withSession } from "../../backup/binlog/driver.ts";
 import { managedFile, optionOf } from "./config/files.ts";
 import { textOf, type ServerConnection } from "./connection/connection.ts";
 import { passwordOf, type Option } from "./connection/option-file.ts";
 import type { Dialect } from "./dialect.ts";
 import type { BinlogOptions } from "./options.ts";
 import { seriesOf, optionsInFiles, withoutOptions } from "./server/option-files.ts";
+import { withSession } from "./local-session.ts";
 
 const QUESTION_MS = 10_000;
 

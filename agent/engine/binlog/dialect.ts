@@ -3,10 +3,10 @@
  * the probe and the rebuild in this folder serve both.
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import type { MayOpen, EngineCheck, Surroundings } from "../engine.ts";
+import type { MayOpen, Surroundings } from "../engine.ts";
 import type { Walk } from "./log/tail.ts";
 import type { Table } from "./conditions/table.ts";
-import type { ConnectionTarget, ServerConnection } from "./connection/connection.ts";
+import type { ConnectionTarget, ServerConnection, Ask } from "./connection/connection.ts";
 import type { Control } from "./control.ts";
 import type { Gtids } from "./errant/find.ts";
 import type { BinlogOptions } from "./options.ts";
@@ -15,8 +15,8 @@ import type { Rebuilding } from "./rebuild/rebuild.ts";
 import type { Login } from "./replication/login.ts";
 import type { SemiSync } from "./replication/semi-sync.ts";
 import type { Receiving } from "./replication/take-tail.ts";
-import type { DemotionDialect } from "./server/demotion.ts";
 import type { Program } from "./server/start.ts";
+import type { EngineCheck } from "../requirements.ts";
 
 export interface Dialect {
   engine: "mariadb" | "mysql";
@@ -83,4 +83,13 @@ export interface Opening {
   holdAccounts: (k: number) => Promise<void>;
   /** Makes a session for the promotion itself. */
   connect: () => ServerConnection;
+}
+
+export interface DemotionDialect {
+  /** After these statements no commit is under way, and no account can begin one. */
+  barrier: readonly string[];
+  /** Whether some accounts are bound only for as long as the session of these statements lasts. */
+  holdsLock: boolean;
+  /** The accounts of connected clients that could write on a replica. */
+  privilegedClients?: (ask: Ask) => Promise<string[]>;
 }

@@ -7,7 +7,6 @@ import type { Conditions } from "../conditions.ts";
 import type {
   BlockTask,
   Engine,
-  EngineCheck,
   EngineOutcome,
   MayOpen,
   Observation,
@@ -66,6 +65,7 @@ import { pause, until } from "../../os/wait.ts";
 import { readProfile } from "./probe/profile.ts";
 import type { Reading } from "../reading.ts";
 import { localTarget, remoteTarget } from "./connection/targets.ts";
+import type { EngineCheck } from "../requirements.ts";
 
 /** The time for each step after a promotion. */
 const AFTERWARDS_MS = 10_000;

@@ -1,6 +1,5 @@
 /** The variables that the agent does not watch, as lines of `rex agent --check`. */
-import type { EngineCheck } from "../engine.ts";
-import { judge, limitRow, type Requirement } from "../requirements.ts";
+import { judge, limitRow, type Requirement, type EngineCheck } from "../requirements.ts";
 import { codeOf, type ConnectionTarget, textOf, withConnection } from "./connection/connection.ts";
 import { type BinlogEngine, settingsOf } from "./settings.ts";
 

@@ -1,8 +1,7 @@
 /** Whether a MariaDB or MySQL has what the agent uses. Setup and `rex agent --check` both ask here. Spec: FOUND-7 */
 import { failing, type Verdict, well } from "../requirements.ts";
 import { isTried, lacking, untried } from "../versions.ts";
-import type { Ask } from "./conditions/table.ts";
-import { codeOf, isServerRefusal, quoted } from "./connection/connection.ts";
+import { codeOf, isServerRefusal, quoted, type Ask } from "./connection/connection.ts";
 import { seriesOf } from "./server/option-files.ts";
 import { type BinlogEngine, settingsOf } from "./settings.ts";
 

@@ -2,7 +2,7 @@
 import type { Logger } from "pino";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { ConfigContent, Overridden } from "#shared/domain/server-config.ts";
-import type { Change } from "../../tools/setup/changes.ts";
+import type { Change } from "../../os/file-changes.ts";
 
 /** The title of the blocks that `rex config` keeps in the operator's files. */
 export const BLOCK_TITLE = "rex config";

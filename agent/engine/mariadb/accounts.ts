@@ -1,8 +1,7 @@
 /** Finds the accounts that a read-only MariaDB server does not refuse. What they write on a replica ends its replication. */
 import { type Verdict, warning, well } from "../requirements.ts";
 import { grant } from "../binlog/check.ts";
-import type { Ask } from "../binlog/conditions/table.ts";
-import { isServerRefusal, quoted, textOf } from "../binlog/connection/connection.ts";
+import { isServerRefusal, quoted, textOf, type Ask } from "../binlog/connection/connection.ts";
 
 const MAX_NAMED = 5;
 const ADMINISTRATORS = new Set(["root", "mariadb.sys", "mysql"]);

@@ -1,7 +1,6 @@
 /** The directory that `mariadb-backup` has filled. */
 import { join } from "node:path";
-import { runScript } from "../../os/job.ts";
-import type { Job } from "../../backup/driver.ts";
+import { runScript, type Job } from "../../os/job.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
 import { named, tableOfFile } from "../binlog/rebuild/tables.ts";
 import { Refusal } from "../refusal.ts";

@@ -2,9 +2,9 @@
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
 import { warningsIn } from "#shared/domain/warnings.ts";
 import { lastOutput, type ProgramEnd } from "../../os/programs.ts";
-import type { Job } from "../../backup/driver.ts";
 import { named, tableOfFile } from "../binlog/rebuild/tables.ts";
 import { Refusal } from "../refusal.ts";
+import type { Job } from "../../os/job.ts";
 
 /** Rows of a table, or the password of the keys. */
 const PRIVATE = /^ ?len \d+; hex |Encryption plugin parameter/;

@@ -1,7 +1,6 @@
 /** What is done before a MariaDB server gets its signal in a switch. */
 import { Deadline } from "../../os/deadline.ts";
-import type { Ask } from "../binlog/conditions/table.ts";
-import type { ServerConnection } from "../binlog/connection/connection.ts";
+import type { ServerConnection, Ask } from "../binlog/connection/connection.ts";
 import { untilAllIsSent } from "../binlog/replication/sending.ts";
 
 /** The share of the time for which replicas that lag are waited for. */

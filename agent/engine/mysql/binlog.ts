@@ -1,8 +1,7 @@
 /** Reads a file of MySQL's binary log: which transactions are whole in it, and where each begins. */
 import { open } from "node:fs/promises";
 import { type Event, Events, HEADER_BYTES, IN_USE, MAGIC_BYTES, STOP } from "../binlog/log/events.ts";
-import type { Place, Reading } from "../binlog/log/newest-file.ts";
-import type { Numbered } from "../binlog/log/tail.ts";
+import type { Place, Reading, Numbered } from "../binlog/log/newest-file.ts";
 import { countOf, type GtidSet, type Interval, NONE, union } from "./gtid.ts";
 
 /** Event types, as MySQL's documentation of its binary log numbers them. */

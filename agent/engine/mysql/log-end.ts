@@ -5,8 +5,7 @@
  */
 import { stat } from "node:fs/promises";
 import { basename } from "node:path";
-import type { Ask } from "../binlog/conditions/table.ts";
-import { textOf } from "../binlog/connection/connection.ts";
+import { textOf, type Ask } from "../binlog/connection/connection.ts";
 import { CHECKSUM_BYTES, HEADER_BYTES } from "../binlog/log/events.ts";
 import { identityOf, logFiles } from "../binlog/log/files.ts";
 import { readMetadata, updateMetadata } from "../binlog/server/metadata.ts";

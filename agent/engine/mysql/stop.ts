@@ -1,7 +1,6 @@
 /** What is done before a MySQL server gets its signal. */
 import { Deadline } from "../../os/deadline.ts";
-import type { Ask } from "../binlog/conditions/table.ts";
-import { isEnabled, type ServerConnection, textOf } from "../binlog/connection/connection.ts";
+import { isEnabled, type ServerConnection, textOf, type Ask } from "../binlog/connection/connection.ts";
 import { untilAllIsSent } from "../binlog/replication/sending.ts";
 import { endSession } from "../binlog/server/sessions.ts";
 import { noteEnd } from "./log-end.ts";

@@ -1,6 +1,5 @@
 /** The clone plugin writes a tablespace that is outside the data directory to the same path, and fails where that file exists. */
-import type { Ask } from "../binlog/conditions/table.ts";
-import { textOf } from "../binlog/connection/connection.ts";
+import { textOf, type Ask } from "../binlog/connection/connection.ts";
 import { named } from "../binlog/rebuild/tables.ts";
 
 export const MOVE_INSIDE =

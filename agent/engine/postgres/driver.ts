@@ -3,7 +3,6 @@ import { MAX_TROUBLES, type Endpoint, type LogNeed, type LogPoint, type SyncSet 
 import { lsnBytes } from "#shared/domain/position.ts";
 import type {
   Engine,
-  EngineCheck,
   EngineOutcome,
   MayOpen,
   Observation,
@@ -89,6 +88,7 @@ import { until } from "../../os/wait.ts";
 import { readProfile } from "./probe/profile.ts";
 import type { Reading } from "../reading.ts";
 import { localTarget, remoteTarget } from "./server/targets.ts";
+import type { EngineCheck } from "../requirements.ts";
 
 const POSITION_POLL_MS = 10;
 const POSITION_TIMEOUT_MS = 1_000;

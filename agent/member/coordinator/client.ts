@@ -11,7 +11,6 @@ import { urlToHttpOptions } from "node:url";
 import { LATE_REPLY_TIMEOUT_MS } from "#shared/core/shell/ports.ts";
 import { accountLimitIn } from "#shared/domain/account-limit.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
-import type { Address } from "#shared/domain/standby.ts";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, USER_AGENT } from "#shared/domain/version.ts";
 import { agentFor, secure, urlOf, wayTo, type Way, type WayOptions } from "#shared/net/way.ts";
 import { REPLY_SIGNATURE_HEADER, signedPartOf } from "#shared/protocol/reply-signature.ts";
@@ -19,13 +18,7 @@ import { zAddress, zReply } from "#shared/protocol/wire.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { giveUpAfter, settleAtTheEnd } from "../peer/asking.ts";
 import type { Detour } from "../peer/channel.ts";
-import { BadAnswer, causeOf, detailOf, type UnreachableCause } from "./failures.ts";
-
-export type PollOutcome =
-  | { kind: "reply"; reply: Reply; isLate?: true }
-  /** The coordinator answered with a problem. It is logged, and does not affect the lease. */
-  | { kind: "problem"; status: number; code: string; detail: string; coordinator?: Address }
-  | { kind: "unreachable"; cause: UnreachableCause; detail: string };
+import { BadAnswer, causeOf, detailOf, type PollOutcome } from "./failures.ts";
 
 /** Takes a reply that has come after its poll's timeout. */
 export type OnLate = (outcome: Extract<PollOutcome, { kind: "reply" }>) => void;

@@ -7,7 +7,8 @@ import type { AgentConfig } from "../../config/config.ts";
 import type { Detour } from "../peer/channel.ts";
 import { tellOfChange } from "../../process/log.ts";
 import { Addresses, configuredFor } from "./addresses.ts";
-import { CoordinatorClient, type OnLate, type PollOutcome, Ways } from "./client.ts";
+import { CoordinatorClient, type OnLate, Ways } from "./client.ts";
+import type { PollOutcome } from "./failures.ts";
 
 interface Reached {
   address: Address;

@@ -7,7 +7,8 @@
 import type { Logger } from "pino";
 import { ACCOUNT_LIMIT_REMEDY } from "#shared/domain/account-limit.ts";
 import { isUnknownIssuer } from "#shared/net/certificates.ts";
-import type { PollOutcome } from "./client.ts";
+import type { Reply } from "#shared/domain/messages.ts";
+import type { Address } from "#shared/domain/standby.ts";
 
 /** `means` completes "the coordinator is unreachable: ..."; `remedy` is what a person looks at first. */
 export interface Explanation {
@@ -197,3 +198,9 @@ export function tellOutcomes(log: Pick<Logger, "info" | "warn" | "error">): (out
     log.warn({ cause, detail, remedy }, `coordinator unreachable: ${means}`);
   };
 }
+
+export type PollOutcome =
+  | { kind: "reply"; reply: Reply; isLate?: true }
+  /** The coordinator answered with a problem. It is logged, and does not affect the lease. */
+  | { kind: "problem"; status: number; code: string; detail: string; coordinator?: Address }
+  | { kind: "unreachable"; cause: UnreachableCause; detail: string };

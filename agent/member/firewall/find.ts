@@ -5,16 +5,15 @@ import type { Logger } from "pino";
 import { NO_LEASE_FIREWALL, type FirewallState, type HeldLease } from "#shared/core/member/state.ts";
 import { readBootId, readClocks } from "../../os/clocks.ts";
 import { ConfigError, type AgentConfig, type ServerConfig } from "../../config/config.ts";
-import type { Fault } from "../../engine/engine.ts";
 import { admitsOnly } from "../../engine/postgres/files/socket-rules.ts";
-import { placeOf, socketDirectoriesOf } from "../../engine/registry.ts";
 import { processSeen, serverProcesses } from "../../os/processes.ts";
 import { LeaseFirewall, type FirewallPort } from "./lease-firewall.ts";
 import { OtherPorts, unixListeners, tcpListeners } from "./listeners.ts";
 import { FirewallRecord } from "./record.ts";
 import { firewallTable } from "./ruleset.ts";
 import { socketsOf } from "../../os/sockets.ts";
-import { failing, type Requirement, type Verdict, warning, well } from "../../engine/requirements.ts";
+import { failing, type Requirement, type Verdict, warning, well, type Fault } from "../../engine/requirements.ts";
+import { placeOf, socketDirectoriesOf } from "../../engine/options.ts";
 
 interface FoundFirewall {
   port: FirewallPort;

@@ -6,9 +6,9 @@ import { isInRecovery } from "#shared/domain/messages.ts";
 import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
 import { type Metric, oneOf, type Sample } from "#shared/protocol/prometheus.ts";
 import type { ConnectorIdentity } from "../connector/certificate/identity.ts";
-import type { PollOutcome } from "../coordinator/client.ts";
 import { liveHeapBytes } from "../../process/memory.ts";
 import type { HostView } from "./checks.ts";
+import type { PollOutcome } from "../coordinator/failures.ts";
 
 export interface MeasuredHost extends HostView {
   /** How many polls ended in each way since the agent started. */

@@ -5,11 +5,11 @@ import type { ConnectorReport, OwnDatasource } from "#shared/domain/messages.ts"
 import { unitOf, type LogUnit } from "#shared/domain/position.ts";
 import { PROMETHEUS_TYPE, renderMetrics } from "#shared/protocol/prometheus.ts";
 import { bootNowMs, readClocks } from "../../os/clocks.ts";
-import type { PollOutcome } from "../coordinator/client.ts";
 import { answerCheck, CHECKS } from "./checks.ts";
 import { type MeasuredHost, METRICS } from "./metrics.ts";
 import { jsonResponse, listen, type MonitoringServer, refusal, type Response } from "./server.ts";
 import { VALUE_TYPES } from "#shared/domain/values.ts";
+import type { PollOutcome } from "../coordinator/failures.ts";
 
 export interface MonitoringOptions {
   host: string;

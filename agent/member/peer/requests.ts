@@ -2,7 +2,7 @@
 import { setImmediate } from "node:timers/promises";
 import type { PromiseRequest, ReaderQuestion, Route, Upstream } from "#shared/domain/messages.ts";
 import { zPromiseRequest, zReaderQuestion, zUpstream, zRoute } from "#shared/protocol/wire.ts";
-import { answerTail, TAIL, type TailRequest } from "./tail.ts";
+import { TAIL, type TailRequest, zTailRequest } from "./tail.ts";
 import { readJson } from "../../os/json.ts";
 
 /** An authentic request. */
@@ -106,4 +106,15 @@ export function answerRoute({ from }: Pick<PeerRequest, "from">, { route }: Pick
 /** The route in an answer; null when there is none. */
 export function readRoute(body: string): Route | null {
   return readJson(body, zRoute);
+}
+
+/** Spec: PEER-2 */
+export async function answerTail(
+  { body }: Pick<PeerRequest, "body">,
+  { giveTail }: Pick<PeerHandlers, "giveTail">,
+): Promise<PeerAnswer> {
+  const wanted = readJson(body, zTailRequest);
+  if (!wanted) return { status: 400 };
+  const piece = await giveTail(wanted);
+  return piece ? { status: 200, body: piece.toString("base64") } : { status: 409 };
 }

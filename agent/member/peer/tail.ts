@@ -6,8 +6,6 @@
 import * as z from "zod";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import type { Lsn } from "#shared/domain/position.ts";
-import { readJson } from "../../os/json.ts";
-import type { PeerAnswer, PeerHandlers, PeerRequest } from "./requests.ts";
 
 export const TAIL = { method: "POST", path: "/tail" } as const;
 
@@ -16,7 +14,7 @@ const LONGEST_PIECE_BYTES = 4 * 1_024 * 1_024;
 export const LONGEST_ANSWER_BYTES = Math.ceil(LONGEST_PIECE_BYTES / 3) * 4;
 
 const zLsn = z.string().regex(/^[0-9A-Fa-f]{1,8}\/[0-9A-Fa-f]{1,8}$/);
-const zTailRequest = z.strictObject({
+export const zTailRequest = z.strictObject({
   epoch: z.int().min(1),
   /** The point up to which the log is wanted in all. */
   until: z.strictObject({ timeline: z.int().min(1), lsn: zLsn }),
@@ -33,15 +31,4 @@ export interface TailRequest {
   bytes: number;
   /** See `TailRange`. */
   offset?: number | undefined;
-}
-
-/** Spec: PEER-2 */
-export async function answerTail(
-  { body }: Pick<PeerRequest, "body">,
-  { giveTail }: Pick<PeerHandlers, "giveTail">,
-): Promise<PeerAnswer> {
-  const wanted = readJson(body, zTailRequest);
-  if (!wanted) return { status: 400 };
-  const piece = await giveTail(wanted);
-  return piece ? { status: 200, body: piece.toString("base64") } : { status: 409 };
 }

@@ -2,8 +2,8 @@
 import { mkdirSync, watch, type FSWatcher } from "node:fs";
 import type { Logger } from "pino";
 import type { HostOrder, Poll } from "#shared/domain/messages.ts";
-import type { PollOutcome } from "../coordinator/client.ts";
 import { OrderFiles } from "./order.ts";
+import type { PollOutcome } from "../coordinator/failures.ts";
 
 /** After so many polls in a row without a reply no switch is to be expected. */
 const UNANSWERED_POLLS = 3;

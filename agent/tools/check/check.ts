@@ -11,8 +11,17 @@ import { Backups } from "../../backup/backups.ts";
 import { BACKUPS } from "../../backup/check.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import { FIREWALL } from "../../member/firewall/find.ts";
-import type { EngineCheck, Surroundings } from "../../engine/engine.ts";
-import { about, type Declared, failing, foundBy, judge, lineOf, messageOf } from "../../engine/requirements.ts";
+import type { Surroundings } from "../../engine/engine.ts";
+import {
+  about,
+  type Declared,
+  failing,
+  foundBy,
+  judge,
+  lineOf,
+  messageOf,
+  type EngineCheck,
+} from "../../engine/requirements.ts";
 import { makeEngine } from "../../engine/registry.ts";
 import { within } from "../../os/deadline.ts";
 

@@ -7,7 +7,6 @@ import { fetchBy, mayFollow, urlOf, wayTo, type Way } from "#shared/net/way.ts";
 import { zHostView, type HostView } from "#shared/protocol/hosts.ts";
 import { STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import { zAddress } from "#shared/protocol/wire.ts";
-import type { EngineCheck } from "../../engine/engine.ts";
 import {
   failing,
   judge,
@@ -16,6 +15,7 @@ import {
   type Verdict,
   warning,
   well,
+  type EngineCheck,
 } from "../../engine/requirements.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import { Addresses, configuredFor } from "../../member/coordinator/addresses.ts";

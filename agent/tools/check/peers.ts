@@ -9,8 +9,15 @@ import { USER_AGENT } from "#shared/domain/version.ts";
 import { getDirectly } from "#shared/net/way.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { causeOf, detailOf, UNREACHABLE } from "../../member/coordinator/failures.ts";
-import type { EngineCheck } from "../../engine/engine.ts";
-import { about, judge, type Requirement, type Verdict, warning, well } from "../../engine/requirements.ts";
+import {
+  about,
+  judge,
+  type Requirement,
+  type Verdict,
+  warning,
+  well,
+  type EngineCheck,
+} from "../../engine/requirements.ts";
 import { type ClockReadings, judgeClock } from "./clock.ts";
 
 const TIMEOUT_MS = 2_000;

@@ -2,8 +2,7 @@
 import { MAX_CHECK, type CheckResult } from "#shared/domain/host-check.ts";
 import { agentChecks } from "./check.ts";
 import { ConfigError, readConfig, type AgentConfig } from "../../config/config.ts";
-import type { EngineCheck } from "../../engine/engine.ts";
-import { failing, foundBy, lineOf, warning } from "../../engine/requirements.ts";
+import { failing, foundBy, lineOf, warning, type EngineCheck } from "../../engine/requirements.ts";
 import { CONFIGURATION, PRIORITY } from "./host.ts";
 import type { CheckOrder } from "../../member/jobs/check.ts";
 

@@ -3,8 +3,8 @@ import { once } from "node:events";
 import { Deadline } from "../../os/deadline.ts";
 import { startProcess, type ChildProcess } from "../../os/programs.ts";
 import { repeat } from "../../os/wait.ts";
-import { SetupError } from "../setup/changes.ts";
 import { agentFile, type Host } from "../setup/host.ts";
+import { SetupError } from "../../os/file-changes.ts";
 
 /** Well within a lease. */
 const AGAIN_MS = 200;

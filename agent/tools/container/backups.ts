@@ -2,9 +2,9 @@
 import { join } from "node:path";
 import { DUE_FILE } from "../../config/backup-keys.ts";
 import { repeat } from "../../os/wait.ts";
-import { putFile } from "../setup/changes.ts";
 import { readConfigured } from "../setup/config-files.ts";
 import type { Host } from "../setup/host.ts";
+import { putFile } from "../../os/file-changes.ts";
 
 const DAY_MS = 86_400_000;
 /** 02:00 UTC, the same moment on every member: the coordinator makes one backup of their requests. */

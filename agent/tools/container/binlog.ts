@@ -6,10 +6,10 @@ import { lineOf } from "../../engine/binlog/config/files.ts";
 import { USUAL_DATA_DIRECTORY } from "../../engine/binlog/server/defaults.ts";
 import { OwnOptions } from "../../engine/binlog/config/own-options.ts";
 import { withBlock } from "../../os/file-blocks.ts";
-import { putFile, SetupError, textOf } from "../setup/changes.ts";
 import { passwordsFile, type Host } from "../setup/host.ts";
 import type { Image } from "./image.ts";
 import type { Volume } from "./volume.ts";
+import { putFile, SetupError, textOf } from "../../os/file-changes.ts";
 
 const SOCKETS = "/run/mysqld";
 /** It is read after what has come from the primary, and before the agent's files. */

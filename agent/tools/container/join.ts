@@ -4,7 +4,6 @@ import { join } from "node:path";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { retry } from "../../os/wait.ts";
-import { SetupError, textOf } from "../setup/changes.ts";
 import type { Table } from "../setup/config-text.ts";
 import type { Host } from "../setup/host.ts";
 import { joiningBy } from "../setup/join.ts";
@@ -13,6 +12,7 @@ import type { SetupOptions } from "../setup/server.ts";
 import type { Image } from "./image.ts";
 import type { ContainerServer } from "./server.ts";
 import type { Volume } from "./volume.ts";
+import { SetupError, textOf } from "../../os/file-changes.ts";
 
 const USUAL_JOIN_FILE = "/run/interrex-join/line";
 const PATIENCE_MS = 600_000;

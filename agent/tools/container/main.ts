@@ -6,7 +6,6 @@ import { Deadline } from "../../os/deadline.ts";
 import { until } from "../../os/wait.ts";
 import { staySmall } from "../../process/memory.ts";
 import { OrderFiles } from "../../member/service/order.ts";
-import { putFile, SetupError } from "../setup/changes.ts";
 import { readConfigured } from "../setup/config-files.ts";
 import { differences, renderConfig, type ConfigValues } from "../setup/config-text.ts";
 import { readState } from "../setup/guards.ts";
@@ -25,6 +24,7 @@ import { joinDataservice, serverKeysOf, type Container } from "./join.ts";
 import { postgresImage } from "./postgres.ts";
 import { ContainerServer } from "./server.ts";
 import { ownVolume, type Volume } from "./volume.ts";
+import { putFile, SetupError } from "../../os/file-changes.ts";
 
 const LOOK_EVERY_MS = 250;
 const START_MS = 900_000;

@@ -8,9 +8,9 @@ import { Deadline } from "../../os/deadline.ts";
 import { readIfThere, writeDurably } from "../../os/files.ts";
 import { lastOutput, run, runSync } from "../../os/programs.ts";
 import { putBlock } from "../../os/file-blocks.ts";
-import { SetupError } from "../setup/changes.ts";
 import type { Image } from "./image.ts";
 import type { Volume } from "./volume.ts";
+import { SetupError } from "../../os/file-changes.ts";
 
 const QUESTION_MS = 30_000;
 /** It may begin with crash recovery. */

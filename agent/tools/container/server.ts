@@ -10,11 +10,11 @@ import { isServerOf, serverProcesses, signal } from "../../os/processes.ts";
 import { startProcess, type ChildProcess } from "../../os/programs.ts";
 import { listeningSocketsOf } from "../../os/sockets.ts";
 import { repeat, until } from "../../os/wait.ts";
-import { SetupError } from "../setup/changes.ts";
 import type { Software } from "../setup/server.ts";
 import { softwareOf } from "../setup/software.ts";
 import type { Image } from "./image.ts";
 import type { Volume } from "./volume.ts";
+import { SetupError } from "../../os/file-changes.ts";
 
 const BASE_ENTRY_POINT = "docker-entrypoint.sh";
 const LOOK_EVERY_MS = 50;

@@ -5,9 +5,9 @@ import { undoExchange } from "../../engine/exchange.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { namesIn, syncDirectory, writeDurably } from "../../os/files.ts";
 import { until } from "../../os/wait.ts";
-import { SetupError } from "../setup/changes.ts";
 import type { Host } from "../setup/host.ts";
 import { lockState } from "../../os/lock.ts";
+import { SetupError } from "../../os/file-changes.ts";
 
 /** A container that was just killed may not have ended yet. */
 const LOCK_MS = 3_000;

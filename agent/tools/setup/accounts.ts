@@ -1,8 +1,8 @@
 /** The accounts of a server: the one that it runs as, and the one with which replicas log in. */
 import { statSync } from "node:fs";
-import { on, type Host } from "./host.ts";
+import type { Host } from "./host.ts";
 import type { Account, ServerFacts, Stream } from "./server.ts";
-import { SetupError } from "./changes.ts";
+import { SetupError, on } from "../../os/file-changes.ts";
 
 /** The account that owns a data directory. */
 export async function accountOf(host: Host, dataDirectory: string): Promise<Account> {

@@ -3,6 +3,7 @@ import { readFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { networkInterfaces, type NetworkInterfaceInfo } from "node:os";
 import type { ServerFacts } from "./server.ts";
+import { shortened } from "../../os/networks.ts";
 
 export interface FoundAddress {
   address: string;
@@ -54,41 +55,9 @@ function seenByPrimary({ role, upstream, port }: ServerFacts, links: Link[]): Fo
   return link ? { address: link.localAddress, from: "where its primary sees it" } : null;
 }
 
-/** Whether this is a loopback address: then all hosts of the dataservice are this one. */
-export function isInner(address: string): boolean {
-  return /^(127\.|::1$|localhost$)/.test(address);
-}
-
 /** Addresses that another host may know this one by. */
 export function ownAddresses(interfaces = networkInterfaces()): string[] {
   return reachable(interfaces).map(({ address }) => address);
-}
-
-/**
- * The network of this host's address, as `pg_hba.conf` writes it; null if no interface shows which other hosts are in
- * it.
- */
-export function networkOf(address: string, interfaces = networkInterfaces()): string | null {
-  const found = Object.values(interfaces)
-    .flatMap((each) => each ?? [])
-    .find((each) => each.address === address);
-  const bits = Number(found?.cidr?.split("/")[1]);
-  // Clouds give hosts a network of their own.
-  if (!found || !(bits < (found.family === "IPv4" ? 32 : 128))) return null;
-  if (found.family === "IPv4") return `${masked(address.split("."), { bits, width: 8 }).join(".")}/${bits}`;
-  const [head = [], tail = []] = address.split("::").map((part) => part.split(":").filter(Boolean));
-  const zeros = Array.from({ length: 8 - head.length - tail.length }, () => "0");
-  const groups = [...head, ...zeros, ...tail].map((group) => String(Number.parseInt(group, 16)));
-  const network = masked(groups, { bits, width: 16 });
-  return `${shortened(network.map((group) => group.toString(16).padStart(4, "0")))}/${bits}`;
-}
-
-/** The parts of an address, `width` bits each, with only the first `bits` of them left. */
-function masked(parts: string[], { bits, width }: { bits: number; width: number }): number[] {
-  return parts.map((part, index) => {
-    const zeros = Math.min(width, Math.max(0, width * (index + 1) - bits));
-    return (Number(part) >> zeros) << zeros;
-  });
 }
 
 /** Networks of containers and virtual machines on this host: other hosts cannot reach them. */
@@ -146,10 +115,4 @@ function parseEnd(text: string): { address: string; port: number } {
         .join(".")
     : shortened(bytes);
   return { address, port: Number.parseInt(port, 16) };
-}
-
-/** An IPv6 address as the server writes it, with its longest row of zeros left out. */
-function shortened(bytes: string[]): string {
-  const groups = bytes.join("").match(/.{4}/g) ?? [];
-  return new URL(`http://[${groups.join(":")}]`).hostname.slice(1, -1);
 }

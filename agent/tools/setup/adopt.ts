@@ -6,10 +6,11 @@ import { Deadline } from "../../os/deadline.ts";
 import { retry } from "../../os/wait.ts";
 import { fetchConfiguration } from "../../member/peer/configuration.ts";
 import type { Adoption } from "./adoption.ts";
-import { SetupError, taskLines } from "./changes.ts";
 import type { Host } from "./host.ts";
 import type { Arrangement, FoundServer, SetupOptions } from "./server.ts";
 import { softwareOf } from "./software.ts";
+import { SetupError } from "../../os/file-changes.ts";
+import { taskLines } from "./tasks.ts";
 
 /** An agent that has just reported may not have the peer key yet. */
 const PATIENCE_MS = 5_000;

@@ -4,7 +4,7 @@ import { canHoldSecret } from "#shared/domain/host-settings.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
 import { hostFacts, type Configuration } from "../../engine/configuration.ts";
-import type { Task } from "./changes.ts";
+import type { Task } from "./tasks.ts";
 
 const MAX_SHOWN_CHARS = 100;
 /** The rest is for sessions and the system. */

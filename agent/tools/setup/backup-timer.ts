@@ -2,9 +2,10 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { BACKUP_TIMER, DUE_FILE } from "../../config/backup-keys.ts";
-import { type Change, deleteFile, systemctl, writeFile } from "./changes.ts";
+import { systemctl } from "./changes.ts";
 import type { Host } from "./host.ts";
 import { BACKUP_UNIT, backupTimer, backupUnit } from "./units.ts";
+import { type Change, deleteFile, writeFile } from "../../os/file-changes.ts";
 
 /** `stateDirectory`: null on a host that makes no backups. */
 export function backupTimerChanges(host: Host, stateDirectory: string | null): Change[] {

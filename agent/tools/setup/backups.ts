@@ -3,13 +3,15 @@ import { chownSync, existsSync, mkdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { BACKUP_TIMER, DUE_FILE, OWN_TOOL } from "../../config/backup-keys.ts";
 import { archiveRestart, arrangePgbackrest } from "./postgres/pgbackrest.ts";
-import { type Change, putFile, SetupError, systemctl, type Task, unitIs } from "./changes.ts";
+import { systemctl, unitIs, type Plan } from "./changes.ts";
 import { readConfigured } from "./config-files.ts";
 import type { Table } from "./config-text.ts";
 import { readState } from "./guards.ts";
-import { agentFile, type Host, on, runAs } from "./host.ts";
+import { agentFile, type Host, runAs } from "./host.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
-import { findServer, type Plan, planSetup } from "./setup.ts";
+import { findServer, planSetup } from "./setup.ts";
+import { type Change, putFile, SetupError, on } from "../../os/file-changes.ts";
+import type { Task } from "./tasks.ts";
 
 const RETENTION_DAYS = 14;
 

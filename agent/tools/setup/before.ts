@@ -3,7 +3,6 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
 import type { Host } from "./host.ts";
-import type { Starter } from "./server.ts";
 
 const zBefore = z.object({
   /** The server's own unit, if it had one. */
@@ -32,3 +31,11 @@ export function ownStarter(host: Host, starter: Starter): Starter {
   const unit = starter.kind === "nobody" ? (readBefore(host)?.unit ?? null) : null;
   return unit === null ? starter : { kind: "unit", unit };
 }
+
+/** What starts a server when no agent does. */
+export type Starter =
+  /** Debian's and Ubuntu's tools for PostgreSQL; the cluster's `start.conf` says whether they may. */
+  | { kind: "debian"; version: string; cluster: string; startFile: string; unit: string }
+  /** A service unit of its own. */
+  | { kind: "unit"; unit: string }
+  | { kind: "nobody" };

@@ -2,11 +2,12 @@
 import { realpathSync } from "node:fs";
 import { inVolume } from "../container/volume.ts";
 import { StateFileError } from "../../member/state/state-file.ts";
-import { indented, SetupError, taskLines, type Change, type Task } from "./changes.ts";
 import { thisHost, type Host } from "./host.ts";
 import { lockHost } from "./host-lock.ts";
-import type { Plan } from "./setup.ts";
 import { confirm } from "./terminal.ts";
+import { SetupError, type Change } from "../../os/file-changes.ts";
+import { indented, taskLines, type Task } from "./tasks.ts";
+import type { Plan } from "./changes.ts";
 
 export interface How {
   apply: boolean;

@@ -9,13 +9,14 @@ import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { proxyFor } from "#shared/net/proxy.ts";
 import { CONNECTOR_PATHS, SERVER_PATHS } from "../../config/config.ts";
 import { beforeFile } from "./before.ts";
-import { SetupError, textOf, unitIs, writeFile, type Change } from "./changes.ts";
+import { unitIs } from "./changes.ts";
 import { differences, renderConfig, valuesOf, type ConfigValues, type Table } from "./config-text.ts";
 import { agentFile, proxyFile, tokenFile, type Host } from "./host.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 import { softwareOf } from "./software.ts";
 import { parseToml, TABLES, zConfig } from "../../config/keys.ts";
 import { inForce, rotatedIn } from "../../config/rotated-secrets.ts";
+import { SetupError, textOf, writeFile, type Change } from "../../os/file-changes.ts";
 
 export function readConfigured(host: Host): ConfigValues | null {
   const path = agentFile(host);

@@ -1,8 +1,9 @@
 /** The keys of `[connector]` for kept sessions and for TLS that ends in the connector, and what setup says about them. */
 import { readIdentity } from "#shared/net/served.ts";
-import { SetupError, type Task } from "./changes.ts";
 import type { ConfigValues, Table } from "./config-text.ts";
 import type { SetupOptions } from "./server.ts";
+import { SetupError } from "../../os/file-changes.ts";
+import type { Task } from "./tasks.ts";
 
 const FLAGS = {
   keepSessions: "--keep-sessions",

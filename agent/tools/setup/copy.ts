@@ -10,7 +10,7 @@ import { Deadline } from "../../os/deadline.ts";
 import { serverProcesses, signal } from "../../os/processes.ts";
 import { isEmptyDirectory } from "./unit-files.ts";
 import type { Adopted } from "./adopt.ts";
-import { SetupError, systemctl, unitOf, type Change } from "./changes.ts";
+import { systemctl, unitOf } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import type { Host } from "./host.ts";
 import { beginStateWithCopy } from "./inherit.ts";
@@ -20,6 +20,7 @@ import { withTrialFile } from "./trial.ts";
 import { readConfig } from "../../config/config.ts";
 import { engineForCopy } from "./engine-for-copy.ts";
 import { until } from "../../os/wait.ts";
+import { SetupError, type Change } from "../../os/file-changes.ts";
 
 /** For each step, and for a copy that makes no progress. */
 const STEP_MS = 600_000;

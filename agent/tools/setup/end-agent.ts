@@ -6,9 +6,9 @@ import { FirewallRecord } from "../../member/firewall/record.ts";
 import { claimTable } from "../../member/firewall/ruleset.ts";
 import { isAlive, signal, titleOf } from "../../os/processes.ts";
 import { agentPid } from "./guards.ts";
-import { SetupError, type Change } from "./changes.ts";
 import { until } from "../../os/wait.ts";
 import { Deadline } from "../../os/deadline.ts";
+import { SetupError, type Change } from "../../os/file-changes.ts";
 
 const TIMEOUT_MS = 15_000;
 const POLL_EVERY_MS = 20;

@@ -4,10 +4,12 @@ import { join } from "node:path";
 import * as z from "zod";
 import { findManager, isManagersUnit, isPaused, PATRONI, remedyFor, type Presence } from "../../os/managers.ts";
 import { unitOf } from "../../os/processes.ts";
-import { putFile, SetupError, systemctl, textOf, type Change, type Task } from "./changes.ts";
+import { systemctl } from "./changes.ts";
 import type { Host } from "./host.ts";
 import type { LocalServer } from "./server.ts";
 import { softwareOf } from "./software.ts";
+import { putFile, SetupError, textOf, type Change } from "../../os/file-changes.ts";
+import type { Task } from "./tasks.ts";
 
 export const formerManagerFile = (host: Host): string => join(host.configuration, "former-manager.json");
 

@@ -5,11 +5,12 @@ import { covers } from "#shared/core/member/lease.ts";
 import type { MemberDurable } from "#shared/core/member/state.ts";
 import { readBootId, readClocks, bootNowMs } from "../../os/clocks.ts";
 import { StateFile } from "../../member/state/state-file.ts";
-import { SetupError, type Task } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { agentFile, identityOf, type Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
 import { runningAgent } from "../../os/lock.ts";
+import { SetupError } from "../../os/file-changes.ts";
+import type { Task } from "./tasks.ts";
 
 /** A host has one agent, which controls one server. */
 export function mustBeSame(host: Host, configured: ConfigValues | null, found: FoundServer | null): void {

@@ -2,8 +2,8 @@
 import { Deadline } from "../../os/deadline.ts";
 import { until } from "../../os/wait.ts";
 import { holderOfFile, LockError, lockUntilFreed } from "../../os/lock.ts";
-import { SetupError } from "./changes.ts";
 import type { Host } from "./host.ts";
+import { SetupError } from "../../os/file-changes.ts";
 
 const RETRY_EVERY_MS = 200;
 /** Ten minutes on a real host. The unit that runs setup after the bootstrap often meets one that a person has typed, and must not fail. */

@@ -3,8 +3,9 @@ import { existsSync, statSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { agentChecks } from "../check/check.ts";
 import { readConfig } from "../../config/config.ts";
-import type { EngineCheck } from "../../engine/engine.ts";
 import { askProgram } from "../../os/programs.ts";
+import { on } from "../../os/file-changes.ts";
+import type { EngineCheck } from "../../engine/requirements.ts";
 
 const COMMAND_TIMEOUT_MS = 120_000;
 
@@ -75,11 +76,6 @@ export async function runProgram(file: string, args: readonly string[]): Promise
 /** Runs a program as the server's account. In a container this process has that already. */
 export function runAs(host: Host, account: string, [program = "", ...args]: readonly string[]): Promise<Ended> {
   return host.container ? host.run(program, args) : host.run("runuser", ["-u", account, "--", program, ...args]);
-}
-
-/** Where to read a path that the host's packages define. */
-export function on(host: Pick<Host, "root">, path: string): string {
-  return host.root === "" ? path : join(host.root, path);
 }
 
 /** The same for every path that leads to a directory, also through links. */

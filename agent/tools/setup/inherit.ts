@@ -10,10 +10,12 @@ import { configChanges } from "./postgres/pgbackrest.ts";
 import { isPassedOn, STANZA_KEYS } from "../../member/inherited-config.ts";
 import { StateFile } from "../../member/state/state-file.ts";
 import { backupTimerChanges } from "./backup-timer.ts";
-import { systemctl, unitIs, type Change, type Task } from "./changes.ts";
+import { systemctl, unitIs } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
-import { agentFile, on, type Host } from "./host.ts";
+import { agentFile, type Host } from "./host.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
+import { type Change, on } from "../../os/file-changes.ts";
+import type { Task } from "./tasks.ts";
 
 /** The agent does not start with a part of such a group. */
 const TOGETHER = [/^server\.backup_/, /^connector\.(?:keep_|password_file|client_tls|tls_)/, /^connector\.server_/];

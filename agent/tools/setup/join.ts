@@ -9,22 +9,23 @@ import { Deadline } from "../../os/deadline.ts";
 import { lowBytesOf } from "../../os/disks.ts";
 import { sizeOf } from "../../os/files.ts";
 import { planAdoption } from "./adopt.ts";
-import { SetupError, writeFile, type Change } from "./changes.ts";
 import { readConfigured, writeToken } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { readState } from "./guards.ts";
 import { copyPrimary } from "./copy.ts";
 import { inheritStanza, wordsOfLegacy } from "./inherit.ts";
-import { caFile, on, type Host } from "./host.ts";
+import { caFile, type Host } from "./host.ts";
 import { answers } from "./new-address.ts";
 import type { Arrangement, FoundServer, SetupOptions } from "./server.ts";
-import { findServer, planSetup, valuesFor, type Plan } from "./setup.ts";
+import { findServer, planSetup, valuesFor } from "./setup.ts";
 import { ALL, findServers, softwareOf } from "./software.ts";
 import { lookAtDataservice } from "./trial.ts";
 import { watchKeys } from "./watch.ts";
 import { fetchCa } from "../../member/coordinator/fetch-ca.ts";
 import { parseJoin, type Join } from "#shared/protocol/join.ts";
 import { until } from "../../os/wait.ts";
+import { SetupError, writeFile, type Change, on } from "../../os/file-changes.ts";
+import type { Plan } from "./changes.ts";
 
 const CONNECTOR_PORTS = { postgres: 6432, mysql: 3306 };
 /** The hosts may be set up in any order, or all at once. */

@@ -9,9 +9,9 @@ import { detailOf } from "../../member/coordinator/failures.ts";
 import { readBootId, readClocks } from "../../os/clocks.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { StateFile } from "../../member/state/state-file.ts";
-import { SetupError } from "./changes.ts";
 import { agentFile, type Host } from "./host.ts";
 import { until } from "../../os/wait.ts";
+import { SetupError } from "../../os/file-changes.ts";
 
 const REQUEST_TIMEOUT_MS = 10_000;
 const LEASE_TIMEOUT_MS = 10_000;

@@ -1,6 +1,5 @@
 /** `rex agent setup` and `remove`: show what is to be done; `--apply` does it. */
 import { carryOut, type How, ownHost } from "./carry-out.ts";
-import { SetupError } from "./changes.ts";
 import { planBackups } from "./backups.ts";
 import type { Host } from "./host.ts";
 import { planJoin } from "./join.ts";
@@ -11,6 +10,7 @@ import { rehearseUpgrade, type RehearsalOptions } from "./rehearse.ts";
 import { planRemoval } from "./remove.ts";
 import { planSetup } from "./setup.ts";
 import type { SetupOptions } from "./server.ts";
+import { SetupError } from "../../os/file-changes.ts";
 
 /** Exit statuses: 0 all that can be done is done, or was shown; 1 something prevents it. */
 export function setupMain(words: SetupOptions, how: How, host: Host = ownHost()): Promise<number> {

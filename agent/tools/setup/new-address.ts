@@ -8,11 +8,12 @@ import { askCoordinator } from "../check/coordinator.ts";
 import { readConfig } from "../../config/config.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { until } from "../../os/wait.ts";
-import { isInner } from "./address.ts";
-import { SetupError, type Task } from "./changes.ts";
 import type { ConfigValues, Table } from "./config-text.ts";
 import { agentFile, type Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
+import { SetupError } from "../../os/file-changes.ts";
+import { isInner } from "../../os/networks.ts";
+import type { Task } from "./tasks.ts";
 
 type Tables = ConfigValues["tables"];
 

@@ -7,9 +7,9 @@ import { askCoordinator } from "../check/coordinator.ts";
 import { ConfigError, readConfig } from "../../config/config.ts";
 import { AGENT_SOCKET } from "../../member/service/continue.ts";
 import { LOADED_FILE } from "../../member/state/loaded.ts";
-import { deleteFile, SetupError, type Change } from "./changes.ts";
 import { agentFile, type Host } from "./host.ts";
 import { answers } from "./new-address.ts";
+import { deleteFile, SetupError, type Change } from "../../os/file-changes.ts";
 
 /** With these the host could still speak to its peers, or for its connector. With the last, a later agent would write old settings again. */
 const KEYS = ["peers.json", "secrets.json", "connector.pem", "server-config.json"];

@@ -2,12 +2,14 @@
 import { existsSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { rehearse, type Rehearsed } from "./postgres/rehearsal.ts";
-import { SetupError, taskLines, timeoutError } from "./changes.ts";
+import { timeoutError } from "./changes.ts";
 import { readConfigured } from "./config-files.ts";
 import type { Host } from "./host.ts";
 import type { SetupOptions } from "./server.ts";
 import { findServer } from "./setup.ts";
 import { softwareOf } from "./software.ts";
+import { SetupError } from "../../os/file-changes.ts";
+import { taskLines } from "./tasks.ts";
 
 const ENDING = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import type { MemberDurable } from "#shared/core/member/state.ts";
 import { firewallTable } from "../../member/firewall/ruleset.ts";
 import { beforeFile, ownStarter, readBefore } from "./before.ts";
-import { deleteFile, SetupError, systemctl, textOf, unitIs, type Change, type Task } from "./changes.ts";
+import { systemctl, unitIs, type Plan } from "./changes.ts";
 import { engineIn, readConfigured } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { backupTimerChanges } from "./backup-timer.ts";
@@ -15,11 +15,12 @@ import { readState } from "./guards.ts";
 import { agentFile, caFile, passwordsFile, proxyFile, tokenFile, type Host } from "./host.ts";
 import { deleteKeys, deleteState, keptIn, mayLeave, removeIfEmpty } from "./purge.ts";
 import type { FoundServer, Leaving } from "./server.ts";
-import type { Plan } from "./setup.ts";
 import { findServers, serverAt, softwareOf } from "./software.ts";
 import { socketChanges } from "./socket-unit.ts";
 import { giveStartBack } from "./starter.ts";
 import { unitOf } from "../../os/processes.ts";
+import { deleteFile, SetupError, textOf, type Change } from "../../os/file-changes.ts";
+import type { Task } from "./tasks.ts";
 import * as units from "./units.ts";
 
 /**

@@ -2,11 +2,12 @@
 import { existsSync, lstatSync, realpathSync, statSync } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { CONNECTOR_PATHS } from "../../config/config.ts";
-import { type Change, SetupError, type Task } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
-import { agentFile, type Host, on } from "./host.ts";
+import { agentFile, type Host } from "./host.ts";
 import { SANDBOX } from "./sandbox.ts";
 import { quoted } from "./unit-syntax.ts";
+import { type Change, SetupError, on } from "../../os/file-changes.ts";
+import type { Task } from "./tasks.ts";
 
 const ACCOUNT = "interrex";
 const FIRST_OPEN_PORT = 1_024;

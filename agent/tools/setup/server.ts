@@ -4,20 +4,13 @@ import type { Legacy } from "#shared/domain/successor.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import type { EngineName } from "#shared/domain/position.ts";
-import type { EngineCheck } from "../../engine/engine.ts";
 import type { Adopting, Adoption } from "./adoption.ts";
-import type { Before } from "./before.ts";
-import type { Change, Task } from "./changes.ts";
+import type { Before, Starter } from "./before.ts";
 import type { Table } from "./config-text.ts";
 import type { Host } from "./host.ts";
-
-/** What starts a server when no agent does. */
-export type Starter =
-  /** Debian's and Ubuntu's tools for PostgreSQL; the cluster's `start.conf` says whether they may. */
-  | { kind: "debian"; version: string; cluster: string; startFile: string; unit: string }
-  /** A service unit of its own. */
-  | { kind: "unit"; unit: string }
-  | { kind: "nobody" };
+import type { Change } from "../../os/file-changes.ts";
+import type { Task } from "./tasks.ts";
+import type { EngineCheck } from "../../engine/requirements.ts";
 
 export interface LocalServer {
   engine: EngineName;

@@ -4,13 +4,13 @@ import { Deadline } from "../../os/deadline.ts";
 import { DiskProgress } from "../../os/disks.ts";
 import { serverProcesses, signal } from "../../os/processes.ts";
 import { OrderFiles } from "../../member/service/order.ts";
-import { SetupError } from "./changes.ts";
 import { engineIn, readConfigured } from "./config-files.ts";
 import { agentPid } from "./guards.ts";
 import { agentFile, type Host } from "./host.ts";
 import type { Software } from "./server.ts";
 import { softwareOf } from "./software.ts";
 import { pause, until } from "../../os/wait.ts";
+import { SetupError } from "../../os/file-changes.ts";
 
 export type ServiceVerb = HostOrder | "reload";
 

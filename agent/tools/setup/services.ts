@@ -3,7 +3,7 @@ import { statSync } from "node:fs";
 import { join } from "node:path";
 import { backupTimerChanges } from "./backup-timer.ts";
 import { agentPid, startedMs } from "./guards.ts";
-import { SetupError, systemctl, unitIs, writeFile, type Change, type Task } from "./changes.ts";
+import { systemctl, unitIs } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { agentFile, tokenFile, type Host } from "./host.ts";
 import { keepLease, leaseLeftMs } from "./keep-lease.ts";
@@ -15,6 +15,8 @@ import { until } from "../../os/wait.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { hasLoaded } from "../../member/state/loaded.ts";
 import { routerAccount } from "./router-account.ts";
+import { SetupError, writeFile, type Change } from "../../os/file-changes.ts";
+import type { Task } from "./tasks.ts";
 
 export interface Services {
   changes: Change[];

@@ -4,7 +4,6 @@ import { establishedLinks, findAddresses, ownAddresses, takenPorts, type FoundAd
 import { tasksOf, tryOut } from "./trial.ts";
 import { trustTasks, mustBeSame, mustNotFence, readState } from "./guards.ts";
 import { ownStarter } from "./before.ts";
-import { SetupError, type Change, type Task } from "./changes.ts";
 import { chooseServer, findServers, softwareOf } from "./software.ts";
 import { configFiles, engineIn, keepBefore, readConfigured, readToken } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
@@ -20,21 +19,8 @@ import { chooseValues } from "./values.ts";
 import { isManagersUnit } from "../../os/managers.ts";
 import { isWatching, planWatch } from "./watch.ts";
 import { isOwnUnit } from "./unit-files.ts";
-
-export interface Plan {
-  /** What was found, one sentence each. */
-  found: string[];
-  /** In the order in which they are made. After each of them the host can be restarted, and the server comes back. */
-  changes: Change[];
-  /** What is left to a person. */
-  tasks: Task[];
-  /** Called before the changes. Throws a SetupError if they must not be made yet. */
-  mayBegin?: () => void;
-  /** Done after the changes, also when there are none. */
-  finish?: () => Promise<void>;
-  /** What can only be planned once the changes are made. */
-  next?: { what: string; plan: () => Promise<Plan> };
-}
+import { SetupError, type Change } from "../../os/file-changes.ts";
+import type { Plan } from "./changes.ts";
 
 /** Looks at the host and changes nothing. Throws a SetupError if a person must decide first. Spec: FOUND-9 */
 export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> {

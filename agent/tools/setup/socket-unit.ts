@@ -1,10 +1,11 @@
 /** Writes or deletes the unit that keeps the connector's ports open while its agent restarts. */
 import { isIPv6 } from "node:net";
 import { join } from "node:path";
-import { type Change, deleteFile, systemctl, unitIs, writeFile } from "./changes.ts";
+import { systemctl, unitIs } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import type { Host } from "./host.ts";
 import { SOCKET_UNIT, socketUnit } from "./units.ts";
+import { type Change, deleteFile, writeFile } from "../../os/file-changes.ts";
 
 /** As systemd writes them; none without `socket_activation`. */
 export function socketAddresses({ tables }: ConfigValues): string[] {

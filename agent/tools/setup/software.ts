@@ -4,13 +4,13 @@ import { basename, dirname, resolve } from "node:path";
 import type { EngineName } from "#shared/domain/position.ts";
 import { isManagersUnit } from "../../os/managers.ts";
 import { parentOf, unitOf } from "../../os/processes.ts";
-import { SetupError } from "./changes.ts";
 import { identityOf, type Host } from "./host.ts";
 import { MARIADB } from "./binlog/mariadb.ts";
 import { MYSQL } from "./binlog/mysql.ts";
 import { POSTGRES } from "./postgres/software.ts";
 import type { LocalServer, Software, SetupOptions } from "./server.ts";
 import { isOwnUnit } from "./unit-files.ts";
+import { SetupError } from "../../os/file-changes.ts";
 
 export const ALL: Record<EngineName, Software> = { postgres: POSTGRES, mariadb: MARIADB, mysql: MYSQL };
 

@@ -1,14 +1,16 @@
 /** Passes the server's start from its package to the agent, and back. */
 import { statSync } from "node:fs";
 import { join } from "node:path";
-import { deleteFile, putFile, systemctl, textOf, unitIs, writeFile, type Change } from "./changes.ts";
+import { systemctl, unitIs } from "./changes.ts";
 import { OrderFiles } from "../../member/service/order.ts";
-import { on, type Host } from "./host.ts";
-import type { FoundServer, Starter } from "./server.ts";
+import type { Host } from "./host.ts";
+import type { FoundServer } from "./server.ts";
 import { softwareOf } from "./software.ts";
 import { DROP_IN } from "../../member/service/control-groups.ts";
 import { unitText } from "./unit-files.ts";
 import { serverDropIn, wantingDropIn } from "./units.ts";
+import { deleteFile, putFile, textOf, writeFile, type Change, on } from "../../os/file-changes.ts";
+import type { Starter } from "./before.ts";
 
 const DEBIANS_UNIT = "postgresql.service";
 

@@ -1,16 +1,18 @@
 /** `rex agent setup --take-over`: makes a host that has only watched ready for `rex adopt`. Spec: FOUND-14 */
 import { LOGIN } from "../../engine/configuration.ts";
-import { SetupError, taskLines } from "./changes.ts";
 import { readConfigured, readToken } from "./config-files.ts";
 import { endManager } from "./former-manager.ts";
 import { readState } from "./guards.ts";
 import type { Host } from "./host.ts";
 import { fitsTwice, passwordIn, beforeSetup } from "./join.ts";
 import type { SetupOptions } from "./server.ts";
-import { findServer, planSetup, type Plan } from "./setup.ts";
+import { findServer, planSetup } from "./setup.ts";
 import { softwareOf } from "./software.ts";
 import { askDataservice } from "./trial.ts";
 import { isWatching } from "./watch.ts";
+import { SetupError } from "../../os/file-changes.ts";
+import { taskLines } from "./tasks.ts";
+import type { Plan } from "./changes.ts";
 
 /** Looks at the host, and changes nothing. */
 export async function planTakeOver(host: Host, words: SetupOptions): Promise<Plan> {

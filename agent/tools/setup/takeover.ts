@@ -1,15 +1,18 @@
 /** Decides when the server's start passes to the agent, and what does that. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { systemctl, textOf, unitIs, type Change, type Task } from "./changes.ts";
+import { systemctl, unitIs } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { readState } from "./guards.ts";
 import type { Host } from "./host.ts";
 import { unitFacts, unitFile, type Services } from "./services.ts";
-import type { FoundServer, Starter } from "./server.ts";
+import type { FoundServer } from "./server.ts";
 import { softwareOf } from "./software.ts";
 import { takeStart } from "./starter.ts";
 import { isEmptyDirectory } from "./unit-files.ts";
+import { textOf, type Change } from "../../os/file-changes.ts";
+import type { Task } from "./tasks.ts";
+import type { Starter } from "./before.ts";
 import * as units from "./units.ts";
 
 /**

@@ -3,7 +3,7 @@ import { createInterface } from "node:readline/promises";
 import { Writable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { isatty } from "node:tty";
-import { SetupError, textOf } from "./changes.ts";
+import { SetupError, textOf } from "../../os/file-changes.ts";
 
 export const hasTerminal = (): boolean => isatty(0) && isatty(2);
 

@@ -6,11 +6,11 @@ import type { HostView } from "#shared/protocol/hosts.ts";
 import { askCoordinator } from "../check/coordinator.ts";
 import type { SetupOptions } from "./server.ts";
 import { ConfigError, readConfig } from "../../config/config.ts";
-import type { EngineCheck } from "../../engine/engine.ts";
-import { foundBy } from "../../engine/requirements.ts";
-import { SetupError, taskLines, type Task } from "./changes.ts";
+import { foundBy, type EngineCheck } from "../../engine/requirements.ts";
 import { renderConfig, type ConfigValues } from "./config-text.ts";
 import { agentFile, type Host } from "./host.ts";
+import { SetupError } from "../../os/file-changes.ts";
+import { taskLines, type Task } from "./tasks.ts";
 
 /** Throws a SetupError if the agent would not even start. */
 export function tryOut(host: Host, values: ConfigValues, token: string): Promise<EngineCheck[]> {

@@ -2,8 +2,8 @@
 import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { basename, join } from "node:path";
 import { namesSeenIn } from "../../os/files.ts";
-import { SetupError } from "./changes.ts";
-import { on, type Host } from "./host.ts";
+import type { Host } from "./host.ts";
+import { SetupError, on } from "../../os/file-changes.ts";
 
 /** The names of all units. */
 export function unitNames(host: Host): string[] {

@@ -1,6 +1,6 @@
 /** Chooses the values of `agent.toml`: what was typed, else what the file has, else what the host shows. */
 import { join } from "node:path";
-import { SetupError, unitOf } from "./changes.ts";
+import { unitOf } from "./changes.ts";
 import type { FoundAddress } from "./address.ts";
 import type { ConfigValues, Table, Value } from "./config-text.ts";
 import { keepingFlagIn, withKeeping } from "./connector-tls.ts";
@@ -9,6 +9,7 @@ import { inherit } from "./inherit.ts";
 import { movedTo } from "./new-address.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 import { softwareOf } from "./software.ts";
+import { SetupError } from "../../os/file-changes.ts";
 
 /** The port on which the agents talk to each other, unless another one is chosen. */
 const PEER_PORT = 7432;

@@ -1,10 +1,9 @@
 /** Sets up an agent that only watches: its own files and its own unit, and nothing of the server's. Spec: FOUND-13 */
 import { existsSync, mkdirSync } from "node:fs";
-import type { EngineCheck } from "../../engine/engine.ts";
 import { LOGIN } from "../../engine/configuration.ts";
-import { foundBy, SERVER_TIMED_OUT } from "../../engine/requirements.ts";
+import { foundBy, SERVER_TIMED_OUT, type EngineCheck } from "../../engine/requirements.ts";
 import { lookForManager, TAKE_OVER } from "../../member/watch/other-manager.ts";
-import { SetupError, type Change, timeoutError } from "./changes.ts";
+import { timeoutError, type Plan } from "./changes.ts";
 import { configFiles, readToken } from "./config-files.ts";
 import type { ConfigValues, Table } from "./config-text.ts";
 import { readState, trustTasks } from "./guards.ts";
@@ -12,8 +11,8 @@ import { passwordsFile, type Host } from "./host.ts";
 import { addressTasks } from "./new-address.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 import { services } from "./services.ts";
-import type { Plan } from "./setup.ts";
 import { tasksOf, tryOut } from "./trial.ts";
+import { SetupError, type Change } from "../../os/file-changes.ts";
 
 export function isWatching(values: ConfigValues | null): boolean {
   return values?.tables["server"]?.["watch_only"] === true;

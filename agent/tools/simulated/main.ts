@@ -13,8 +13,8 @@ import type { Observed, SimulatedAgents, StartAgents, TimedPoll } from "#shared/
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { CoordinatorClient, type PollOutcome } from "../../member/coordinator/client.ts";
-import { UNREACHABLE } from "../../member/coordinator/failures.ts";
+import { CoordinatorClient } from "../../member/coordinator/client.ts";
+import { UNREACHABLE, type PollOutcome } from "../../member/coordinator/failures.ts";
 import { SimulatedServer } from "./server.ts";
 
 type Options = Parameters<StartAgents>[0];

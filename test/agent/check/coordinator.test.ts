@@ -12,10 +12,9 @@ import { problem, type ErrorCode } from "#shared/protocol/errors.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { agentChecks, showChecks } from "../../../agent/tools/check/check.ts";
 import { expiryOf } from "../../../agent/tools/check/coordinator.ts";
-import { judgeExpiry } from "../../../agent/engine/requirements.ts";
+import { judgeExpiry, type EngineCheck } from "../../../agent/engine/requirements.ts";
 import { readConfig, type AgentConfig } from "../../../agent/config/config.ts";
 import { Addresses } from "../../../agent/member/coordinator/addresses.ts";
-import type { EngineCheck } from "../../../agent/engine/engine.ts";
 import { EXPIRED, GOOD } from "../certificates.ts";
 
 const TOKEN = "rex_agent_alpha_0123456789ab_secret";

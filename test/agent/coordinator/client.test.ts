@@ -5,8 +5,9 @@ import { afterEach, expect, test } from "vitest";
 import { freshDurable, freshLive, UNSEEN } from "#shared/core/member/state.ts";
 import { routerPollOf } from "#shared/core/member/poll.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
-import { CoordinatorClient, type PollOutcome, Ways } from "../../../agent/member/coordinator/client.ts";
+import { CoordinatorClient, Ways } from "../../../agent/member/coordinator/client.ts";
 import { answering, EMPTY_REPLY, onPoll, replyTo, signedWith } from "../reply.ts";
+import type { PollOutcome } from "../../../agent/member/coordinator/failures.ts";
 
 const CLOCKS = { monoMs: 1, bootMs: 1, wallMs: 1 };
 const POLL = routerPollOf(

@@ -16,7 +16,7 @@ import { routerPollOf } from "#shared/core/member/poll.ts";
 import type { Lease, Poll, Reply } from "#shared/domain/messages.ts";
 import { ERRORS, problem, type ErrorCode } from "#shared/protocol/errors.ts";
 import { readBootId, readClocks } from "../../../agent/os/clocks.ts";
-import { CoordinatorClient, type PollOutcome } from "../../../agent/member/coordinator/client.ts";
+import { CoordinatorClient } from "../../../agent/member/coordinator/client.ts";
 import { startShell } from "../../../agent/member/shell.ts";
 import { PeerChannel } from "../../../agent/member/peer/channel.ts";
 import { destinationOf } from "../../../agent/member/peer/tunnel.ts";
@@ -26,6 +26,7 @@ import {
   detailOf,
   UNREACHABLE,
   type UnreachableCause,
+  type PollOutcome,
 } from "../../../agent/member/coordinator/failures.ts";
 import { WRITABLE } from "../../core/builders.ts";
 import { closedDurable, leaseOf, liveOf, viewOf } from "../../core/member-events.ts";

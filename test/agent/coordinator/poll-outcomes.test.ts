@@ -1,6 +1,5 @@
 import { expect, test } from "vitest";
-import type { PollOutcome } from "../../../agent/member/coordinator/client.ts";
-import { tellOutcomes } from "../../../agent/member/coordinator/failures.ts";
+import { tellOutcomes, type PollOutcome } from "../../../agent/member/coordinator/failures.ts";
 import { EMPTY_REPLY } from "../reply.ts";
 
 const REPLY: PollOutcome = { kind: "reply", reply: EMPTY_REPLY };

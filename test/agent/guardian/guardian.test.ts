@@ -288,7 +288,7 @@ function olderGuardian(known: string): string {
   const module = (name: string) => JSON.stringify(new URL(`../../../agent/${name}`, import.meta.url).href);
   return `
     import { createServer } from "node:net";
-    import { lockState } from ${module("state/lock.ts")};
+    import { lockState } from ${module("os/lock.ts")};
     import { listenAsGuardian } from ${module("guardian/socket.ts")};
     const state = ${JSON.stringify(stateDirectory)};
     if (!lockState(state, "guardian")) throw new Error("locked");

@@ -3,10 +3,10 @@ import { once } from "node:events";
 import { connect, createServer, type AddressInfo } from "node:net";
 import { afterEach, describe, expect, test } from "vitest";
 import type { ConnectorReport } from "#shared/domain/messages.ts";
-import type { PollOutcome } from "../../../agent/member/coordinator/client.ts";
 import { parseLag, Monitoring, type ShellView } from "../../../agent/member/monitoring/monitoring.ts";
 import { give, memberPhases, observed, underPolicy } from "../../core/member-events.ts";
 import { IN_RECOVERY, STOPPED } from "../../core/builders.ts";
+import type { PollOutcome } from "../../../agent/member/coordinator/failures.ts";
 
 const DEADLINE_MS = 5_000;
 const opened: Monitoring[] = [];

@@ -7,7 +7,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { accountNamed } from "../../../agent/os/account.ts";
 import { commandOf } from "../../../agent/engine/postgres/host/programs.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
-import { inOrderOfMemory } from "../../../agent/os/priority.ts";
+import { withOomScore } from "../../../agent/os/priority.ts";
 
 const AGENT = new URL("../../../agent/", import.meta.url).href;
 const ORDER = "/proc/self/oom_score_adj";
@@ -67,10 +67,10 @@ test("an agent that is spared when memory runs out spares no program for that, a
   const program = `
     import { spawnSync } from "node:child_process";
     import { readFileSync, writeFileSync } from "node:fs";
-    const { inOrderOfMemory } = await import("${AGENT}os/priority.ts");
+    const { withOomScore } = await import("${AGENT}os/priority.ts");
     if (${maySpare}) writeFileSync("${ORDER}", "-500");
     const order = () => Number(spawnSync("cat", ["${ORDER}"], { encoding: "utf8" }).stdout);
-    const orders = [inOrderOfMemory(false, order), inOrderOfMemory(true, order), Number(readFileSync("${ORDER}", "utf8"))];
+    const orders = [withOomScore(false, order), withOomScore(true, order), Number(readFileSync("${ORDER}", "utf8"))];
     process.stdout.write(JSON.stringify(orders));`;
   const { stdout } = spawnSync(process.execPath, ["--no-warnings", "--input-type=module", "-e", program], {
     encoding: "utf8",
@@ -80,6 +80,6 @@ test("an agent that is spared when memory runs out spares no program for that, a
 
 test("an agent that may spare nobody starts its programs all the same, and keeps its place", () => {
   const before = readFileSync(ORDER, "utf8");
-  expect(inOrderOfMemory(true, () => "started")).toBe("started");
+  expect(withOomScore(true, () => "started")).toBe("started");
   expect(readFileSync(ORDER, "utf8")).toBe(before);
 });

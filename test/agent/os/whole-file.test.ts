@@ -54,7 +54,7 @@ test("a configuration that does not fit takes nothing from the one that is there
 test("a state that does not fit is refused, and leaves the one before and the room that it took", () => {
   const kept = freshDurable({ dataservice: "alpha", host: "db1" }, "incarnation");
   new StateFile(directory).write(kept, true);
-  const said = sayWithLittleRoom("state/state-file.ts", `new agent.StateFile(directory).write(durable, true)`);
+  const said = sayWithLittleRoom("member/state/state-file.ts", `new agent.StateFile(directory).write(durable, true)`);
   expect(said).toContain(`${join(directory, "state.json")} cannot be written (EFBIG)`);
   expect(new StateFile(directory).read()).toEqual(kept);
   expect(readdirSync(directory).filter((name) => !name.startsWith("reserve."))).toEqual(["lease.json", "state.json"]);

@@ -7,9 +7,9 @@ import { freshDurable, freshLive, UNSEEN } from "#shared/core/member/state.ts";
 import type { Poll, Reply, Route } from "#shared/domain/messages.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { readBootId, readClocks } from "../../../agent/os/clocks.ts";
-import type { PollOutcome } from "../../../agent/member/coordinator/client.ts";
 import { startShell } from "../../../agent/member/shell.ts";
 import type { PeerPort } from "../../../agent/member/peer/port.ts";
+import type { PollOutcome } from "../../../agent/member/coordinator/failures.ts";
 
 const DEADLINE_MS = 5_000;
 const SOON = { timeout: DEADLINE_MS };

@@ -1,12 +1,13 @@
 /** What setup finds on a host, by its packages' files alone. */
 import { afterEach, describe, expect, test } from "vitest";
-import { findAddresses, networkOf, ownAddresses, parseLinks } from "../../../agent/tools/setup/address.ts";
-import { SetupError } from "../../../agent/tools/setup/changes.ts";
+import { findAddresses, ownAddresses, parseLinks } from "../../../agent/tools/setup/address.ts";
 import { chooseServer, findServers, softwareOf } from "../../../agent/tools/setup/software.ts";
 import { parseClusters } from "../../../agent/tools/setup/postgres/find.ts";
 import { replicationTasks } from "../../../agent/tools/setup/postgres/requirements.ts";
 import type { FoundServer, ServerFacts } from "../../../agent/tools/setup/server.ts";
 import { fileHost, layOutRedHat, type FileHost } from "./fixtures.ts";
+import { SetupError } from "../../../agent/os/file-changes.ts";
+import { networkOf } from "../../../agent/os/networks.ts";
 
 let host: FileHost | null = null;
 afterEach(() => {

@@ -8,7 +8,7 @@ import { Backups } from "../../../agent/backup/backups.ts";
 import { BackupDirectory } from "../../../agent/backup/directory.ts";
 import { jobOf } from "../../../agent/os/job.ts";
 import { readConfig, type ServerConfig } from "../../../agent/config/config.ts";
-import { Archive, type Replay } from "../../../agent/backup/binlog/archive/read.ts";
+import { Archive } from "../../../agent/backup/binlog/archive/read.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { UNWATCHED } from "../../../agent/engine/engine.ts";
 import type { Database } from "../../harness/database.ts";
@@ -19,6 +19,7 @@ import { until } from "../../harness/until.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
 import { restoreByThePage, typeAsOperator } from "./page.ts";
 import { type Plot, type Story, tellStory, untilSo } from "./story.ts";
+import type { Replay } from "../../../agent/backup/binlog/archive/recovery.ts";
 
 const STEP_MS = 120_000;
 

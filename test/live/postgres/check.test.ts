@@ -2,12 +2,13 @@
 import { appendFileSync, chmodSync, chownSync, readdirSync, readFileSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import type { EngineCheck, OtherMember, Surroundings } from "../../../agent/engine/engine.ts";
+import type { OtherMember, Surroundings } from "../../../agent/engine/engine.ts";
 import type { PostgresOptions } from "../../../agent/engine/postgres/options.ts";
 import { accountName, giveCertificate, reload, setLogins } from "./members.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { newestOnly } from "../support/servers.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
+import type { EngineCheck } from "../../../agent/engine/requirements.ts";
 
 /** What a test of its own needs, whatever else it forbids. */
 const BACKDOOR = "host postgres postgres 127.0.0.1/32 trust";

@@ -5,13 +5,13 @@ import { dirname, join } from "node:path";
 import { pino } from "pino";
 import type { ServerConfig } from "../../../agent/config/config.ts";
 import type { Engine, EngineOutcome } from "../../../agent/engine/engine.ts";
-import { optionsOf } from "../../../agent/engine/registry.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { demoDirectory, removeLeftovers, sharedMemoryOf } from "../../harness/postgres.ts";
 import { PROBE_TIMEOUT_MS } from "../../harness/server.ts";
 import { postmasterOf } from "./members.ts";
 import { isNamed } from "../support/servers.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
+import { optionsOf } from "../../../agent/engine/options.ts";
 
 export const STEP_MS = 30_000;
 const VERSION = "15";

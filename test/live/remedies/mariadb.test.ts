@@ -7,7 +7,7 @@ import { appendFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } f
 import { join } from "node:path";
 import { createConnection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import type { EngineCheck, Engine } from "../../../agent/engine/engine.ts";
+import type { Engine } from "../../../agent/engine/engine.ts";
 import { limitChecks } from "../../../agent/engine/binlog/limits.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import {
@@ -28,6 +28,7 @@ import { until } from "../../harness/until.ts";
 import { printedRemedy } from "./printed.ts";
 import { type, type Phrase } from "./typist.ts";
 import { mariadbEngine } from "../../../agent/engine/mariadb/engine.ts";
+import type { EngineCheck } from "../../../agent/engine/requirements.ts";
 
 const LOOK = { deadlineMs: 60_000, everyMs: 100 };
 

@@ -7,7 +7,7 @@ import { appendFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "
 import { join } from "node:path";
 import { createConnection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import type { Engine, EngineCheck, Surroundings } from "../../../agent/engine/engine.ts";
+import type { Engine, Surroundings } from "../../../agent/engine/engine.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { AGENT, CLIENT, optionFileOf, REPLICATOR } from "../../harness/mariadb.ts";
 import { MYSQL } from "../../harness/mysql.ts";
@@ -15,6 +15,7 @@ import { fixedPorts } from "../../harness/ports.ts";
 import { demoAccount, demoDirectory, removeDirectory, type RealMember } from "../../harness/postgres.ts";
 import type { ServerSoftware } from "../../harness/server.ts";
 import { type, type Phrase } from "./typist.ts";
+import type { EngineCheck } from "../../../agent/engine/requirements.ts";
 
 let directory: string;
 let member: RealMember;

@@ -8,7 +8,7 @@ import { X509Certificate } from "node:crypto";
 import { appendFileSync, chmodSync, chownSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
-import type { EngineCheck, Observation } from "../../../agent/engine/engine.ts";
+import type { Observation } from "../../../agent/engine/engine.ts";
 import type { PostgresOptions } from "../../../agent/engine/postgres/options.ts";
 import { until } from "../../harness/until.ts";
 import { AUTHORITY, EXPIRED, GOOD } from "../../agent/certificates.ts";
@@ -19,6 +19,7 @@ import { statementsIn } from "../binlog/watched.ts";
 import { printedRemedy } from "./printed.ts";
 import { type, type Phrase } from "./typist.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
+import type { EngineCheck } from "../../../agent/engine/requirements.ts";
 
 const LOOK = { deadlineMs: 2 * STEP_MS, everyMs: 200 };
 const LOCAL = "local all all trust";

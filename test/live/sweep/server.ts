@@ -3,7 +3,6 @@ import { spawn } from "node:child_process";
 import { appendFileSync, closeSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { createConnection } from "mysql2/promise";
-import type { EngineCheck } from "../../../agent/engine/engine.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { AGENT, optionFileOf } from "../../harness/mariadb.ts";
@@ -15,6 +14,7 @@ import { until } from "../../harness/until.ts";
 import { openClient } from "./client.ts";
 import type { Change } from "./plan.ts";
 import { type Ask, WITH_CLONE } from "./settings.ts";
+import type { EngineCheck } from "../../../agent/engine/requirements.ts";
 
 const START = { deadlineMs: 90_000, everyMs: 50 };
 const QUOTED_LINES = 4;

@@ -1,12 +1,12 @@
 /** Decides for each value of a batch what becomes of it. */
 import { join } from "node:path";
-import type { EngineCheck } from "../../../agent/engine/engine.ts";
 import type { Stage } from "../../harness/stage.ts";
 import { bisect } from "./bisect.ts";
 import { type Change, type Plan, planOf, shown } from "./plan.ts";
 import { type BareServer, withBareServer } from "./server.ts";
 import { listSettings, readVariables, type Setting } from "./settings.ts";
 import { runTrial } from "./trial.ts";
+import type { EngineCheck } from "../../../agent/engine/requirements.ts";
 
 /**
  * - `works`: the dataservice did everything with it

@@ -2,7 +2,6 @@
 import { cpSync, existsSync, mkdirSync, statSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import type { EngineCheck } from "../../../agent/engine/engine.ts";
 import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../harness/cluster.ts";
 import { runRex } from "../../harness/rex.ts";
 import { startReadOnly } from "../../harness/server.ts";
@@ -12,6 +11,7 @@ import { until } from "../../harness/until.ts";
 import { openClient } from "./client.ts";
 import { type Change, shown } from "./plan.ts";
 import { configure } from "./server.ts";
+import type { EngineCheck } from "../../../agent/engine/requirements.ts";
 
 const WAIT = { deadlineMs: 60_000, everyMs: 100 };
 const WRITE_EVERY_MS = 20;

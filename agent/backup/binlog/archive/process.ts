@@ -7,7 +7,7 @@ import { commandAs, type RunAs } from "../../../os/account.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { lastOutput, run } from "../../../os/programs.ts";
 import type { Round, RoundResult } from "./archiver.ts";
-import type { ArchivedFile, Fetched, Fetching, Pruned, Replay, Start } from "./read.ts";
+import type { ArchivedFile, Fetched, Fetching, Pruned, Replay, Start } from "./recovery.ts";
 
 const IS_SOURCE = import.meta.url.endsWith(".ts");
 const PROGRAM = fileURLToPath(new URL(IS_SOURCE ? "../../archive-main.ts" : "archive.cjs", import.meta.url));

@@ -4,7 +4,6 @@ import type { GtidState, LogFormat } from "./format.ts";
 import type { Base, History, Piece } from "./history.ts";
 import { extend, LogFile, type Range, type Transaction } from "./log-file.ts";
 import { AHEAD_MS, nameOf, type Segment, segmentOf } from "./names.ts";
-import type { ArchivedFile, Fetched, Fetching, Pruned, Replay, Start } from "./read.ts";
 import { archiveIn, Damaged, isMissing, Store } from "./store.ts";
 
 export function baseOf(state: GtidState): Base {
@@ -167,4 +166,60 @@ async function piecesFor(state: GtidState, history: History, store: Store): Prom
     if (before === null || state.covers(before)) break;
   }
   return pieces.slice(first);
+}
+
+export interface ArchivedFile {
+  name: string;
+  /** As it is stored. */
+  bytes: number;
+  /** Every commit before this time is in this file, or before it. */
+  completeToWallMs: number;
+  systemId: string;
+  /** The last position in it that has survived. */
+  last: number;
+}
+
+export interface Fetched {
+  /** What the server has afterwards. */
+  gtids: string;
+  count: number;
+  last: { gtid: string; wallMs: number } | null;
+  /** The transaction before which it has stopped. */
+  next: Fetched["last"];
+  /** Whether it has stopped at `untilWallMs`. */
+  isReached: boolean;
+}
+
+export interface Fetching {
+  /** What the server has so far. */
+  gtids: string;
+  into: string;
+  /** The first transaction of this time or a later one ends the replay. */
+  untilWallMs?: number | undefined;
+}
+
+export interface Pruned {
+  files: number;
+  bytes: number;
+}
+
+export interface Replay {
+  /** Whose archive it is; null if there is none. */
+  systemId: string | null;
+  /** The surviving history behind the backup, in order, up to the first gap. */
+  files: ArchivedFile[];
+  /** Every commit before this time is in the backup or in `files`; null if the archive does not continue the backup. */
+  completeToWallMs: number | null;
+  /** Why `files` end before the archive does. */
+  gap: string | null;
+  /** There is no archive, or it ends before the backup. `gap` says that too. */
+  endsBefore: boolean;
+}
+
+/** Where a backup stands. */
+export interface Start {
+  /** `gtid_executed`, or MariaDB's `gtid_binlog_pos`. */
+  gtids: string;
+  /** Null if the backup does not say. Then the archive must be that of one dataservice. */
+  systemId: string | null;
 }

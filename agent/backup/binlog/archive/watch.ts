@@ -8,11 +8,12 @@ import type { ArchiveReport } from "#shared/domain/archive.ts";
 import { lsnBytes, type Position, positionNumber } from "#shared/domain/position.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { repeat, until } from "../../../os/wait.ts";
-import type { ArchiveHost, ArchiveWatcher, Job } from "../../driver.ts";
+import type { ArchiveHost, ArchiveWatcher } from "../../driver.ts";
 import type { BinlogOptions } from "../../../engine/binlog/options.ts";
 import { readMetadata } from "../../../engine/binlog/server/metadata.ts";
 import type { KnownBackup, Round, RoundResult } from "./archiver.ts";
 import { ArchiveProcess } from "./process.ts";
+import type { Job } from "../../../os/job.ts";
 
 const ROUND_EVERY_MS = 2_000;
 /** A replica archives only what it has had for this long: by then it knows whether somebody wrote that on the replica. */

@@ -1,6 +1,6 @@
 /** What MariaDB and MySQL do differently in a recovery to a time. */
 import type { RecoveryWork } from "../../recovery/driver.ts";
-import type { Option, Software } from "./options.ts";
+import type { Option } from "../../../engine/binlog/server/needed-options.ts";
 
 export interface RecoveryDialect {
   engine: "mariadb" | "mysql";
@@ -30,4 +30,16 @@ export interface RecoveryDialect {
   dumpOptions: string;
   /** The statements after which it is no copy of the dataservice any more. */
   newIdentity: string;
+}
+
+/** The server that is installed on this host. */
+export interface Software {
+  binDirectory: string;
+  version: string;
+  /** Where the host's own server has its data. Relative paths in its options begin there. */
+  homeDirectory: string;
+  /** What the data needs, by the backup and by the host's option files. */
+  needed: Option[];
+  /** The operator's group for recoveries. It outweighs all else. */
+  overrides: Option[];
 }

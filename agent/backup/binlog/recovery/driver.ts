@@ -23,8 +23,8 @@ import {
 } from "../../../engine/binlog/rebuild/tables.ts";
 import { adviceOf, type Lacking } from "./advice.ts";
 import { checkTables } from "./check.ts";
-import type { RecoveryDialect } from "./dialect.ts";
-import { DO_WITHOUT, findSoftware, OWN_GROUP, type Software } from "./options.ts";
+import type { RecoveryDialect, Software } from "./dialect.ts";
+import { DO_WITHOUT, findSoftware, OWN_GROUP } from "./options.ts";
 import { choose, recoverable, whyNot } from "./plan.ts";
 import { untilArchivedNow } from "./primary.ts";
 import { oneLine, replay } from "./replay.ts";

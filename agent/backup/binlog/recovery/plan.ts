@@ -3,7 +3,8 @@ import { basename } from "node:path";
 import { momentText, type RecoveryTarget } from "#shared/domain/recovery.ts";
 import type { StoredBackup } from "../../directory.ts";
 import { RecoveryFailure, type RecoveryRequest } from "../../recovery/driver.ts";
-import type { Archive, Replay } from "../archive/read.ts";
+import type { Archive } from "../archive/read.ts";
+import type { Replay } from "../archive/recovery.ts";
 
 export interface Choice {
   backup: StoredBackup;

@@ -2,13 +2,13 @@
 import type { ServerConfig } from "../../../config/config.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
-import type { Job } from "../../driver.ts";
 import { RecoveryFailure } from "../../recovery/driver.ts";
 import { isEnabled, textOf, withConnection } from "../../../engine/binlog/connection/connection.ts";
 import { localTarget } from "../../../engine/binlog/connection/targets.ts";
 import type { Archive } from "../archive/read.ts";
 import { recoverable } from "./plan.ts";
 import type { StoredBackup } from "../../directory.ts";
+import type { Job } from "../../../os/job.ts";
 
 const ARCHIVE_TIMEOUT_MS = 60_000;
 const ANSWER_TIMEOUT_MS = 5_000;

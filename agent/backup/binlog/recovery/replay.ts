@@ -7,13 +7,14 @@ import { type LastTransaction, momentText } from "#shared/domain/recovery.ts";
 import { runScript } from "../../../os/job.ts";
 import { until } from "../../../os/wait.ts";
 import { RecoveryFailure } from "../../recovery/driver.ts";
-import type { Archive, ArchivedFile, Fetched } from "../archive/read.ts";
+import type { Archive } from "../archive/read.ts";
 import { quoted, type Row, textOf } from "../../../engine/binlog/connection/connection.ts";
 import type { EmptiedTable } from "../../../engine/binlog/rebuild/tables.ts";
 import { replicaStatus } from "../../../engine/binlog/replication/status.ts";
 import { DO_WITHOUT } from "./options.ts";
 import type { RecoveryServer } from "./server.ts";
 import { relaxStatement } from "./strict-mode.ts";
+import type { ArchivedFile, Fetched } from "../archive/recovery.ts";
 
 const POLL_EVERY_MS = 20;
 const KEY_NOT_FOUND = 1_032;

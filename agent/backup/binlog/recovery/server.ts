@@ -7,8 +7,9 @@ import { processSeen } from "../../../os/processes.ts";
 import { until } from "../../../os/wait.ts";
 import { RecoveryFailure, type RecoveryWork } from "../../recovery/driver.ts";
 import { isServerRefusal, type Row, ServerConnection, textOf } from "../../../engine/binlog/connection/connection.ts";
-import type { RecoveryDialect } from "./dialect.ts";
-import { groupOf, loose, type Option, OWN_GROUP, type Software } from "./options.ts";
+import type { RecoveryDialect, Software } from "./dialect.ts";
+import { groupOf, loose, OWN_GROUP } from "./options.ts";
+import type { Option } from "../../../engine/binlog/server/needed-options.ts";
 
 const ACCOUNT_NAME = "interrex_recovery";
 /** The server makes it when it starts, so no password of the backup is needed. */

@@ -3,8 +3,7 @@
  * The statement has succeeded in that mode once, so it does the same without it.
  */
 import { open } from "node:fs/promises";
-import { runScript } from "../../../os/job.ts";
-import type { Job } from "../../driver.ts";
+import { runScript, type Job } from "../../../os/job.ts";
 import { CHECKSUM_BYTES, crc32, Events, HEADER_BYTES, QUERY } from "../../../engine/binlog/log/events.ts";
 
 const QUERY_COMPRESSED = 165;

@@ -5,7 +5,6 @@
 import { basename, join } from "node:path";
 import { momentText } from "#shared/domain/recovery.ts";
 import { BackupDirectory, runRestoreCommand, type StoredBackup } from "../../directory.ts";
-import type { Job } from "../../driver.ts";
 import {
   type RecoveryDriver,
   RecoveryFailure,
@@ -19,6 +18,7 @@ import { WAL_BYTES } from "./pgbackrest.ts";
 import { archiveNow, lastOfPrimary } from "./primary.ts";
 import { memoryFor, recoverCopy } from "./recovered.ts";
 import { findPrograms } from "./server.ts";
+import type { Job } from "../../../os/job.ts";
 
 export const planWithCommand: RecoveryDriver = async (source, job, request) => {
   const { backupDirectory, unpackCommand: script, binDirectory } = source;

@@ -3,9 +3,8 @@ import { readdir } from "node:fs/promises";
 import { join } from "node:path";
 import type { RecoveryWindow } from "#shared/domain/archive.ts";
 import { momentText } from "#shared/domain/recovery.ts";
-import { runScript } from "../../../os/job.ts";
+import { runScript, type Job } from "../../../os/job.ts";
 import { shellWord } from "../../../os/shell-words.ts";
-import type { Job } from "../../driver.ts";
 import {
   type RecoveryDriver,
   RecoveryFailure,

@@ -2,8 +2,8 @@
 import { join } from "node:path";
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
-import type { Job } from "../../driver.ts";
 import { RecoveryFailure, type RecoveryRequest, type RecoverySource } from "../../recovery/driver.ts";
+import type { Job } from "../../../os/job.ts";
 
 const ARCHIVE_TIMEOUT_MS = 60_000;
 

@@ -1,9 +1,8 @@
 /** The programs and the server of a recovery. All its files are written by the server's account. */
 import { join } from "node:path";
-import { runScript } from "../../../os/job.ts";
+import { runScript, type Job } from "../../../os/job.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
-import type { Job } from "../../driver.ts";
 import { RecoveryFailure, type RecoveryWork } from "../../recovery/driver.ts";
 import { OLDEST_MAJOR } from "../../../engine/postgres/server/version.ts";
 

@@ -10,7 +10,8 @@ import type { Kills } from "./kills.ts";
 import { COM, type Dialect } from "./packets.ts";
 import { type Preparation, Statements } from "./statements.ts";
 import { effectsOf } from "./texts.ts";
-import { type Request, Trail } from "./trail.ts";
+import { Trail } from "./trail.ts";
+import type { Request } from "./losses.ts";
 
 /** Of a longer request only so much is read. Spec: KEEP-5 */
 const REQUEST_HEAD_BYTES = 1_048_576;

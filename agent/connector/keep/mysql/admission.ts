@@ -4,7 +4,6 @@ import { ERROR_PACKET, errorPacket } from "../../protocol/mysql-packets.ts";
 import { ASKS_TO_HIDE, fallbackRefusal, HIDE_PACKETS } from "../../protocol/mysql-read-only.ts";
 import type { ReadOnlyFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
 import { HeldSecrets } from "../held-secrets.ts";
-import { LoginRefused } from "../keeper.ts";
 import { Asking } from "./asking.ts";
 import { ChangeOfUser, type ChangeOfUserOptions } from "./change-of-user.ts";
 import {
@@ -24,6 +23,7 @@ import { intAt, type Wire } from "./packets.ts";
 import { Questions } from "./questions.ts";
 import { Relay } from "./relay.ts";
 import { publicKeyOf, StoredHashes, vouchers, withVoucher } from "./stored-hashes.ts";
+import { LoginRefused } from "../errors.ts";
 
 /** ER_SECURE_TRANSPORT_REQUIRED */
 const TLS_REQUIRED = { code: 3_159, sqlState: "HY000" };

@@ -7,7 +7,6 @@ import type { ReadOnlyFilter } from "../../protocol/wire-protocol.ts";
 import type { Channel } from "../channel.ts";
 import {
   type Account,
-  CannotMove,
   FAREWELL_HINT,
   type Keeper,
   type KeepingOptions,
@@ -24,6 +23,7 @@ import type { Credentials } from "./learned.ts";
 import { logIn, readFirst } from "./login.ts";
 import { COM, type Dialect, Wire } from "./packets.ts";
 import { type SessionState, States } from "./state.ts";
+import { CannotMove } from "../errors.ts";
 
 /** ER_SERVER_SHUTDOWN: tells drivers that connecting again can help. */
 const SERVER_SHUTDOWN = { code: 1_053, sqlState: "08S01" };

@@ -2,7 +2,6 @@
 import { publicEncrypt } from "node:crypto";
 import { ERROR_PACKET } from "../../protocol/mysql-packets.ts";
 import { ChannelClosed } from "../channel.ts";
-import { ServerUnavailable } from "../keeper.ts";
 import {
   CACHING_SHA2,
   CLIENT_SSL,
@@ -20,6 +19,7 @@ import {
   xor,
 } from "./handshake.ts";
 import { endOfText, EOF, failureIn, OK, type Stream, type Wire } from "./packets.ts";
+import { ServerUnavailable } from "../errors.ts";
 
 /** The server's own limit for the attributes of a connection, and room for the rest. Spec: KEEP-5 */
 export const MAX_LOGIN_BYTES = 131_072;

@@ -1,8 +1,8 @@
 /** Values that no statement can give to another session. A request that may read one ends the session instead. Spec: KEEP-3 */
 import { codeOf } from "./sql-text.ts";
 import type { StoredCode } from "./stored-code.ts";
-import type { Outcome } from "./tally.ts";
-import type { Request } from "./trail.ts";
+import type { Outcome, Counted } from "./tally.ts";
+import type { Effects } from "./texts.ts";
 
 /** The words that read each. */
 const READERS = {
@@ -68,4 +68,14 @@ export class Losses {
   reset(): void {
     for (const loss of ["ROW_COUNT()", "LASTVAL()", "a user variable"] as const) this.#readers.delete(loss);
   }
+}
+
+export interface Request {
+  effects: Effects;
+  counted: Counted;
+  /** Of a prepared statement it is given only while there are losses. */
+  text: string;
+  /** False if `text` is only the beginning, or has attributes before it. */
+  isWhole: boolean;
+  isPrepared: boolean;
 }

@@ -1,7 +1,7 @@
 /** Packets of MariaDB and MySQL as a keeper reads them, one by one on a channel. */
 import { HEADER_BYTES, packetOf } from "../../protocol/mysql-packets.ts";
 import type { Channel } from "../channel.ts";
-import { CannotMove, ServerUnavailable } from "../keeper.ts";
+import { CannotMove, ServerUnavailable } from "../errors.ts";
 
 export const OK = 0x00;
 export const EOF = 0xfe;

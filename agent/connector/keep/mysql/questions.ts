@@ -1,9 +1,9 @@
 /** The connector's own requests in a session of MariaDB or MySQL. */
 import { packetOf } from "../../protocol/mysql-packets.ts";
-import { CannotMove } from "../keeper.ts";
 import { Answer } from "./answer.ts";
 import { COM, type Dialect, failureIn, intAt, lengthAt, queryOf, type Wire } from "./packets.ts";
 import { Tally } from "./tally.ts";
+import { CannotMove } from "../errors.ts";
 
 /** The only user variable that the connector sets for itself. */
 export const OWN_VARIABLE = "interrex_keep_sessions";

@@ -1,7 +1,6 @@
 /** Asks an idle session of MariaDB or MySQL for its state, and gives that to another. Spec: KEEP-1, KEEP-3 */
 import { randomBytes } from "node:crypto";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import { CannotMove } from "../keeper.ts";
 import type { Activity } from "./activity.ts";
 import { STATUS } from "./answer.ts";
 import { Catalogs } from "./catalogs.ts";
@@ -18,6 +17,7 @@ import type { StoredCode } from "./stored-code.ts";
 import { FIXED_AT_PREPARATION, NEXT_TRANSACTION, SEED } from "./texts.ts";
 import { askUserVariables, listUserVariables, unlisted } from "./user-variables.ts";
 import { PLAIN, restoreSystemVariables, type SystemVariables, VariableReader } from "./variables.ts";
+import { CannotMove } from "../errors.ts";
 
 const AUTOCOMMIT = 0x02;
 const BENDING = Object.keys(PLAIN);

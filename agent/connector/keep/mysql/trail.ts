@@ -1,21 +1,10 @@
 /** What the requests of a session of MariaDB or MySQL have left behind, as far as their texts and answers show. Spec: KEEP-3 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import { Losses } from "./losses.ts";
+import { Losses, type Request } from "./losses.ts";
 import { MAX_USER_VARIABLES } from "./sql-text.ts";
-import { type Counted, type Outcome, Tally } from "./tally.ts";
-import type { Effects } from "./texts.ts";
+import { type Outcome, Tally } from "./tally.ts";
 
 const MAX_REMEMBERED_TEXT = 1_024;
-
-export interface Request {
-  effects: Effects;
-  counted: Counted;
-  /** Of a prepared statement it is given only while there are losses. */
-  text: string;
-  /** False if `text` is only the beginning, or has attributes before it. */
-  isWhole: boolean;
-  isPrepared: boolean;
-}
 
 export class Trail {
   readonly losses: Losses;

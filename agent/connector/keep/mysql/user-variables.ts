@@ -1,8 +1,8 @@
 /** Reads a session's user variables. Spec: KEEP-1 */
-import { CannotMove } from "../keeper.ts";
 import { intAt } from "./packets.ts";
 import { OWN_VARIABLE, type Questions, quoted, type Reply } from "./questions.ts";
 import { MAX_USER_VARIABLES } from "./sql-text.ts";
+import { CannotMove } from "../errors.ts";
 
 /** MariaDB lists no more of a name. */
 const MAX_NAME_LENGTH = 64;

@@ -3,7 +3,7 @@ import type { Socket } from "node:net";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Channel } from "../channel.ts";
 import { HeldSecrets } from "../held-secrets.ts";
-import { BeginAgain, type KeepingOptions } from "../keeper.ts";
+import type { KeepingOptions } from "../keeper.ts";
 import { type Credential, logIn, note, prove, type Welcome } from "./login.ts";
 import { errorIn, int32, message, type Message, readMessage } from "./messages.ts";
 import { LineVerdicts, type Typed } from "./passwords.ts";
@@ -20,6 +20,7 @@ import {
   type ScramKeys,
 } from "./scram.ts";
 import { type Manner, type Startup, Startups } from "./startup.ts";
+import { BeginAgain } from "../errors.ts";
 
 const INVALID_AUTHORIZATION = "28000";
 /** A client whose line is still in doubt after so many is asked for its password. */

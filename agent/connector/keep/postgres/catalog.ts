@@ -1,5 +1,4 @@
 /** What a database's functions, views, policies and other objects may do to a session that uses them. Spec: KEEP-3 */
-import { CannotMove } from "../keeper.ts";
 import { asBytes, type Questions, statement } from "./questions.ts";
 import {
   HAS_DATE,
@@ -12,6 +11,7 @@ import {
   signOf,
 } from "./texts.ts";
 import type { Words } from "./words.ts";
+import { CannotMove } from "../errors.ts";
 
 const MAX_CATALOG_BYTES = 33_554_432;
 const MAX_CATALOG_NAMES = 10_000;

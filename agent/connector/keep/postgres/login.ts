@@ -1,11 +1,11 @@
 /** The connector's own login at PostgreSQL, with a password that it knows. */
 import { createHash } from "node:crypto";
 import type { Channel } from "../channel.ts";
-import { CannotMove, ServerUnavailable } from "../keeper.ts";
 import { errorIn, message, type Message, readMessage } from "./messages.ts";
 import { ASK, askIn, MAX_LOGIN_BYTES, mechanismsIn, ServerRefused } from "./requests.ts";
 import { beginScram, deriveKeys, SCRAM, type ScramKeys } from "./scram.ts";
 import type { Startup } from "./startup.ts";
+import { CannotMove, ServerUnavailable } from "../errors.ts";
 
 /** A password, or what a pooler has in its place for one method. */
 export type Credential = Buffer | { md5: string } | { scram: ScramKeys };

@@ -1,6 +1,6 @@
 /** Messages of PostgreSQL's protocol after the startup: a type, four bytes of length, and the body. Text is kept as bytes (latin1). */
 import type { Channel } from "../channel.ts";
-import { CannotMove } from "../keeper.ts";
+import { CannotMove } from "../errors.ts";
 
 export const HEADER_BYTES = 5;
 /** Of a longer message only so much is in memory at a time. */

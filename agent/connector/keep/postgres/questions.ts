@@ -1,9 +1,9 @@
 /** The connector's own requests in a session of PostgreSQL. */
 import { randomUUID } from "node:crypto";
 import type { Channel } from "../channel.ts";
-import { CannotMove } from "../keeper.ts";
 import { failureIn } from "./login.ts";
 import { errorIn, int16, int32, message, type Message, readMessage } from "./messages.ts";
+import { CannotMove } from "../errors.ts";
 
 /** The texts of all prepared statements and the values of all settings together. */
 const MAX_STATE_BYTES = 8_388_608;

@@ -1,8 +1,8 @@
 /** The messages in which PostgreSQL asks who a client is, the answers, and the errors that end a login. */
 import { encodeRefusal } from "../../refusal.ts";
 import type { Channel } from "../channel.ts";
-import { LoginRefused } from "../keeper.ts";
 import { type Message, readMessage } from "./messages.ts";
+import { LoginRefused } from "../errors.ts";
 
 /** The server's own limit for a password or token. */
 export const MAX_LOGIN_BYTES = 65_536;

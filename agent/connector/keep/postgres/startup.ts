@@ -4,9 +4,9 @@ import { readFirstPacket } from "../../first-packet.ts";
 import { readFirstAnswer } from "../../protocol/wire-protocol.ts";
 import { readOnlyStartup } from "../../read-only-startup.ts";
 import { type Channel, ChannelClosed } from "../channel.ts";
-import { BeginAgain, ServerUnavailable } from "../keeper.ts";
 import { int32 } from "./messages.ts";
 import { refusal } from "./requests.ts";
+import { BeginAgain, ServerUnavailable } from "../errors.ts";
 
 const SSL_REQUEST = Buffer.concat([int32(8), int32(80_877_103)]);
 const [AGREED, DECLINED] = [Buffer.from("S"), Buffer.from("N")];

@@ -1,7 +1,6 @@
 /** Asks an idle session of PostgreSQL for its state, and gives that to another. Spec: KEEP-1, KEEP-3 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Channel } from "../channel.ts";
-import { CannotMove } from "../keeper.ts";
 import type { Activity } from "./activity.ts";
 import { type Catalog, Catalogs } from "./catalog.ts";
 import type { Message } from "./messages.ts";
@@ -10,6 +9,7 @@ import { giveSettings, type Settings, takeSettings } from "./settings.ts";
 import { ASK_STATEMENTS, checkStatements, prepareAgain, type Statements } from "./statements.ts";
 import { nameOf, type Sign } from "./texts.ts";
 import type { Traces } from "./traces.ts";
+import { CannotMove } from "../errors.ts";
 
 export interface SessionState {
   settings: Settings;

@@ -1,6 +1,5 @@
 /** Prepares a session's statements again on another server, if they mean the same there. Spec: KEEP-1, KEEP-3 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import { CannotMove } from "../keeper.ts";
 import type { Unnamed } from "./activity.ts";
 import { failureIn } from "./login.ts";
 import { errorIn, int16, int32, message, textAt } from "./messages.ts";
@@ -8,6 +7,7 @@ import { isOutdated, prepareOutdated, viewsFor } from "./outdated.ts";
 import { type Answer, CLOSE, OWN, type Questions, statement } from "./questions.ts";
 import { codeIn, dependsOnParsing, hasUnstableLiteral } from "./texts.ts";
 import type { Parsing, Traces } from "./traces.ts";
+import { CannotMove } from "../errors.ts";
 
 export const ASK_STATEMENTS = statement(`
   SELECT name, statement, pg_catalog.array_to_string(parameter_types::pg_catalog.oid[], ' '), from_sql::pg_catalog.text

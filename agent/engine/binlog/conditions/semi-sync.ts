@@ -3,10 +3,10 @@ import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { problemReport } from "../../engine.ts";
 import { followerIdOf } from "../replication/server-id.ts";
-import { type Row, textOf } from "../connection/connection.ts";
+import { type Row, textOf, type Ask } from "../connection/connection.ts";
 import { isAcknowledgerSql } from "../replication/acknowledgers.ts";
 import { readStatus, readVariables, type SemiSync } from "../replication/semi-sync.ts";
-import type { Ask, Look } from "./table.ts";
+import type { Look } from "./table.ts";
 import { until } from "../../../os/wait.ts";
 import { awakeMs } from "../../../os/standstill.ts";
 

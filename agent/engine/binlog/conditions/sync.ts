@@ -3,7 +3,7 @@
  * Spec: WATCH-1
  */
 import type { Orders } from "../../conditions.ts";
-import type { Row } from "../connection/connection.ts";
+import type { Row, Ask } from "../connection/connection.ts";
 import { ask, type Control, isReadOnly, mustBeReadOnly } from "../control.ts";
 import { ownAcknowledger } from "../replication/acknowledgers.ts";
 import { ALREADY_PRIMARY } from "../replication/receiver.ts";
@@ -11,7 +11,7 @@ import { readStatus, type SemiSync, setVariables, type Variable, waitingFor } fr
 import { replicaStatus } from "../replication/status.ts";
 import { install, waitForReplicas } from "../replication/sync.ts";
 import { updateMetadata } from "../server/metadata.ts";
-import type { Ask, Look, Often, Seldom, Survey } from "./table.ts";
+import type { Look, Often, Seldom, Survey } from "./table.ts";
 
 /** Whether a replica has applied all that it has received. */
 type HasApplied = (control: Control, replica: Row) => Promise<boolean>;

@@ -7,8 +7,6 @@ import type { BinlogOptions } from "../options.ts";
 import { type BinlogEngine, settingsOf } from "../settings.ts";
 import type { Status, Variables } from "../replication/semi-sync.ts";
 
-export type Ask = (sql: string) => Promise<Row[]>;
-
 /** What each probe reads. */
 export interface Look {
   /** The columns of `Dialect.columns`. */

@@ -2,16 +2,16 @@
 import { statfsSync } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { checksOf, Conditions, type Orders, UNFOUNDED } from "../../conditions.ts";
-import type { EngineCheck } from "../../engine.ts";
 import type { Dialect } from "../dialect.ts";
 import type { BinlogOptions } from "../options.ts";
 import type { Probe } from "../probe/probe.ts";
 import { replicaStatus } from "../replication/status.ts";
 import { readMetadata } from "../server/metadata.ts";
-import type { Ask, Look, Means, Survey } from "./table.ts";
+import type { Look, Means, Survey } from "./table.ts";
 import { lookAtSemiSync, strangersOf } from "./semi-sync.ts";
 import { readVariables } from "../replication/semi-sync.ts";
-import { isEnabled, textOf } from "../connection/connection.ts";
+import { isEnabled, textOf, type Ask } from "../connection/connection.ts";
+import type { EngineCheck } from "../../requirements.ts";
 
 interface Watching {
   dialect: Dialect;

@@ -1,10 +1,10 @@
 /** The option file of `rex config`. Where the server reads no directory of them, it is a block at the end of its own. */
 import { canHoldSecret } from "#shared/domain/host-settings.ts";
 import type { ConfigContent } from "#shared/domain/server-config.ts";
-import type { Change } from "../../../tools/setup/changes.ts";
 import { BLOCK_TITLE, FILE_HEAD } from "../../config/configurer.ts";
 import { optionIn } from "../connection/option-file.ts";
 import { OwnOptions } from "./own-options.ts";
+import type { Change } from "../../../os/file-changes.ts";
 
 /** The files of a directory are read in the order of their names. */
 export const MANAGED_OPTIONS = { file: "zzz-interrex-config.cnf", title: BLOCK_TITLE };

@@ -5,8 +5,7 @@
 import { existsSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { blockIn, deleteBlock, dissolveBlock, putBlock } from "../../../os/file-blocks.ts";
-import { deleteFile, textOf, writeFile, type Change } from "../../../tools/setup/changes.ts";
-import { on, type Host } from "../../../tools/setup/host.ts";
+import { deleteFile, textOf, writeFile, type Change, on } from "../../../os/file-changes.ts";
 
 /** The one that is read last comes first. */
 const OPTION_FILES = ["/etc/mysql/my.cnf", "/etc/my.cnf"] as const;
@@ -19,7 +18,7 @@ export class OwnOptions {
   readonly #title: string;
 
   /** `configFile`: the option file that the server reads alone, if there is one. */
-  constructor(host: Pick<Host, "root">, configFile: string | null, { file, title }: { file: string; title: string }) {
+  constructor(host: { root: string }, configFile: string | null, { file, title }: { file: string; title: string }) {
     const files = configFile === null ? OPTION_FILES.filter((each) => existsSync(on(host, each))) : [configFile];
     const [directory] = files.flatMap((each) => lastDirectoryOf(host, each) ?? []);
     this.#main = on(host, files[0] ?? OPTION_FILES[1]);
@@ -72,7 +71,7 @@ function readableBy(gid: number): { mode: number; owner?: { uid: number; gid: nu
   return process.getuid?.() === 0 ? { mode: 0o640, owner: { uid: 0, gid } } : { mode: 0o600 };
 }
 
-function lastDirectoryOf(host: Pick<Host, "root">, file: string): string | undefined {
+function lastDirectoryOf(host: { root: string }, file: string): string | undefined {
   const found = [...(textOf(on(host, file)) ?? "").matchAll(/^\s*!includedir\s+(\S+)/gm)].at(-1)?.[1];
   return found === "." ? dirname(file) : found?.replace(/(?<=.)\/+$/, "");
 }

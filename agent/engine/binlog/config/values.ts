@@ -9,8 +9,8 @@ import type { ServerConnection } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
 import type { BinlogOptions } from "../options.ts";
 import { plain, serverOptions } from "../probe/pending-settings.ts";
-import { neededOf } from "../../../backup/binlog/recovery/options.ts";
 import { lineOf, type Option, optionOf, optionsOf } from "./files.ts";
+import { neededOf } from "../server/needed-options.ts";
 
 export const ANSWER_MS = 10_000;
 

@@ -355,3 +355,5 @@ function assignments(settings: Readonly<Record<string, string | number>>): strin
  * Spec: LOGIN-1
  */
 export const SESSION_SQL = `SET NAMES utf8mb4 COLLATE utf8mb4_unicode_ci${assignments(BOTH)} /*M!100300 ${assignments(MARIADB)} */ /*!80000 ${assignments(MYSQL)} */`;
+
+export type Ask = (sql: string) => Promise<Row[]>;

@@ -1,11 +1,17 @@
 /** Finds the transactions that a server has and its primary lacks, and reads them in its binary log. */
 import { open } from "node:fs/promises";
 import { type Errant, type ErrantTransaction, MAX_ERRANT } from "#shared/domain/errant.ts";
-import { type ConnectionTarget, isEnabled, type Row, textOf, withConnection } from "../connection/connection.ts";
+import {
+  type ConnectionTarget,
+  isEnabled,
+  type Row,
+  textOf,
+  withConnection,
+  type Ask,
+} from "../connection/connection.ts";
 import type { Control } from "../control.ts";
 import { Events } from "../log/events.ts";
 import { logFiles } from "../log/files.ts";
-import type { Ask } from "../conditions/table.ts";
 import { readMetadata } from "../server/metadata.ts";
 import { cut, describe } from "./statements.ts";
 

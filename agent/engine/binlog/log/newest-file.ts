@@ -4,7 +4,6 @@
  */
 import { stat } from "node:fs/promises";
 import { identityOf, logFiles } from "./files.ts";
-import type { Numbered } from "./tail.ts";
 
 /** What was read of a file. */
 export interface Reading<Held> {
@@ -128,4 +127,11 @@ class GrowingFile<Held> {
     if (last && from < last.at + PLACES_APART_BYTES) return;
     this.places.push({ file: this.path, at: from, after: sequence - 1 });
   }
+}
+
+/** A whole transaction of a file, and its place there. */
+export interface Numbered {
+  sequence: number;
+  from: number;
+  to: number;
 }

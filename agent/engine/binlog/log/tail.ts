@@ -3,14 +3,7 @@
  * sequence number.
  */
 import { open } from "node:fs/promises";
-import type { Place } from "./newest-file.ts";
-
-/** A whole transaction of a file, and its place there. */
-export interface Numbered {
-  sequence: number;
-  from: number;
-  to: number;
-}
+import type { Place, Numbered } from "./newest-file.ts";
 
 /**
  * Walks a file of the log, or its part from a place on. Returns where its description ends and, for the whole file, the

@@ -2,8 +2,7 @@
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { problemReport } from "../../engine.ts";
-import type { Ask } from "../conditions/table.ts";
-import { type Row, textOf } from "../connection/connection.ts";
+import { type Row, textOf, type Ask } from "../connection/connection.ts";
 
 const CHECK_EVERY_MS = 5_000;
 /** A backup may block writers for less. */

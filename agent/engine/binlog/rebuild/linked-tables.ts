@@ -1,6 +1,5 @@
 /** MariaDB's tables with a `DATA DIRECTORY`. InnoDB has such a table's path in a file `.isl`, and other engines in a symbolic link. */
-import { runScript } from "../../../os/job.ts";
-import type { Job } from "../../../backup/driver.ts";
+import { runScript, type Job } from "../../../os/job.ts";
 
 const RELINK = `set -e; cd "$1"; for link in */*.isl; do
     test -e "$link" || continue

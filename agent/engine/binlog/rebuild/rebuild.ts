@@ -19,7 +19,6 @@ import { orStuck, STUCK } from "../../exchange.ts";
 import type { FenceLimits } from "../server/stop.ts";
 import { type ConnectionTarget, type ServerConnection, withConnection } from "../connection/connection.ts";
 import { ask, type Control, isReadOnly } from "../control.ts";
-import type { Dialect } from "../dialect.ts";
 import type { Found } from "../errant/find.ts";
 import type { RebuildOptions } from "../options.ts";
 import { readDefaults } from "../server/defaults.ts";
@@ -30,6 +29,7 @@ import { filesOutside, LogOutside } from "./outside.ts";
 import { emptiedTables, TABLES_TIMEOUT_MS, volatileText, whyNotWhole, whyUnreadable } from "./tables.ts";
 import { labelLike } from "../../../os/selinux.ts";
 import { repeat } from "../../../os/wait.ts";
+import type { BinlogEngine } from "../settings.ts";
 
 export const FAILED = "clone-failed";
 const OWN_CODES = new Set([FAILED, STUCK, "called-off"]);
@@ -56,7 +56,7 @@ export interface Rebuilding extends Control, Copying {
 export interface Copier {
   /** For people. */
   name: string;
-  engine: Dialect["engine"];
+  engine: BinlogEngine;
   /** What an operator has to write down to allow it. */
   permission: string;
   program: Program;
@@ -157,7 +157,7 @@ function isFreshClone(directory: string): boolean {
 }
 
 /** Asks the server that was started in the copy, which also has the tables that were created while it was made. Spec: PROVISION-3 */
-async function assertWhole(control: Rebuilding, engine: Dialect["engine"], isClone: boolean): Promise<void> {
+async function assertWhole(control: Rebuilding, engine: BinlogEngine, isClone: boolean): Promise<void> {
   const askCopy = async (sql: string) => {
     assertNotCancelled(control);
     return control.connection.ask(sql, TABLES_TIMEOUT_MS).finally(() => control.deadline.beginAgain());

@@ -1,7 +1,6 @@
 /** Which tables a copy of a server does not hold. Spec: PROVISION-3 */
-import type { Ask } from "../conditions/table.ts";
-import { codeOf, identifier, isServerRefusal, textOf } from "../connection/connection.ts";
-import type { Dialect } from "../dialect.ts";
+import { codeOf, identifier, isServerRefusal, textOf, type Ask } from "../connection/connection.ts";
+import type { BinlogEngine } from "../settings.ts";
 
 /** In a table's comment it says that a copy may lack the rows. The comment travels with every copy and backup. */
 export const MAY_BE_EMPTY = "interrex: may be empty";
@@ -45,7 +44,7 @@ export interface EmptiedTable {
  * The tables whose rows the tool does not copy. A source and its copy give the same answer. No table is opened: a server logs a
  * write of its own when it first opens a MEMORY table.
  */
-export async function emptiedTables(ask: Ask, engine: Dialect["engine"], isClone: boolean): Promise<EmptiedTable[]> {
+export async function emptiedTables(ask: Ask, engine: BinlogEngine, isClone: boolean): Promise<EmptiedTable[]> {
   const copied = engine === "mysql" && isClone ? ["InnoDB"] : [...IN_FILES, "MRG_MYISAM"];
   return (await ask(tablesWhere(`NOT ${isOf([...copied, ...WITHOUT_ROWS])}`))).map((row) => {
     const table = { name: `${textOf(row["db"])}.${textOf(row["name"])}`, engine: textOf(row["engine"]) };

@@ -1,6 +1,5 @@
 /** The variables and the status of semi-synchronous replication, whatever a server calls them, and what differs by engine. */
-import { codeOf, type Row, textOf, UNKNOWN_VARIABLE } from "../connection/connection.ts";
-import type { Ask } from "../conditions/table.ts";
+import { codeOf, type Row, textOf, UNKNOWN_VARIABLE, type Ask } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
 
 export interface SemiSync {

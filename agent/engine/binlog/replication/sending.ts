@@ -1,7 +1,7 @@
 /** What a primary's dump threads have still to send. */
 import type { Deadline } from "../../../os/deadline.ts";
-import type { Ask } from "../conditions/table.ts";
 import { until } from "../../../os/wait.ts";
+import type { Ask } from "../connection/connection.ts";
 
 const POLL_EVERY_MS = 5;
 const SENDING_SQL = `SELECT 1 FROM information_schema.processlist

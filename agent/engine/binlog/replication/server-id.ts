@@ -1,6 +1,6 @@
 /** The server ids that MariaDB members use as primary and as replica. */
-import type { Ask } from "../conditions/table.ts";
 import { crc32 } from "../log/events.ts";
+import type { Ask } from "../connection/connection.ts";
 
 /** No server id of a member may be in this range. */
 const FIRST_REIGN_ID = 0x4900_0000;

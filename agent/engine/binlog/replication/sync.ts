@@ -6,8 +6,7 @@
 import type { SyncSet } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { Refusal, waitFor } from "../../refusal.ts";
-import type { Ask } from "../conditions/table.ts";
-import { isEnabled, type ServerConnection } from "../connection/connection.ts";
+import { isEnabled, type ServerConnection, type Ask } from "../connection/connection.ts";
 import { ask, type Control, isReadOnly, patienceOf } from "../control.ts";
 import { readMetadata, updateMetadata } from "../server/metadata.ts";
 import { type Accounts, admit, admitted, dismissOthers, endStreams, namesOf, streamsOf } from "./acknowledgers.ts";

@@ -2,8 +2,8 @@
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
 import type { Task } from "../../driver.ts";
-import type { Ask } from "../conditions/table.ts";
 import { readMetadata, updateMetadata } from "./metadata.ts";
+import type { Ask } from "../connection/connection.ts";
 
 /** A crash recovery of so few pages takes less time than the wait for the page cleaner. */
 const FEW_PAGES = 1_000;

@@ -5,8 +5,7 @@
  */
 import { meanwhile, pause } from "../../../os/wait.ts";
 import { assertNotCancelled, Refusal, waitFor } from "../../refusal.ts";
-import type { Ask } from "../conditions/table.ts";
-import type { ServerConnection } from "../connection/connection.ts";
+import type { ServerConnection, Ask } from "../connection/connection.ts";
 import { ask, type Control, patienceOf } from "../control.ts";
 import type { Dialect } from "../dialect.ts";
 import { streamsOf } from "../replication/acknowledgers.ts";
@@ -26,15 +25,6 @@ const REPLICAS_LEAVE_MS = 1_000;
 const STEP_MS = 1_000;
 
 const AWAITING_LOCK_SQL = "SELECT id AS id FROM information_schema.processlist WHERE state = 'Waiting for backup lock'";
-
-export interface DemotionDialect {
-  /** After these statements no commit is under way, and no account can begin one. */
-  barrier: readonly string[];
-  /** Whether some accounts are bound only for as long as the session of these statements lasts. */
-  holdsLock: boolean;
-  /** The accounts of connected clients that could write on a replica. */
-  privilegedClients?: (ask: Ask) => Promise<string[]>;
-}
 
 /** Why the server must be stopped, as far as that is known while clients still write; null if nothing says so. */
 export async function foreseenObstacle(say: Ask, dialect: Dialect): Promise<string | null> {

@@ -7,7 +7,6 @@
  */
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import type { Ask } from "../conditions/table.ts";
 import {
   codeOf,
   identifier,
@@ -17,6 +16,7 @@ import {
   type Row,
   SESSION_SQL,
   textOf,
+  type Ask,
 } from "../connection/connection.ts";
 import { ask, type Control } from "../control.ts";
 import type { Dialect } from "../dialect.ts";

@@ -3,8 +3,7 @@ import type { Transaction } from "#shared/domain/transactions.ts";
 import type { Deadline } from "../../../os/deadline.ts";
 import type { OpenTransactions } from "../../driver.ts";
 import { lacksReplicas, lookAtSemiSync } from "../conditions/semi-sync.ts";
-import type { Ask } from "../conditions/table.ts";
-import { textOf } from "../connection/connection.ts";
+import { textOf, type Ask } from "../connection/connection.ts";
 import { AWAITING_REPLICA_SQL, endSession, isClientSql, type Sessions, TRANSACTIONS_EVERY_MS } from "./sessions.ts";
 import { pause } from "../../../os/wait.ts";
 

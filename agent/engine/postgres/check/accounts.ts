@@ -24,15 +24,6 @@ export async function findsProgram(owner: Owner, program: string): Promise<boole
   return (await outputOf(command, { timeoutMs: LOOK_MS, cwd: "/" })) !== "";
 }
 
-/** The name of an account, or the number itself where it has none. */
-export async function accountName(uid: number): Promise<string> {
-  try {
-    return (await outputOf({ file: "id", args: ["-un", String(uid)] }, { timeoutMs: LOOK_MS })).trim();
-  } catch {
-    return String(uid);
-  }
-}
-
 /** The file that such a setting names, if the server uses TLS. */
 function tlsFile({ settings, options }: Server, name: string): string[] {
   return settings["ssl"] === "on" && settings[name] ? [resolve(options.dataDirectory, settings[name])] : [];

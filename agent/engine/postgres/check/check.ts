@@ -1,7 +1,7 @@
 /** PostgreSQL's table of requirements, and how `rex agent --check` gathers the facts for it. The check changes nothing. */
 import { checksOf, UNFOUNDED } from "../../conditions.ts";
-import type { EngineCheck, Surroundings } from "../../engine.ts";
-import { failing, judge, lineOf, well } from "../../requirements.ts";
+import type { Surroundings } from "../../engine.ts";
+import { failing, judge, lineOf, well, type EngineCheck } from "../../requirements.ts";
 import { OF_SETTINGS, POSTGRES_CONDITIONS } from "../conditions.ts";
 import { ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
 import type { PostgresOptions } from "../options.ts";

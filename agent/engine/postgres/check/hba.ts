@@ -2,7 +2,7 @@
 import { BlockList, isIP } from "node:net";
 import { dirname, join } from "node:path";
 import type { PostgresOptions } from "../options.ts";
-import { accountName } from "./accounts.ts";
+import { accountName } from "../../../os/account.ts";
 
 /** A row of `pg_hba_file_rules`. */
 export interface HbaRule {

@@ -19,7 +19,7 @@ import { ASK_MS, type Met, type Others, READERS_SQL, type Server, type ServerFac
 import { refused, settingAtStart } from "./remedies.ts";
 import { FOR_SLOTS, survivingSlots } from "./slot-copies.ts";
 import { remoteTarget } from "../server/targets.ts";
-import { isInner } from "../../../tools/setup/address.ts";
+import { isInner } from "../../../os/networks.ts";
 
 const TOO_MANY_CONNECTIONS = "53300";
 const RETRY_MS = 100;

@@ -2,8 +2,7 @@
 import { dirname, join } from "node:path";
 import { UNANSWERED } from "#shared/domain/host-check.ts";
 import { OutOfTime } from "../../../os/deadline.ts";
-import type { EngineCheck } from "../../engine.ts";
-import { type Declared, failing, lineOf, messageOf, SERVER_TIMED_OUT } from "../../requirements.ts";
+import { type Declared, failing, lineOf, messageOf, SERVER_TIMED_OUT, type EngineCheck } from "../../requirements.ts";
 import { codeOf } from "../connection/connection.ts";
 import { packagedCluster } from "../files/packaging.ts";
 import { lockFileSocket, postmasterSeen } from "../host/postmaster.ts";

@@ -3,12 +3,12 @@ import { existsSync, statSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import type { ConfigContent } from "#shared/domain/server-config.ts";
 import { blockIn, deleteBlock, dissolveBlock, putBlock } from "../../../os/file-blocks.ts";
-import { type Change, deleteFile, putFile, textOf } from "../../../tools/setup/changes.ts";
 import { BLOCK_TITLE, FILE_HEAD, rulesOf } from "../../config/configurer.ts";
 import { Refusal } from "../../refusal.ts";
 import { parseSettings, renderSettings, type Setting } from "../files/configuration.ts";
 import { operatorSetting } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
+import { type Change, deleteFile, putFile, textOf } from "../../../os/file-changes.ts";
 
 const MANAGED_FILE = "interrex.conf";
 const INCLUDE = { title: BLOCK_TITLE, lines: [`include_if_exists = '${MANAGED_FILE}'`], place: "last" } as const;

@@ -6,11 +6,11 @@ import { BlockList, isIP } from "node:net";
 import { dirname, join } from "node:path";
 import type { ServerConfig } from "../../../config/config.ts";
 import { signal } from "../../../os/processes.ts";
-import { isInner, networkOf } from "../../../tools/setup/address.ts";
 import { blockIn, deleteBlock, putBlock } from "../../../os/file-blocks.ts";
-import { textOf } from "../../../tools/setup/changes.ts";
 import { settingIn, settingsFiles } from "../files/setting-files.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
+import { textOf } from "../../../os/file-changes.ts";
+import { isInner, networkOf } from "../../../os/networks.ts";
 
 /** The titles of the block that setup writes, and of this one. */
 export const REPLICAS_RULES = "replicas, and their rewind";

@@ -3,7 +3,7 @@
  * server's own stream uses the same lines.
  */
 import { readFileSync, statSync } from "node:fs";
-import type { Fault } from "../../engine.ts";
+import type { Fault } from "../../requirements.ts";
 
 export interface PasswordQuery {
   host: string;

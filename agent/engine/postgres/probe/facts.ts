@@ -1,7 +1,6 @@
 /** What the conditions of the guarantees are judged by (`../conditions.ts`). The probe reads it with its other facts. */
 import type { Row } from "../connection/connection.ts";
 import { operatorSetting } from "../files/operator-arguments.ts";
-import type { KeptDefault } from "./session-defaults.ts";
 import type { Subscription } from "./subscriptions.ts";
 import { textOrNull } from "./query.ts";
 import type { Contested } from "./foreign-standbys.ts";
@@ -75,4 +74,10 @@ export function recoveryTargetOf({ settings }: Pick<Loaded, "settings">): [strin
 /** A session's options without `synchronous_commit`. The probe commits nothing, and so sees the server's default. */
 export function withServersCommit(options: string): string {
   return options.replace(/ ?-c synchronous_commit=\S+/, "");
+}
+
+/** The sessions of one role in one database that may still use a former default. */
+export interface KeptDefault extends CommitDefault {
+  /** Selects them in `pg_stat_activity`. */
+  filter: string;
 }

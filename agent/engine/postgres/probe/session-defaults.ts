@@ -3,7 +3,7 @@
  * stays in force until the sessions from before the reset have ended. No view shows another session's settings.
  */
 import type { Row } from "../connection/connection.ts";
-import { type CommitDefault, waitsForReplicas } from "./facts.ts";
+import { type CommitDefault, waitsForReplicas, type KeptDefault } from "./facts.ts";
 
 /**
  * Clients, and jobs of pg_cron that run as background workers. The agent's own sessions set what they need. Other
@@ -20,12 +20,6 @@ export const SESSIONS_SQL = `
       extract(epoch FROM min(backend_start))::float8 AS oldest
     FROM pg_stat_activity WHERE ${WRITING_SESSIONS}
     GROUP BY usesysid, usename, datname) AS s ON true`;
-
-/** The sessions of one role in one database that may still use a former default. */
-export interface KeptDefault extends CommitDefault {
-  /** Selects them in `pg_stat_activity`. */
-  filter: string;
-}
 
 export class KeptDefaults {
   /** By role and database. `resetAt`: the server's time, in seconds, when the default was first found gone. */

@@ -16,9 +16,8 @@ import { mkdir, rename, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { lockData } from "../../../os/lock.ts";
-import type { Restore } from "../../../backup/driver.ts";
 import { openArchive } from "../archive/restore-command.ts";
-import type { Copying, Fault } from "../../engine.ts";
+import type { Copying } from "../../engine.ts";
 import { CLONE_COMMAND, cloneVariables, copiedIn } from "./clone-command.ts";
 import { codeOf } from "../connection/connection.ts";
 import { readControlFile } from "../files/control-file.ts";
@@ -43,6 +42,8 @@ import { assertOk, assertNotCancelled, Refusal } from "../../refusal.ts";
 import { orStuck, STUCK } from "../../exchange.ts";
 import type { Control } from "../connection/control.ts";
 import { sizeOf, syncDirectory } from "../../../os/files.ts";
+import type { Restore } from "../../restore.ts";
+import type { Fault } from "../../requirements.ts";
 
 const FAILED = "clone-failed";
 

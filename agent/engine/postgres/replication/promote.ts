@@ -10,7 +10,7 @@ import { assertNotCancelled, assertOk, Refusal, waitFor } from "../../refusal.ts
 import { askOne, patienceOf, type Control } from "../connection/control.ts";
 import { repairFork } from "../wal/timeline-fork.ts";
 import { reserveTimelines } from "../wal/history.ts";
-import { goAhead } from "../../../os/priority.ts";
+import { raisePriority } from "../../../os/priority.ts";
 import { isServerOf, signal } from "../../../os/processes.ts";
 import { RecoveryProgress } from "../host/recovery-progress.ts";
 import { awaitsSnapshot } from "../server/awaits-snapshot.ts";
@@ -86,7 +86,7 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   reserveTimelines(dataDirectory, { above: Number(standby["timeline"]), below: timeline });
   if (known && standby["archive_mode"] === "on") markReceived(dataDirectory, known);
   const startup = Number(standby["startup"] ?? 0);
-  withStartup(dataDirectory, startup, goAhead);
+  withStartup(dataDirectory, startup, raisePriority);
   await held;
   await assertOk(mayOpen());
   assertNotCancelled(control);

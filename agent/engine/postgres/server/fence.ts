@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import type { EngineOutcome } from "../../engine.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { goAhead } from "../../../os/priority.ts";
+import { raisePriority } from "../../../os/priority.ts";
 import { isArchiving, possibleWriters, servesNoReplica, isSender } from "./stopping.ts";
 import { CannotSeeProcesses, isAlive, processState, serverProcesses, signal, titleOf } from "../../../os/processes.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
@@ -82,7 +82,7 @@ function stopFast(dataDirectory: string): Stage | null {
   const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
   if (postmaster === null || processState(postmaster) === "T") return null;
   signal(postmaster, "SIGINT");
-  goAhead(postmaster);
+  raisePriority(postmaster);
   hurryOthers(dataDirectory);
   return "fast";
 }
@@ -91,7 +91,7 @@ function stopFast(dataDirectory: string): Stage | null {
 function hurryOthers(dataDirectory: string): void {
   try {
     const pids = serverProcesses(dataDirectory);
-    if (pids.length <= MAX_HURRIED) for (const pid of pids) goAhead(pid);
+    if (pids.length <= MAX_HURRIED) for (const pid of pids) raisePriority(pid);
   } catch {
     // The next scan reports what cannot be seen.
   }

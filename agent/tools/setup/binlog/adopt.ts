@@ -4,7 +4,6 @@ import { dirname, isAbsolute, join } from "node:path";
 import { isCommonSetting, variableOf } from "#shared/domain/host-settings.ts";
 import { keyFiles, missingLibraries, otherSeries, shown, tooLittleMemory } from "../adoption.ts";
 import type { Adopting, Adoption } from "../adoption.ts";
-import { putFile, SetupError, textOf, type Task } from "../changes.ts";
 import type { Host } from "../host.ts";
 import type { FoundServer } from "../server.ts";
 import { hostFacts } from "../../../engine/configuration.ts";
@@ -14,6 +13,8 @@ import { isList, optionsInFiles, withoutOptions } from "../../../engine/binlog/s
 import { variablesOf } from "./administrator.ts";
 import type { SetupDialect, Variables } from "./dialect.ts";
 import { OwnOptions } from "../../../engine/binlog/config/own-options.ts";
+import { putFile, SetupError, textOf } from "../../../os/file-changes.ts";
+import type { Task } from "../tasks.ts";
 
 /** It is read after the package's files and an operator's usual ones, and before the agent's. */
 const ADOPTED = { file: "y-from-primary.cnf", title: "the primary's configuration" };

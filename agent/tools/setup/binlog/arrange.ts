@@ -2,7 +2,7 @@
 import { ENGINES } from "#shared/domain/engines.ts";
 import { streamNameOf } from "#shared/domain/successor.ts";
 import { putBlock } from "../../../os/file-blocks.ts";
-import { restartOrAsk, SetupError, taskLines, type Change, timeoutError } from "../changes.ts";
+import { restartOrAsk, timeoutError } from "../changes.ts";
 import { passwordsFile, type Host } from "../host.ts";
 import type { Arranged, Arrangement, FoundServer, ServerFacts } from "../server.ts";
 import { isEmptyDirectory } from "../unit-files.ts";
@@ -15,6 +15,8 @@ import type { SetupDialect, Variables } from "./dialect.ts";
 import { OwnOptions } from "../../../engine/binlog/config/own-options.ts";
 import { isUnreachable, liveChanges, liveSettings, unsupported } from "./requirements.ts";
 import { LOGIN_BLOCK } from "../../../engine/replication-login.ts";
+import { SetupError, type Change } from "../../../os/file-changes.ts";
+import { taskLines } from "../tasks.ts";
 
 /** The accounts that the servers and their packages make. */
 const PACKAGED =

@@ -1,10 +1,11 @@
 /** What setup does differently for MariaDB and for MySQL. `setup.ts` of each engine supplies it. */
-import type { Change, Task } from "../changes.ts";
 import type { Host } from "../host.ts";
 import type { Arrangement, ServerFacts } from "../server.ts";
 import type { OwnChecks } from "../../../engine/binlog/check.ts";
 import type { Row } from "../../../engine/binlog/connection/connection.ts";
 import type { Variables } from "../../../engine/binlog/support.ts";
+import type { Change } from "../../../os/file-changes.ts";
+import type { Task } from "../tasks.ts";
 
 export type { Variables };
 

@@ -2,10 +2,11 @@
 import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { basename, join } from "node:path";
 import { parseDefaults, PROGRAM_DIRECTORIES, USUAL_DATA_DIRECTORY } from "../../../engine/binlog/server/defaults.ts";
-import { on, type Host } from "../host.ts";
+import type { Host } from "../host.ts";
 import type { LocalServer } from "../server.ts";
 import { isAlias, isEmptyDirectory, unitText } from "../unit-files.ts";
 import type { SetupDialect } from "./dialect.ts";
+import { on } from "../../../os/file-changes.ts";
 
 export type Options = ReadonlyMap<string, string>;
 

@@ -1,11 +1,11 @@
 /** What setup does in its own way for MariaDB. */
-import type { Change } from "../changes.ts";
 import type { ServerFacts, Software } from "../server.ts";
 import { ask } from "./administrator.ts";
 import { softwareFor } from "./software.ts";
 import { MARIADB_CHECKS } from "../../../engine/mariadb/check.ts";
 import { REQUIRED_SETTINGS } from "../../../engine/mariadb/start.ts";
 import { nativeHash } from "../../../engine/binlog/replication/login-password.ts";
+import type { Change } from "../../../os/file-changes.ts";
 
 /** From 11.4 on a server without replicas of its own would keep its binary logs for ever. */
 const PURGES = "loose_slave_connections_needed_for_purge = 0";

@@ -1,7 +1,6 @@
 /** What setup does in its own way for MySQL, as Oracle's deb and rpm packages and Ubuntu's lay it out. */
 import { existsSync } from "node:fs";
-import { unfitError, type Change, type Task } from "../changes.ts";
-import { on, type Host } from "../host.ts";
+import type { Host } from "../host.ts";
 import type { Arrangement, ServerFacts, Software } from "../server.ts";
 import { quoted, type Row } from "../../../engine/binlog/connection/connection.ts";
 import { socketPathOf } from "../../../engine/binlog/options.ts";
@@ -13,6 +12,8 @@ import { softwareFor } from "./software.ts";
 import { MYSQL_CHECKS } from "../../../engine/mysql/check.ts";
 import { AT_EACH_START, START_SETTINGS } from "../../../engine/mysql/start.ts";
 import { mysqlPassword } from "../../../engine/binlog/replication/login-password.ts";
+import { type Change, on } from "../../../os/file-changes.ts";
+import { unfitError, type Task } from "../tasks.ts";
 
 const CLIENT = { client: "mysql" };
 

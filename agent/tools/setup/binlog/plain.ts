@@ -1,7 +1,6 @@
 /** What a MariaDB or MySQL server needs to keep its role without its agent, and the look whether it does. Spec: FOUND-12 */
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
-import { SetupError, type Change } from "../changes.ts";
 import type { Host } from "../host.ts";
 import type { FoundServer, ServerFacts } from "../server.ts";
 import { isEnabled, quoted, textOf, type Row } from "../../../engine/binlog/connection/connection.ts";
@@ -11,6 +10,7 @@ import { channelOf, forChannel, replicaStatus } from "../../../engine/binlog/rep
 import { ask, variablesOf } from "./administrator.ts";
 import type { SetupDialect } from "./dialect.ts";
 import { OwnOptions } from "../../../engine/binlog/config/own-options.ts";
+import { SetupError, type Change } from "../../../os/file-changes.ts";
 
 const LOOK_EVERY_MS = 200;
 const STREAM_MS = 30_000;

@@ -2,17 +2,18 @@
 import { ENGINES } from "#shared/domain/engines.ts";
 import { passwordOf } from "../../../engine/binlog/connection/option-file.ts";
 import { isEnabled, type Row } from "../../../engine/binlog/connection/connection.ts";
-import type { EngineCheck } from "../../../engine/engine.ts";
 import { loggingSettings, settingsOf } from "../../../engine/binlog/settings.ts";
 import { linesOfReplica } from "../../../engine/binlog/replication/tls-clause.ts";
 import { judgeVariables } from "../../../engine/binlog/support.ts";
-import { isInner } from "../address.ts";
-import { type Task, unfitError, timeoutError } from "../changes.ts";
+import { timeoutError } from "../changes.ts";
 import { passwordsFile, type Host } from "../host.ts";
 import type { FoundServer, ServerFacts } from "../server.ts";
 import { isEmptyDirectory } from "../unit-files.ts";
 import { commandFor } from "./administrator.ts";
 import type { SetupDialect, Variables } from "./dialect.ts";
+import { isInner } from "../../../os/networks.ts";
+import { type Task, unfitError } from "../tasks.ts";
+import type { EngineCheck } from "../../../engine/requirements.ts";
 
 /** Why no setting makes this server fit; null if one may. */
 export function unsupported(dialect: SetupDialect, variables: Variables): Task | null {

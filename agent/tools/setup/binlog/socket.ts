@@ -1,10 +1,11 @@
 /** Leaves the Unix socket to root and the server's account, because the lease firewall cannot close it. Spec: KERNEL-5 */
 import { chmodSync, existsSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { deleteFile, systemctl, textOf, unitOf, writeFile, type Change } from "../changes.ts";
-import { identityOf, on, type Host } from "../host.ts";
+import { systemctl, unitOf } from "../changes.ts";
+import { identityOf, type Host } from "../host.ts";
 import type { FoundServer, LocalServer } from "../server.ts";
 import { unitText } from "../unit-files.ts";
+import { deleteFile, textOf, writeFile, type Change, on } from "../../../os/file-changes.ts";
 
 const MARK = "# Interrex:";
 const HEAD = `${MARK} the lease firewall cannot close a Unix socket, so others connect by TCP.`;

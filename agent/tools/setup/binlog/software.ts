@@ -2,10 +2,8 @@
 import { join } from "node:path";
 import { ENGINES } from "#shared/domain/engines.ts";
 import { processSeen } from "../../../os/processes.ts";
-import { deleteFile, type Change } from "../changes.ts";
-import { on, type Host } from "../host.ts";
+import type { Host } from "../host.ts";
 import type { Software, ServerFacts } from "../server.ts";
-import type { EngineCheck } from "../../../engine/engine.ts";
 import { passwordOf } from "../../../engine/binlog/connection/option-file.ts";
 import { MANY_ERRORS } from "../../../engine/binlog/settings.ts";
 import { ADMINISTRATOR, ask, commandFor } from "./administrator.ts";
@@ -19,6 +17,8 @@ import { mustBeFit } from "./requirements.ts";
 import { leaveManagedAsPlain } from "../../../engine/binlog/config/files.ts";
 import { forgetRole, keepRole, leavePlain } from "./plain.ts";
 import { closeSocket, hasOwnDirectory, openSocket } from "./socket.ts";
+import { deleteFile, type Change, on } from "../../../os/file-changes.ts";
+import type { EngineCheck } from "../../../engine/requirements.ts";
 
 /** What its agent keeps in the data directory. */
 const AGENTS_FILE = "interrex.json";

@@ -9,14 +9,15 @@ import { askProgram } from "../../../os/programs.ts";
 import { keyFiles, missingLibraries, otherSeries, shown, tooLittleMemory } from "../adoption.ts";
 import type { Adopting, Adoption } from "../adoption.ts";
 import { withBlock } from "../../../os/file-blocks.ts";
-import { putFile, textOf, type Task } from "../changes.ts";
-import { on, type Host } from "../host.ts";
+import type { Host } from "../host.ts";
 import type { FoundServer } from "../server.ts";
 import { SETTINGS_FILE } from "../../../engine/postgres/files/configuration.ts";
 import { libraryFile } from "../../../engine/postgres/files/libraries.ts";
 import { quoted } from "../../../engine/postgres/files/references.ts";
 import { settingsFiles } from "../../../engine/postgres/files/setting-files.ts";
 import { adoptedFiles, keepFormer, MAIN_FILE, putFiles, without, type Files } from "./adopted-files.ts";
+import { putFile, textOf, on } from "../../../os/file-changes.ts";
+import type { Task } from "../tasks.ts";
 
 type Values = Map<string, string>;
 

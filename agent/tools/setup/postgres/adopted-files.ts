@@ -1,10 +1,10 @@
 /** The primary's files as they are to be on a host that joins, and how they get there. */
 import { chownSync, existsSync, mkdirSync, readFileSync, realpathSync, renameSync, statSync } from "node:fs";
 import { basename, dirname, join, relative, resolve } from "node:path";
-import { putFile, SetupError } from "../changes.ts";
 import type { Configuration } from "../../../engine/configuration.ts";
 import { parseSettings, SETTINGS_FILE } from "../../../engine/postgres/files/configuration.ts";
 import { isIncluded, withReferences, type Reference } from "../../../engine/postgres/files/references.ts";
+import { putFile, SetupError } from "../../../os/file-changes.ts";
 
 export const MAIN_FILE = "postgresql.conf";
 /** For what the primary has outside the directory of its configuration. */

@@ -6,8 +6,8 @@ import { hostAndPort } from "#shared/domain/names.ts";
 import type { AgentConfig } from "../../../config/config.ts";
 import { signal } from "../../../os/processes.ts";
 import { deleteBlock, putBlock } from "../../../os/file-blocks.ts";
-import { restartOrAsk, SetupError, textOf, type Change, timeoutError } from "../changes.ts";
-import { on, type Host } from "../host.ts";
+import { restartOrAsk, timeoutError } from "../changes.ts";
+import type { Host } from "../host.ts";
 import type { Arranged, Arrangement, FoundServer } from "../server.ts";
 import { isEmptyDirectory } from "../unit-files.ts";
 import { OTHER_MANAGER } from "../../../engine/postgres/check/managers.ts";
@@ -25,6 +25,7 @@ import { connectionTo } from "./facts.ts";
 import { REPLICAS_RULES } from "../../../engine/postgres/config/member-rules.ts";
 import { verifierOf } from "../../../engine/postgres/connection/verifier.ts";
 import { LOGIN_BLOCK } from "../../../engine/replication-login.ts";
+import { SetupError, textOf, type Change, on } from "../../../os/file-changes.ts";
 
 const SOCKET_RULES = "the lease firewall cannot close a Unix socket, so others connect by TCP";
 const QUESTION_MS = 10_000;

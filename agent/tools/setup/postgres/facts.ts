@@ -8,8 +8,9 @@ import { livingPostmaster, lockFileSocket } from "../../../engine/postgres/host/
 import { settingIn, settingsFiles, type SettingsFile } from "../../../engine/postgres/files/setting-files.ts";
 import { isTimeout } from "../../../os/deadline.ts";
 import { accountOf, accountOfReplicas } from "../accounts.ts";
-import { on, type Host } from "../host.ts";
+import type { Host } from "../host.ts";
 import type { Account, LocalServer, ServerFacts, Stream } from "../server.ts";
+import { on } from "../../../os/file-changes.ts";
 
 const QUESTION_MS = 5_000;
 

@@ -2,10 +2,10 @@
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { namesSeenIn } from "../../../os/files.ts";
-import { on, type Host } from "../host.ts";
+import type { Host } from "../host.ts";
 import type { LocalServer } from "../server.ts";
 import { isEmptyDirectory, unitNames, unitText } from "../unit-files.ts";
-import { SetupError, type Change } from "../changes.ts";
+import { SetupError, type Change, on } from "../../../os/file-changes.ts";
 
 export async function packagedServers(host: Host): Promise<LocalServer[]> {
   const { status, stdout } = await host.run("pg_lsclusters", ["--no-header"]);

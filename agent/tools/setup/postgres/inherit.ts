@@ -5,12 +5,13 @@ import type { HostView } from "#shared/protocol/hosts.ts";
 import { configurationsOf, hasLeftFiles, PATRONI } from "../../../os/managers.ts";
 import { neverPromotedBy } from "../../../os/never-promoted.ts";
 import { putBlock } from "../../../os/file-blocks.ts";
-import { SetupError, type Change, type Task } from "../changes.ts";
-import { on, type Host } from "../host.ts";
+import type { Host } from "../host.ts";
 import type { FoundServer, Inheritance } from "../server.ts";
 import { findPassword } from "../../../engine/postgres/files/password-file.ts";
 import { connectionTo } from "./facts.ts";
 import { planSlots } from "./managers-slots.ts";
+import { SetupError, type Change, on } from "../../../os/file-changes.ts";
+import type { Task } from "../tasks.ts";
 
 const QUESTION_MS = 10_000;
 

@@ -1,12 +1,13 @@
 /** What becomes of the replication slots that Patroni or repmgr has left on a server. Spec: FOUND-14 */
 import { mkdirSync } from "node:fs";
 import { patronisConfiguration } from "../../../os/managers.ts";
-import type { Change, Task } from "../changes.ts";
 import type { Host } from "../host.ts";
 import type { FoundServer } from "../server.ts";
 import { inheritedSlots, keepInheritedSlots } from "../../../engine/postgres/replication/inherited-slots.ts";
 import { isMemberSlot } from "../../../engine/postgres/replication/slots.ts";
 import { connectionTo } from "./facts.ts";
+import type { Change } from "../../../os/file-changes.ts";
+import type { Task } from "../tasks.ts";
 
 const QUESTION_MS = 10_000;
 

@@ -2,12 +2,14 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { blockIn, putBlock } from "../../../os/file-blocks.ts";
-import { type Change, restartOrAsk, SetupError, type Task, textOf } from "../changes.ts";
-import { type Host, on, runAs } from "../host.ts";
+import { restartOrAsk } from "../changes.ts";
+import { type Host, runAs } from "../host.ts";
 import type { FoundServer } from "../server.ts";
 import { settingIn, settingsFiles } from "../../../engine/postgres/files/setting-files.ts";
 import { withReload } from "./arrange.ts";
 import { connectionTo } from "./facts.ts";
+import { type Change, SetupError, textOf, on } from "../../../os/file-changes.ts";
+import type { Task } from "../tasks.ts";
 
 const QUESTION_MS = 10_000;
 const TITLE = "backups and the WAL archive";

@@ -5,8 +5,7 @@ import { Deadline } from "../../../os/deadline.ts";
 import { hasLeftFiles, PATRONI } from "../../../os/managers.ts";
 import { until } from "../../../os/wait.ts";
 import { putBlock } from "../../../os/file-blocks.ts";
-import { SetupError, type Change } from "../changes.ts";
-import { on, type Host } from "../host.ts";
+import type { Host } from "../host.ts";
 import type { FoundServer, ServerFacts } from "../server.ts";
 import { codeOf, ServerConnection, type Row } from "../../../engine/postgres/connection/connection.ts";
 import { parseConninfo } from "../../../engine/postgres/connection/conninfo-params.ts";
@@ -14,6 +13,7 @@ import { tlsOf } from "../../../engine/postgres/connection/tls.ts";
 import { configuredConninfo } from "../../../engine/postgres/files/configuration.ts";
 import { slotOf } from "../../../engine/postgres/replication/slots.ts";
 import { connectionTo } from "./facts.ts";
+import { SetupError, type Change, on } from "../../../os/file-changes.ts";
 
 const QUESTION_MS = 15_000;
 const LOOK_EVERY_MS = 100;

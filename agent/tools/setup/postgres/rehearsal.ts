@@ -11,10 +11,11 @@ import { Deadline } from "../../../os/deadline.ts";
 import { serverProcesses, signal as send } from "../../../os/processes.ts";
 import { lastOutput, run, type ProgramEnd } from "../../../os/programs.ts";
 import { until } from "../../../os/wait.ts";
-import { SetupError, type Task } from "../changes.ts";
 import type { FoundServer } from "../server.ts";
 import { sessionOptions, withoutTimeouts } from "../../../engine/postgres/connection/session-settings.ts";
 import { connectionTo } from "./facts.ts";
+import { SetupError } from "../../../os/file-changes.ts";
+import type { Task } from "../tasks.ts";
 
 const QUESTION_MS = 10_000;
 /** For each step. A schema with a million tables takes hours. */

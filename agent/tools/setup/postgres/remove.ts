@@ -16,7 +16,7 @@ import { deleteReservedTimelines } from "../../../engine/postgres/wal/history.ts
 import { livingPostmaster } from "../../../engine/postgres/host/postmaster.ts";
 import { signal } from "../../../os/processes.ts";
 import { openArchive } from "../../../engine/postgres/archive/restore-command.ts";
-import { deleteFile, type Change } from "../changes.ts";
+import { deleteFile, type Change } from "../../../os/file-changes.ts";
 
 /** The standbys for which commits wait, and the slots for which logical consumers wait. */
 const OF_A_PRIMARY = ["synchronous_standby_names", "synchronized_standby_slots"];

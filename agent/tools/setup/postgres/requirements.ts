@@ -1,13 +1,12 @@
 /** What setup requires of a server before the agent's check can see it: while it is down, or no other member is known. */
 import { isIPv6 } from "node:net";
 import { join } from "node:path";
-import { isInner, networkOf } from "../address.ts";
-import type { Task } from "../changes.ts";
 import type { Table } from "../config-text.ts";
 import type { FoundServer } from "../server.ts";
-import type { EngineCheck } from "../../../engine/engine.ts";
-import type { Declared } from "../../../engine/requirements.ts";
+import type { Declared, EngineCheck } from "../../../engine/requirements.ts";
 import { ONLY_THIS_HOST } from "./arrange.ts";
+import { isInner, networkOf } from "../../../os/networks.ts";
+import type { Task } from "../tasks.ts";
 
 /** `table`: the server's section of the configuration. */
 export const AT_SETUP: (Declared & { judge(found: FoundServer, table: Table): Task | null })[] = [

@@ -5,8 +5,7 @@ import { parseSettings } from "../../../engine/postgres/files/configuration.ts";
 import { findPassword } from "../../../engine/postgres/files/password-file.ts";
 import { settingIn, settingsFiles } from "../../../engine/postgres/files/setting-files.ts";
 import { livingPostmaster } from "../../../engine/postgres/host/postmaster.ts";
-import { textOf, unfitError } from "../changes.ts";
-import { on, type Host } from "../host.ts";
+import type { Host } from "../host.ts";
 import type { FoundServer, Software } from "../server.ts";
 import { tasksOf } from "../trial.ts";
 import { factsOf } from "./facts.ts";
@@ -18,6 +17,8 @@ import { inherit, inheritRole } from "./inherit.ts";
 import { leavePlain } from "./plain.ts";
 import { giveServerBack } from "./remove.ts";
 import { replicationTasks } from "./requirements.ts";
+import { textOf, on } from "../../../os/file-changes.ts";
+import { unfitError } from "../tasks.ts";
 
 export const POSTGRES: Software = {
   title: "PostgreSQL",

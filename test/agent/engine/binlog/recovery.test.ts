@@ -2,10 +2,10 @@
 import { expect, test } from "vitest";
 import type { RecoveryTarget } from "#shared/domain/recovery.ts";
 import type { StoredBackup } from "../../../../agent/backup/directory.ts";
-import type { Replay } from "../../../../agent/backup/binlog/archive/read.ts";
-import { neededOf } from "../../../../agent/backup/binlog/recovery/options.ts";
 import { choose } from "../../../../agent/backup/binlog/recovery/plan.ts";
 import { optionsIn } from "../../../../agent/engine/binlog/server/defaults.ts";
+import { neededOf } from "../../../../agent/engine/binlog/server/needed-options.ts";
+import type { Replay } from "../../../../agent/backup/binlog/archive/recovery.ts";
 
 test("a recovered server gets the backup's format and the host's keys, and none of the member's paths", () => {
   const backups = `--innodb-page-size=8192 --innodb-data-file-path=/disk/ibdata1:12M;/other/ibdata2:1G:autoextend

@@ -3,9 +3,9 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { Numbered } from "../../../../agent/engine/binlog/log/tail.ts";
 import { countOf } from "../../../../agent/engine/mysql/gtid.ts";
 import { heldBefore, walkBinlog } from "../../../../agent/engine/mysql/binlog.ts";
+import type { Numbered } from "../../../../agent/engine/binlog/log/newest-file.ts";
 
 const FILE = join(import.meta.dirname, "..", "..", "..", "fixtures", "mysql", "binlog.000002");
 

@@ -3,7 +3,6 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import type { Job } from "../../../../agent/backup/driver.ts";
 import { fileOn, holesIn, isOn, type Line } from "../../../../agent/engine/postgres/archive/line.ts";
 import { Listing } from "../../../../agent/backup/postgres/listing.ts";
 import { type Branch, doubtAbout, lastWrittenTo, noteLastCommits } from "../../../../agent/backup/postgres/branches.ts";
@@ -12,6 +11,7 @@ import { ArchiveSamples } from "../../../../agent/engine/postgres/archive/sample
 import type { StoredBackup } from "../../../../agent/backup/postgres/repository.ts";
 import { segmentFile } from "../../../../agent/engine/postgres/wal/pages.ts";
 import { Deadline } from "../../../../agent/os/deadline.ts";
+import type { Job } from "../../../../agent/os/job.ts";
 
 const segmentBytes = 2 ** 24;
 const file = (timeline: number, number: number) => segmentFile(timeline, number, segmentBytes);

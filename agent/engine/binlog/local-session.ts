@@ -1,0 +1,17 @@
+/** Short sessions on this host's server, beside those of the engine. */
+import { type ServerConnection, withConnection } from "./connection/connection.ts";
+import type { Dialect } from "./dialect.ts";
+import type { BinlogOptions } from "./options.ts";
+import { emptiedTables, TABLES_TIMEOUT_MS, whyNotWhole } from "./rebuild/tables.ts";
+import { localTarget } from "./connection/targets.ts";
+
+/** Lends a session of the agent's account. */
+export function withSession<T>(options: BinlogOptions, use: (connection: ServerConnection) => Promise<T>): Promise<T> {
+  return withConnection(localTarget(options, true), use);
+}
+
+export function copyObstacle(options: BinlogOptions, engine: Dialect["engine"]): Promise<string | null> {
+  return withSession(options, async (connection) =>
+    whyNotWhole(await emptiedTables((sql) => connection.ask(sql, TABLES_TIMEOUT_MS), engine, true)),
+  );
+}
