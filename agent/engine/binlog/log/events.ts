@@ -8,6 +8,7 @@ export const LENGTH_AT = 9;
 export const FLAGS_AT = 17;
 export const CHECKSUM_BYTES = 4;
 const CHUNK_BYTES = 1_048_576;
+const MAX_READ_BYTES = 2 ** 31 - 1;
 
 /** Event types. */
 export const QUERY = 2;
@@ -91,6 +92,8 @@ export class Events {
   }
 
   async #load(place: number, length: number): Promise<void> {
+    // A damaged length can be anything, and Node aborts at a read of 2 GiB.
+    if (length > CHUNK_BYTES && (length > MAX_READ_BYTES || place + length > (await this.#file.stat()).size)) return;
     const buffer = Buffer.allocUnsafe(Math.max(CHUNK_BYTES, length));
     const { bytesRead } = await this.#file.read({ buffer, position: place });
     this.#window = buffer.subarray(0, bytesRead);
