@@ -19,7 +19,8 @@ export function withoutSecrets(text: string): string {
   );
 }
 
-const VALUE = String.raw`(?:'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|\S)+`;
+/** An escaped quote ends at the next of its kind: a search for an unescaped one would take quadratic time. */
+const VALUE = String.raw`(?:(?<!\\)'(?:\\.|[^'\\])*'|(?<!\\)"(?:\\.|[^"\\])*"|'[^']*'|"[^"]*"|\S)+`;
 const SECRET = String.raw`(?:pass(?:word|wd|phrase)?|pwd|secret|token|[_-]key)`;
 
 /** What stands before a secret in the options, addresses and configuration that tools quote when they fail. */
@@ -37,6 +38,8 @@ const BEFORE_SECRETS = [
 
 /** Masks the passwords and keys in a line of another program's output. In doubt it masks too much. */
 export function withoutPasswords(line: string): string {
-  const text = line.replaceAll(/(:\/\/[^:@/\s]*:)\S*@/g, "$1***@");
+  const text = line.replaceAll(/(:\/\/[^:@/\s]*:)(\S*)/g, (whole, user: string, rest: string) =>
+    rest.includes("@") ? `${user}***${rest.slice(rest.lastIndexOf("@"))}` : whole,
+  );
   return BEFORE_SECRETS.reduce((masked, pattern) => masked.replaceAll(pattern, "$1***"), text);
 }

@@ -28,7 +28,10 @@ export function parseGtidSet(text: string): GtidSet {
     for (const word of words) {
       const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(word) ?? [];
       if (first === undefined) source = `${uuid}:${word}`;
-      else set.set(source, [...(set.get(source) ?? []), { first: Number(first), last: Number(last) }]);
+      else {
+        if (!set.has(source)) set.set(source, []);
+        set.get(source)?.push({ first: Number(first), last: Number(last) });
+      }
     }
   }
   return set;

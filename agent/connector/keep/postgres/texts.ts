@@ -26,7 +26,7 @@ const PARSING = [...REPORTED_PARSING, "lc_monetary"];
 
 const LETTER = String.raw`[\w$\u0080-\u00ff]`;
 const PART = `"?${LETTER}{1,63}(?!${LETTER})"?`;
-const GAP = String.raw`(?:\s|/\*[^*]{0,200}\*/|--[^\n]{0,200}\n){0,200}`;
+const GAP = String.raw`(?:\s|/\*[^*]{0,200}\*/|--[^\n]{0,200}\n){0,200}(?!\s)`;
 const NAME = String.raw`[\w$.\u0080-\u00ff-]{1,255}`;
 const IS_NAME = new RegExp(`^${NAME}$`);
 const DOTTED = String.raw`${PART}(?:\s?\.\s?${PART}){1,8}`;
@@ -38,7 +38,7 @@ const MENTIONS = new RegExp(
   "gi",
 );
 const FIRST_ARGUMENT = new RegExp(
-  String.raw`[\s(]{0,200}(?:cast\s?\()?${GAP}(?:e?('{1,8})(${NAME})\1|(\$\w{0,63}\$)(${NAME}?)\3|\$(\d{1,5}))(?:\s{0,20}(?:::|as\s)\s?[\w."]{1,30}(?: varying)?|\s{0,20}\)(?=\s{0,20}[,:)])){0,6}${GAP}[,)]`,
+  String.raw`[\s(]{0,200}(?![\s(])(?:cast\s?\()?${GAP}(?:e?('{1,8})(${NAME})\1|(\$\w{0,63}\$)(${NAME}?)\3|\$(\d{1,5}))(?:\s{0,20}(?:::|as\s)\s?[\w."]{1,30}(?: varying)?|\s{0,20}\)(?=\s{0,20}[,:)])){0,6}${GAP}[,)]`,
   "iy",
 );
 const MAX_CALL_BYTES = 4_096;
