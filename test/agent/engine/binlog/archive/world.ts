@@ -22,7 +22,7 @@ export interface Written {
   row: string;
 }
 
-function event(type: number, body: Buffer, { server = 1, wallMs = 0 } = {}): Buffer {
+export function event(type: number, body: Buffer, { server = 1, wallMs = 0 } = {}): Buffer {
   const bytes = Buffer.concat([Buffer.alloc(19), body, Buffer.alloc(4)]);
   bytes.writeUInt32LE(Math.floor(wallMs / 1_000));
   bytes.writeUInt8(type, 4);
