@@ -57,7 +57,7 @@ async function run(words) {
     if (isCheckout && runningMajor < FIRST_WITH_TYPESCRIPT && !isBundleFresh() && !(await buildAgent())) return 1;
     if (isBundleFresh()) {
       const { agentMain } = module.createRequire(AGENT)(AGENT);
-      return agentMain({ config, check: false, json: false });
+      return agentMain({ config });
     }
   }
   if (isCheckout && runningMajor < FIRST_WITH_TYPESCRIPT && !(await readTypeScript())) {

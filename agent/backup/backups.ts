@@ -14,7 +14,7 @@ import { type Guard, guarded, lockGuard, timeGuard } from "./guards.ts";
 import { jobOf, runScript, type Job } from "../os/job.ts";
 import { deleteExpired } from "./retention.ts";
 import { assertRoom, spaceAt, watchDataDisk } from "./space.ts";
-import { type Restore, type RestorePlace, NOT_COPIED } from "../engine/restore.ts";
+import { type RestorePlace, NOT_COPIED, type RestoreTask } from "../engine/restore.ts";
 import { makeBackupDriver } from "./drivers.ts";
 
 /** Where a backup reports while it runs. */
@@ -47,9 +47,8 @@ export class Backups {
 
   /** After a rejection the caller has to `discard`, and after a Refusal to `endSessions` first. Spec: BACKUP-1 */
   async make(outer: AbortSignal, reporting: Reporting): Promise<MadeBackup> {
-    const { isBlocking, prepare } = this.#driver;
+    const { isBlocking } = this.#driver;
     const { data_directory: data, backup_lock_timeout_ms: lockTimeoutMs } = this.#server;
-    prepare?.();
     const late = "the backup has not ended in time: check its storage, or raise server.backup_timeout_ms";
     const guards = [
       timeGuard(new Deadline(this.#server.backup_timeout_ms), late),
@@ -85,7 +84,10 @@ export class Backups {
   }
 
   /** However large the backup is: a copy that grows is waited for. Spec: BACKUP-3 */
-  async restore(place: RestorePlace, task: Parameters<Restore>[1]): Promise<string> {
+  async restore(
+    place: RestorePlace,
+    task: Omit<RestoreTask, "deadline"> & { deadline: Pick<Deadline, "beginAgain"> },
+  ): Promise<string> {
     const beganMs = performance.now();
     let copiedBytes = 0;
     let checking = new Deadline(0);
@@ -98,18 +100,14 @@ export class Backups {
       task.deadline.beginAgain();
       task.onProgress({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });
     };
-    const inTime = timeGuard(task.deadline, "the restore has stopped: check the backups' storage");
     const fetch = async (signal: AbortSignal): Promise<string> => {
       const label = await this.#fetch(this.#job(signal, task.warn), place, onCheck);
       await progress(signal);
       await this.#job(signal).run(["find", place.directory, "!", "-type", "l", "-exec", "sync", "{}", "+"]);
       return label;
     };
-    const guards = [progress, inTime, await watchDataDisk(place.directory)];
-    return guarded(task.signal, guards, fetch).catch((error: Error) => {
-      // The engine gives it the code which says that the data directory is unchanged.
-      throw new Error(error.message);
-    });
+    const guards = [progress, await watchDataDisk(place.directory)];
+    return guarded(task.signal, guards, fetch);
   }
 
   /** No failover depends on a backup, so all faults are warnings. */

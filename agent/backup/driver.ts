@@ -1,12 +1,13 @@
 /** What an engine supplies for backups. `./` decides when one runs and where it is stored. */
 import type { Logger } from "pino";
-import type { MemberState } from "#shared/core/member/state.ts";
 import type { ArchiveReport } from "#shared/domain/archive.ts";
 import type { Manifest } from "./manifest.ts";
 import type { RunAs } from "../os/account.ts";
 import type { Job } from "../os/job.ts";
 import type { RestorePlace } from "../engine/restore.ts";
 import type { EngineCheck } from "../engine/requirements.ts";
+import type { ArchivingMember } from "./messages.ts";
+import type { GapCloser } from "../engine/postgres/archive/old-log.ts";
 
 export interface MadeBackup {
   label: string;
@@ -26,10 +27,10 @@ export interface Tool {
 /** What the agent gives the watcher of an archive. */
 export interface ArchiveHost {
   /**
-   * The member as it is now; null while the agent starts. The primary's `phase` is `open`, and names its epoch. `live.view`
+   * The member as it is now; null while the agent does not say. The primary's `phase` is `open`, and names its epoch. `live.view`
    * is the latest observation of the server.
    */
-  member: () => MemberState | null;
+  member: () => ArchivingMember | null;
   job: (signal: AbortSignal) => Job;
   log: Logger;
 }
@@ -39,7 +40,8 @@ export interface ArchiveWatcher {
   readonly report: ArchiveReport | undefined;
   /** Awaited before other data takes the place of the server's. Never rejects. */
   handOver?: (() => Promise<void>) | undefined;
-  close: () => void | Promise<void>;
+  /** Awaited before a rebuild of PostgreSQL. No command of the watcher runs in the data directory afterwards. */
+  closeGaps?: GapCloser | undefined;
 }
 
 export type ServerFacts = Omit<Manifest, "engine" | "consistentWallMs">;
@@ -49,8 +51,6 @@ export interface BackupDriver {
   runAs: RunAs | null;
   /** With these an operator's command finds the server. */
   variables: Record<string, string>;
-  /** Called before any tool runs. */
-  prepare?: () => void;
   /**
    * Called when a tool has ended, well or not, with the output of an operator's command. Warns of what no backup holds, and
    * throws a Refusal with the names of the tables that the output calls damaged.
@@ -68,6 +68,6 @@ export interface BackupDriver {
   endSessions: () => Promise<void>;
   /** Whether statements wait for a backup's lock. Absent where a backup blocks no writes. */
   isBlocking?: () => Promise<boolean>;
-  /** Called once, when the agent starts. */
+  /** Called once, when the process starts. */
   watchArchive?: (host: ArchiveHost) => ArchiveWatcher;
 }

@@ -32,7 +32,7 @@ export async function guarded<T>(
   }
 }
 
-export function timeGuard(deadline: Pick<Deadline, "isOver">, detail: string): Guard {
+export function timeGuard(deadline: Deadline, detail: string): Guard {
   return async () => {
     if (deadline.isOver) throw new Refusal("not-in-time", detail);
   };

@@ -33,17 +33,17 @@ export function watchInReigns(
       return { ...boundedReport(report), epoch: isOfReign ? reign?.epoch : undefined };
     },
     handOver: async () => watcher?.handOver?.(),
-    close: () => watcher?.close(),
+    closeGaps: watcher?.closeGaps,
   };
 }
 
 /** Calls `onState` with whether systemd runs the timer; with undefined if it has no such timer, or does not answer. */
-export function watchTimer(signal: AbortSignal, onState: (isOn: boolean | undefined) => void): void {
+export function watchTimer(onState: (isOn: boolean | undefined) => void): void {
   const command = { file: "systemctl", args: ["show", "--property=LoadState,ActiveState", BACKUP_TIMER] };
   let isOn: boolean | undefined;
   const everyMs = () => (isOn === false ? TIMER_EVERY_MS.off : TIMER_EVERY_MS.otherwise);
-  void repeat({ everyMs, signal, ref: false }, async () => {
-    const { stdout } = await askProgram(command, { timeoutMs: SYSTEMCTL_MS, signal });
+  void repeat({ everyMs, ref: false }, async () => {
+    const { stdout } = await askProgram(command, { timeoutMs: SYSTEMCTL_MS });
     isOn = /^LoadState=loaded$/m.test(stdout) ? /^ActiveState=active$/m.test(stdout) : undefined;
     onState(isOn);
   });

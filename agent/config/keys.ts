@@ -222,9 +222,14 @@ export const zConnector = z
     hold_timeout_ms: duration(0, 600_000)
       .default(30_000)
       .describe("how long a client waits for a server before it is refused"),
+    drain_timeout_ms: duration(0, 604_800_000)
+      .default(3_600_000)
+      .describe(
+        "how long a connector serves its open sessions after [a new one](../operate/upgrades.md#connectors) has taken its ports",
+      ),
     socket_activation: zBoolean
       .default(false)
-      .describe("whether `rex agent setup` has systemd keep the ports open while the agent restarts"),
+      .describe("whether `rex agent setup` has systemd keep the ports open, even if the connector crashes"),
     keep_sessions: zBoolean
       .default(false)
       .describe("whether idle sessions move to the new primary in a switch, instead of being terminated"),
@@ -261,7 +266,7 @@ export const zConnector = z
     carrier_threads: typed("count", z.int().min(0).max(16))
       .default(2)
       .describe(
-        "how many threads may carry sessions while there is much traffic, up to 16; with 0 the agent's own thread does",
+        "how many threads may carry sessions while there is much traffic, up to 16; with 0 the connector's main thread does",
       ),
     accept_proxy: zBoolean
       .default(false)

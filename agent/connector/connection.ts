@@ -33,6 +33,7 @@ import { closeWith, partWith, type ClientError } from "./refusal.ts";
 import type { Destination, RouteChange } from "#shared/core/connector/route-rules.ts";
 import { resetLink, Session } from "./session.ts";
 import { BeginAgain, CannotMove, LoginRefused, ServerUnavailable } from "./keep/errors.ts";
+import { reportFault } from "../process/faults.ts";
 
 /** Whether servers are told the client's address by the PROXY protocol. A number: on this port of their hosts. */
 export type SendProxy = boolean | number;
@@ -162,10 +163,13 @@ export class Connection {
     const reception = new Reception(this.#link, moves, this.#encrypted);
     const phase = { kind: "received", reception } as const;
     this.#phase = phase;
-    moves.protocol.receive(reception.client).then(
-      () => this.#phase === phase && this.#received(reception),
-      (error: unknown) => this.#phase === phase && this.#notReceived(error),
-    );
+    moves.protocol
+      .receive(reception.client)
+      .then(
+        () => this.#phase === phase && this.#received(reception),
+        (error: unknown) => this.#phase === phase && this.#notReceived(error),
+      )
+      .catch(this.#fail);
     return true;
   }
 
@@ -255,7 +259,7 @@ export class Connection {
 
   /** A session that is known not to arrive is left alone: the switch may still be undone. Spec: KEEP-7 */
   async saveIfIdle(lacksPassword: LacksPassword): Promise<void> {
-    if (this.obstacle(lacksPassword) === null) await this.#save();
+    if (this.obstacle(lacksPassword) === null) await this.#save().catch(this.#fail);
   }
 
   /** Whether its session is to leave its server, and may still do so. */
@@ -285,6 +289,10 @@ export class Connection {
 
   /** A new route has arrived, or its proof runs longer. Spec: DOOR-3 */
   routeArrived(change: Exclude<RouteChange, "ignored">): void {
+    this.#contain(() => this.#followRoute(change));
+  }
+
+  #followRoute(change: Exclude<RouteChange, "ignored">): void {
     const phase = this.#phase;
     switch (phase.kind) {
       case "held":
@@ -347,6 +355,25 @@ export class Connection {
 
   /** Ends both sides at once. Spec: DOOR-3 */
   destroy(): void {
+    this.#contain(() => this.#end());
+  }
+
+  #contain(work: () => void): void {
+    try {
+      work();
+    } catch (error) {
+      this.#fail(error);
+    }
+  }
+
+  /** After an unexpected error nothing is known of the session, so the client only loses its connection. Spec: PROC-1 */
+  readonly #fail = (error: unknown): void => {
+    reportFault("a session, which is closed", error);
+    this.#client.destroy();
+    if (this.#phase.kind === "session") this.#phase.session.resetServer();
+  };
+
+  #end(): void {
     const phase = this.#phase;
     if (phase.kind === "talking") resetLink(phase.talk.server.link);
     if (phase.kind === "session") {
@@ -475,8 +502,10 @@ export class Connection {
     if (this.#isHoldOver) this.#refuse();
   }
 
+  readonly #feed = (): void => this.#contain(() => this.#advanceOpening());
+
   /** Advances an opening as far as the proof, the client's bytes and the server's answer allow. Spec: DOOR-4 */
-  #feed(): void {
+  #advanceOpening(): void {
     if (this.#cancel()) return;
     const phase = this.#phase;
     if (phase.kind !== "opening" || !phase.attempt.isConnected || !this.#context.covers(phase.destination)) return;
@@ -521,8 +550,12 @@ export class Connection {
     const { nextCarrier, covers, coveredForMs, isVacated, now } = this.#context;
     const { toServer, toClient, isHolding } = edits ?? {};
     this.#stopReadingEarly();
-    const greeting = Buffer.concat([own, toClient?.(fromServer) ?? fromServer]);
-    const first = toServer?.(this.#early) ?? this.#early;
+    let [greeting, first]: [Buffer, Buffer] = [NOTHING, NOTHING];
+    // After a fault the session still begins, so that it ends and is counted like any other.
+    this.#contain(() => {
+      greeting = Buffer.concat([own, toClient?.(fromServer) ?? fromServer]);
+      first = toServer?.(this.#early) ?? this.#early;
+    });
     this.#early = NOTHING;
     const carrier = nextCarrier();
     const sinceMs = now();
@@ -538,6 +571,7 @@ export class Connection {
       onPassed: this.#kept?.passesFor === null ? this.#passed : undefined,
       parting: (why) => (this.#kept?.passesFor === null ? this.#kept.keeper.parting(why) : null),
       onServerLeft: (how) => this.#serverLeft(destination, { how, ageMs: now() - sinceMs }),
+      onFault: this.#fail,
       onServerClosed: () => {
         if (session.isDismissed) this.#countCut(destination);
         this.#closeIfDone();
@@ -584,7 +618,7 @@ export class Connection {
   readonly #leaveIfIdle = (): void => {
     const phase = this.#phase;
     if (phase.kind === "session" && this.#kept?.mayLeave && this.#context.isVacated(phase.destination))
-      void this.#save();
+      this.#save().catch(this.#fail);
   };
 
   async #save(): Promise<void> {
@@ -623,10 +657,13 @@ export class Connection {
     });
     const phase: PhaseOf<"talking"> = { kind: "talking", destination, talk, kept, dialledMs };
     this.#phase = phase;
-    await kept.run(talk).then(
-      (outcome) => this.#phase === phase && this.#talked(phase, outcome),
-      (error: unknown) => this.#phase === phase && this.#talkFailed(phase, error),
-    );
+    await kept
+      .run(talk)
+      .then(
+        (outcome) => this.#phase === phase && this.#talked(phase, outcome),
+        (error: unknown) => this.#phase === phase && this.#talkFailed(phase, error),
+      )
+      .catch(this.#fail);
   }
 
   #talked({ destination, talk, kept, dialledMs }: PhaseOf<"talking">, outcome: "saved" | "continues"): void {

@@ -28,8 +28,6 @@ export interface ConnectorOptions {
   /** Named in refusals. */
   dataservice: DataserviceName;
   listenHost: string;
-  /** Sockets that listen on `listenHost` already, by their port. */
-  passedSockets?: ReadonlyMap<number, Socket> | undefined;
   /** The port for writers; 0 lets the system choose. */
   listenPort: number;
   /** The port for readers; 0 lets the system choose. Without it there is no listener for readers. */
@@ -98,7 +96,7 @@ export class Connector {
     const nextCarrier = (): Carrier | null => carriers[sessions++ % carriers.length] ?? null;
     this.#logins = options.keeping ? new Moves(options.keeping, log, () => this.#tellMoved()) : null;
     this.#moves = this.#logins?.keepsSessions ? this.#logins : null;
-    const passing = { acceptProxy, sendProxy, nextCarrier, moves: this.#logins, passedSockets: options.passedSockets };
+    const passing = { acceptProxy, sendProxy, nextCarrier, moves: this.#logins };
     const common = { protocol, listenHost, holdTimeoutMs, dialTimeoutMs, lookup, ...passing, now, onTrouble, log };
     this.#readWrite = new Listener({
       ...common,
@@ -123,9 +121,10 @@ export class Connector {
   /**
    * Listens on each port. If one is not available, rejects with the system's error, which names the port. The other one
    * serves, and another call tries the missing one again. `readOnlyPort` is null without a listener for readers.
+   * `passed`: sockets that listen on `listenHost` already, by their port.
    */
-  async start(): Promise<{ port: number; readOnlyPort: number | null }> {
-    const starting = this.#listeners().map((listener) => listener.start());
+  async start(passed?: ReadonlyMap<number, Socket>): Promise<{ port: number; readOnlyPort: number | null }> {
+    const starting = this.#listeners().map((listener) => listener.start(passed));
     await Promise.allSettled(starting);
     const [port = 0, readOnlyPort = null] = await Promise.all(starting);
     return { port, readOnlyPort };
@@ -266,6 +265,22 @@ export class Connector {
     const { moved, cut } = this.#moves.latest;
     const { epoch, preparedFor } = this.#switch;
     return { epoch, ...(preparedFor !== undefined && { preparedFor }), ...this.#moving(), moved, cut };
+  }
+
+  /** Of the listening sockets. */
+  get descriptors(): number[] {
+    return this.#listeners()
+      .map(({ descriptor }) => descriptor)
+      .filter((descriptor) => descriptor >= 0);
+  }
+
+  get hasClients(): boolean {
+    return this.#listeners().some(({ hasClients }) => hasClients);
+  }
+
+  /** Leaves new clients to another process. Those that it has are served as before. */
+  stopAccepting(): void {
+    for (const listener of this.#listeners()) listener.stopAccepting();
   }
 
   /** Stops listening and ends every connection; resolves when every client's socket is closed. */

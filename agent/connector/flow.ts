@@ -10,6 +10,7 @@ import type { Socket } from "node:net";
 import { NOTHING } from "./bytes.ts";
 import type { Carrier, Loan } from "./carrier/carrier.ts";
 import { writeAtOnce, KeptBufferSocket, readChunks } from "./socket-io.ts";
+import { crash } from "../process/faults.ts";
 
 /**
  * A flow is lent after so many small chunks in a row. A session that ends with its first statement would gain nothing, and large chunks
@@ -37,6 +38,8 @@ export interface FlowOptions {
   lending?: Lending | null;
   /** All that was read has been forwarded. Called once at the beginning, and then after each chunk. */
   onPassed?: (() => void) | undefined;
+  /** `edit` has thrown. Nothing more is forwarded. */
+  onFault?: (error: unknown) => void;
 }
 
 export class Flow {
@@ -59,17 +62,37 @@ export class Flow {
   #watcher: ((chunk: Buffer) => void) | null = null;
 
   /** Takes over reading a paused `source`; nothing moves before the first `advance`. */
-  constructor({ source, destination, first, edit, isHolding, mayForward, lending, onPassed }: FlowOptions) {
+  constructor({
+    source,
+    destination,
+    first,
+    edit,
+    isHolding,
+    mayForward,
+    lending,
+    onPassed,
+    onFault = crash,
+  }: FlowOptions) {
     this.#source = source;
     this.#destination = destination;
     this.#mayForward = mayForward;
-    this.#edit = edit;
+    this.#edit =
+      edit &&
+      ((chunk) => {
+        try {
+          return edit(chunk);
+        } catch (error) {
+          this.stop();
+          onFault(error);
+          return NOTHING;
+        }
+      });
     this.#isHolding = isHolding;
     this.#waiting = first.length > 0 ? first : null;
     this.#sourceEnded = source.readableEnded;
     this.#onPassed = onPassed;
     this.#stopReading = readChunks(source, (chunk) => {
-      this.#waiting = edit ? edit(chunk) : chunk;
+      this.#waiting = this.#edit ? this.#edit(chunk) : chunk;
       this.advance();
       this.#smallChunks = chunk.length < LEND_AFTER.belowBytes ? this.#smallChunks + 1 : 0;
       if (lending && !edit && this.#smallChunks >= LEND_AFTER.chunks) this.#lend(lending);

@@ -11,7 +11,7 @@ import { keepAlive } from "./keepalive.ts";
 import { Connection, type ConnectionContext, type SendProxy } from "./connection.ts";
 import type { Fate } from "./forecast.ts";
 import { lacksPasswordIn } from "./keep/filed-passwords.ts";
-import { withKeptBuffer } from "./socket-io.ts";
+import { withKeptBuffer, descriptorOf } from "./socket-io.ts";
 import { LetInPace, Spread } from "./spread.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
 import { clientIn, receiveProxyHeader } from "./proxy-protocol.ts";
@@ -25,7 +25,7 @@ import {
 import { SpacedSignal } from "../os/spaced-signal.ts";
 import { type Choose, Sticky } from "./sticky.ts";
 
-/** A forecast is made often, and each account costs it a reading of the password file. */
+/** A forecast is made often, and each account costs it a search of the password file. */
 const FORECAST_ACCOUNTS = 100;
 
 export interface ListenerOptions<State, AnyRoute extends Route> {
@@ -35,8 +35,6 @@ export interface ListenerOptions<State, AnyRoute extends Route> {
   listenHost: string;
   /** 0 lets the system choose. */
   listenPort: number;
-  /** Sockets that listen on `listenHost` already, by their port. */
-  passedSockets?: ReadonlyMap<number, Socket> | undefined;
   /** How long a client waits for a server, counted from its accept, and how long a session waits for a new proof. */
   holdTimeoutMs: number;
   /** How long one TCP connection to a server may take. */
@@ -173,16 +171,29 @@ export class Listener<State, AnyRoute extends Route> {
    * Listens, unless it does so already, and resolves with the port. Rejects with the system's error when the address is
    * not available; it can then be called again.
    */
-  async start(): Promise<number> {
+  async start(passedSockets?: ReadonlyMap<number, Socket>): Promise<number> {
     const { listenPort: port, listenHost: host } = this.#options;
     if (!this.#isListening) {
-      const passed = this.#options.passedSockets?.get(port);
+      const passed = passedSockets?.get(port);
       if (passed) this.#server.listen(passed, BACKLOG);
       else this.#server.listen({ port, host, backlog: BACKLOG });
       await once(this.#server, "listening");
       this.#isListening = true;
     }
     return (this.#server.address() as AddressInfo).port;
+  }
+
+  /** -1 while it does not listen. */
+  get descriptor(): number {
+    return descriptorOf(this.#server);
+  }
+
+  get hasClients(): boolean {
+    return this.#connections.size + this.#unproxied.size > 0;
+  }
+
+  stopAccepting(): void {
+    this.#server.close();
   }
 
   /** Takes a route. Every session that it supersedes is cut before this returns. */

@@ -19,6 +19,7 @@ export interface SessionOptions extends Pick<FlowOptions, "mayForward" | "lendin
   /** The server has ended the session after it had sent data, and the client had not: the server may have failed. */
   onServerLeft: (how: "closed" | "reset") => void;
   onServerClosed: () => void;
+  onFault: (error: unknown) => void;
   /** The error that tells the client why its session ends, if one can follow the bytes that it has got. */
   parting?: ((why: string) => Buffer | null) | undefined;
 }
@@ -37,10 +38,10 @@ export class Session {
 
   /** Takes over reading both paused sockets; nothing moves before the first `advance`. */
   constructor(options: SessionOptions) {
-    const { client, server, toServer, toClient, mayForward, lending = null, onPassed } = options;
+    const { client, server, toServer, toClient, mayForward, lending = null, onPassed, onFault } = options;
     this.#options = options;
     this.server = server;
-    const rules = { mayForward, lending, onPassed };
+    const rules = { mayForward, lending, onPassed, onFault };
     this.#up = new Flow({ source: client, destination: server.stream, ...toServer, ...rules });
     this.#down = new Flow({ source: server.stream, destination: client, ...toClient, ...rules });
     client.once("end", this.#clientEnded);

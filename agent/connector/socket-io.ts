@@ -2,7 +2,7 @@
  * Sockets that read into one buffer, which they keep. Others allocate 64 KiB for each chunk and leave them to the garbage collector,
  * which takes as long as passing the chunk on.
  */
-import { Socket, type SocketConstructorOpts } from "node:net";
+import { Socket, type SocketConstructorOpts, type Server } from "node:net";
 import { writeSync } from "node:fs";
 
 /** A socket gets the larger one when a chunk has filled the first. V8 collects all garbage the more often, the more is allocated. */
@@ -81,6 +81,6 @@ export function writeAtOnce(socket: Socket, chunk: Buffer): number {
 }
 
 /** -1 without one. After the socket's end the number may belong to another file. */
-export function descriptorOf(socket: Socket): number {
+export function descriptorOf(socket: Socket | Server): number {
   return (socket as unknown as { _handle?: { fd?: number } | null })._handle?.fd ?? -1;
 }

@@ -15,7 +15,7 @@ export interface RestorePlace {
 export interface RestoreTask {
   signal: AbortSignal;
   /** Begins again while the copy grows. */
-  deadline: Pick<Deadline, "beginAgain" | "isOver">;
+  deadline: Deadline;
   onProgress: (progress: CopyProgress) => void;
   warn?: ((text: string) => void) | undefined;
 }

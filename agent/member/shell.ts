@@ -7,7 +7,7 @@ import type { MemberLogEvent, MemberState, MemberStep, Task } from "#shared/core
 import { nextDeadlineMs, step } from "#shared/core/member/step.ts";
 import type { ConfigPort } from "#shared/core/shell/config.ts";
 import { AgentShell } from "#shared/core/shell/shell.ts";
-import type { BackupHost } from "../backup/host.ts";
+import type { BackupHost } from "./backup/host.ts";
 import { readClocks } from "../os/clocks.ts";
 import type { OnLate } from "./coordinator/client.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
@@ -26,6 +26,7 @@ import { ProfileWatch } from "./profile.ts";
 import { withoutOrders } from "./watch/orders.ts";
 import type { ManagerWatch } from "./watch/other-manager.ts";
 import type { PollOutcome } from "./coordinator/failures.ts";
+import { contain, crash } from "../process/faults.ts";
 
 const NO_SERVER: EngineOutcome = { ok: false, code: "no-server", detail: "this host carries no server" };
 const NO_FIREWALL: EngineOutcome = { ok: false, code: "no-door", detail: "this host has no lease firewall" };
@@ -57,9 +58,10 @@ export interface HostPorts {
   /** Writes the durable state; throws a StateFileError when it could not. */
   keep: (durable: MemberState["durable"], fsync: boolean) => void;
   connectorReport: () => ConnectorReport | null;
+  processTroubles?: () => Poll["processes"];
   /** The routes of a reply; `sentBootMs` is when its poll was sent, by the clock that includes sleep. */
   onRoutes: (routes: Reply["routes"], sentBootMs: number) => void;
-  onConnectorOrders: (orders: ConnectorOrders) => void;
+  onConnectorOrders: (orders: ConnectorOrders, isWatched: boolean) => void;
   onLogEvent: (reason: MemberLogEvent) => void;
   onWarning?: (text: string) => void;
   onPollOutcome: (outcome: PollOutcome) => void;
@@ -80,14 +82,14 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
       machine: { step, nextDeadlineMs },
       clocks: readClocks,
       after: (ms, then) => {
-        const timer = setTimeout(then, ms);
+        const timer = setTimeout(essential(then), ms);
         return () => clearTimeout(timer);
       },
-      soon: setImmediate,
+      soon: (then) => void setImmediate(essential(then)),
       keep: (durable, fsync) => isKept(ports, durable, fsync),
       guard: (state) => {
         ports.guard(state);
-        hook?.observe(state);
+        contain("the hook", () => hook?.observe(state));
       },
       hasServer: engine !== null,
       observe: (then) =>
@@ -98,7 +100,8 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
             divergedFrom: diverged?.primary,
           })
           .then((view) => managers?.withTrouble(view, shell.state) ?? view)
-          .then((view) => then(hook?.withFailure(view) ?? view)),
+          .then((view) => then(hook?.withFailure(view) ?? view))
+          .catch(crash),
       run: (task, { mayOpen, mayReplace, onProgress }, then) => {
         const count = Number(task.kind === "start" || task.kind === "restart");
         starts += count;
@@ -111,18 +114,20 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
           onWarning: ports.onWarning,
         })
           .finally(() => (starts -= count))
-          .then(then);
+          .then(then)
+          .catch(crash);
       },
       cancelCopy: () => engine?.cancelCopy(),
-      setFirewall: (rule, then) => void (firewall?.set(rule) ?? Promise.resolve(NO_FIREWALL)).then(then),
+      setFirewall: (rule, then) => void (firewall?.set(rule) ?? Promise.resolve(NO_FIREWALL)).then(then).catch(crash),
       aboutHost: () => ({
         connector: connectorReport(),
         peer: ports.peers?.endpoint ?? null,
         hostOrder: service?.order,
         rebuild: ports.rebuilds && { method: ports.rebuilds.method, losses: ports.rebuilds.retention.losses },
-        backup: ports.backups?.report,
+        backup: contain("the report on backups", () => ports.backups?.report),
+        processes: ports.processTroubles?.(),
         jobs: ports.jobs?.report,
-        profile: profile?.report(),
+        profile: contain("the server's profile", () => profile?.report()),
         agentKeys: ports.agentKeys,
         streamTag: ports.streamTag,
         watch: managers?.report(shell.state),
@@ -132,7 +137,10 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         const hearLate: OnLate = (outcome) => {
           if (poll.seq > shell.state.live.answeredSeq) hear(poll, outcome, (reply) => reply && onLate(reply));
         };
-        void ports.poll(poll, isAlone, hearLate).then((outcome) => hear(poll, outcome, then));
+        void ports
+          .poll(poll, isAlone, hearLate)
+          .then((outcome) => hear(poll, outcome, then))
+          .catch(crash);
       },
       letsClientsThrough: () => routes.letsClientsThrough,
       nudge: (hosts) => ports.peers?.nudge(hosts),
@@ -148,7 +156,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
   const routes = routesOf(ports, shell);
   const hear = (poll: Poll, outcome: PollOutcome, then: (reply: Reply | null) => void): void => {
     if (shell.isStopped) return;
-    ports.onPollOutcome(outcome);
+    contain("the handling of a reply", () => ports.onPollOutcome(outcome));
     service?.hear(poll, outcome, starts > 0);
     if (outcome.kind !== "reply") {
       routes.askPeers();
@@ -157,18 +165,30 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     const reply = ports.watchesOnly === true ? withoutOrders(outcome.reply) : outcome.reply;
     ({ diverged } = reply);
     // Before the routes, so that no client is let in whom an operator keeps out.
-    ports.onConnectorOrders(reply.connector ?? NO_ORDERS);
+    ports.onConnectorOrders(reply.connector ?? NO_ORDERS, reply.watched === true);
     ports.peers?.learn(reply);
     routes.hear(reply.routes, poll.clocks);
     then(reply);
-    if (reply.installation?.decides !== false) ports.jobs?.obey(reply.jobs);
-    profile?.hear(reply);
+    if (reply.installation?.decides !== false) contain("a job", () => ports.jobs?.obey(reply.jobs));
+    contain("the server's profile", () => profile?.hear(reply));
+    const { logNeeds } = reply;
     // Before the bootstrap a server belongs to its owner.
-    if (reply.logNeeds && shell.state.durable.founded) engine?.keepLog(reply.logNeeds);
+    if (logNeeds && shell.state.durable.founded) contain("the retention of the log", () => engine?.keepLog(logNeeds));
   };
   engine?.onHint(() => shell.observe());
   shell.start();
   return shell;
+}
+
+/** After an error here the shell would wait for ever, and lose its lease. A new agent keeps that. Spec: PROC-1 */
+function essential(work: () => void): () => void {
+  return () => {
+    try {
+      work();
+    } catch (error) {
+      crash(error);
+    }
+  };
 }
 
 function configPort(driver: ConfigDriver): ConfigPort {

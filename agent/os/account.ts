@@ -96,3 +96,26 @@ export async function accountName(uid: number): Promise<string> {
     return String(uid);
   }
 }
+
+/** Setup creates it for connectors. */
+export const CONNECTOR_ACCOUNT = "interrex";
+const NOBODY = { uid: 65_534, gid: 65_534 };
+
+/** A process of root takes that account for good, or else `nobody`. Returns why it cannot, or null. */
+export function dropRoot(): string | null {
+  if (process.getuid?.() !== 0) return null;
+  let account: RunAs = NOBODY;
+  try {
+    account = accountNamed(CONNECTOR_ACCOUNT);
+  } catch {
+    // The host was set up by hand.
+  }
+  try {
+    process.setgroups?.([]);
+    process.setgid?.(account.gid);
+    process.setuid?.(account.uid);
+    return null;
+  } catch (error) {
+    return (error as Error).message;
+  }
+}

@@ -137,3 +137,13 @@ export async function sizeOf(directory: string, except?: RegExp): Promise<number
   }
   return bytes;
 }
+
+/** Changes with the file, also when a link leads to another. */
+export function stampOf(path: string): string {
+  try {
+    const { ino, size, ctimeMs } = statSync(path);
+    return `${ino} ${size} ${ctimeMs};`;
+  } catch {
+    return "missing;";
+  }
+}

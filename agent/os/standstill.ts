@@ -12,15 +12,27 @@ const MAX_GAP_MS = 1_000;
 let seenMs: number | null = null;
 let stoodMs = 0;
 let fences = 0;
+/** How late each tick of the last minute was. */
+const delaysMs = new Float64Array(60_000 / TICK_MS);
 
 /** Without this call all time counts, as it should in the guardian and the console. Returns what ends the watch. */
 export function watchStandstills(): () => void {
   seenMs = performance.now();
-  const ticks = setInterval(awakeMs, TICK_MS).unref();
+  let [count, tickedMs] = [0, seenMs];
+  const ticks = setInterval(() => {
+    delaysMs[count++ % delaysMs.length] = performance.now() - tickedMs - TICK_MS;
+    tickedMs = performance.now();
+    awakeMs();
+  }, TICK_MS).unref();
   return () => {
     clearInterval(ticks);
     seenMs = null;
   };
+}
+
+/** The longest delay of the event loop in the last minute. */
+export function longestDelayMs(): number {
+  return Math.round(Math.max(0, ...delaysMs));
 }
 
 export function awakeMs(): number {

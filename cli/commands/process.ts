@@ -28,6 +28,7 @@ import { COORDINATOR_OPTIONS, parseCoordinator, USUAL_ADDRESS, type TypedOptions
 import { expectNoOperands, optionText } from "./operands.ts";
 
 const AGENT_MODULE = "../../agent/main.ts";
+const CHECK_MODULE = "../../agent/tools/check/main.ts";
 const SETUP_MODULE = "../../agent/tools/setup/main.ts";
 const CONTAINER_MODULE = "../../agent/tools/container/main.ts";
 const RECOVERY_MODULE = "../../agent/backup/recovery/main.ts";
@@ -39,7 +40,7 @@ const COORDINATOR_MODULE = "../../selfhost/runtime/run.ts";
 const SYSTEMD = "/run/systemd/system";
 const USUAL_CONFIG = "/etc/interrex/agent.toml";
 
-type AgentMain = (argv: { config: string; check: boolean; json: boolean }) => Promise<number>;
+type AgentMain = (argv: { config: string; json: boolean }) => Promise<number>;
 type SetupMain = (words: object, how: { apply: boolean; json: boolean }) => Promise<number>;
 type ContainerMain = (words: object, command: string[]) => Promise<number>;
 type RehearseMain = (words: object, json: boolean) => Promise<number>;
@@ -70,8 +71,10 @@ const RUNNING: CommandSpec = {
     expectNoOperands(call, RUNNING);
     const check = call.options["check"] === true;
     const config = check ? configOf(call) : required(call, "config", RUNNING);
-    const agentMain = await load<AgentMain>(AGENT_MODULE, "agentMain");
-    return agentMain({ config, check, json: session.json });
+    const main = await (check
+      ? load<AgentMain>(CHECK_MODULE, "checkMain")
+      : load<AgentMain>(AGENT_MODULE, "agentMain"));
+    return main({ config, json: session.json });
   },
 };
 

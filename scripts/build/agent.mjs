@@ -1,5 +1,5 @@
 /**
- * Bundles the agent and its guardian into dist/agent, so that they start faster. Does nothing when the bundle is fresh.
+ * Bundles the agent and its other processes into dist/agent, so that they start faster. Does nothing when the bundle is fresh.
  * Without a bundle the agent runs from its sources. Plain JavaScript: `node scripts/build/agent.mjs`.
  */
 import { mkdirSync, mkdtempSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -13,6 +13,8 @@ const ENTRY_POINTS = {
   agent: "agent/main.ts",
   guardian: "agent/guardian/main.ts",
   check: "agent/tools/check/job-main.ts",
+  connector: "agent/connector/main.ts",
+  backup: "agent/backup/main.ts",
   carrier: "agent/connector/carrier/thread.ts",
   binlog: "agent/engine/binlog-engines.ts",
   archive: "agent/backup/archive-main.ts",

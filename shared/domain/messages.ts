@@ -24,6 +24,7 @@ import type { ConfigOrder, ConfigReport } from "./server-config.ts";
 import type { ProfileOrder, ProfileReport } from "./server-profile.ts";
 import type { SecretsOrder, SecretsReport } from "./secrets.ts";
 import type { WatchReport } from "./watch.ts";
+import type { ProcessTroubles } from "./processes.ts";
 
 /** Where clients and replicas reach a server. */
 export interface Endpoint {
@@ -373,6 +374,8 @@ export interface Poll {
   secrets?: SecretsReport | undefined;
   /** `stop` stands until the next start or boot, `start` until the server runs. Protocol version 3. */
   hostOrder?: HostOrder | undefined;
+  /** Absent while all of the host's processes are well; protocol version 5. */
+  processes?: ProcessTroubles | undefined;
   /** Protocol version 3. */
   rebuild?: RebuildReport | undefined;
   /** Protocol version 3. */

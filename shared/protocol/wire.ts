@@ -33,6 +33,7 @@ import { zConfigOrder, zConfigReport } from "./config.ts";
 import { zProfileOrder, zProfileReport } from "./server-profile.ts";
 import { zSecretsOrder, zSecretsReport } from "./rotation.ts";
 import { MANAGER_STATES, MAX_WATCH } from "../domain/watch.ts";
+import { PROCESS_NAMES, PROCESS_TROUBLES } from "../domain/processes.ts";
 
 export const zName = z.string().regex(NAME_PATTERN, { error: `must be ${NAME_RULE}` });
 const zCount = z.int().min(0);
@@ -418,6 +419,8 @@ export const zPoll = z.strictObject({
   secrets: zSecretsReport.optional(),
   /** What the host's service manager is doing with the server; protocol version 3. */
   hostOrder: z.enum(["stop", "start"]).optional(),
+  /** Protocol version 5. */
+  processes: z.partialRecord(z.enum(PROCESS_NAMES), z.enum(PROCESS_TROUBLES)).optional(),
   rebuild: zRebuildReport.optional(),
   backup: zBackupReport.optional(),
   /** The newest job of each kind; protocol version 4. */

@@ -10,7 +10,7 @@ test("only what was observed since the promotion gets the epoch, in a form that 
   const report = { windows, failing: { forMs: 0.5, detail: "x".repeat(5_000) }, gap: null, ageMs: 0 };
   const watcher = watchInReigns(
     () => ({ phase }) as MemberState,
-    () => ({ report, close: () => {} }),
+    () => ({ report }),
   );
   expect(watcher.report?.epoch).toBeUndefined();
   phase = { kind: "open", epoch: 2 };

@@ -19,7 +19,7 @@ import { pino } from "pino";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { Backups } from "../../agent/backup/backups.ts";
 import { DUE_FILE } from "../../agent/config/backup-keys.ts";
-import { BackupHost } from "../../agent/backup/host.ts";
+import { BackupHost } from "../../agent/member/backup/host.ts";
 import { readConfig } from "../../agent/config/config.ts";
 import { JobRunner } from "../../agent/member/jobs/runner.ts";
 import { Deadline } from "../../agent/os/deadline.ts";
@@ -62,7 +62,8 @@ function configWith(keys: Record<string, string>) {
 type Runner = JobRunner & { host: BackupHost };
 
 async function runnerWith(keys: Record<string, string>): Promise<Runner> {
-  const host = (await BackupHost.open(configWith(keys), log))!;
+  const host = BackupHost.open(configWith(keys), log)!;
+  onTestFinished(() => host.link.close());
   return Object.assign(new JobRunner(host.works, { stateDirectory: at("state"), log, onEnd: () => {} }), { host });
 }
 

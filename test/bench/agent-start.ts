@@ -1,6 +1,7 @@
 /**
- * What a restart of the primary's agent costs: its processor time until it sends its first poll, and at rest its memory
- * beyond an empty Node process's. `npm run -s bench:agent-start -- [--runs N] [--rest SECONDS] [--spinners N]`.
+ * What a restart of the primary's agent costs: its processor time until it sends its first poll, and at rest the memory
+ * of each process. `npm run -s bench:agent-start -- [--runs N] [--rest SECONDS] [--spinners N] [--engine NAME]
+ * [--beside PATH]`. The last names another checkout, whose agents take turns with this one's.
  */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -15,9 +16,14 @@ import { Stage } from "../harness/stage.ts";
 import { until } from "../harness/until.ts";
 import { buildAgent } from "../harness/build-agent.ts";
 import { endedChildrenSeconds, TICKS_PER_SECOND } from "./load/processes.ts";
+import { REX } from "../harness/rex.ts";
+import { databaseNamed } from "../harness/options.ts";
+import { resolve } from "node:path";
 
 const { values } = parseArgs({
   options: {
+    engine: { type: "string", default: "postgres" },
+    beside: { type: "string" },
     runs: { type: "string", default: "20" },
     rest: { type: "string", default: "60" },
     /** How many processes want all of a processor meanwhile. */
@@ -25,7 +31,6 @@ const { values } = parseArgs({
   },
 });
 const [runs, restS, spinnerCount] = [Number(values.runs), Number(values.rest), Number(values.spinners)];
-const REPLICA = "db2";
 const BETWEEN_MS = 1_000;
 const GUARDIAN_MS = 30_000;
 
@@ -36,33 +41,46 @@ interface Start {
 }
 
 buildAgent();
-const stage = await Stage.open(() => {});
+const checkouts = [REX, ...(values.beside ? [resolve(values.beside, "cli/rex.mjs")] : [])];
+const stages: Stage[] = [];
 const spin = () => spawn(process.execPath, ["-e", "for (;;);"], { stdio: "ignore", detached: true });
 let spinners: ReturnType<typeof spin>[] = [];
 const endSpinners = () => spinners.splice(0).forEach((spinner) => spinner.kill("SIGKILL"));
 try {
-  const cluster = await stage.cluster();
+  const setups = [];
+  for (const rex of checkouts) setups.push(await setUp(rex));
+  spinners = Array.from({ length: spinnerCount }, spin);
+  for (let run = 0; run < runs; run += 1)
+    for (const { cluster, host, relay, starts } of setups) {
+      await cluster.untilOnline();
+      await pause(BETWEEN_MS);
+      starts.push(await restart(host, relay));
+    }
+  for (const { rex, host, starts } of setups) {
+    console.log(rex);
+    tellStarts(starts, await restartGuardian(host));
+  }
+  endSpinners();
+  await pause(restS * 1_000);
+  for (const { rex, cluster } of setups) tellMemory(rex, cluster);
+} finally {
+  endSpinners();
+  for (const stage of stages) await stage.end();
+}
+process.exit(0);
+
+/** db3 has backups. */
+async function setUp(rex: string) {
+  const stage = await Stage.open(() => {}, databaseNamed(values.engine));
+  stages.push(stage);
+  const cluster = await stage.cluster({ agentRex: rex });
   await cluster.untilOnline();
+  await cluster.host("db3").serveAnother({ more: { backup_tool: '"command"', backup_command: '"true"' } });
   const host = cluster.host(FIRST_PRIMARY);
   const relay = await openRelay(Number(new URL(cluster.coordinator.url).port));
   await host.reachCoordinatorAt(`http://127.0.0.1:${relay.port}`);
-  spinners = Array.from({ length: spinnerCount }, spin);
-  const starts: Start[] = [];
-  for (let run = 0; run < runs; run += 1) {
-    await cluster.untilOnline();
-    await pause(BETWEEN_MS);
-    starts.push(await restart(host, relay));
-  }
-  const guardianMs = await restartGuardian(host);
-  endSpinners();
-  tellStarts(starts, guardianMs);
-  await tellMemory(cluster);
-  relay.server.close();
-} finally {
-  endSpinners();
-  await stage.end();
+  return { rex, cluster, host, relay, starts: [] as Start[] };
 }
-process.exit(0);
 
 interface Relay {
   port: number;
@@ -89,12 +107,12 @@ async function openRelay(coordinatorPort: number): Promise<Relay> {
 async function restart(host: RealHost, relay: Relay): Promise<Start> {
   await host.endAgent();
   const beganMs = performance.now();
-  const polled = new Promise<Start>((resolve) => {
+  const polled = new Promise<Start>((onPoll) => {
     relay.onFirstBytes = () => {
       const { agentPid } = host;
       if (agentPid === null) return;
       relay.onFirstBytes = () => {};
-      resolve({
+      onPoll({
         ownMs: processorMs(agentPid),
         childrenMs: endedChildrenSeconds(agentPid) * 1_000,
         wallMs: performance.now() - beganMs,
@@ -128,22 +146,19 @@ function tellStarts(starts: readonly Start[], guardianMs: number): void {
   console.log(`processor time of a guardian until it stands: ${guardianMs.toFixed(0)} ms`);
 }
 
-async function tellMemory(cluster: RealCluster): Promise<void> {
-  const empty = spawn(process.execPath, ["-e", "setInterval(() => {}, 1e6)"], { stdio: "ignore" });
-  await pause(restS * 1_000);
-  const emptyMib = residentMib(empty.pid ?? 0);
-  empty.kill("SIGKILL");
-  console.log(`after ${restS} s of rest, resident; an empty Node process: ${emptyMib.toFixed(1)} MiB`);
-  const host = cluster.host(FIRST_PRIMARY);
+/** A process's own memory is what no file backs. The rest is mostly Node's program, which all share. */
+function tellMemory(rex: string, cluster: RealCluster): void {
+  console.log(`${rex}, after ${restS} s of rest:`);
+  const [host, router] = [cluster.host(FIRST_PRIMARY), cluster.host(ROUTER)];
   for (const [name, pid] of [
     ["the agent of the primary", host.agentPid],
-    ["the agent of a replica", cluster.host(REPLICA).agentPid],
-    ["the agent of a host with a connector", cluster.host(ROUTER).agentPid],
+    ["the agent of a replica", cluster.host("db2").agentPid],
+    ["the agent of a router", router.agentPid],
     ["a guardian", host.guardianPid],
-  ] as const) {
-    const mib = residentMib(pid ?? 0);
-    console.log(`  ${name}: ${mib.toFixed(1)} MiB, ${(mib - emptyMib).toFixed(1)} more`);
-  }
+    ["a connector", router.childPids("connector")[0]],
+    ["a backup process", cluster.host("db3").childPids("backup")[0]],
+  ] as const)
+    if (pid) console.log(`  ${name}: ${mibOf(pid, "VmRSS")} MiB resident, ${mibOf(pid, "RssAnon")} of its own`);
 }
 
 /** The processor time of all threads of a process. */
@@ -154,6 +169,7 @@ function processorMs(pid: number): number {
   return threads.reduce((sum, nanoseconds) => sum + nanoseconds, 0) / 1e6;
 }
 
-function residentMib(pid: number): number {
-  return Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1] ?? 0) / 1_024;
+function mibOf(pid: number, field: string): string {
+  const [, kib = ""] = readFileSync(`/proc/${pid}/status`, "utf8").split(`${field}:`);
+  return (Number.parseInt(kib, 10) / 1_024).toFixed(1);
 }

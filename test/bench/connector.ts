@@ -3,7 +3,7 @@
  * are measured by turns.
  */
 import { readdirSync, readFileSync } from "node:fs";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { findPostgres } from "../harness/binaries.ts";
 import { median } from "../harness/figures.ts";
@@ -11,7 +11,7 @@ import { runToEnd } from "../harness/rex.ts";
 import { Stage } from "../harness/stage.ts";
 import { buildAgent } from "../harness/build-agent.ts";
 import { type Runner, startSelects } from "./connector/selects.ts";
-import { openEncryptedWays, openWays, type Way, type WayName, type Ways } from "./connector/ways.ts";
+import { openEncryptedWays, openWays, type Way, type WayName, type Ways, openWaysBeside } from "./connector/ways.ts";
 import { useDebianPostgres } from "../harness/options.ts";
 
 /** What one turn found. Times are in microseconds; a field that the load does not have is NaN. */
@@ -41,6 +41,8 @@ const RIVALS: readonly (readonly [WayName, WayName])[] = [
   ["no threads", "HAProxy"],
   ["keep_sessions", "pgbouncer"],
   ["no file", "pgbouncer"],
+  ["connector", "other"],
+  ["keep_sessions", "other keep_sessions"],
 ];
 
 const STREAM_ROWS = 10_000;
@@ -77,12 +79,13 @@ const HELP = `Usage: node scripts/run.mjs test/bench/connector.ts [OPTIONS]
 How fast do applications reach their primary: straight, through a connector (default, no threads, keep_sessions), through
 HAProxy (mode tcp), and through pgbouncer (pool_mode = session)?
 \`pgbench -S\` and one COPY run on each way by turns, on a dataservice of their own.
-Each connector runs in an agent, which has priority over other processes.
+Each connector has priority over other processes.
 
   --runs N       measure everything so many times, and print the medians (default 20)
   --only LIST    of ${Object.keys(LOADS).join(",")}: the numbers are clients
   --tls          with SCRAM, and TLS on both sides of keep_sessions (client_tls = "require") and of pgbouncer. "no file" is
                  the same without password_file. The default connector passes TLS through.
+  --beside PATH  against the connector of another checkout, after \`npm ci\` there
   --help         this text
 
   added latency   how much longer an answer takes than on the straight way
@@ -191,6 +194,7 @@ interface Options {
   runs: number;
   loads: Load[];
   tls: boolean;
+  beside: string | undefined;
 }
 
 function optionsOf(args: string[]): Options | null {
@@ -200,6 +204,7 @@ function optionsOf(args: string[]): Options | null {
       runs: { type: "string", default: "20" },
       only: { type: "string", default: Object.keys(LOADS).join(",") },
       tls: { type: "boolean", default: false },
+      beside: { type: "string" },
       help: { type: "boolean", default: false },
     },
   });
@@ -211,16 +216,18 @@ function optionsOf(args: string[]): Options | null {
     if (!load) throw new Error(`--only: '${name}' is none of ${Object.keys(LOADS).join(", ")}`);
     return load;
   });
-  return { runs, loads, tls: values.tls };
+  return { runs, loads, tls: values.tls, beside: values.beside };
 }
 
-async function compare({ runs, loads, tls }: Options): Promise<void> {
+async function compare({ runs, loads, tls, beside }: Options): Promise<void> {
   buildAgent();
   const stage = await Stage.open(console.error);
   const end = (): void => void stage.end().then(() => process.exit(1));
   for (const name of ["SIGINT", "SIGTERM"] as const) process.once(name, end);
   try {
-    const ways = await (tls ? openEncryptedWays : openWays)(stage);
+    const ways = beside
+      ? await openWaysBeside(stage, resolve(beside, "cli/rex.mjs"))
+      : await (tls ? openEncryptedWays : openWays)(stage);
     await runClient("pgbench", ["-i", "-q", serverAt(ways.ways[0]?.port ?? 0, ways.login)]);
     const rows: string[] = [];
     for (const load of loads) rows.push(...rowsOf(load, await measure(load, ways, { runs, directory: stage.tempdir })));

@@ -46,7 +46,7 @@ export function violationsOf(history: readonly Entry[]): Violation[] {
     ),
     ...as("two-writers", twoWriters(history)),
     ...as("outage", longOutages(history)),
-    ...as("harm", harmfulDisturbances(history)),
+    ...as("harm", [...harmfulDisturbances(history), ...harmfulChildFaults(history)]),
     ...as("not-healed", notHealed(history)),
     ...as("unequal-members", unequalMembers(history)),
     ...as("wrong-recovery", wrongRecoveries(history)),
@@ -155,6 +155,18 @@ function harmfulDisturbances(history: readonly Entry[]): string[] {
   return entriesOf(history, "disturbance").flatMap(({ name, fromMs, seen, cost }) => {
     const harms = harmsOf(seen, cost);
     return harms.length === 0 ? [] : `${name} at ${clockOf(fromMs)}: ${harms.join("; ")}`;
+  });
+}
+
+function harmfulChildFaults(history: readonly Entry[]): string[] {
+  return entriesOf(history, "child-fault").flatMap(({ name, fromMs, atMs, wasShown }) => {
+    const writes = entriesOf(history, "write").filter((each) => each.atMs > fromMs - MIN_OUTAGE_MS && each.atMs < atMs);
+    const primaries = new Set(writes.map(({ server, life }) => `${server} ${life}`));
+    const harms = [
+      ...(primaries.size > 1 ? ["the primary has changed"] : []),
+      ...(wasShown ? [] : ["`ls` did not show it"]),
+    ];
+    return harms.map((harm) => `${name} at ${clockOf(fromMs)}: ${harm}`);
   });
 }
 

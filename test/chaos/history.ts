@@ -119,6 +119,8 @@ export type Entry =
       cost: Cost;
       seen: Seen;
     }
+  /** Noted at its end. `wasShown`: `ls` has named it as a problem. */
+  | { kind: "child-fault"; atMs: number; fromMs: number; name: string; wasShown: boolean }
   | { kind: "repair"; atMs: number; fault: string; host: string }
   /** An operator's command, given as a fault, has failed. `mustWork`: no other fault has disturbed it. */
   | { kind: "refused"; atMs: number; why: string; mustWork?: boolean }

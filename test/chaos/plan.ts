@@ -5,7 +5,7 @@ import { seededRandom, type Random } from "../simulator/random.ts";
 import type { FaultName } from "./faults.ts";
 
 /** Which host that is, is decided when the fault strikes. `coordinator`: the one that decides. `storage`: that of backups and archive. */
-export type Role = "primary" | "replica" | "coordinator" | "standby" | "storage";
+export type Role = "primary" | "replica" | "coordinator" | "standby" | "storage" | "router";
 
 export interface Step {
   fault: FaultName;
@@ -82,6 +82,8 @@ function dataEpisodesOf(random: Random): Episode[] {
       step("restore", "replica"),
       step("power-off", "primary", { afterMs: random.whole(5_000, 15_000), isBeyondL1: true }),
     ],
+    "primary:kill-backups": [step("backup", "coordinator"), step("kill-backups", "primary", soon())],
+    "primary:freeze-backups": [step("backup", "coordinator"), step("freeze-backups", "primary", soon())],
     "primary:unmount-archive": [step("unmount-archive", "primary")],
     "primary:delete-archived": [step("delete-archived", "primary", outage)],
     "primary:cut-archived": [step("cut-archived", "primary", outage)],
@@ -191,6 +193,9 @@ function episodesOf(random: Random, hasSites: boolean): Episode[] {
     ...singles("replica", OF_MEMBERS),
     ...singles("coordinator", OF_ANY_HOST),
     ...singles("standby", ["power-off", "isolate"]),
+    ...singles("router", ["kill-connector"]),
+    // Its clients wait until it is replaced.
+    { name: "router:freeze-connector", steps: [step("freeze-connector", "router", beyond)] },
     ...Object.entries(overlapping).map(([name, steps]) => ({ name, steps })),
     // Longer than the minute within which an alarm is due.
     {

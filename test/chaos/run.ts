@@ -242,8 +242,8 @@ export class Run {
   /** No host has two faults at once: another of its kind takes the second. */
   #hostOf(role: Role, random: Random): Machine {
     const { members, coordinators, at } = this.#service;
-    // It is no host, and its faults need none.
-    if (role === "storage") return at.app1;
+    // The storage is no host, and its faults need none.
+    if (role === "storage" || role === "router") return at.app1;
     const isMember = role === "primary" || role === "replica";
     const leads = (host: Machine) =>
       isMember ? host.name === this.#lastWrite?.server : !this.#standbyUrl.includes(host.address);

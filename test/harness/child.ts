@@ -66,9 +66,9 @@ export class OwnedChild {
   }
 
   /** Asks it to end; after `graceMs` its whole group is killed. */
-  async end(graceMs: number): Promise<void> {
+  async end(graceMs: number, signal: NodeJS.Signals = "SIGTERM"): Promise<void> {
     if (!this.isRunning) return;
-    this.#process.kill("SIGTERM");
+    this.#process.kill(signal);
     const timer = setTimeout(() => this.killGroup(), graceMs);
     await this.ended;
     clearTimeout(timer);

@@ -1,7 +1,7 @@
 /** One host of a real cluster: the processes of its agent and guardian, and its server if it has one. */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { serverProcesses, signal } from "../../agent/os/processes.ts";
+import { serverProcesses, signal, titleOf } from "../../agent/os/processes.ts";
 import { agentConfig, STATE_DIRECTORY, type HostPlan } from "./agent-config.ts";
 import { OwnedChild } from "./child.ts";
 import { freezeAll, thawAll } from "./freeze.ts";
@@ -10,7 +10,7 @@ import { REX } from "./rex.ts";
 import { POSTGRES } from "./database.ts";
 import type { StopMode } from "./server.ts";
 import { until } from "./until.ts";
-import { guardianIn, joinSharedMemory } from "./tempdir.ts";
+import { guardianIn, joinSharedMemory, processesIn } from "./tempdir.ts";
 
 const END_GRACE_MS = 3_000;
 const KILL_DEADLINE_MS = 20_000;
@@ -57,6 +57,14 @@ export class RealHost {
 
   get stateDirectory(): string {
     return join(this.plan.directory, STATE_DIRECTORY);
+  }
+
+  /** The oldest first, unless pids have wrapped around. */
+  childPids(name: "connector" | "backup"): number[] {
+    const program = new RegExp(`/${name}(?:\\.cjs|/main\\.ts)`);
+    return processesIn(this.stateDirectory)
+      .filter((pid) => program.test(titleOf(pid)))
+      .toSorted((a, b) => a - b);
   }
 
   /** The processes of its server. */
@@ -124,10 +132,11 @@ export class RealHost {
     return killed.size;
   }
 
-  /** Kills agent, guardian and server, as if the host went down. Returns how many processes the server had. */
+  /** Kills every process, as if the host went down. Returns how many processes the server had. */
   async crash(): Promise<number> {
     this.killAgent();
     this.killGuardian();
+    for (const pid of this.childPids("connector")) signal(pid, "SIGKILL");
     const killed = await this.kill();
     await this.#agent?.ended;
     this.#isFrozen = false;
@@ -200,11 +209,12 @@ export class RealHost {
     await database.stop(member, mode);
   }
 
-  /** Ends the agent as an operator would: its guardian and its server stay. */
+  /** Ends the agent and its connector, as a stop of their unit does: the guardian and the server stay. */
   async endAgent(): Promise<void> {
     // A frozen process cannot react to SIGTERM.
     if (this.#isFrozen) this.killAgent();
-    await this.#agent?.end(END_GRACE_MS);
+    await this.#agent?.end(END_GRACE_MS, "SIGINT");
+    for (const pid of this.childPids("connector")) signal(pid, "SIGKILL");
   }
 
   noteSharedMemory(): void {
@@ -213,7 +223,9 @@ export class RealHost {
   }
 
   #processes(): number[] {
-    return [this.agentPid, this.guardianPid].filter((pid) => pid !== null).concat(this.servers);
+    return [this.agentPid, this.guardianPid]
+      .filter((pid) => pid !== null)
+      .concat(this.servers, this.childPids("connector"), this.childPids("backup"));
   }
 
   #serverOrThrow(): NonNullable<HostPlan["server"]> {

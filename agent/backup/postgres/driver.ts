@@ -2,7 +2,6 @@
 import type { BackupDriver } from "../driver.ts";
 import { RepositoryWatch } from "./watch.ts";
 import { ServerConnection } from "../../engine/postgres/connection/connection.ts";
-import { separateSettings } from "../../engine/postgres/files/configuration.ts";
 import { useControldataOf } from "../../engine/postgres/files/controldata.ts";
 import { damagedFilesIn, tablesOfFiles, unloggedWarning } from "../../engine/postgres/probe/tables.ts";
 import { nameFor, type PostgresOptions } from "../../engine/postgres/options.ts";
@@ -32,7 +31,6 @@ export function postgresBackups(options: PostgresOptions, repository: Repository
     ...(options.isArchiveListed === true && {
       watchArchive: (agent) => new RepositoryWatch(agent, options, repository),
     }),
-    prepare: () => void separateSettings(dataDirectory, 0),
     examine: async (job, said) => {
       const files = damagedFilesIn(said);
       if (files.length > 0) throw damagedPages(await tablesOfFiles(files, [server]), "The backup does not count");

@@ -22,6 +22,7 @@ const MAX_STORED = 32;
 
 export interface Closing {
   options: PostgresOptions;
+  signal: AbortSignal;
   line: Line;
   /** The last whole segment on this server's disk. */
   lastWhole: number;
@@ -43,7 +44,7 @@ export async function closeGaps(listing: Listing, range: Run, closing: Closing):
   const { dataDirectory, log } = options;
   const holes = () => holesIn(listing.held(line), range);
   const found = holes();
-  const archive = found.length === 0 ? null : archiveOf(options);
+  const archive = found.length === 0 ? null : archiveOf(options, closing.signal);
   if (!archive) return found;
   const history = inLog(dataDirectory, historyFile(line.timeline));
   if (

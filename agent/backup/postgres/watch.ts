@@ -33,12 +33,13 @@ import {
   numberAt,
   type Run,
 } from "../../engine/postgres/archive/line.ts";
-import { closeGapsBy, type GapCloser } from "../../engine/postgres/archive/old-log.ts";
+import type { GapCloser } from "../../engine/postgres/archive/old-log.ts";
 import { Listing } from "./listing.ts";
 import { MAX_SEARCHED, reachesOn, windowsOf } from "./reach.ts";
 import { inTemporaryDirectory } from "./temporary.ts";
 import { inLog, lastDue } from "../../engine/postgres/archive/status.ts";
 import type { Job } from "../../os/job.ts";
+import { withoutCommands } from "../../engine/postgres/archive/command.ts";
 
 const TICK_MS = 1_000;
 const LOOK_EVERY_MS = { primary: 15_000, replica: 30_000 };
@@ -77,7 +78,8 @@ export class RepositoryWatch implements ArchiveWatcher {
   readonly #host: ArchiveHost;
   readonly #options: PostgresOptions;
   readonly #repository: Repository;
-  readonly #closing = new AbortController();
+  /** Ends the look under way. */
+  #looking = new AbortController();
   #listings = new Map<string, Listing>();
   /** The time of the last commit in each segment that the last look has needed. */
   #commits = new Map<string, number | null>();
@@ -92,8 +94,7 @@ export class RepositoryWatch implements ArchiveWatcher {
     this.#host = host;
     this.#options = options;
     this.#repository = repository;
-    closeGapsBy(options.dataDirectory, this.#beforeRebuild);
-    void repeat({ everyMs: TICK_MS, signal: this.#closing.signal, ref: false }, () => this.#tick());
+    void repeat({ everyMs: TICK_MS, ref: false }, () => this.#tick());
   }
 
   get report(): ArchiveReport | undefined {
@@ -110,10 +111,6 @@ export class RepositoryWatch implements ArchiveWatcher {
       failing: failing && { forMs: nowMs - failing.sinceMs, detail: failing.detail },
       ageMs: nowMs - atMs,
     };
-  }
-
-  close(): void {
-    this.#closing.abort();
   }
 
   /** Never rejects. */
@@ -145,7 +142,8 @@ export class RepositoryWatch implements ArchiveWatcher {
     const line = { ...position, segmentBytes };
     // Before the listing, which then has all up to there.
     const due = lastDue(dataDirectory, line);
-    const job = this.#job(this.#closing.signal);
+    this.#looking = new AbortController();
+    const job = this.#job(this.#looking.signal);
     const found = await this.#closeGaps(job, { line, lsn: position.lsn, ...(isPrimary && { last: due }) }, faults);
     if (!found) return null;
     if (!isPrimary) return { windows: [], gap: null };
@@ -156,12 +154,14 @@ export class RepositoryWatch implements ArchiveWatcher {
   }
 
   /** A member that has diverged does not stream, and so makes no look. Its rebuild would remove the WAL before the fork. */
-  #beforeRebuild: GapCloser = async ({ timeline, lsn }, { signal, onStored }) => {
+  readonly closeGaps: GapCloser = async ({ timeline, lsn }, { signal, onStored }) => {
     const { dataDirectory } = this.#options;
+    this.#looking.abort();
+    await withoutCommands(dataDirectory, async () => {});
     const segmentBytes = segmentBytesOf(dataDirectory, timeline);
     if (segmentBytes === null) return;
     const line = { timeline, history: new TimelineHistories(dataDirectory).before(timeline), segmentBytes };
-    const job = this.#job(AbortSignal.any([this.#closing.signal, signal]));
+    const job = this.#job(signal);
     // An earlier listing does not show what has been deleted since.
     this.#listings = new Map();
     await this.#closeGaps(job, { line, lsn, last: numberAt(lsn, line) - 1, onStored }, []);
@@ -193,6 +193,7 @@ export class RepositoryWatch implements ArchiveWatcher {
         { first: firstNeededIn(listing), last: last ?? listing.held(line).at(-1)?.last ?? -1 },
         {
           options: this.#options,
+          signal: job.signal,
           line,
           lastWhole: numberAt(lsn, line) - 1,
           anywhere: held(),

@@ -4,7 +4,7 @@ import type { Account, KeepingOptions } from "./keeper.ts";
 
 export type LacksPassword = (account: Account, target: Upstream) => boolean;
 
-/** Looks each account up once, which reads the file. Accounts beyond `maxAccounts` count as having a password. */
+/** Looks each account up once, which searches the file. Accounts beyond `maxAccounts` count as having a password. */
 export function lacksPasswordIn(
   passwordFor: KeepingOptions["passwordFor"] | undefined,
   maxAccounts = Infinity,

@@ -3,9 +3,11 @@ import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Edit, ReadOnlyFilter, SessionEnds } from "../protocol/wire-protocol.ts";
 import type { Landing } from "./cancels.ts";
 import type { Channel } from "./channel.ts";
+import type { SessionIds } from "./session-ids.ts";
 
 /** One for each connector. */
 export interface KeepingProtocol {
+  readonly ids: SessionIds;
   /** Whether a client that has sent `early` so far logs in through a keeper; null while that cannot be told. */
   takes: (early: Buffer) => boolean | null;
   /**

@@ -26,7 +26,12 @@ export interface Seat {
   /** Null between two servers. */
   at: Place | null;
   formerIds: number[];
+  /** PostgreSQL's keys for a cancel request, in hex: the one that the client has, and the one that its server has now. */
+  cancelKeys?: { shown: string; current: string } | undefined;
 }
+
+/** What the other connector processes of this host know of a session. */
+export type SharedSeat = Omit<Seat, "cancels">;
 
 export interface Place {
   member: string;
@@ -45,6 +50,11 @@ export function ambiguous(named: number): string {
 
 /** Of one connector, with both its ports. */
 export class SessionIds {
+  /** Grows when a session begins, moves or ends. */
+  version = 0;
+  /** Notes cancels in the other processes; null if there are none. Rejects if one does not answer. */
+  announceCancel: (places: Place[]) => Promise<Landing> | null = () => null;
+  #foreign: Seat[] = [];
   readonly #seats = new Set<Seat>();
   /** By each id that they have had. */
   readonly #byId = new Map<number, Set<Seat>>();
@@ -59,9 +69,10 @@ export class SessionIds {
     }
   }
 
-  add(about: Pick<Seat, "shownId" | "isReader" | "user"> & { at: Place }): Seat {
+  add(about: Pick<Seat, "shownId" | "isReader" | "user" | "cancelKeys"> & { at: Place }): Seat {
     const seat = { ...about, cancels: new Cancels(), hasReadId: false, formerIds: [] };
     this.#seats.add(seat);
+    this.version += 1;
     this.#index(seat);
     return seat;
   }
@@ -72,15 +83,41 @@ export class SessionIds {
     this.#unindex(seat);
     if (seat.at) seat.formerIds = [seat.at.id, ...seat.formerIds].slice(0, MAX_FORMER_IDS);
     seat.at = to;
+    this.version += 1;
     this.#index(seat);
   }
 
   /** `isRunning`: its server may still be working on a request. */
   remove(seat: Seat, isRunning: boolean): void {
     this.#seats.delete(seat);
+    this.version += 1;
     seat.cancels.onLanded = () => {};
     if (isRunning) setTimeout(() => this.#unindex(seat), LINGER_MS).unref();
     else this.#unindex(seat);
+  }
+
+  shared(): SharedSeat[] {
+    return Array.from(this.#seats, ({ cancels: _cancels, ...seat }) => seat);
+  }
+
+  /** The sessions of the other processes. Their ids are translated like this one's. Spec: PROC-4 */
+  setForeign(seats: SharedSeat[]): void {
+    for (const seat of this.#foreign) this.#unindex(seat);
+    this.#foreign = seats.map((seat) => ({ ...seat, cancels: new Cancels() }));
+    for (const seat of this.#foreign) this.#index(seat);
+  }
+
+  /** Notes the cancels that another process is about to send. */
+  cancelAt(places: Place[]): Landing {
+    return landingOfAll(places.map((at) => this.#holder(at.id, { at })?.cancels.add()));
+  }
+
+  /** A key begins with the id. */
+  withCancelKey(key: Buffer): Seat | undefined {
+    const shown = key.toString("hex");
+    return key.length < 4
+      ? undefined
+      : this.#with(key.readInt32BE(0)).find(({ cancelKeys }) => cancelKeys?.shown === shown);
   }
 
   resolve(named: number, asker: Seat): Meaning {
@@ -100,13 +137,10 @@ export class SessionIds {
   cancel(id: number | null, asker: Seat): Landing {
     const isBeside = (seat: Seat): boolean => seat !== asker && seat.at?.member === asker.at?.member;
     const seats = id === null ? [...this.#seats].filter(isBeside) : [this.#holder(id, asker)];
-    const landings = seats.map((seat) => seat?.cancels.add(id !== null));
-    return (hasFailed) => {
-      for (const landing of landings) landing?.(hasFailed);
-    };
+    return landingOfAll(seats.map((seat) => seat?.cancels.add(id !== null)));
   }
 
-  #holder(id: number, asker: Seat): Seat | undefined {
+  #holder(id: number, asker: Pick<Seat, "at">): Seat | undefined {
     const holders = this.#with(id).filter(({ at }) => at?.id === id && at.member === asker.at?.member);
     return holders.find((seat) => this.#seats.has(seat)) ?? holders[0];
   }
@@ -138,6 +172,12 @@ export class SessionIds {
       if (seats?.size === 0) this.#byId.delete(id);
     }
   }
+}
+
+function landingOfAll(landings: (Landing | undefined)[]): Landing {
+  return (hasFailed) => {
+    for (const landing of landings) landing?.(hasFailed);
+  };
 }
 
 function idsOf({ shownId, formerIds, at }: Seat): number[] {

@@ -1,7 +1,7 @@
 /** What the connector demands of `password_file`. */
 import { readFileSync, statSync } from "node:fs";
 
-/** It is read for each login. */
+/** It is searched at each login. */
 const MAX_FILE_BYTES = 262_144;
 
 /** Why the file is not used, with the remedy; null if it is. */

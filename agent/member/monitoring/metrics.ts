@@ -9,6 +9,7 @@ import type { ConnectorIdentity } from "../connector/certificate/identity.ts";
 import { liveHeapBytes } from "../../process/memory.ts";
 import type { HostView } from "./checks.ts";
 import type { PollOutcome } from "../coordinator/failures.ts";
+import type { ProcessFigures } from "../processes.ts";
 
 export interface MeasuredHost extends HostView {
   /** How many polls ended in each way since the agent started. */
@@ -17,6 +18,7 @@ export interface MeasuredHost extends HostView {
   moves?: Pick<SessionMoves, "moved" | "cut"> | null | undefined;
   /** What a connector that ends TLS shows. */
   identity?: ConnectorIdentity | undefined;
+  processes?: ProcessFigures[] | undefined;
 }
 
 export const METRICS: readonly Metric<MeasuredHost>[] = [
@@ -90,6 +92,30 @@ export const METRICS: readonly Metric<MeasuredHost>[] = [
         ? [{ labels: { source: identity.source }, value: Date.parse(identity.certificate.validTo) / 1_000 }]
         : [],
   ),
+  own(
+    "gauge",
+    "event_loop_delay_seconds",
+    "The longest delay of each `process` in the last minute, sampled four times a second.",
+    byProcess(({ loopDelayMs }) => loopDelayMs / 1_000),
+  ),
+  own(
+    "counter",
+    "faults_total",
+    "Internal errors that have ended a session or a background task.",
+    byProcess(({ faults }) => faults),
+  ),
+  own(
+    "counter",
+    "restarts_total",
+    "Unexpected exits of the connector and the backup process.",
+    byProcess(({ name, restarts }) => (name === "agent" ? null : restarts)),
+  ),
+  own(
+    "gauge",
+    "resident_memory_bytes",
+    "Memory that each `process` uses, with the pages of Node that all share.",
+    byProcess(({ residentBytes }) => residentBytes),
+  ),
   own("gauge", "live_heap_bytes", "What the agent's objects took after the last collection of all garbage.", () => {
     const value = liveHeapBytes();
     return value === null ? [] : [{ value }];
@@ -116,6 +142,10 @@ export const METRICS: readonly Metric<MeasuredHost>[] = [
     samplesOf: () => [{ value: process.memoryUsage.rss() }],
   },
 ];
+
+function byProcess(read: (figures: ProcessFigures) => number | null): (view: MeasuredHost) => Sample[] {
+  return ({ processes = [] }) => processes.map((each) => ({ labels: { process: each.name }, value: read(each) }));
+}
 
 /** With the labels that say whose it is. */
 function own(

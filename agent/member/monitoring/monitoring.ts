@@ -20,6 +20,7 @@ export interface MonitoringOptions {
   connectorReport: () => ConnectorReport | null;
   moveTotals?: () => MeasuredHost["moves"];
   identity?: () => MeasuredHost["identity"];
+  processes?: () => MeasuredHost["processes"];
   log: Pick<Logger, "info" | "error">;
 }
 
@@ -127,6 +128,7 @@ export class Monitoring {
       polledMsAgo: clocks.bootMs - this.#polledBootMs,
       polls: this.#polls,
       moves: this.#options.moveTotals?.(),
+      processes: this.#options.processes?.(),
       identity: this.#options.identity?.(),
     };
   }

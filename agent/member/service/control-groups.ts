@@ -1,5 +1,5 @@
 /**
- * Moves what the agent has started out of its own unit: the server into the server's service, the guardian into a scope.
+ * Moves what the agent has started out of its own unit: the server into the server's service, the guardian and the connector into scopes.
  * That happens after the start, and nothing depends on it. docs/internals/decisions/0033 gives the reasons.
  */
 import { readFileSync } from "node:fs";
@@ -8,7 +8,7 @@ import type { Logger } from "pino";
 import type { ServerConfig } from "../../config/config.ts";
 import { serverProcesses, unitOf } from "../../os/processes.ts";
 import { OrderFiles } from "./order.ts";
-import { outputOf } from "../../os/programs.ts";
+import { askProgram, outputOf } from "../../os/programs.ts";
 
 export const AGENT_UNIT = "interrex-agent.service";
 /** Drop-ins are read in the order of their names, and the last word counts. */
@@ -16,6 +16,7 @@ export const DROP_IN = "zz-interrex.conf";
 /** The clients of a failover go first. */
 const DELAY_MS = 200;
 const CALL_MS = 5_000;
+const LIST_JOBS_MS = 500;
 const MANAGER = ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
 
 /** Returns what is to be told each state of the server. It does nothing unless the agent runs in its usual unit. */
@@ -37,6 +38,23 @@ export function keepUnitTidy(server: ServerConfig, stateDirectory: string, log: 
     last = state;
     setTimeout(() => void tidy(state).catch(failed), DELAY_MS).unref();
   };
+}
+
+/** Only root may. A router's connector stays in the unit, whose restart spares it. */
+export function moveToScope(pid: number, scope: string, log: Logger): void {
+  if (process.getuid?.() !== 0) return;
+  move([pid], { unit: undefined, scope }).catch((error: unknown) =>
+    log.debug({ error: String(error) }, `the ${scope} has no scope`),
+  );
+}
+
+/** Whether systemd is stopping this agent's unit, and not restarting it. Both send the same signal. False if that is not known. */
+export async function isUnitStopping(): Promise<boolean> {
+  const unit = unitOf(process.pid);
+  if (unit === null) return false;
+  const args = ["list-jobs", "--no-legend", "--full", "--", unit];
+  const { stdout } = await askProgram({ file: "systemctl", args }, { timeoutMs: LIST_JOBS_MS });
+  return /\sstop\s/.test(stdout);
 }
 
 /** A unit whose start has failed would neither reload nor stop the server that the agent has started since. */

@@ -146,7 +146,7 @@ async function supervise(
   if (server) void orderStart(new OrderFiles(volume.state), stopping.signal);
   if (server) void askForBackups(host, stopping.signal);
   const agent = new KeptAgent(host, () => server?.isRunning === true);
-  staySmall({ hasConnector: false, hasServer: false });
+  staySmall("agent");
   const bootstrap = server ? awaitBootstrap(host, server, values, stopping.signal) : Promise.resolve();
   await Promise.race([stopped, agent.kept, bootstrap.then(() => stopped)]);
   stopping.abort();

@@ -1,4 +1,4 @@
-/** Ends the agent of a state directory and its guardian. The server continues. */
+/** Ends the agent of a state directory, its guardian and its connector. The server continues. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { listFirewalls, removeFirewall } from "../../member/firewall/lease-firewall.ts";
@@ -9,6 +9,7 @@ import { agentPid } from "./guards.ts";
 import { until } from "../../os/wait.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { SetupError, type Change } from "../../os/file-changes.ts";
+import { runningConnectors } from "../../process/connector-sockets.ts";
 
 const TIMEOUT_MS = 15_000;
 const POLL_EVERY_MS = 20;
@@ -33,6 +34,14 @@ export function endGuardian(stateDirectory: string): Change[] {
     if (now !== null) await end(now, "the guardian");
   };
   return [{ what: `end the guardian (process ${pid})`, details: [], apply }];
+}
+
+export async function endConnectors(stateDirectory: string): Promise<Change[]> {
+  const apply = async (): Promise<void> => {
+    for (const pid of await runningConnectors(stateDirectory)) await end(pid, "the connector");
+  };
+  const isRunning = (await runningConnectors(stateDirectory)).length > 0;
+  return isRunning ? [{ what: "end the connector: its sessions are cut", details: [], apply }] : [];
 }
 
 function guardianOf(stateDirectory: string): number | null {

@@ -10,6 +10,7 @@ import { LOADED_FILE } from "../../member/state/loaded.ts";
 import { agentFile, type Host } from "./host.ts";
 import { answers } from "./new-address.ts";
 import { deleteFile, SetupError, type Change } from "../../os/file-changes.ts";
+import { CONNECTOR_SOCKET } from "../../process/connector-sockets.ts";
 
 /** With these the host could still speak to its peers, or for its connector. With the last, a later agent would write old settings again. */
 const KEYS = ["peers.json", "secrets.json", "connector.pem", "server-config.json"];
@@ -32,7 +33,7 @@ const AGENTS_OWN = new Set([
 /** Also what a crash has left of a write. */
 function isOwn(name: string): boolean {
   const whole = name.replace(/\.(?:new|interrex)$/, "");
-  return AGENTS_OWN.has(whole) || /^reserve\.\d+$/.test(whole);
+  return AGENTS_OWN.has(whole) || CONNECTOR_SOCKET.test(whole) || /^reserve\.\d+$/.test(whole);
 }
 
 export function deleteKeys(stateDirectory: string): Change[] {

@@ -8,7 +8,7 @@ import { systemctl, unitIs, type Plan } from "./changes.ts";
 import { engineIn, readConfigured } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { backupTimerChanges } from "./backup-timer.ts";
-import { endAgent, endGuardian, openPort } from "./end-agent.ts";
+import { endAgent, endGuardian, openPort, endConnectors } from "./end-agent.ts";
 import { formerManagerFile, formerManagerTasks } from "./former-manager.ts";
 import { isWatching } from "./watch.ts";
 import { readState } from "./guards.ts";
@@ -48,6 +48,7 @@ export async function planRemoval(host: Host, isPurged = false): Promise<Plan> {
     ...(await stopUnits(host, [units.SHUTDOWN_UNIT, units.AGENT_UNIT])),
     ...endAgent(stateDirectory),
     ...endGuardian(stateDirectory),
+    ...(await endConnectors(stateDirectory)),
     ...(found ? await openPort(tableOf(configured, found), stateDirectory) : []),
     ...(found ? await softwareOf(found.server).giveBack(host, found, leaving) : []),
     ...unitFiles(host),

@@ -1,4 +1,4 @@
-/** A router's agent controls no server, and parses what strangers send. So it runs under an account without any rights. */
+/** A connector parses what strangers send, so it runs under an account without any rights. So does a router's agent. */
 import { existsSync, lstatSync, realpathSync, statSync } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { CONNECTOR_PATHS } from "../../config/config.ts";
@@ -8,8 +8,8 @@ import { SANDBOX } from "./sandbox.ts";
 import { quoted } from "./unit-syntax.ts";
 import { type Change, SetupError, on } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
+import { CONNECTOR_ACCOUNT as ACCOUNT } from "../../os/account.ts";
 
-const ACCOUNT = "interrex";
 const FIRST_OPEN_PORT = 1_024;
 /** Where systemd makes a unit's state directory. */
 const STATES = "/var/lib/";
@@ -23,10 +23,12 @@ export interface RouterAccount {
 
 export async function routerAccount(host: Host, values: ConfigValues): Promise<RouterAccount> {
   const { top, tables } = values;
-  if (tables["server"] !== undefined || !host.hasSystemd) return { lines: null, changes: [], tasks: [] };
+  if (tables["connector"] === undefined || !host.hasSystemd) return { lines: null, changes: [], tasks: [] };
   const entry = (await host.run("getent", ["passwd", ACCOUNT])).stdout.split(":");
   const ids = entry.length > 3 ? { uid: Number(entry[2]), gid: Number(entry[3]) } : null;
   const changes = ids ? [] : [createAccount(host)];
+  // On a member only the connector takes the account.
+  if (tables["server"] !== undefined) return { lines: null, changes, tasks: [] };
   const named = [top["token_file"], top["ca_file"], ...CONNECTOR_PATHS.map((key) => tables["connector"]?.[key])];
   const files = named.filter((path) => typeof path === "string").map((path) => resolve(host.configuration, path));
   // The agent's own files are given to it at each start, whoever has written them last.
@@ -82,7 +84,7 @@ function createAccount(host: Host): Change {
     if (status !== 0)
       throw new SetupError([`useradd: ${stderr.trim()}: create the system account ${ACCOUNT} yourself`]);
   };
-  return { what: `create the system account ${ACCOUNT}, under which the agent runs`, details: [], apply };
+  return { what: `create the system account ${ACCOUNT}, under which the connector runs`, details: [], apply };
 }
 
 /** By the modes of the file and its directories. The unit has a /tmp of its own. */

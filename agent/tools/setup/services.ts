@@ -17,6 +17,7 @@ import { hasLoaded } from "../../member/state/loaded.ts";
 import { routerAccount } from "./router-account.ts";
 import { SetupError, writeFile, type Change } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
+import { runningConnectors } from "../../process/connector-sockets.ts";
 
 export interface Services {
   changes: Change[];
@@ -27,7 +28,7 @@ export async function services(
   host: Host,
   { values, found, isChanged }: { values: ConfigValues; found: FoundServer | null; isChanged: boolean },
 ): Promise<Services> {
-  if (host.container) return { changes: restartInContainer(host, values, isChanged), tasks: [] };
+  if (host.container) return { changes: await restartInContainer(host, values, isChanged), tasks: [] };
   const account = await routerAccount(host, values);
   const watchesOnly = values.tables["server"]?.["watch_only"] === true;
   const facts = { ...unitFacts(values, found), confinement: account.lines, watchesOnly };
@@ -37,12 +38,19 @@ export async function services(
     ...(found && !watchesOnly ? [{ name: units.SHUTDOWN_UNIT, content: units.shutdownUnit(host, facts) }] : []),
   ];
   const files = texts.flatMap(({ name, content }) => unitFile(host, name, content));
-  files.push(...(await socketChanges(host, addresses)));
+  const socket = await socketChanges(host, addresses);
+  const endsConnector = addresses.length > 0 && socket.length > 0;
+  files.push(...socket);
   const hasBackups = values.tables["server"]?.["backup_tool"] !== undefined;
   files.push(...backupTimerChanges(host, hasBackups ? facts.stateDirectory : null));
   const isOutdated = isChanged || (host.hasSystemd && files.length > 0) || isOlder(host, facts.stateDirectory);
   await mustBeOwn(host, facts.stateDirectory);
-  const agent = { stateDirectory: facts.stateDirectory, isChanged: isOutdated, effect: effectOfRestart(values) };
+  const agent = {
+    stateDirectory: facts.stateDirectory,
+    isChanged: isOutdated,
+    endsConnector,
+    effect: await effectOfRestart(values, endsConnector),
+  };
   if (!host.hasSystemd) return { changes: files, tasks: byHand(host, agent) };
   return { changes: [...account.changes, ...files, ...(await enabled(host, texts, agent))], tasks: account.tasks };
 }
@@ -50,16 +58,19 @@ export async function services(
 interface Agent {
   stateDirectory: string;
   isChanged: boolean;
+  /** systemd cannot open a port that the connector has. */
+  endsConnector: boolean;
   /** What its restart means for clients. */
   effect: string;
 }
 
-function effectOfRestart({ tables }: ConfigValues): string {
-  const cut = "sessions through this host's connector are cut";
-  if (tables["server"] === undefined) return cut;
-  return tables["connector"] === undefined
-    ? "the server and its sessions continue"
-    : `the server continues, but ${cut}`;
+async function effectOfRestart({ top, tables }: ConfigValues, endsConnector = false): Promise<string> {
+  // Before 0.5.0 the connector was a part of the agent.
+  const isRunning = (await runningConnectors(String(top["state_directory"]))).length > 0;
+  const isCut = tables["connector"] === undefined ? isRunning : endsConnector || !isRunning;
+  const sessions = `sessions through this host's connector ${isCut ? "are cut" : "continue"}`;
+  if (tables["server"] === undefined) return sessions;
+  return isCut ? `the server continues, but ${sessions}` : "the server and its sessions continue";
 }
 
 const MAINTENANCE = "rex set policy maintenance";
@@ -96,7 +107,7 @@ async function mustBeOwn(host: Host, stateDirectory: string): Promise<void> {
 }
 
 /** The container's entry point starts the next one. */
-function restartInContainer(host: Host, values: ConfigValues, isChanged: boolean): Change[] {
+async function restartInContainer(host: Host, values: ConfigValues, isChanged: boolean): Promise<Change[]> {
   const stateDirectory = String(values.top["state_directory"]);
   const pid = agentPid(stateDirectory);
   if (pid === null || !(isChanged || isOlder(host, stateDirectory))) return [];
@@ -107,7 +118,7 @@ function restartInContainer(host: Host, values: ConfigValues, isChanged: boolean
     if (!(await until(patience, () => ![null, pid].includes(agentPid(stateDirectory)))))
       throw new SetupError(["the agent does not come up: the container's log says why"]);
   };
-  return [{ what: `restart the agent: ${effectOfRestart(values)}`, details: [], apply }];
+  return [{ what: `restart the agent: ${await effectOfRestart(values)}`, details: [], apply }];
 }
 
 /** Without systemd, the operator's own service manager must start the agent. */
@@ -127,7 +138,7 @@ function byHand(host: Host, { stateDirectory, isChanged, effect }: Agent): Task[
 async function enabled(
   host: Host,
   texts: { name: string }[],
-  { stateDirectory, isChanged, effect }: Agent,
+  { stateDirectory, isChanged, endsConnector, effect }: Agent,
 ): Promise<Change[]> {
   const changes: Change[] = [];
   for (const { name } of texts) {
@@ -142,6 +153,7 @@ async function enabled(
         await systemctl(host, "daemon-reload");
         await systemctl(host, "enable", name);
         if (mustRestart) await keepLease(host, stateDirectory);
+        if (mustRestart && endsConnector) await systemctl(host, "stop", name);
         await systemctl(host, mustRestart ? "restart" : "start", name);
         if (name === units.AGENT_UNIT) await untilUp(host, stateDirectory);
       },

@@ -1,4 +1,4 @@
-/** Writes or deletes the unit that keeps the connector's ports open while its agent restarts. */
+/** Writes or deletes the unit that keeps the connector's ports open while no connector runs. */
 import { isIPv6 } from "node:net";
 import { join } from "node:path";
 import { systemctl, unitIs } from "./changes.ts";
@@ -14,7 +14,7 @@ export function socketAddresses({ tables }: ConfigValues): string[] {
   return [port, read_only_port].filter(Boolean).map((each) => `${isIPv6(String(host)) ? `[${host}]` : host}:${each}`);
 }
 
-/** The running agent keeps its ports. Its restart starts the unit. */
+/** The running connector keeps its ports. The next agent starts the unit. */
 export async function socketChanges(host: Host, addresses: string[]): Promise<Change[]> {
   const path = join(host.units, SOCKET_UNIT);
   const files =

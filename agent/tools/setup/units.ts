@@ -56,12 +56,10 @@ export function agentUnit(host: Host, facts: UnitFacts, hasSocket = false): stri
     "RestartSec=500ms",
     "# From its first moment: on a busy host it would take seconds to start, and its lease may be running out.",
     "Nice=-10",
-    ...(facts.confinement
-      ? []
-      : [
-          "# The server and its guardian begin in this control group, and continue when the agent ends.",
-          "KillMode=process",
-        ]),
+    facts.confinement
+      ? "# The connector continues while the agent restarts."
+      : "# The server and its guardian begin in this control group, and continue when the agent ends.",
+    "KillMode=process",
     "OOMPolicy=continue",
     ...(facts.watchesOnly === true
       ? [

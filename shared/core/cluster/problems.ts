@@ -12,6 +12,7 @@ import {
   installationProblem,
   isolationProblem,
   standbyProblem,
+  processProblems,
 } from "./problems/dataservice.ts";
 import {
   stateProblem,
@@ -50,7 +51,7 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     const watched = watchedProblems(state).filter(
       ({ code, member }) => code !== "watched-silent" || !isNamed(refused, member ?? ""),
     );
-    const beside = [...refused, ...connectorProblems(state), standbyProblem(state)];
+    const beside = [...refused, ...connectorProblems(state), ...processProblems(state), standbyProblem(state)];
     return [restorationProblem(state), ...watched, ...beside].filter((problem) => problem !== null);
   }
   const primary = livingPrimary(state);
@@ -79,6 +80,7 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     ...configProblems(state),
     syncSiteProblem(state),
     ...connectorProblems(state),
+    ...processProblems(state),
     standbyProblem(state),
     ...backupWarnings(state),
   ].filter((problem) => problem !== null);

@@ -23,7 +23,7 @@ import { type HostWatch, MAX_WATCH } from "../../domain/watch.ts";
 
 interface Sending extends Pick<
   Poll,
-  "unansweredMs" | "coordinatorsId" | "backup" | "jobs" | "agentKeys" | "streamTag" | "profile"
+  "unansweredMs" | "coordinatorsId" | "backup" | "jobs" | "agentKeys" | "streamTag" | "profile" | "processes"
 > {
   seq: number;
   clocks: Clocks;
@@ -96,7 +96,7 @@ function cut(text: string): string {
 
 function headOf(
   { durable, live }: Pick<MemberState, "durable" | "live">,
-  { seq, clocks, connector, peer, unansweredMs, coordinatorsId, jobs, agentKeys }: Sending,
+  { seq, clocks, connector, peer, unansweredMs, coordinatorsId, jobs, agentKeys, processes }: Sending,
 ): Omit<Poll, "hasLeaseDoor" | "leaseRemainingMs" | "server" | "results"> {
   return {
     protocol: PROTOCOL_VERSION,
@@ -126,6 +126,7 @@ function headOf(
     promises: promisesOf({ durable, live }, clocks),
     ...(live.returnedPromises.length > 0 && { returnedPromises: live.returnedPromises }),
     ...(live.machine !== undefined && { machine: live.machine }),
+    ...(processes && { processes }),
     ...(durable.waived && { waived: durable.waived }),
     ...(durable.localReigns && { localReigns: durable.localReigns }),
     ...(unansweredMs !== undefined && { unansweredMs }),

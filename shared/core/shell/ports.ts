@@ -69,7 +69,16 @@ export interface ShellPorts {
   /** What a poll reports besides the member's state. */
   aboutHost: () => Pick<
     Poll,
-    "connector" | "peer" | "hostOrder" | "coordinatorsId" | "backup" | "jobs" | "agentKeys" | "streamTag" | "profile"
+    | "connector"
+    | "peer"
+    | "hostOrder"
+    | "coordinatorsId"
+    | "backup"
+    | "jobs"
+    | "agentKeys"
+    | "streamTag"
+    | "profile"
+    | "processes"
   > & {
     rebuild?: Omit<RebuildReport, "hasData"> | undefined;
     watch?: HostWatch | undefined;

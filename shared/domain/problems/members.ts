@@ -2,6 +2,7 @@
 import { MAX_HELD, type RebuildObstacle } from "../auto-rebuild.ts";
 import { listed, type Remedy, rex, rowsWith, say, sentence } from "./declare.ts";
 import { leaseExpired, recover } from "./primary.ts";
+import { PROCESS_NOUNS, type ProcessName } from "../processes.ts";
 
 const MEMBER = {
   member: "db2",
@@ -270,6 +271,8 @@ function whereSaved({ member, saved, reports, isHeld, isRebuilt }: typeof LOSS):
 
 const replica = rowsWith({ member: "db2" });
 
+const processRows = rowsWith({ host: "app1", name: "connector" as ProcessName });
+
 /** Problems of members that are still ONLINE or are being brought back, and of connectors. */
 export const MEMBER_PROBLEMS = {
   "agent-silent": replica({
@@ -377,6 +380,30 @@ export const MEMBER_PROBLEMS = {
     remedy: ({ host }) => say`Run ${rex(`router ${host} online`)}.`,
     severity: "info",
     note: "Clients of that host are refused.",
+  }),
+  "process-silent": processRows({
+    detail: ({ host, name }) =>
+      `On ${host}, ${PROCESS_NOUNS[name]} does not answer. ${name === "connector" ? "Its clients wait, and a switch would fail." : "Backups and archiving may stand still."}`,
+    remedy: () =>
+      say`Wait: the agent replaces it after 30 s. If this recurs, check the host's load, memory and storage.`,
+    severity: "warning",
+    note: "The connector or the backup process has been silent for 5 s. The server and its lease are not affected.",
+  }),
+  "process-restarted": processRows({
+    detail: ({ host, name }) =>
+      `On ${host}, ${PROCESS_NOUNS[name]} has exited unexpectedly. ${name === "connector" ? "Its sessions were cut." : "A backup under way has failed."}`,
+    remedy: () =>
+      say`The agent starts another. Look for the cause in the agent's log, and for the OOM killer in the kernel's.`,
+    severity: "warning",
+    note: "It is shown for a minute.",
+  }),
+  "process-fault": processRows({
+    detail: ({ host, name }) =>
+      `On ${host}, an internal error in ${PROCESS_NOUNS[name]} has ended a session or a background task.`,
+    remedy: () =>
+      say`Please report it, with the line "internal error" from the agent's log. A restart of the agent starts its tasks again.`,
+    severity: "warning",
+    note: "The process continues. It is shown for 10 minutes.",
   }),
   "router-missing": rowsWith({ host: "app1" })({
     detail: ({ host }) =>

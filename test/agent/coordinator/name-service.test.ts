@@ -72,7 +72,7 @@ describe("a name", () => {
       expect(await resolved).toEqual(FIRST);
       pass(FRESH_MS);
     }
-    expect(troubles).toEqual([`${NAME} 127.0.0.1 ENOTFOUND`]);
+    expect(troubles).toEqual([`${NAME} 127.0.0.1 EAI_AGAIN`]);
     const resolved = names.resolve(NAME);
     questions.shift()?.answer(SECOND);
     expect(await resolved).toEqual(SECOND);

@@ -12,7 +12,16 @@ import { createToken } from "../../harness/tokens.ts";
 import { until } from "../../harness/until.ts";
 import { AUTHORITY, GOOD } from "../../agent/certificates.ts";
 
-export type WayName = "straight" | "connector" | "no threads" | "HAProxy" | "keep_sessions" | "no file" | "pgbouncer";
+export type WayName =
+  | "straight"
+  | "connector"
+  | "no threads"
+  | "HAProxy"
+  | "keep_sessions"
+  | "no file"
+  | "pgbouncer"
+  | "other"
+  | "other keep_sessions";
 
 export interface Way {
   name: WayName;
@@ -34,7 +43,7 @@ const OTHER = "app3";
 const APP = { user: "app", password: "Wasser-und-Brot" };
 const LISTENING = { deadlineMs: 10_000, everyMs: 20 };
 
-/** Starts a dataservice, whose connector runs in the agent of a host of its own, and the other proxies beside it. */
+/** Starts a dataservice, whose connector runs on a host of its own, and the other proxies beside it. */
 export async function openWays(stage: Stage): Promise<Ways> {
   const { cluster, server, ways } = await openDataservice(stage);
   const [haproxy = 0, pgbouncer = 0] = await fixedPorts(2);
@@ -49,7 +58,19 @@ export async function openWays(stage: Stage): Promise<Ways> {
   return { ways, login: "user=postgres" };
 }
 
-/** The same with SCRAM, and with TLS on both sides of each proxy. All show one certificate, and the proxies verify the server's. */
+/** This checkout's connectors beside those of another, whose entry is `rex`. */
+export async function openWaysBeside(stage: Stage, rex: string): Promise<Ways> {
+  const { cluster, ways } = await openDataservice(stage);
+  const keeping = { keep_sessions: "true", password_file: passwordFile(cluster, "postgres:unused") };
+  ways.push(
+    { name: "other", ...(await startConnector(cluster, OTHER, {}, rex)) },
+    { name: "keep_sessions", ...(await startConnector(cluster, KEEPER, keeping)) },
+    { name: "other keep_sessions", ...(await startConnector(cluster, "app4", keeping, rex)) },
+  );
+  return { ways, login: "user=postgres" };
+}
+
+/** With SCRAM, and with TLS on both sides of each proxy. All show one certificate, and the proxies verify the server's. */
 export async function openEncryptedWays(stage: Stage): Promise<Ways> {
   const { members, account } = await stage.pristine();
   const write = (name: string, text: string): string => {
@@ -99,7 +120,7 @@ async function openDataservice(stage: Stage): Promise<{ cluster: RealCluster; se
   if (server === undefined) throw new Error(`${primary} has no server`);
   const ways: Way[] = [
     { name: "straight", port: server, pid: null },
-    { name: "connector", port: cluster.connectorPort, pid: cluster.host(ROUTER).agentPid },
+    { name: "connector", port: cluster.connectorPort, pid: cluster.host(ROUTER).childPids("connector")[0] ?? null },
   ];
   return { cluster, server, ways };
 }
@@ -126,6 +147,7 @@ async function startConnector(
   cluster: RealCluster,
   name: string,
   more: Record<string, string>,
+  rex?: string,
 ): Promise<Omit<Way, "name">> {
   const { plan } = cluster.host(ROUTER);
   const { url, adminToken } = cluster.coordinator;
@@ -135,10 +157,19 @@ async function startConnector(
   );
   const [port = 0, readOnlyPort = 0] = await fixedPorts(2);
   const connector = plan.connector && { ...plan.connector, port, readOnlyPort, more };
-  const host = new RealHost({ ...plan, name, token, connector, directory: join(cluster.directory, `${name}-agent`) });
+  const host = new RealHost({
+    ...plan,
+    name,
+    rex,
+    token,
+    connector,
+    directory: join(cluster.directory, `${name}-agent`),
+  });
   await host.startAgent();
   return until(`the connector of ${name} listens`, LISTENING, async () =>
-    (await isListening(port)) ? { found: { port, pid: host.agentPid } } : { missing: `no connection at port ${port}` },
+    (await isListening(port))
+      ? { found: { port, pid: host.childPids("connector")[0] ?? host.agentPid } }
+      : { missing: `no connection at port ${port}` },
   );
 }
 

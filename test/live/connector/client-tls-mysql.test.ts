@@ -6,7 +6,6 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { type Connection, type ConnectionOptions, createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { keepingOf } from "../../../agent/connector/keep/configure.ts";
 import { MYSQL_PROTOCOL } from "../../../agent/connector/protocol/mysql.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { isOnPath } from "../../harness/binaries.ts";
@@ -17,7 +16,7 @@ import { Stage } from "../../harness/stage.ts";
 import { until } from "../../harness/until.ts";
 import { AUTHORITY, GOOD, STRANGER } from "../../agent/certificates.ts";
 import { route, Stage as Peers } from "../../agent/connector/peers.ts";
-import { Rig, startServer } from "../histories/rig.ts";
+import { Rig, startServer, keepingWith } from "../histories/rig.ts";
 
 const PASSWORD = "Wasser-und-Brot";
 const MOVED = { kind: "moved" };
@@ -118,7 +117,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
       onTestFinished(() => peers.close());
       const keys = { port: 0, protocol: "mysql", keep_sessions: true, server_tls: "require" } as const;
       const more = mode === "terminate" ? terminate : { password_file: file("none", "", 0o600) };
-      const keeping = keepingOf({ ...keys, ...more }, { info: () => {}, warn: () => {} });
+      const keeping = keepingWith({ ...keys, ...more }, { info: () => {}, warn: () => {} });
       const timeouts = { holdTimeoutMs: 60_000, dialTimeoutMs: 60_000 };
       const options = { protocol: MYSQL_PROTOCOL, readOnlyFallback: true, ...timeouts, ...(keeping && { keeping }) };
       const opened = await peers.readOnlyConnector(options);

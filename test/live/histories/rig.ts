@@ -7,7 +7,6 @@ import { appendFileSync, chmodSync, mkdtempSync, rmSync, writeFileSync } from "n
 import { join } from "node:path";
 import { zConnector } from "../../../agent/config/keys.ts";
 import { Connector } from "../../../agent/connector/connector.ts";
-import type { ClientTls } from "../../../agent/connector/keep/client-tls.ts";
 import { keepingOf } from "../../../agent/connector/keep/configure.ts";
 import type { Keeper } from "../../../agent/connector/keep/keeper.ts";
 import { MYSQL_PROTOCOL } from "../../../agent/connector/protocol/mysql.ts";
@@ -18,6 +17,13 @@ import { fixedPorts } from "../../harness/ports.ts";
 import { demoAccount, type RealMember } from "../../harness/postgres.ts";
 import type { Stage } from "../../harness/stage.ts";
 import { until } from "../../harness/until.ts";
+import {
+  type ConnectorIdentity,
+  operatorFiles,
+  operatorIdentity,
+} from "../../../agent/member/connector/certificate/identity.ts";
+import { connectorFiles } from "../../../agent/member/connector/files.ts";
+import type { ConnectorLog } from "../../../agent/connector/protocol/wire-protocol.ts";
 
 const DEADLINE_MS = 60_000;
 const DAY_MS = 86_400_000;
@@ -51,7 +57,7 @@ export interface RigOptions {
   /** More keys of `[connector]`. */
   keys?: Record<string, unknown>;
   /** What the connector shows with `client_tls`. */
-  identity?: ClientTls["identity"];
+  identity?: () => ConnectorIdentity;
 }
 
 /** `stayed`: a switch would cut the session; here it is rolled back, and the session continues. `ended`: the connector has cut it. */
@@ -75,7 +81,7 @@ export class Rig {
     const given = { port: 0, protocol, keep_sessions: true, ...(passwords && { password_file: file }), ...keys };
     const warn = (fields: object, message: string) => void this.warnings.push(JSON.stringify({ message, ...fields }));
     const log = { info: () => {}, warn };
-    const keeping = keepingOf(zConnector.parse(given), log, identity);
+    const keeping = keepingWith(given, log, identity);
     if (!keeping) throw new Error("the rig needs keep_sessions");
     const { keeper } = keeping.protocol;
     keeping.protocol.keeper = (...ends) => this.#watched(keeper(...ends));
@@ -197,4 +203,16 @@ export class Rig {
     keeper.restore = (...given) => restore(...given).finally(this.#changed);
     return keeper;
   }
+}
+
+/** With the files that an agent would send. */
+export function keepingWith(given: object, log: ConnectorLog, identity?: () => ConnectorIdentity) {
+  const connector = zConnector.parse(given);
+  const files = operatorFiles({ connector });
+  const own = files && operatorIdentity(files);
+  return keepingOf(
+    connector,
+    log,
+    connectorFiles(connector, log, () => (identity?.() ?? own)?.pem),
+  );
 }

@@ -10,7 +10,7 @@ import type { Round, RoundResult } from "./archiver.ts";
 import type { ArchivedFile, Fetched, Fetching, Pruned, Replay, Start } from "./recovery.ts";
 
 const IS_SOURCE = import.meta.url.endsWith(".ts");
-const PROGRAM = fileURLToPath(new URL(IS_SOURCE ? "../../archive-main.ts" : "archive.cjs", import.meta.url));
+const PROGRAM = fileURLToPath(new URL(IS_SOURCE ? "../../archive-main.ts" : "../agent/archive.cjs", import.meta.url));
 /** In a checkout, an older Node reads the sources as `cli/rex.mjs` does. */
 const LOADER =
   IS_SOURCE && !process.features.typescript ? ["--import", createRequire(import.meta.url).resolve("tsx")] : [];
@@ -49,7 +49,7 @@ export class ArchiveProcess {
   readonly #ended: Promise<Reply>;
   #onReply: (reply: Reply) => void = () => {};
 
-  constructor(place: ArchivePlace, signal: AbortSignal) {
+  constructor(place: ArchivePlace, signal?: AbortSignal) {
     const stdout = new PassThrough();
     createInterface({ input: stdout }).on("line", (line) => {
       this.heardMs = performance.now();
@@ -57,7 +57,7 @@ export class ArchiveProcess {
     });
     this.#stdin.write(`${JSON.stringify(place)}\n`);
     const end = () => this.#ending.abort();
-    signal.addEventListener("abort", end, { once: true });
+    signal?.addEventListener("abort", end, { once: true });
     // It takes the server's account itself, which may not be able to read the program.
     const args = ["--max-semi-space-size=2", ...LOADER, PROGRAM];
     this.#ended = run({
@@ -68,7 +68,7 @@ export class ArchiveProcess {
       signal: this.#ending.signal,
       deadline: new Deadline(Number.POSITIVE_INFINITY),
     }).then((how) => {
-      signal.removeEventListener("abort", end);
+      signal?.removeEventListener("abort", end);
       this.hasEnded = true;
       const reply = { error: `the process that works in ${place.backupDirectory} has ended: ${lastOutput(how)}` };
       this.#onReply(reply);

@@ -1,9 +1,8 @@
 /**
- * The agent's side of the archive: it tells its archive process what it knows of the server, and reports what that has seen.
+ * Tells the archive process what the agent knows of the server, and reports what that has seen.
  * No task of the server waits for it, except for a rebuild that is about to give the log up.
  * Spec: BINLOG-1, BINLOG-3
  */
-import type { MemberState } from "#shared/core/member/state.ts";
 import type { ArchiveReport } from "#shared/domain/archive.ts";
 import { lsnBytes, type Position, positionNumber } from "#shared/domain/position.ts";
 import { Deadline } from "../../../os/deadline.ts";
@@ -14,6 +13,7 @@ import { readMetadata } from "../../../engine/binlog/server/metadata.ts";
 import type { KnownBackup, Round, RoundResult } from "./archiver.ts";
 import { ArchiveProcess } from "./process.ts";
 import type { Job } from "../../../os/job.ts";
+import type { ArchivingMember } from "../../messages.ts";
 
 const ROUND_EVERY_MS = 2_000;
 /** A replica archives only what it has had for this long: by then it knows whether somebody wrote that on the replica. */
@@ -42,7 +42,6 @@ export class ArchiveWatch implements ArchiveWatcher {
   readonly #server: Server;
   readonly #host: ArchiveHost;
   readonly #stored: StoredIn;
-  readonly #closing = new AbortController();
   #process: ArchiveProcess | null = null;
   #isAsking = false;
   /** When the last round began that left nothing to copy, or failed. */
@@ -65,8 +64,7 @@ export class ArchiveWatch implements ArchiveWatcher {
     this.#server = server;
     this.#host = host;
     this.#stored = stored;
-    const { signal } = this.#closing;
-    void repeat({ everyMs: ROUND_EVERY_MS, signal }, () => until({ everyMs: 0, signal }, () => this.#round()));
+    void repeat({ everyMs: ROUND_EVERY_MS }, () => until({ everyMs: 0 }, () => this.#round()));
   }
 
   get report(): ArchiveReport | undefined {
@@ -85,14 +83,10 @@ export class ArchiveWatch implements ArchiveWatcher {
   /** Copies what only this server's log has. The old data directory is kept anyway, so the wait is short. */
   async handOver(): Promise<void> {
     const askedMs = performance.now();
-    const patience = { ...HAND_OVER, signal: this.#closing.signal, deadline: new Deadline(HAND_OVER.timeoutMs) };
+    const patience = { ...HAND_OVER, deadline: new Deadline(HAND_OVER.timeoutMs) };
     this.#isUrgent = true;
     await until(patience, () => this.#settledMs > askedMs || this.#failingNow(performance.now()));
     this.#isUrgent = false;
-  }
-
-  close(): void {
-    this.#closing.abort();
   }
 
   #failingNow(nowMs: number): { sinceMs: number; detail: string } | null {
@@ -118,13 +112,11 @@ export class ArchiveWatch implements ArchiveWatcher {
     }
     const { runAs, applicationName: host } = this.#server;
     const { path: backupDirectory, isCompressed } = this.#stored;
-    if (this.#process?.hasEnded !== false)
-      this.#process = new ArchiveProcess({ engine, backupDirectory, runAs }, this.#closing.signal);
+    if (this.#process?.hasEnded !== false) this.#process = new ArchiveProcess({ engine, backupDirectory, runAs });
     const backups = this.#backups;
     this.#isAsking = true;
     const result = await this.#process.ask({ kind: "round", round, host, isCompressed }).catch((error: Error) => error);
     this.#isAsking = false;
-    if (this.#closing.signal.aborted) return true;
     const isFailed = result instanceof Error;
     this.#noteFailure((isFailed ? result.message : result.failure) ?? this.#listFailure, beganMs);
     const hasMore = !isFailed && result.hasMore;
@@ -154,7 +146,7 @@ export class ArchiveWatch implements ArchiveWatcher {
     this.#isListing = true;
     const systemId = this.#host.member()?.durable.systemId;
     try {
-      const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(LIST_TIMEOUT_MS)]);
+      const signal = AbortSignal.timeout(LIST_TIMEOUT_MS);
       const all = await this.#stored.list(this.#host.job(signal));
       const known = all.flatMap(({ path, gtids, systemId: own, consistentWallMs: wallMs }) =>
         gtids !== null && (own ?? systemId) === systemId ? [{ path, gtids, wallMs }] : [],
@@ -167,7 +159,7 @@ export class ArchiveWatch implements ArchiveWatcher {
   }
 
   /** Null until the server belongs to a dataservice. */
-  #roundOf(member: MemberState): Round | null {
+  #roundOf(member: ArchivingMember): Round | null {
     const { durable, phase, live } = member;
     const { systemId } = durable;
     if (!durable.founded || systemId === null || !/^\d+$/.test(systemId)) return null;
@@ -192,7 +184,7 @@ export class ArchiveWatch implements ArchiveWatcher {
     return { ...common, timeline, role: { kind: "primary", currentWallMs } };
   }
 
-  #trustedTo({ durable: { incarnation, wroteOutsideReign }, live: { view } }: MemberState): number {
+  #trustedTo({ durable: { incarnation, wroteOutsideReign }, live: { view } }: ArchivingMember): number {
     if (view.position === null || view.position.own !== undefined || wroteOutsideReign) {
       this.#applied = [];
       return 0;

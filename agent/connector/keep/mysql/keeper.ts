@@ -55,6 +55,7 @@ export function mysqlKeeping({ passwordFor }: Pick<KeepingOptions, "passwordFor"
     states: new States(),
   };
   return {
+    ids: shared.ids,
     // The server speaks first.
     takes: () => true,
     beginSwitch: () => shared.states.catalogs.clear(),

@@ -74,6 +74,9 @@ export class Kills {
   /** For the request that is held meanwhile. `found` has the ids in the server's answer, and is null if that was an error. */
   #question: { plan: Plan; due: Buffer | null; relay: PacketRelay; isOver: boolean; found: number[] | null } | null =
     null;
+  /** Whether this host's other connector processes know of its cancels. */
+  #announcement: "none" | "pending" | "done" | "failed" = "none";
+  #isClosed = false;
   #selects = 0;
   #isWaiting = false;
   #hasEnded = false;
@@ -153,6 +156,7 @@ export class Kills {
   }
 
   close(): void {
+    this.#isClosed = true;
     for (const land of this.#landings.splice(0)) landLater(land);
   }
 
@@ -282,14 +286,34 @@ export class Kills {
     return "hold";
   }
 
-  #send(plan: Plan, found: number[] | null): Buffer {
-    this.#question = null;
+  #send(plan: Plan, found: number[] | null): Buffer | "hold" {
+    const cancelled = found ?? plan.cancelled;
     const taken = plan.replaced.find((id) => found?.includes(id) ?? true);
+    if (taken === undefined && cancelled.length > 0 && this.#announcement === "none") this.#announce(cancelled);
+    const announcement = this.#announcement;
+    if (announcement === "pending") return "hold";
+    [this.#question, this.#announcement] = [null, "none"];
     if (taken !== undefined) return this.#refusal(ambiguous(taken));
-    this.#landings = (found ?? plan.cancelled).map((id) => this.#ids.cancel(id, this.#seat));
+    if (announcement === "failed") return this.#refusal("the connector cannot reach its other process: try again");
+    this.#landings = this.#landings.concat(cancelled.map((id) => this.#ids.cancel(id, this.#seat)));
     // Other statements may take long, and the sessions wait for the landing.
     if (!plan.isAlone) for (const land of this.#landings) landLater(land);
     return this.#query(plan.text);
+  }
+
+  /** The session may belong to another process, which must know before the server answers it. Spec: PROC-4 */
+  #announce(ids: number[]): void {
+    const member = this.#seat.at?.member ?? "";
+    const announced = this.#ids.announceCancel(ids.map((id) => ({ member, id })));
+    if (!announced) return;
+    this.#announcement = "pending";
+    const proceed = (land?: Landing): void => {
+      if (this.#isClosed) return land?.(true);
+      this.#announcement = land ? "done" : "failed";
+      if (land) this.#landings.push(land);
+      this.#ends.wakeClient();
+    };
+    announced.then(proceed, () => proceed());
   }
 
   /** The server answers with the error. */

@@ -14,7 +14,7 @@ import {
   type KeptEnds,
   type Saved,
 } from "../keeper.ts";
-import { type Place, type Seat, SessionIds } from "../session-ids.ts";
+import { type Place, SessionIds } from "../session-ids.ts";
 import { Activity } from "./activity.ts";
 import { Admissions, type Admitted } from "./admission.ts";
 import { CommitGuard } from "./commit-guard.ts";
@@ -32,8 +32,6 @@ const MAY_BE_LOST = {
 
 interface Shared extends KeepingOptions {
   admissions: Admissions;
-  /** A client knows only its first key, here as text. For each of them, its session, and the key that this has now. */
-  keys: Map<string, { key: Buffer; seat: Seat }>;
   ids: SessionIds;
   states: States;
 }
@@ -43,11 +41,12 @@ export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
   const shared: Shared = {
     ...options,
     admissions,
-    keys: new Map(),
     ids: new SessionIds(),
     states: new States(options.settings),
   };
+  const seatOf = (request: Buffer) => shared.ids.withCancelKey(request.subarray(CANCEL_HEAD_BYTES));
   return {
+    ids: shared.ids,
     takes: (early) => {
       const { kind } = readFirstPacket(early);
       return kind === "incomplete" ? null : kind !== "tls-hello" && kind !== "cancel";
@@ -55,10 +54,10 @@ export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
     receive: (client) => admissions.startups.receive(client, null),
     encrypt: (server) => admissions.startups.negotiateTls(server),
     keeper: (ends) => new PostgresKeeper(shared, ends),
-    noteCancel: (request) => shared.keys.get(request.toString("hex", CANCEL_HEAD_BYTES))?.seat.cancels.add(),
+    noteCancel: (request) => seatOf(request)?.cancels.add(),
     cancelFor: (request) => {
-      const key = shared.keys.get(request.toString("hex", CANCEL_HEAD_BYTES))?.key;
-      if (!key) return request;
+      const key = Buffer.from(seatOf(request)?.cancelKeys?.current ?? "", "hex");
+      if (key.length === 0) return request;
       return Buffer.concat([int32(CANCEL_HEAD_BYTES + key.length), request.subarray(4, CANCEL_HEAD_BYTES), key]);
     },
   };
@@ -75,7 +74,6 @@ class PostgresKeeper implements Keeper {
   readonly #activity: Activity;
   #admitted: Admitted | null = null;
   #isClosed = false;
-  #firstKey: string | null = null;
   #guard: CommitGuard | null = null;
   #state: SessionState | null = null;
 
@@ -98,12 +96,11 @@ class PostgresKeeper implements Keeper {
   }
 
   #takeSeat(server: Channel, { user }: Account, key: Buffer | null): void {
-    const { ids, keys } = this.#shared;
+    const { ids } = this.#shared;
     const at = placeOf(server, key);
-    const seat = ids.add({ shownId: at.id, user, isReader: this.#ends.isReader === true, at });
+    const cancelKeys = key ? { shown: key.toString("hex"), current: key.toString("hex") } : undefined;
+    const seat = ids.add({ shownId: at.id, user, isReader: this.#ends.isReader === true, at, cancelKeys });
     this.#guard = new CommitGuard({ ids, seat, ends: this.#ends });
-    this.#firstKey = key?.toString("hex") ?? null;
-    if (this.#firstKey !== null && key) keys.set(this.#firstKey, { key, seat });
   }
 
   readonly toServer = (chunk: Buffer): Buffer => {
@@ -164,8 +161,8 @@ class PostgresKeeper implements Keeper {
     const { key, parameters } = await admitted.logInAgain(server);
     const bodies = [...parameters, ...(await this.#shared.states.give(server, state, activity))];
     this.#state = null;
-    const known = this.#shared.keys.get(this.#firstKey ?? "");
-    if (known && key) known.key = key;
+    const keys = this.#guard?.seat.cancelKeys;
+    if (keys && key) keys.current = key.toString("hex");
     if (this.#guard) this.#shared.ids.move(this.#guard.seat, placeOf(server, key));
     const latest = new Map(bodies.map((body) => [textAt(body, 0), body]));
     const changed = [...latest].filter(([name, body]) => activity.reported.get(name) !== body.toString("latin1"));
@@ -186,6 +183,5 @@ class PostgresKeeper implements Keeper {
     this.#guard?.close();
     this.#isClosed = true;
     this.#admitted?.release();
-    if (this.#firstKey !== null) this.#shared.keys.delete(this.#firstKey);
   }
 }

@@ -14,6 +14,7 @@ import { runProgram } from "../host/programs.ts";
 import { copyUnrecycled, headOf, withFile } from "./segment-file.ts";
 import { lastOutput } from "../../../os/programs.ts";
 import { until } from "../../../os/wait.ts";
+import { isAlive } from "../../../os/processes.ts";
 
 const BUFFER_BYTES = 256 * 1_024;
 const FILE_MS = 60_000;
@@ -61,6 +62,7 @@ export function archiveOf(options: PostgresOptions, signal?: AbortSignal): Archi
   ) => {
     const words: Record<string, string> = { "%p": join(basename(directory), file), "%f": file, "%%": "%", ...given };
     await giveToServer(dataDirectory, [directory]);
+    signal?.throwIfAborted();
     return runProgram({
       path: "/bin/sh",
       args: ["-c", text.replaceAll(/%[pfr%]/g, (placeholder) => words[placeholder] ?? placeholder)],
@@ -142,7 +144,7 @@ async function inWorkplace<T>(dataDirectory: string, use: (place: Workplace) => 
   const { ending, running } = usesOf(dataDirectory);
   ending.signal.throwIfAborted();
   const done = (async () => {
-    const directory = await mkdtemp(join(dataDirectory, WORKPLACE));
+    const directory = await mkdtemp(join(dataDirectory, `${WORKPLACE}${process.pid}-`));
     try {
       return await use({ directory, ending: ending.signal });
     } finally {
@@ -153,11 +155,13 @@ async function inWorkplace<T>(dataDirectory: string, use: (place: Workplace) => 
   return done.finally(() => running.delete(done));
 }
 
-/** Removes what an agent that was killed has left. */
+/** Removes what a process that was killed has left. The backup process has such directories too. */
 export async function removeWorkplaces(dataDirectory: string): Promise<void> {
   const left = (await readdir(dataDirectory)).filter((name) => name.startsWith(WORKPLACE));
-  if (usesOf(dataDirectory).running.size > 0) return;
-  for (const name of left) await rm(join(dataDirectory, name), { recursive: true, force: true });
+  for (const name of left) {
+    const owner = Number(/-(\d+)-/.exec(name)?.[1]);
+    if (!owner || !isAlive(owner)) await rm(join(dataDirectory, name), { recursive: true, force: true });
+  }
 }
 
 async function giveToServer(dataDirectory: string, paths: string[]): Promise<void> {

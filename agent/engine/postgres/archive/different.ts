@@ -2,11 +2,11 @@
  * A segment under whose name the archive has another file. An `archive_command` that never overwrites a file fails for
  * it for ever: nothing would be archived after it, and the log would fill its disk. So it is left out.
  */
-import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
 import { basename, join } from "node:path";
-import { writeDurably } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 import type { Archive } from "./command.ts";
+import { copyDurably } from "./segment-file.ts";
 
 const PREFIX = "interrex.unarchived.";
 /** A crash leaves one piece. An archive whose disk is full leaves one of every segment, and archiving must wait for room. */
@@ -30,7 +30,7 @@ export async function findOrLeaveOut(
   const file = basename(path);
   const found = `the archive has another file than this server under the name ${file}`;
   try {
-    const copy = keepCopy(options, path);
+    const copy = await keepCopy(options, path);
     const remedy = `replace it with ${copy} and delete that copy, or take a new base backup`;
     options.log.warn({ file }, `${found}, and a restore may end there: ${remedy}`);
     return "dealt-with";
@@ -69,11 +69,14 @@ export async function storeEach(
 }
 
 /** In the state directory, which outlives a rebuild. Returns the path. */
-function keepCopy({ dataDirectory, stateDirectory = dataDirectory }: PostgresOptions, path: string): string {
+async function keepCopy(
+  { dataDirectory, stateDirectory = dataDirectory }: PostgresOptions,
+  path: string,
+): Promise<string> {
   const copy = join(stateDirectory, PREFIX + basename(path));
   const kept = readdirSync(stateDirectory).filter((name) => name.startsWith(PREFIX));
   if (kept.length >= MAX_LEFT_OUT && !existsSync(copy))
     throw new Error(`${kept.length} segments in ${stateDirectory} were left out already`);
-  writeDurably(copy, readFileSync(path));
+  await copyDurably(path, copy);
   return copy;
 }

@@ -2,6 +2,7 @@
 import { once } from "node:events";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import type { Control } from "../connection/control.ts";
+import { pause } from "../../../os/wait.ts";
 
 /** A rebuild waits no longer than this for the listing, or for one segment. */
 const STEP_TIMEOUT_MS = 10_000;
@@ -26,7 +27,6 @@ export async function closeGapsBefore(
   const slow = setTimeout(() => late.abort(), STEP_TIMEOUT_MS);
   const ending = AbortSignal.any([signal, late.signal]);
   const onStored = (): void => {
-    ending.throwIfAborted();
     slow.refresh();
     deadline.beginAgain();
   };
@@ -37,6 +37,8 @@ export async function closeGapsBefore(
     ),
   );
   await Promise.race([closed, once(ending, "abort")]);
+  // Its files must be gone before pg_rewind lists the directory.
+  await Promise.race([closed, pause(STEP_TIMEOUT_MS, { signal, ref: false })]);
   clearTimeout(slow);
   deadline.beginAgain();
 }

@@ -3,14 +3,14 @@
  * not last: a standby removes them at a restartpoint, and a rebuild replaces them. Spec: SLOT-2
  */
 import { existsSync, readdirSync } from "node:fs";
-import { mkdir, rename, rm, stat, statfs } from "node:fs/promises";
+import { mkdir, rm, stat, statfs } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { lowBytesOf } from "../../../os/disks.ts";
 import { syncDirectory } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 import type { Archive } from "./command.ts";
 import { storeEach, storeOnce } from "./different.ts";
-import { copyUnrecycled, headOf, withFile } from "./segment-file.ts";
+import { headOf, copyDurably } from "./segment-file.ts";
 import { inLog, isReady } from "./status.ts";
 
 const SEGMENT = /^[0-9A-F]{24}$/;
@@ -24,16 +24,11 @@ export async function spool(options: PostgresOptions, files: readonly string[], 
   syncDirectory(dirname(directory));
   for (const file of wanted) {
     const source = inLog(dataDirectory, file);
-    const partial = join(directory, `${file}.${crypto.randomUUID()}`);
     try {
       const [{ bavail, blocks, bsize }, { size }] = [await statfs(directory), await stat(source)];
       if (bavail * bsize - size < lowBytesOf(blocks * bsize)) throw new Error(`${directory} has no room for ${file}`);
-      await copyUnrecycled(source, partial);
-      await withFile(partial, (copy) => copy.sync());
-      await rename(partial, join(directory, file));
-      syncDirectory(directory);
+      await copyDurably(source, join(directory, file));
     } catch (error) {
-      await rm(partial, { force: true });
       if (existsSync(source)) throw error;
     }
     onCopied?.();

@@ -14,10 +14,15 @@ export interface PasswordQuery {
 
 /** The first password that matches; undefined when none does. Throws when the file cannot be read. */
 export function findPassword(path: string, query: PasswordQuery): string | undefined {
+  return passwordIn(readFileSync(path, "utf8"), query);
+}
+
+/** The same in the file's content. */
+export function passwordIn(content: string, query: PasswordQuery): string | undefined {
   // libpq looks up its default socket directory as `localhost`, and every other one by its path.
   const hosts = query.host.startsWith("/") ? [query.host, "localhost"] : [query.host];
   const wanted = [hosts, [String(query.port)], [query.database], [query.user]];
-  for (const { fields } of linesOf(path)) {
+  for (const { fields } of linesOf(content)) {
     if (fields.length < 5) continue;
     const isFor = ({ raw, text }: Field, index: number) => raw === "*" || wanted[index]?.includes(text) === true;
     if (fields.slice(0, 4).every(isFor)) return fields[4]?.text;
@@ -27,7 +32,9 @@ export function findPassword(path: string, query: PasswordQuery): string | undef
 
 /** The numbers of lines that are neither empty nor comments, but in which libpq finds no password. */
 export function uselessLines(path: string): number[] {
-  const lines = linesOf(path).filter(({ fields }) => fields.length < 5 || fields[0]?.raw.startsWith("\uFEFF") === true);
+  const lines = linesOf(readFileSync(path, "utf8")).filter(
+    ({ fields }) => fields.length < 5 || fields[0]?.raw.startsWith("\uFEFF") === true,
+  );
   return lines.map(({ number }) => number);
 }
 
@@ -37,10 +44,8 @@ interface Field {
 }
 
 /** Skips comments and empty lines. Trims nothing but the line end. */
-function linesOf(path: string): { number: number; fields: Field[] }[] {
-  const lines = readFileSync(path, "utf8")
-    .split("\n")
-    .map((line, index) => ({ number: index + 1, line: line.replace(/\r+$/, "") }));
+function linesOf(content: string): { number: number; fields: Field[] }[] {
+  const lines = content.split("\n").map((line, index) => ({ number: index + 1, line: line.replace(/\r+$/, "") }));
   return lines
     .filter(({ line }) => line !== "" && !line.startsWith("#"))
     .map(({ number, line }) => ({ number, fields: fieldsOf(line) }));

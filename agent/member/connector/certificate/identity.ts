@@ -1,7 +1,6 @@
 /** A connector's certificate with its key, from each of the three places that it can come from. */
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { join } from "node:path";
-import { createSecureContext, type SecureContext } from "node:tls";
 import { readIdentity, type CertificateFiles } from "#shared/net/served.ts";
 import { issuerOf, issueServer, newKey, pemOf } from "#shared/x509/issue.ts";
 import type { AgentConfig } from "../../../config/config.ts";
@@ -11,7 +10,7 @@ const KEYS = { cert: "connector.tls_cert_file", key: "connector.tls_key_file" };
 
 export interface ConnectorIdentity {
   source: "operator" | "dataservice" | "self-signed";
-  context: SecureContext;
+  pem: { cert: string; key: string };
   certificate: X509Certificate;
 }
 
@@ -29,7 +28,7 @@ export function operatorFiles({ connector }: Pick<AgentConfig, "connector">): Ce
 /** Throws an Error whose message names the key, the file and the remedy. */
 export function operatorIdentity(files: CertificateFiles): ConnectorIdentity {
   const { cert, key } = readIdentity(files, KEYS);
-  return { source: "operator", context: createSecureContext({ cert, key }), certificate: new X509Certificate(cert) };
+  return { source: "operator", pem: { cert, key }, certificate: new X509Certificate(cert) };
 }
 
 /** One file holds the key and the certificate from the dataservice's CA, so a crash leaves both or neither. */
@@ -41,7 +40,7 @@ export function storedFile({ state_directory }: Pick<AgentConfig, "state_directo
 export function identityIn(pem: string, source: ConnectorIdentity["source"]): ConnectorIdentity {
   const certificate = new X509Certificate(pem);
   if (!certificate.checkPrivateKey(createPrivateKey(pem))) throw new Error("the certificate is for another key");
-  return { source, context: createSecureContext({ cert: certificate.toString(), key: pem }), certificate };
+  return { source, pem: { cert: certificate.toString(), key: pem }, certificate };
 }
 
 /** It serves the clients that verify nothing, as most do by default. */

@@ -1,9 +1,8 @@
 /** The certificate that a connector shows, and its renewal. There always is one, and open sessions are not affected by a new one. */
-import { statSync } from "node:fs";
 import type { Logger } from "pino";
 import { isValidNow, type CertificateFiles } from "#shared/net/served.ts";
 import { ConfigError, type AgentConfig } from "../../../config/config.ts";
-import { readIfThere, writeDurably } from "../../../os/files.ts";
+import { readIfThere, writeDurably, stampOf } from "../../../os/files.ts";
 import {
   identityIn,
   operatorFiles,
@@ -16,7 +15,7 @@ import { namesOf } from "./request.ts";
 
 const READ_FILES_EVERY_MS = 10_000;
 const READ_ADDRESSES_EVERY_MS = 60_000;
-/** Far sooner than it ends, so that nearly all of its time is left when the coordinator goes away. */
+/** Renew daily, so the certificate outlasts a coordinator outage. */
 const RENEW_EVERY_MS = 86_400_000;
 const FIRST_RETRY_MS = 1_000;
 
@@ -146,15 +145,5 @@ export class ConnectorCertificate {
         ? "the connector shows a self-signed certificate, which clients that verify refuse"
         : `the connector keeps its certificate, whose end is ${certificate.validTo}`;
     this.#options.log[this.#files ? "error" : "warn"](`${meanwhile}: ${why}`);
-  }
-}
-
-/** Changes with the file, also when a link leads to another. */
-function stampOf(path: string): string {
-  try {
-    const { ino, size, ctimeMs } = statSync(path);
-    return `${ino} ${size} ${ctimeMs};`;
-  } catch {
-    return "missing;";
   }
 }

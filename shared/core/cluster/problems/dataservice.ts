@@ -15,6 +15,7 @@ import { hasSeveralDomains } from "../gtid-domains.ts";
 import type { ClusterState } from "../state.ts";
 import { isHanging } from "./server.ts";
 import { isPlaced } from "../durability/placement.ts";
+import { PROCESS_NAMES } from "../../../domain/processes.ts";
 
 /** The problem of a coordinator that does not decide. It hides all others: what it knows may be outdated. */
 export function installationProblem(state: ClusterState): Problem | null {
@@ -79,6 +80,16 @@ export function connectorProblems(state: ClusterState): Problem[] {
     if (Object.hasOwn(members, host) || startCount === 0) return [];
     return isSilent(state, host) ? problemOf(MEMBER_PROBLEMS, "router-missing", { host }) : [];
   });
+}
+
+/** Spec: PROC-2 */
+export function processProblems(state: ClusterState): Problem[] {
+  return Object.entries(state.live.hosts).flatMap(([host, { poll }]) =>
+    PROCESS_NAMES.flatMap((name) => {
+      const trouble = poll.processes?.[name];
+      return trouble && isHeard(state, host) ? problemOf(MEMBER_PROBLEMS, `process-${trouble}`, { host, name }) : [];
+    }),
+  );
 }
 
 /** Synchronous durability that is not met: commits wait, or too few replicas acknowledge them. */

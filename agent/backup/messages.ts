@@ -1,0 +1,46 @@
+/** What an agent and its backup process send each other. */
+import type { MemberState } from "#shared/core/member/state.ts";
+import type { BackupReport } from "#shared/domain/backup.ts";
+import type { CopyProgress } from "#shared/domain/copy-progress.ts";
+import type { JobRun, ListedKind } from "#shared/domain/jobs.ts";
+import type { LogPoint } from "#shared/domain/messages.ts";
+import type { TaskCode } from "#shared/domain/task-codes.ts";
+import type { ServerConfig } from "../config/config.ts";
+import type { RestorePlace } from "../engine/restore.ts";
+
+/** The part of the member's state that decides what may be archived. */
+export interface ArchivingMember {
+  phase: MemberState["phase"];
+  durable: Pick<MemberState["durable"], "founded" | "systemId" | "isDamaged" | "incarnation" | "wroteOutsideReign">;
+  live: { view: Pick<MemberState["live"]["view"], "engine" | "report" | "position" | "applied" | "receiver"> };
+}
+
+export type Findings = Partial<Pick<JobRun, "label" | "bytes" | "totalBytes" | "detail">>;
+
+export type Request =
+  | { name: "run" | "discard"; job: ListedKind }
+  | { name: "end-sessions" | "hand-over" }
+  | { name: "close-gaps"; fork: LogPoint }
+  | { name: "restore"; place: Omit<RestorePlace, "tablespaces">; tablespaces: [string, string][] | undefined };
+
+/** An empty one only says that the work advances. */
+export interface Progress {
+  findings?: Findings;
+  copy?: CopyProgress;
+  warning?: string;
+}
+
+export type ToBackup =
+  | { kind: "start"; server: ServerConfig; host: string }
+  | { kind: "member"; member: ArchivingMember; atBootMs: number }
+  | { kind: "call"; id: number; request: Request }
+  | { kind: "cancel"; id: number };
+
+export type FromBackup =
+  | ({ kind: "status"; atBootMs: number } & Pick<BackupReport, "archive" | "hasTimer">)
+  | { kind: "progress"; id: number; progress: Progress }
+  /** The call's programs are killed. It still cleans up, and then ends. */
+  | { kind: "cancelling"; id: number }
+  | { kind: "done"; id: number; findings: Findings }
+  /** With a code it was a Refusal. */
+  | { kind: "failed"; id: number; code: TaskCode | undefined; detail: string };

@@ -1,0 +1,75 @@
+/** What the backup process does for each request of its agent. */
+import { momentText, RECOVERY_STEPS } from "#shared/domain/recovery.ts";
+import type { ServerConfig } from "../config/config.ts";
+import type { Backups } from "./backups.ts";
+import type { ArchiveWatcher } from "./driver.ts";
+import type { Findings, Progress, Request } from "./messages.ts";
+
+export interface Opened {
+  server: ServerConfig;
+  backups: Backups;
+  archive: ArchiveWatcher;
+}
+
+interface Call {
+  signal: AbortSignal;
+  onProgress: (progress: Progress) => void;
+}
+
+/** Most hosts never need that code, and keep their memory. */
+const loadVerification = () => import("./verify.ts");
+
+export async function carryOut(
+  { server, backups, archive }: Opened,
+  request: Request,
+  call: Call,
+): Promise<Findings | void> {
+  const { signal, onProgress } = call;
+  const warn = (warning: string): void => onProgress({ warning });
+  const advance = (): void => onProgress({});
+  switch (request.name) {
+    case "run": {
+      if (request.job === "verify") return verify(server, call);
+      const { label, bytes } = await backups.make(signal, { warn, onProgress: (findings) => onProgress({ findings }) });
+      return { label, bytes, totalBytes: bytes };
+    }
+    case "discard":
+      return request.job === "verify" ? (await loadVerification()).discardVerification(server) : backups.discard();
+    case "end-sessions":
+      return backups.endSessions();
+    case "hand-over":
+      return archive.handOver?.();
+    case "close-gaps":
+      return archive.closeGaps?.(request.fork, { signal, onStored: advance });
+    case "restore": {
+      const place = { ...request.place, ...(request.tablespaces && { tablespaces: new Map(request.tablespaces) }) };
+      // The agent has the deadline.
+      const deadline = { beginAgain: advance };
+      return {
+        label: await backups.restore(place, { signal, deadline, warn, onProgress: (copy) => onProgress({ copy }) }),
+      };
+    }
+  }
+}
+
+/** Spec: VERIFY-1 */
+async function verify(server: ServerConfig, { signal, onProgress }: Call): Promise<Findings> {
+  const { verifyBackup } = await loadVerification();
+  const {
+    backup,
+    warnings,
+    tables,
+    databases,
+    lastTransaction: last,
+  } = await verifyBackup(server, {
+    signal,
+    onProgress: ({ step, detail, backup: label }) =>
+      onProgress({
+        findings: { detail: `${RECOVERY_STEPS[step]}${detail && `: ${detail}`}`, ...(label && { label }) },
+      }),
+  });
+  for (const warning of warnings) onProgress({ warning });
+  const reached = last === null ? "the end of the backup" : `the commit at ${momentText(last.committedWallMs)}`;
+  const detail = `recovered to ${reached}; tables read: ${tables}, databases: ${databases}`;
+  return { label: backup.label, bytes: backup.bytes, detail };
+}

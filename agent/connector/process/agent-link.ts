@@ -1,0 +1,43 @@
+/** A connector's connection to the agent that runs now. The log waits for the next one. */
+import { awakeMs } from "../../os/standstill.ts";
+import type { ChildMessage } from "../../process/child-side.ts";
+import type { MessageSocket } from "../../process/message-socket.ts";
+import type { FromConnector, ToConnector } from "./messages.ts";
+
+const MAX_WAITING_LINES = 200;
+
+export type AgentSocket = MessageSocket<ToConnector, FromConnector | ChildMessage>;
+
+export class AgentLink {
+  onMessage: (message: ToConnector) => void = () => {};
+  #agent: AgentSocket | null = null;
+  #leftMs = 0;
+  readonly #waiting: ChildMessage[] = [];
+
+  /** For how long no agent has been connected; null while one is. */
+  get absentMs(): number | null {
+    return this.#agent ? null : awakeMs() - this.#leftMs;
+  }
+
+  /** What an earlier agent has sent is no longer read. */
+  attach(agent: AgentSocket): void {
+    this.#agent?.socket.destroy();
+    this.#agent = agent;
+    agent.onMessage = (message) => this.onMessage(message);
+    agent.socket.once("close", () => {
+      if (this.#agent === agent) [this.#agent, this.#leftMs] = [null, awakeMs()];
+    });
+    for (const line of this.#waiting.splice(0)) agent.send(line);
+  }
+
+  readonly send = (message: FromConnector | ChildMessage): void => {
+    if (this.#agent) this.#agent.send(message);
+    else if (message.kind === "log" && this.#waiting.length < MAX_WAITING_LINES) this.#waiting.push(message);
+  };
+
+  /** Asks the kernel, which knows of an agent's exit before this process has read that. */
+  isAlive(): Promise<boolean> {
+    const socket = this.#agent?.socket;
+    return new Promise((resolve) => (socket ? socket.write(" ", (error) => resolve(!error)) : resolve(false)));
+  }
+}

@@ -1,0 +1,64 @@
+/** Listening sockets that stay open while their process changes: those of systemd, and those of the previous connector. Spec: PROC-4 */
+import { once } from "node:events";
+import { existsSync } from "node:fs";
+import { type AddressInfo, isIP, Socket, SocketAddress, type SocketConstructorOpts } from "node:net";
+import { startProcess } from "../../os/programs.ts";
+import type { ConnectorLog } from "../protocol/wire-protocol.ts";
+
+const HANDOVER_TIMEOUT_MS = 10_000;
+
+/**
+ * Node passes descriptors only over a channel that a process has had from its start, so a short-lived process sends them. It sends
+ * bare handles: a `net.Server` would accept clients.
+ */
+const SENDER = `let left = process.argv.length - 1;
+for (const fd of process.argv.slice(1).map(Number))
+  process.send(fd, new net.Socket({ fd, readable: false })._handle, () => --left || process.disconnect());`;
+
+/** Sends them to the process that has the other end of `channel`. Both processes then have them. */
+export function sendPorts(channel: Socket, descriptors: number[], log: ConnectorLog): void {
+  // This account may not be able to reach the path.
+  const file = existsSync(process.execPath) ? process.execPath : "/proc/self/exe";
+  const args = ["-e", SENDER, ...descriptors.map((_, index) => String(4 + index))];
+  startProcess(
+    { file, args, env: { ...process.env, NODE_CHANNEL_FD: "3" } },
+    { cwd: "/", stdio: ["ignore", "ignore", "ignore", channel, ...descriptors], timeout: HANDOVER_TIMEOUT_MS },
+  ).on("error", ({ message }) => log.warn({ error: message }, "the new connector must open its ports anew"));
+  channel.destroy();
+}
+
+/** What the previous connector sends. To be called before the first turn of the event loop. */
+export async function receivePorts(): Promise<Socket[]> {
+  const sockets: Socket[] = [];
+  if (!process.connected) return sockets;
+  process.on("message", (_, handle) => {
+    if (handle) sockets.push(new Socket({ handle, readable: false } as unknown as SocketConstructorOpts));
+  });
+  await once(process, "disconnect", { signal: AbortSignal.timeout(HANDOVER_TIMEOUT_MS) }).catch(() =>
+    process.disconnect(),
+  );
+  return sockets;
+}
+
+/** By their port. Those that are not configured are closed: they could let in more clients than are wanted. */
+export function choosePorts(
+  { fromSystemd, received }: { fromSystemd: number[]; received: Socket[] },
+  { host, ports }: { host: string; ports: (number | undefined)[] },
+  log: ConnectorLog,
+): Map<number, Socket> {
+  const wanted = isIP(host) === 6 ? new SocketAddress({ address: host, family: "ipv6" }).address : host;
+  const chosen = new Map<number, Socket>();
+  for (const socket of [...fromSystemd.map((fd) => new Socket({ fd, readable: false })), ...received]) {
+    const { address, port } = socket.address() as AddressInfo;
+    // Their sender has compared the host, which may be a name.
+    const isReceived = received.includes(socket);
+    if ((isReceived || address === wanted) && ports.includes(port) && !chosen.has(port)) {
+      chosen.set(port, socket);
+      continue;
+    }
+    socket.destroy();
+    const text = "a socket from systemd is not in [connector], and is not served: run `rex agent setup --apply`";
+    if (!isReceived) log.warn({ address, port }, text);
+  }
+  return chosen;
+}

@@ -1,0 +1,206 @@
+/** The life of a connector process: it takes the ports, obeys the agent, drains after an upgrade, and exits. Spec: PROC-3, PROC-4 */
+import { createServer, type Socket } from "node:net";
+import { dropRoot } from "../../os/account.ts";
+import { bootNowMs } from "../../os/clocks.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { systemNames } from "../../os/name-service.ts";
+import { listenIn } from "../../os/private-socket.ts";
+import { pause, until } from "../../os/wait.ts";
+import type { ChildLog } from "../../process/child-side.ts";
+import { keepCompiled } from "../../process/compile-cache.ts";
+import { connectorSocketName, dialConnector } from "../../process/connector-sockets.ts";
+import { crash } from "../../process/faults.ts";
+import { staySmall } from "../../process/memory.ts";
+import { MessageSocket } from "../../process/message-socket.ts";
+import { Carrier } from "../carrier/carrier.ts";
+import { chunkClock } from "../chunk-clock.ts";
+import { Connector } from "../connector.ts";
+import { keepingOf } from "../keep/configure.ts";
+import { MYSQL_PROTOCOL } from "../protocol/mysql.ts";
+import { POSTGRES_PROTOCOL } from "../protocol/postgres.ts";
+import type { AgentLink, AgentSocket } from "./agent-link.ts";
+import type { ConnectorFiles, ConnectorStatus, Start, ToConnector } from "./messages.ts";
+import { choosePorts, sendPorts } from "./ports.ts";
+import { Siblings, type SiblingSocket } from "./siblings.ts";
+
+const DIAL_TIMEOUT_MS = 1_000;
+const TICK_MS = 250;
+const LISTEN_AGAIN_MS = 1_000;
+const CLOSE_TIMEOUT_MS = 500;
+/** As long as setup waits for an agent that it restarts. After that, clients should try another host. */
+const WITHOUT_AGENT_MS = 30_000;
+
+export class ConnectorService {
+  readonly #start: Start;
+  readonly #agent: AgentLink;
+  readonly #log: ChildLog;
+  readonly #connector: Connector;
+  readonly #siblings: Siblings;
+  #files: ConnectorFiles;
+  #seq = 0;
+  /** Null before the first attempt. */
+  #listening: Pick<ConnectorStatus, "ports" | "listenError"> | null = null;
+  #drainTimeout: Deadline | null = null;
+  #lastStatus = "";
+  #isExiting = false;
+
+  constructor(start: Start, agent: AgentLink, log: ChildLog) {
+    const { keys, dataservice } = start;
+    [this.#start, this.#agent, this.#log, this.#files] = [start, agent, log, start.files];
+    const keeping = keepingOf(keys, log, () => this.#files);
+    this.#siblings = new Siblings(keeping?.protocol.ids, () => this.#drain());
+    this.#connector = new Connector({
+      dataservice,
+      listenHost: keys.host,
+      listenPort: keys.port,
+      readOnlyPort: keys.read_only_port,
+      readOnlyFallback: keys.read_only_fallback,
+      readOnlySticky: keys.read_only_sticky,
+      holdTimeoutMs: keys.hold_timeout_ms,
+      acceptProxy: keys.accept_proxy,
+      sendProxy: keys.send_proxy,
+      carriers: Array.from({ length: keys.carrier_threads }, () => new Carrier(log)),
+      keeping,
+      dialTimeoutMs: DIAL_TIMEOUT_MS,
+      protocol: keys.protocol === "mysql" ? MYSQL_PROTOCOL : POSTGRES_PROTOCOL,
+      lookup: systemNames(log).lookup,
+      now: chunkClock(bootNowMs),
+      onTrouble: () => agent.send({ kind: "trouble" }),
+      // When all routes of the reply have taken effect.
+      onHeld: () => queueMicrotask(() => this.#sendStatus(true)),
+      log,
+    });
+    agent.onMessage = (message) => this.#obey(message);
+  }
+
+  /** Clients that connect between two processes wait in the backlog of the sockets that both have. */
+  async open(receiving: Promise<Socket[]>): Promise<void> {
+    const { keys, stateDirectory, siblings, systemdSockets: fromSystemd } = this.#start;
+    const server = createServer((socket) => this.#greet(socket)).on("error", ({ message }) =>
+      this.#log.error({ error: message }, "the next agent may not find this connector"),
+    );
+    listenIn(server, stateDirectory, connectorSocketName(process.pid));
+    // The next agent may have looked for that socket too early, and would start a rival.
+    if (!(await this.#agent.isAlive())) process.exit(0);
+    const wanted = { host: keys.host, ports: [keys.port, keys.read_only_port] };
+    const passed = choosePorts({ fromSystemd, received: await receiving }, wanted, this.#log);
+    for (const pid of siblings) {
+      const socket = await dialConnector(stateDirectory, pid);
+      const sibling: SiblingSocket | null = socket && new MessageSocket(socket);
+      sibling?.send({ kind: "sibling" });
+      if (sibling) this.#siblings.add(sibling);
+    }
+    keepCompiled();
+    await this.#siblings.drain();
+    const listen = () => this.#drainTimeout !== null || this.#listen(passed);
+    const isListening = await listen();
+    const obstacle = dropRoot();
+    if (obstacle !== null) this.#log.warn({ obstacle }, "the connector runs as root");
+    this.#sendStatus();
+    staySmall("connector");
+    setInterval(() => this.#tick(), TICK_MS);
+    for (const name of ["SIGTERM", "SIGINT"]) process.on(name, () => void this.#exit(`it got ${name}`));
+    if (!isListening) await until({ everyMs: LISTEN_AGAIN_MS }, listen);
+  }
+
+  async #listen(passed: Map<number, Socket>): Promise<boolean> {
+    const { keys } = this.#start;
+    try {
+      this.#listening = { ports: await this.#connector.start(passed), listenError: null };
+      return true;
+    } catch (error) {
+      const { code, port } = error as NodeJS.ErrnoException & { port?: number };
+      const key = port !== undefined && port === keys.read_only_port ? "read_only_port" : "port";
+      // Only the first attempt is made as root.
+      const remedy = code === "EACCES" && this.#listening ? "free it, and restart the agent" : "choose a free port";
+      this.#listening = {
+        ports: null,
+        listenError: `connector.${key} = ${keys[key]}: cannot listen (${code}): ${remedy}`,
+      };
+      return false;
+    }
+  }
+
+  #greet(socket: Socket): void {
+    const messages: AgentSocket = new MessageSocket(socket);
+    messages.onMessage = (greeting) => {
+      if (greeting.kind === "agent") {
+        this.#agent.attach(messages);
+        [this.#seq, this.#lastStatus] = [0, ""];
+        this.#sendStatus();
+      } else if (greeting.kind === "sibling") this.#siblings.add(messages as unknown as SiblingSocket);
+      else if (greeting.kind === "pass-ports" && greeting.host === this.#start.keys.host)
+        sendPorts(socket, this.#connector.descriptors, this.#log);
+      else socket.destroy();
+    };
+  }
+
+  #obey(message: ToConnector): void {
+    try {
+      // An old process keeps a file that is no longer configured.
+      if (message.kind === "files")
+        this.#files = { ...(message.build !== this.#start.build && this.#files), ...message.files };
+      if (message.kind === "stop") void this.#exit("its agent was stopped");
+      if (message.kind === "orders") {
+        this.#connector.isWatched = message.isWatched;
+        this.#connector.obey(message.orders);
+      }
+      if (message.kind === "routes") {
+        this.#connector.setRoutes(message.routes, message.sentBootMs);
+        this.#seq = message.seq;
+        this.#sendStatus();
+      }
+    } catch (error) {
+      // A connector that cannot obey must not forward.
+      crash(error);
+    }
+  }
+
+  #drain(): void {
+    if (this.#drainTimeout) return;
+    const { drain_timeout_ms: timeoutMs } = this.#start.keys;
+    this.#drainTimeout = new Deadline(timeoutMs);
+    this.#connector.stopAccepting();
+    const { pid, active: sessions } = this.#connector.report();
+    this.#log.info(
+      { pid, sessions, timeoutMs },
+      "a new connector has the ports: the old one serves its sessions to their end",
+    );
+    this.#sendStatus();
+  }
+
+  #tick(): void {
+    const timeoutMs = Math.max(WITHOUT_AGENT_MS, this.#start.keys.hold_timeout_ms);
+    if ((this.#agent.absentMs ?? 0) > timeoutMs) void this.#exit("no agent runs");
+    if (this.#drainTimeout && !this.#connector.hasClients) void this.#exit("its last session has ended");
+    if (this.#drainTimeout?.isOver) void this.#exit("drain_timeout_ms is over");
+    this.#siblings.shareSessions();
+    this.#sendStatus();
+  }
+
+  #sendStatus(hasNews = false): void {
+    if (!this.#listening) return;
+    const totals = this.#connector.moveTotals;
+    const status: ConnectorStatus = {
+      build: this.#start.build,
+      seq: this.#seq,
+      isDraining: this.#drainTimeout !== null,
+      ...this.#listening,
+      report: this.#connector.report(),
+      moveTotals: totals && { moved: totals.moved, cut: totals.cut },
+    };
+    // The agent needs `seq` only to believe a hold.
+    const text = JSON.stringify(status.report.state === "on-hold" ? status : { ...status, seq: 0 });
+    if (hasNews || text !== this.#lastStatus) this.#agent.send({ kind: "status", status, hasNews });
+    this.#lastStatus = text;
+  }
+
+  async #exit(why: string): Promise<void> {
+    if (this.#isExiting) return;
+    this.#isExiting = true;
+    const { pid, active: sessionsCut } = this.#connector.report();
+    this.#log[sessionsCut > 0 ? "warn" : "info"]({ pid, sessionsCut }, `a connector exits: ${why}`);
+    if (this.#drainTimeout) this.#agent.send({ kind: "drained" });
+    await Promise.race([this.#connector.close(), pause(CLOSE_TIMEOUT_MS)]).finally(() => process.exit(0));
+  }
+}

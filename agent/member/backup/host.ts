@@ -1,0 +1,131 @@
+/** What a host with a backup tool reports, and the jobs that it can do. Its backup process does the work. */
+import { statSync } from "node:fs";
+import { join } from "node:path";
+import type { Logger } from "pino";
+import { boundedReport } from "#shared/domain/archive.ts";
+import type { BackupReport } from "#shared/domain/backup.ts";
+import type { ListedKind } from "#shared/domain/jobs.ts";
+import { type Abilities, abilitiesOf, DUE_FILE } from "../../config/backup-keys.ts";
+import type { AgentConfig, ServerConfig } from "../../config/config.ts";
+import { closeGapsBy } from "../../engine/postgres/archive/old-log.ts";
+import { separateSettings } from "../../engine/postgres/files/configuration.ts";
+import type { Restore } from "../../engine/restore.ts";
+import { bootNowMs } from "../../os/clocks.ts";
+import { meanwhile } from "../../os/wait.ts";
+import type { Rival, Work } from "../jobs/runner.ts";
+import { BackupLink } from "./link.ts";
+
+/** A timer's request outlasts an outage of the coordinator, and not the day. */
+const DUE_FOR_MS = 6 * 3_600_000;
+const CHECK_DEADLINE_EVERY_MS = 1_000;
+/** Every other task ends a backup and a verification. */
+const HARMLESS: ReadonlySet<Rival> = new Set(["adopt", "ask-upstream", "sync", "reopen", "start"]);
+
+interface Parts {
+  server: ServerConfig;
+  abilities: Abilities;
+  stateDirectory: string;
+  log: Logger;
+}
+
+export class BackupHost {
+  readonly link: BackupLink;
+  readonly #parts: Parts;
+
+  private constructor(parts: Parts, link: BackupLink) {
+    this.#parts = parts;
+    this.link = link;
+    if (parts.abilities.tool !== "pgbackrest") return;
+    closeGapsBy(parts.server.data_directory, async (fork, { signal, onStored }) => {
+      await link.call({ name: "close-gaps", fork }, { signal, onProgress: onStored });
+    });
+  }
+
+  /** Null on a host that makes no backups. */
+  static open({ server, host, state_directory: stateDirectory }: AgentConfig, log: Logger): BackupHost | null {
+    const abilities = server && abilitiesOf(server);
+    if (!abilities) return null;
+    return new BackupHost({ server, abilities, stateDirectory, log }, new BackupLink({ server, host }, log));
+  }
+
+  /** Spec: BACKUP-1, BACKUP-2 */
+  get works(): Record<ListedKind, Work> {
+    return {
+      backup: {
+        ...this.#work("backup"),
+        yieldsTo: (rival) => !HARMLESS.has(rival),
+        endSessions: async () => void (await this.link.call({ name: "end-sessions" })),
+      },
+      // It leaves the member's server alone, and only competes with it for the host.
+      verify: { ...this.#work("verify"), yieldsTo: (rival) => rival !== "copy" && !HARMLESS.has(rival) },
+    };
+  }
+
+  get report(): BackupReport {
+    const { abilities, stateDirectory } = this.#parts;
+    const { archive, hasTimer, atBootMs = 0 } = this.link.status ?? {};
+    const aged = archive && {
+      ...archive,
+      ...boundedReport({ ...archive, ageMs: archive.ageMs + bootNowMs() - atBootMs }),
+    };
+    return { ...abilities, due: dueIn(stateDirectory), archive: aged, hasTimer };
+  }
+
+  /** Spec: BACKUP-3 */
+  readonly restore: Restore = async ({ tablespaces, ...place }, task) => {
+    const timeout = new AbortController();
+    const restoring = this.link.call(
+      { name: "restore", place, tablespaces: tablespaces && [...tablespaces] },
+      {
+        signal: AbortSignal.any([task.signal, timeout.signal]),
+        onProgress: ({ copy, warning }) => {
+          if (warning === undefined) task.deadline.beginAgain();
+          else task.warn?.(warning);
+          if (copy) task.onProgress(copy);
+        },
+      },
+    );
+    const { label = "" } = await meanwhile(restoring, CHECK_DEADLINE_EVERY_MS, () => {
+      if (task.deadline.isOver) timeout.abort(new Error("the restore has stopped: check the backups' storage"));
+    }).catch((error: Error) => {
+      // The engine gives it the code which says that the data directory is unchanged.
+      throw new Error(error.message);
+    });
+    return label;
+  };
+
+  /** Called before a rebuild gives up the server's binary log. The old data directory is kept, so a failure stops nothing. */
+  async handOverLog(): Promise<void> {
+    if (this.#parts.server.engine === "postgres") return;
+    await this.link
+      .call({ name: "hand-over" })
+      .catch(({ message }: Error) => this.#parts.log.warn(`the end of the binary log may not be archived: ${message}`));
+  }
+
+  #work(job: ListedKind): Pick<Work, "run" | "discard"> {
+    const { engine, data_directory: dataDirectory } = this.#parts.server;
+    return {
+      run: async ({ signal, onProgress, warn }) => {
+        // Only the agent writes the server's settings.
+        if (job === "backup" && engine === "postgres") separateSettings(dataDirectory, 0);
+        return this.link.call(
+          { name: "run", job },
+          {
+            signal,
+            onProgress: ({ findings = {}, warning }) => (warning === undefined ? onProgress(findings) : warn(warning)),
+          },
+        );
+      },
+      discard: async () => void (await this.link.call({ name: "discard", job })),
+    };
+  }
+}
+
+function dueIn(stateDirectory: string): string | undefined {
+  try {
+    const askedMs = statSync(join(stateDirectory, DUE_FILE), { throwIfNoEntry: false })?.mtimeMs ?? 0;
+    return Math.abs(Date.now() - askedMs) < DUE_FOR_MS ? String(Math.floor(askedMs)) : undefined;
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,46 @@
+/** Reads the files of `[connector]`, which the connector's own account may not. */
+import { readFileSync } from "node:fs";
+import type { ConnectorFiles } from "../../connector/process/messages.ts";
+import { stampOf } from "../../os/files.ts";
+import { passwordFileFault } from "./password-file.ts";
+
+interface FileKeys {
+  keep_sessions: boolean;
+  password_file?: string | undefined;
+  server_ca_file?: string | undefined;
+}
+
+/** The result returns the same object for as long as nothing has changed. */
+export function connectorFiles(
+  keys: FileKeys,
+  log: { warn: (fields: object, message: string) => void },
+  identity: () => ConnectorFiles["identity"],
+): () => ConnectorFiles {
+  const read = (key: "password_file" | "server_ca_file", effect: string): string | undefined => {
+    const path = keys[key];
+    if (path === undefined) return undefined;
+    let fault = key === "password_file" ? passwordFileFault(path) : null;
+    try {
+      if (fault === null) return readFileSync(path, "utf8");
+    } catch (error) {
+      fault = (error as Error).message;
+    }
+    log.warn({ path, fault }, `${key} ${effect}`);
+    return undefined;
+  };
+  let files: ConnectorFiles = {};
+  let known = "";
+  return () => {
+    const stamp = [keys.password_file, keys.server_ca_file].map((path) => path && stampOf(path)).join();
+    if (stamp === known && identity() === files.identity) return files;
+    known = stamp;
+    files = {
+      passwords: keys.keep_sessions
+        ? read("password_file", "is ignored: sessions that need it are not kept")
+        : undefined,
+      serverCa: read("server_ca_file", "cannot be read: TLS with the servers fails"),
+      identity: identity(),
+    };
+    return files;
+  };
+}

@@ -1,0 +1,232 @@
+/**
+ * The agent's side of its connector. It adopts the processes that run, starts one if none has this build, and sends all of them
+ * every route.
+ * Spec: PROC-3, PROC-4
+ */
+import type { Logger } from "pino";
+import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/messages.ts";
+import type {
+  ConnectorFiles,
+  ConnectorStatus,
+  FromConnector,
+  Start,
+  ToConnector,
+} from "../../connector/process/messages.ts";
+import { bootNowMs } from "../../os/clocks.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { until } from "../../os/wait.ts";
+import { connectorPids, dialConnector } from "../../process/connector-sockets.ts";
+import { Child, type Connected, HUNG_MS, ProcessHealth } from "../child.ts";
+import { hostReport, NO_TOTALS, sumTotals, withoutSessions, zConnectorStatus } from "./report.ts";
+import { spawnConnector } from "./spawn.ts";
+
+const TICK_MS = 1_000;
+const POLL_EVERY_MS = 5;
+
+export interface ConnectorLinkOptions extends Pick<Start, "build" | "dataservice" | "keys" | "stateDirectory"> {
+  files: () => ConnectorFiles;
+  /** The connector needs routes, or has something to report. */
+  pollSoon: () => void;
+  /** A switch waits for its report. */
+  pollWithNews: () => void;
+  onSpawn: (pid: number) => void;
+  log: Logger;
+}
+
+interface ConnectorProcess {
+  child: Child<FromConnector, ToConnector>;
+  status: ConnectorStatus | null;
+  openedSeq: number;
+  /** Null if an earlier agent has started it. */
+  spawnedBootMs: number | null;
+  files: ConnectorFiles | null;
+  isDrained: boolean;
+}
+
+export class ConnectorLink {
+  readonly health = new ProcessHealth("connector");
+  readonly #options: ConnectorLinkOptions;
+  readonly #timer: NodeJS.Timeout;
+  #processes: ConnectorProcess[] = [];
+  #exited = NO_TOTALS;
+  #orders: ToConnector | null = null;
+  #seq = 0;
+  #restartDelay = new Deadline(0);
+  #isStarting = false;
+  #isClosed = false;
+
+  constructor(options: ConnectorLinkOptions) {
+    this.#options = options;
+    this.#timer = setInterval(() => this.#tick(), TICK_MS);
+    void this.#ensureRunning();
+  }
+
+  /** Of the process with this agent's build, once it has tried to listen. */
+  get status(): ConnectorStatus | null {
+    return this.#processes.find((each) => this.#isCurrent(each))?.status ?? null;
+  }
+
+  get moveTotals(): ConnectorStatus["moveTotals"] {
+    return sumTotals([this.#exited, ...this.#processes.flatMap(({ status }) => status ?? [])]).moveTotals;
+  }
+
+  report(): ConnectorReport {
+    const views = this.#processes.map(({ status, openedSeq, child }) => ({
+      status,
+      openedSeq,
+      isSilent: child.isSilent,
+    }));
+    return hostReport(views, this.#exited);
+  }
+
+  untilStarted(timeoutMs: number): Promise<ConnectorStatus | undefined> {
+    return until({ everyMs: POLL_EVERY_MS, deadline: new Deadline(timeoutMs) }, () => this.status);
+  }
+
+  obey(orders: ConnectorOrders, isWatched: boolean): void {
+    this.#orders = { kind: "orders", orders, isWatched };
+    for (const { child } of this.#processes) child.send(this.#orders);
+  }
+
+  setRoutes(routes: readonly Route[], sentBootMs: number): void {
+    this.sendFiles();
+    const seq = ++this.#seq;
+    const opens = routes.some((route) => route.service === "read-write" && route.target !== null && !route.hold);
+    for (const each of this.#processes) {
+      // A new process cannot tell that a late reply was superseded.
+      if (sentBootMs < (each.spawnedBootMs ?? 0)) continue;
+      if (opens) each.openedSeq = seq;
+      each.child.send({ kind: "routes", seq, routes, sentBootMs });
+    }
+  }
+
+  sendFiles(): void {
+    const files = this.#options.files();
+    for (const each of this.#processes) {
+      if (each.files !== files) each.child.send({ kind: "files", build: this.#options.build, files });
+      each.files = files;
+    }
+  }
+
+  /** Ends all processes, and their sessions. */
+  async stop(timeoutMs: number): Promise<void> {
+    this.#isClosed = true;
+    for (const { child } of this.#processes) child.send({ kind: "stop" });
+    await until({ everyMs: POLL_EVERY_MS, deadline: new Deadline(timeoutMs) }, () => this.#processes.length === 0);
+    for (const { child } of this.#processes) child.kill("does not exit");
+    this.close();
+  }
+
+  /** Leaves them to the next agent. */
+  close(): void {
+    this.#isClosed = true;
+    clearInterval(this.#timer);
+    for (const { child } of this.#processes) child.disconnect();
+  }
+
+  /** An adopted one that lacks a port is replaced: only a new process can open it as root. */
+  #isCurrent({ status, spawnedBootMs }: ConnectorProcess): boolean {
+    if (status?.build !== this.#options.build || status.isDraining) return false;
+    return spawnedBootMs !== null || status.ports !== null;
+  }
+
+  #tick(): void {
+    for (const { child } of this.#processes) if (child.silentMs >= HUNG_MS) child.kill("does not answer");
+    this.sendFiles();
+    void this.#ensureRunning();
+  }
+
+  #needsProcess(): boolean {
+    return !this.#isClosed && this.#processes.every((each) => each.status !== null && !this.#isCurrent(each));
+  }
+
+  async #ensureRunning(): Promise<void> {
+    if (this.#isStarting || !this.#needsProcess() || !this.#restartDelay.isOver) return;
+    this.#isStarting = true;
+    try {
+      await this.#adoptRunning();
+      if (this.#needsProcess()) await this.#spawn();
+    } catch (error) {
+      this.#options.log.error({ error: String(error) }, "the connector could not be started");
+      this.#restartDelay = new Deadline(this.health.noteExit());
+    } finally {
+      this.#isStarting = false;
+    }
+  }
+
+  async #adoptRunning(): Promise<void> {
+    const { stateDirectory } = this.#options;
+    for (const pid of connectorPids(stateDirectory)) {
+      if (this.#processes.some(({ child }) => child.pid === pid)) continue;
+      const socket = await dialConnector(stateDirectory, pid);
+      if (socket) this.#add({ pid, socket }, { kind: "agent" });
+    }
+  }
+
+  async #spawn(): Promise<void> {
+    const { build, dataservice, keys, stateDirectory, files, onSpawn, log } = this.#options;
+    const siblings = this.#processes.map(({ child }) => child.pid);
+    const predecessor = this.#processes.find(({ status }) => status?.isDraining === false)?.child.pid;
+    const { systemdSockets, ...connected } = await spawnConnector(
+      { stateDirectory, host: keys.host, predecessor },
+      log,
+    );
+    if (this.#isClosed) return void connected.socket.destroy();
+    this.#add(connected, {
+      kind: "start",
+      build,
+      dataservice,
+      keys,
+      stateDirectory,
+      files: files(),
+      siblings,
+      systemdSockets,
+    });
+    onSpawn(connected.pid);
+  }
+
+  #add(connected: Connected, first: ToConnector): void {
+    const { log, pollSoon } = this.#options;
+    const child = new Child<FromConnector, ToConnector>(connected, {
+      health: this.health,
+      log,
+      onMessage: (message) => this.#receive(added, message),
+      onClose: () => this.#remove(added),
+    });
+    const spawnedBootMs = first.kind === "start" ? bootNowMs() : null;
+    const added: ConnectorProcess = { child, status: null, openedSeq: 0, spawnedBootMs, files: null, isDrained: false };
+    this.#processes.push(added);
+    child.send(first);
+    if (this.#orders) child.send(this.#orders);
+    pollSoon();
+  }
+
+  #receive(from: ConnectorProcess, message: FromConnector): void {
+    const { pollSoon, pollWithNews, log } = this.#options;
+    if (message.kind === "trouble") pollSoon();
+    if (message.kind === "drained") from.isDrained = true;
+    if (message.kind !== "status") return;
+    const [before, status] = [from.status, zConnectorStatus.parse(message.status)];
+    const { ports, listenError: complaint } = (from.status = status);
+    if (complaint !== before?.listenError && this.#isCurrent(from)) {
+      if (complaint === null) log.info({ pid: from.child.pid, ...ports }, "the connector listens");
+      else log.error({ complaint }, "the connector tries again to listen");
+    }
+    if (message.hasNews) pollWithNews();
+    else if (!before || (before.report.state === "offline") !== (status.report.state === "offline")) pollSoon();
+    void this.#ensureRunning();
+  }
+
+  #remove(gone: ConnectorProcess): void {
+    this.#processes = this.#processes.filter((each) => each !== gone);
+    if (gone.status) this.#exited = sumTotals([this.#exited, withoutSessions(gone.status)]);
+    if (this.#isClosed || gone.isDrained) return;
+    // One that was found while it exited has been counted already, or had no agent.
+    if (gone.status || gone.spawnedBootMs !== null) {
+      const lost = { pid: gone.child.pid, sessionsCut: gone.status?.report.active ?? 0 };
+      this.#options.log.error(lost, "a connector has exited unexpectedly");
+      this.#restartDelay = new Deadline(this.health.noteExit());
+    }
+    setTimeout(() => void this.#ensureRunning(), this.#restartDelay.remainingMs + POLL_EVERY_MS);
+  }
+}

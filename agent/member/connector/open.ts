@@ -1,0 +1,46 @@
+/** All that the agent does for `[connector]`. It is loaded only on hosts that have one. */
+import { type AgentConfig, ConfigError } from "../../config/config.ts";
+import { moveToScope } from "../service/control-groups.ts";
+import type { LookupFunction } from "node:net";
+import { endsTls } from "./certificate/identity.ts";
+import { type CertificateOptions, ConnectorCertificate } from "./certificate/renewal.ts";
+import { requestCertificate, type Requester } from "./certificate/request.ts";
+import { connectorFiles } from "./files.ts";
+import { ConnectorLink, type ConnectorLinkOptions } from "./link.ts";
+import { buildOf } from "./spawn.ts";
+
+/** Well within the proof under which an older connector serves meanwhile. */
+const START_TIMEOUT_MS = 3_000;
+
+interface Options
+  extends
+    Pick<CertificateOptions, "mayWait" | "ending">,
+    Pick<ConnectorLinkOptions, "keys" | "pollSoon" | "pollWithNews" | "log"> {
+  requester: () => Requester;
+  lookup: LookupFunction;
+}
+
+/** Without `mayWait` it waits for the ports, and throws a ConfigError if one is taken. */
+export async function openConnector(
+  config: AgentConfig,
+  { requester, lookup, ...options }: Options,
+): Promise<{ connector: ConnectorLink; certificate: ConnectorCertificate | undefined }> {
+  const { dataservice, state_directory: stateDirectory, configured } = config;
+  const { keys, log, mayWait } = options;
+  const certify = (names: string[]) => requestCertificate(requester(), names, lookup);
+  const certificate = endsTls(config) ? new ConnectorCertificate({ ...options, config, certify }) : undefined;
+  const connector = new ConnectorLink({
+    ...options,
+    dataservice,
+    stateDirectory,
+    // A connector remembers the highest epoch, and a dataservice that was created anew, with new tokens, counts from 1 again.
+    build: buildOf({ dataservice, keys, token: configured.token, uid: process.getuid?.() }),
+    files: connectorFiles(keys, log, () => certificate?.identity.pem),
+    onSpawn: (pid) => moveToScope(pid, "connector", log),
+  });
+  const error = mayWait ? null : (await connector.untilStarted(START_TIMEOUT_MS))?.listenError;
+  // The sessions of an older process need this agent.
+  if (!error || connector.report().active > 0) return { connector, certificate };
+  await connector.stop(START_TIMEOUT_MS);
+  throw new ConfigError([error]);
+}

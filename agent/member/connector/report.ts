@@ -1,0 +1,128 @@
+/** The coordinator knows one connector for each host. This makes its report from those of the host's processes. Spec: PROC-3 */
+import * as z from "zod";
+import { MAX_FORECAST } from "#shared/domain/cut-forecast.ts";
+import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
+import type { ConnectorReport } from "#shared/domain/messages.ts";
+import { zConnectorReport } from "#shared/protocol/wire.ts";
+import type { ConnectorStatus } from "../../connector/process/messages.ts";
+
+export const zConnectorStatus = z.object({
+  build: z.string(),
+  seq: z.int(),
+  isDraining: z.boolean(),
+  ports: z.object({ port: z.int(), readOnlyPort: z.int().nullable() }).nullable(),
+  listenError: z.string().nullable(),
+  report: z.object(zConnectorReport.shape),
+  moveTotals: zConnectorReport.shape.sessions.unwrap().pick({ moved: true, cut: true }).nullable(),
+});
+
+export interface ProcessView {
+  /** Null before its first. */
+  status: ConnectorStatus | null;
+  isSilent: boolean;
+  /** Of the last routes that it was sent which let writers in. */
+  openedSeq: number;
+}
+
+/** Counters, which must not fall when a process exits. */
+export interface Totals {
+  report: Pick<ConnectorReport, "created" | "active" | "targets">;
+  moveTotals: ConnectorStatus["moveTotals"];
+}
+
+export const NO_TOTALS: Totals = { report: { created: 0, active: 0, targets: [] }, moveTotals: null };
+
+export function sumTotals(all: readonly Totals[]): Totals {
+  const reports = all.map(({ report }) => report);
+  const moves = all.flatMap(({ moveTotals }) => moveTotals ?? []);
+  const targets = sumAlike(
+    reports.flatMap((each) => each.targets),
+    ["created", "active"],
+  );
+  return {
+    report: { created: sum(reports, "created"), active: sum(reports, "active"), targets },
+    moveTotals: moves.length > 0 ? sumMoves(moves) : null,
+  };
+}
+
+export function withoutSessions({ report: { created, targets }, moveTotals }: Totals): Totals {
+  return { report: { created, active: 0, targets: targets.map((each) => ({ ...each, active: 0 })) }, moveTotals };
+}
+
+/** `processes`: the oldest first. `exited`: the totals of those that are gone. */
+export function hostReport(processes: readonly ProcessView[], exited: Totals): ConnectorReport {
+  const statuses = processes.flatMap(({ status }) => status ?? []);
+  // While the ports pass to the next process, the one that had them stands for it.
+  const isHandingOver = processes.some(({ status, isSilent }) => status === null && !isSilent);
+  const serving =
+    processes.findLast(({ status }) => status?.isDraining === false) ??
+    (isHandingOver ? processes.findLast(({ status }) => status !== null) : undefined);
+  const own = serving?.status?.report;
+  const offline = { pid: own?.pid ?? 0, state: "offline" } as const;
+  const counts = sumTotals([exited, ...statuses]).report;
+  const reports = statuses.map(({ report }) => report);
+  const isServing = !serving?.isSilent && (own?.state !== "offline" || serving?.status?.ports !== null);
+  const report = { ...offline, ...counts, ...(own && isServing && servingPart(own, processes, reports)) };
+  // The coordinator would refuse the whole poll, which renews the lease.
+  return zConnectorReport.safeParse(report).success ? report : { ...offline, ...NO_TOTALS.report };
+}
+
+function servingPart(
+  own: ConnectorReport,
+  processes: readonly ProcessView[],
+  reports: ConnectorReport[],
+): Pick<ConnectorReport, "state" | "sessions" | "forecast"> {
+  const mayLetIn = ({ status, isSilent, openedSeq }: ProcessView): boolean =>
+    status === null ||
+    isSilent ||
+    status.report.state === "online" ||
+    (status.report.state === "on-hold" && status.seq < openedSeq);
+  const sessions = sumSessions(reports);
+  const wouldCut = sumAlike(
+    reports.flatMap(({ forecast }) => forecast?.wouldCut ?? []),
+    ["count"],
+  );
+  return {
+    state: own.state !== "online" && processes.some(mayLetIn) ? "online" : own.state,
+    ...(sessions && { sessions }),
+    ...(own.forecast && { forecast: { ...own.forecast, wouldCut: wouldCut.slice(0, MAX_FORECAST) } }),
+  };
+}
+
+function sumSessions(reports: ConnectorReport[]): SessionMoves | null {
+  const all = reports.flatMap(({ sessions }) => sessions ?? []);
+  if (all.length === 0) return null;
+  const epoch = Math.max(...all.map((each) => each.epoch));
+  const latest = all.filter((each) => each.epoch === epoch);
+  const keeping = reports.filter(({ forecast }) => forecast?.keepsSessions);
+  const [preparedFor, ...others] = new Set(keeping.map(({ sessions }) => sessions?.preparedFor));
+  return {
+    epoch,
+    ...(preparedFor !== undefined && others.length === 0 && { preparedFor }),
+    leaving: sum(latest, "leaving"),
+    parked: sum(latest, "parked"),
+    ...sumMoves(latest),
+  };
+}
+
+function sumMoves(all: Pick<SessionMoves, "moved" | "cut">[]): Pick<SessionMoves, "moved" | "cut"> {
+  const cuts = all.flatMap(({ cut }) => cut);
+  return { moved: sum(all, "moved"), cut: sumAlike(cuts, ["count"]) };
+}
+
+function sum<K extends string>(rows: Record<K, number>[], key: K): number {
+  return rows.reduce((total, row) => total + row[key], 0);
+}
+
+/** Joins the rows that differ only in their numbers. */
+function sumAlike<K extends string, Row extends Record<K, number>>(rows: Row[], keys: K[]): Row[] {
+  const joined = new Map<string, Row>();
+  for (const row of rows) {
+    const name = Object.values(row)
+      .filter((value) => typeof value === "string")
+      .join();
+    const sums = keys.map((key) => [key, row[key] + (joined.get(name)?.[key] ?? 0)]);
+    joined.set(name, { ...row, ...Object.fromEntries(sums) });
+  }
+  return [...joined.values()];
+}

@@ -1,0 +1,42 @@
+/** Starts a connector process, with the listening sockets that exist already. */
+import { createHash } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { fileURLToPath } from "node:url";
+import type { Logger } from "pino";
+import type { Greeting } from "../../connector/process/messages.ts";
+import { dialConnector } from "../../process/connector-sockets.ts";
+import { type Connected, spawnChild } from "../child.ts";
+
+const IS_SOURCE = import.meta.url.endsWith(".ts");
+const PROGRAM = fileURLToPath(new URL(IS_SOURCE ? "../../connector/main.ts" : "connector.cjs", import.meta.url));
+/** The rest of the agent's environment may hold passwords. */
+const INHERITED_VARIABLES = /^(?:PATH|TZ|LANG|LD_LIBRARY_PATH|(?:NODE|SSL_CERT|OPENSSL)_\w+)$/;
+const PREDECESSOR_DESCRIPTOR = 4;
+const FIRST_SYSTEMD_DESCRIPTOR = 3;
+
+/** Changes with the program, with Node, and with `configuration`. */
+export function buildOf(configuration: object): string {
+  const hash = createHash("sha256").update(readFileSync(PROGRAM));
+  return hash.update(JSON.stringify([PROGRAM, process.version, configuration])).digest("hex");
+}
+
+/** `predecessor`: the process that has the ports. `systemdSockets` are descriptors of the new one. */
+export async function spawnConnector(
+  { stateDirectory, host, predecessor }: { stateDirectory: string; host: string; predecessor: number | undefined },
+  log: Logger,
+): Promise<Connected & { systemdSockets: number[] }> {
+  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => INHERITED_VARIABLES.test(name)));
+  const count = process.env["LISTEN_PID"] === String(process.pid) ? Number(process.env["LISTEN_FDS"]) : 0;
+  const descriptorsFrom = (first: number) => Array.from({ length: count }, (_, index) => first + index);
+  const channel = predecessor === undefined ? null : await dialConnector(stateDirectory, predecessor);
+  // Nothing is awaited from here on, so this process never reads the answer.
+  try {
+    channel?.write(`${JSON.stringify({ kind: "pass-ports", host } satisfies Greeting)}\n`);
+    if (channel) env["NODE_CHANNEL_FD"] = String(PREDECESSOR_DESCRIPTOR);
+    const inherited = [channel ?? ("ignore" as const), ...descriptorsFrom(FIRST_SYSTEMD_DESCRIPTOR)];
+    const connected = spawnChild({ program: PROGRAM, env, cwd: stateDirectory, inherited }, log);
+    return { ...connected, systemdSockets: descriptorsFrom(PREDECESSOR_DESCRIPTOR + 1) };
+  } finally {
+    channel?.destroy();
+  }
+}

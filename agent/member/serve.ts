@@ -1,0 +1,293 @@
+/** Connects the agent's shell to its peers, guardian, connector and backup process, and runs until a signal ends it. */
+import type { Logger } from "pino";
+import { begin } from "#shared/core/member/step.ts";
+import type { AgentKeys } from "#shared/domain/successor.ts";
+import type { AgentShell } from "#shared/core/shell/shell.ts";
+import type { MemberState } from "#shared/core/member/state.ts";
+import { mayGiveTail } from "#shared/core/member/tail.ts";
+import { BackupHost } from "./backup/host.ts";
+import type { AgentConfig, ServerConfig } from "../config/config.ts";
+import { configuredFor } from "./coordinator/addresses.ts";
+import { CoordinatorClients } from "./coordinator/coordinators.ts";
+import type { CopySource, Engine } from "../engine/engine.ts";
+import { makeConfigurationSource, makeCopySource, makeReplicationLogin, rebuildsOf } from "../engine/registry.ts";
+import { GuardianLink } from "../guardian/link.ts";
+import { RoleHook } from "./hooks.ts";
+import { JobRunner, type Work } from "./jobs/runner.ts";
+import { keepUnitTidy, isUnitStopping } from "./service/control-groups.ts";
+import { ServiceLink } from "./service/link.ts";
+import { Membership } from "./membership.ts";
+import { startShell } from "./shell.ts";
+import type { FirewallPort } from "./firewall/lease-firewall.ts";
+import { Monitoring } from "./monitoring/monitoring.ts";
+import { openPort, type PortOptions } from "./open-port.ts";
+import { AddressBook } from "./peer/address-book.ts";
+import { PeerChannel, type PeerChannelOptions } from "./peer/channel.ts";
+import { destinationOf } from "./peer/tunnel.ts";
+import type { TailRequest } from "./peer/tail.ts";
+import { tellOutcomes } from "./coordinator/failures.ts";
+import { StateFile, StateFileError } from "./state/state-file.ts";
+import { ManagerWatch } from "./watch/other-manager.ts";
+import { Secrets } from "./secrets/secrets.ts";
+import { systemNames } from "../os/name-service.ts";
+import { HostProcesses } from "./processes.ts";
+import { breakDown } from "./break-down.ts";
+import { pause } from "../os/wait.ts";
+import { logEvent, withFewRenewals } from "../process/log.ts";
+import { listenToOperator } from "./service/continue.ts";
+import { staySmall } from "../process/memory.ts";
+import { surviveFaults } from "../process/faults.ts";
+
+/** A guardian starts in a fraction of a second. Without one the agent continues, and logs that. */
+const GUARDIAN_TIMEOUT_MS = 2_000;
+
+/** Closing usually takes no time. */
+export const CLOSE_TIMEOUT_MS = 500;
+
+export const CONNECTOR_TIMEOUT_MS = 1_000;
+
+type Waiting = Pick<PortOptions, "mayWait" | "ending"> & { log: Logger };
+
+/** The server, unless the agent only watches it. Whatever can act on a server is made for this one alone. Spec: FOUND-13 */
+export function managedServer({ server }: AgentConfig): ServerConfig | undefined {
+  return server?.watch_only ? undefined : server;
+}
+
+/** Spec: PEER-3 */
+export async function serve(parts: {
+  config: AgentConfig;
+  agentKeys: AgentKeys;
+  check: Work;
+  log: Logger;
+  file: StateFile;
+  onKeepFailure: (error: StateFileError) => void;
+  engine: Engine | null;
+  firewall: FirewallPort | null;
+  first: ReturnType<typeof begin>;
+}): Promise<number> {
+  const { config, check, log, file, onKeepFailure, engine, firewall, first } = parts;
+  const server = managedServer(config);
+  const watchesOnly = config.server?.watch_only === true;
+  const names = systemNames(log);
+  const { lookup } = names;
+  const client = new CoordinatorClients(config, lookup, log);
+  let shell: AgentShell | null = null;
+  const pollSoon = () => shell?.pollSoon();
+  const ending = new AbortController();
+  // Before the bootstrap nobody depends on this agent, and its operator should see the error at once.
+  const waiting = { mayWait: config.server !== undefined && first.state.durable.founded, ending: ending.signal, log };
+  const { connector, certificate } = config.connector
+    ? await (
+        await import("./connector/open.ts")
+      ).openConnector(config, {
+        ...waiting,
+        keys: config.connector,
+        requester: () => configuredFor(config, client.addresses.current),
+        lookup,
+        pollSoon,
+        pollWithNews: () => shell?.pollWithNews(),
+      })
+    : {};
+  const backups = watchesOnly ? null : BackupHost.open(config, log);
+  const secrets = new Secrets({
+    config,
+    login: server && engine ? await makeReplicationLogin(server, engine, { host: config.host, log }) : null,
+    renewCertificate: certificate ? () => certificate.renewNow().then(() => connector?.sendFiles()) : null,
+    onCredentials: () => client.addresses.renew(),
+    onNews: pollSoon,
+    ending: ending.signal,
+    log,
+  });
+  const jobs = new JobRunner(
+    { check, ...backups?.works },
+    { stateDirectory: config.state_directory, log, onEnd: pollSoon },
+  );
+  const processes = new HostProcesses([connector?.health, backups?.link.health]);
+  const peers = await openPeerChannel(config, waiting, {
+    copySource: await copySourceOf(config, jobs, log),
+    configuration: server ? await makeConfigurationSource(server, config.host, log) : null,
+    lookup,
+    coordinator: () => destinationOf(client.addresses.current.url, config.proxy),
+    onNudge: () => shell?.pollForPeer(),
+    handlers: {
+      onPromise: async (request) => {
+        if (!shell) throw new Error("not ready");
+        return shell.promise(request);
+      },
+      giveTail: async (wanted) => (engine && shell ? tailOf(engine, shell.state, wanted) : null),
+      route: (asker) => shell?.route(asker) ?? null,
+      readable: (question) => shell?.readable(question) ?? null,
+    },
+  });
+  // A server that is open needs its lease renewed, or must be fenced: neither waits for a guardian.
+  const isUrgent = first.state.phase.kind === "open" || first.state.phase.kind === "fencing";
+  const guardian = await meetGuardian(config, log, { isUrgent, onLook: () => shell?.lookAtTheTime() });
+  // So that the first poll does not call it offline.
+  if (!isUrgent) await connector?.untilStarted(CONNECTOR_TIMEOUT_MS);
+  const tell = tellOutcomes(log);
+  const connectorReport = () => connector?.report() ?? null;
+  const monitoring = config.monitoring
+    ? new Monitoring({
+        ...config.monitoring,
+        hasServer: engine !== null,
+        connectorReport,
+        moveTotals: () => connector?.moveTotals ?? null,
+        processes: processes.figures,
+        identity: () => certificate?.identity,
+        log,
+      })
+    : null;
+  const service = server ? new ServiceLink(config.state_directory, log, pollSoon) : null;
+  const tidy = server ? keepUnitTidy(server, config.state_directory, log) : null;
+  const membership = server && engine && new Membership(server, engine, log);
+  let hasPolled = false;
+  let end: (status: number) => void = () => {};
+  const ended = new Promise<number>((resolve) => {
+    end = resolve;
+  });
+  let endsConnector = false;
+  /** The connector outlives a restart, but not a stop: its clients should then try another host. */
+  const stop = (isForGood: boolean): void => {
+    endsConnector = isForGood;
+    end(0);
+  };
+  shell = startShell(
+    {
+      engine,
+      rebuilds: server ? rebuildsOf(server, log) : undefined,
+      managers: config.server && new ManagerWatch(config.server),
+      watchesOnly,
+      backups,
+      jobs,
+      agentKeys: parts.agentKeys,
+      streamTag: config.server?.stream_tag,
+      firewall,
+      get peers() {
+        return peers.channel;
+      },
+      service,
+      hook:
+        server &&
+        config.hooks &&
+        new RoleHook({ ...config.hooks, dataservice: config.dataservice, host: config.host }, log),
+      guard: (state) => {
+        guardian?.tell(state);
+        backups?.link.observe(state);
+        tidy?.(state.live.view.report.state);
+      },
+      poll: (poll, isAlone, onLate) =>
+        client.poll(secrets.reportIn(poll), isAlone || client.isDetoured ? peers.channel?.detours() : [], onLate),
+      coordinatorsId: () => client.addresses.id,
+      keep: (durable, fsync) => file.write(durable, fsync),
+      connectorReport,
+      onRoutes: (routes, sentBootMs) => connector?.setRoutes(routes, sentBootMs),
+      onConnectorOrders: (orders, isWatched) => connector?.obey(orders, isWatched),
+      processTroubles: processes.troubles,
+      onLogEvent: withFewRenewals((reason) => logEvent(log, reason, config.log_format)),
+      onWarning: (text) => log.warn(text),
+      onPollOutcome: (outcome) => {
+        tell(outcome);
+        if (outcome.kind === "reply") secrets.hear(outcome.reply);
+        membership?.hear(outcome, shell?.state);
+        monitoring?.recordPoll(outcome);
+        // What the reply asks for comes first.
+        if (!hasPolled) setImmediate(() => staySmall("agent"));
+        hasPolled = true;
+      },
+      onKeepFailure,
+      onBroken: (error) => {
+        const { founded: isFounded } = (shell?.state ?? first.state).durable;
+        void breakDown({ error, engine, isFounded, fenceMs: config.fence_ms, log }).then(() => end(70));
+      },
+    },
+    first,
+  );
+  void monitoring?.open(shell);
+  if (server) listenToOperator(config.state_directory, shell, log);
+  process.once("SIGTERM", () => void (connector ? isUnitStopping().then(stop) : stop(false)));
+  process.once("SIGINT", () => stop(true));
+  surviveFaults(log);
+  log.info(
+    {
+      startCount: first.state.durable.startCount,
+      connector: connector?.status?.ports ?? null,
+      peer: peers.channel?.endpoint,
+    },
+    "agent started",
+  );
+  const status = await ended;
+  ending.abort();
+  shell.stop();
+  monitoring?.close();
+  service?.close();
+  guardian?.stop();
+  client.close();
+  names.close();
+  // The lease runs on for the next start, so an open connection delays the end no longer than this.
+  const closing = Promise.all([peers.channel?.close(), engine?.close(), jobs.close(), file.flush()]);
+  await Promise.all([
+    Promise.race([closing, pause(CLOSE_TIMEOUT_MS)]),
+    endsConnector ? connector?.stop(CONNECTOR_TIMEOUT_MS) : connector?.close(),
+  ]);
+  log.info({ status }, "agent ended");
+  return status;
+}
+
+/** A server allows one copy at a time, and commits may be waiting for the replica that asks for this one. */
+async function copySourceOf(config: AgentConfig, jobs: JobRunner, log: Logger): Promise<CopySource | null> {
+  const server = managedServer(config);
+  const source = server ? await makeCopySource(server, config.host, log) : null;
+  return source && { ...source, write: (...request) => jobs.giveWayTo("copy", () => source.write(...request)) };
+}
+
+/** A guardian should run before a server is opened. Without one the agent logs that, and keeps trying. */
+async function meetGuardian(
+  config: AgentConfig,
+  log: Logger,
+  { isUrgent, onLook }: { isUrgent: boolean; onLook: () => void },
+): Promise<GuardianLink | null> {
+  const server = managedServer(config);
+  if (!server) return null;
+  const { state_directory: stateDirectory, fence_ms: fenceMs } = config;
+  const { data_directory: dataDirectory } = server;
+  const guardian = new GuardianLink({ stateDirectory, dataDirectory, fenceMs, onLook, log });
+  if (!isUrgent && !(await guardian.met(GUARDIAN_TIMEOUT_MS))) log.error("no guardian yet: continuing without");
+  return guardian;
+}
+
+/** The log on this disk beyond the successor's; null when it may not be read out. Spec: PEER-2 */
+async function tailOf(engine: Engine, state: MemberState, wanted: TailRequest): Promise<Buffer | null> {
+  if (!mayGiveTail(state, wanted)) return null;
+  const { until, from, bytes, offset } = wanted;
+  return engine.readTail({ timeline: until.timeline, from, bytes, offset });
+}
+
+/** The channel is null until the agent can listen for peers. */
+async function openPeerChannel(
+  config: AgentConfig,
+  { mayWait, ending, log }: Waiting,
+  heard: Pick<PeerChannelOptions, "onNudge" | "handlers" | "lookup" | "coordinator" | "copySource" | "configuration">,
+): Promise<{ channel: PeerChannel | null }> {
+  const host = config.peer?.host ?? config.server?.host ?? "127.0.0.1";
+  const port = config.peer?.port ?? 0;
+  const reachedAt = ["0.0.0.0", "::"].includes(host) ? config.server?.host : undefined;
+  const onFailure = (peer: string, error: Error) => log.debug({ peer, error: error.message }, "peer not reached");
+  const book = new AddressBook(config.state_directory, (complaint) => log.warn(complaint));
+  const peers: { channel: PeerChannel | null } = { channel: null };
+  await openPort({
+    open: async () => {
+      const options = { self: config.host, host, port, reachedAt, onFailure, book, ...heard };
+      peers.channel = await PeerChannel.open({
+        ...options,
+        otherKeys: () => config.rotated.peerKeys,
+        staysConnectedTo: config.server ? "all" : "primary",
+      });
+    },
+    complaintOf: ({ code }) =>
+      `peer.host = "${host}", peer.port = ${port}: cannot listen (${code}): choose a free port of this host`,
+    mayWait: mayWait || !config.peer,
+    ending,
+    log,
+  });
+  return peers;
+}

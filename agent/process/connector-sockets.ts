@@ -1,0 +1,38 @@
+/** Each connector process listens on a socket in the state directory, by which the next agent finds it. */
+import { once } from "node:events";
+import { existsSync, readdirSync, rmSync } from "node:fs";
+import type { Socket } from "node:net";
+import { join } from "node:path";
+import { connectIn } from "../os/private-socket.ts";
+
+export const CONNECTOR_SOCKET = /^connector\.([1-9]\d*)\.sock$/;
+
+export function connectorSocketName(pid: number): string {
+  return `connector.${pid}.sock`;
+}
+
+/** Also of those that have exited. */
+export function connectorPids(stateDirectory: string): number[] {
+  const names = existsSync(stateDirectory) ? readdirSync(stateDirectory) : [];
+  return names.flatMap((name) => Number(CONNECTOR_SOCKET.exec(name)?.[1]) || []);
+}
+
+/** Null if the process has exited; its socket is then removed. The kernel also connects to one that hangs. */
+export async function dialConnector(stateDirectory: string, pid: number): Promise<Socket | null> {
+  const name = connectorSocketName(pid);
+  const socket = connectIn(stateDirectory, name);
+  try {
+    await once(socket, "connect");
+    return socket.on("error", () => {});
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === "ECONNREFUSED") rmSync(join(stateDirectory, name), { force: true });
+    return null;
+  }
+}
+
+export async function runningConnectors(stateDirectory: string): Promise<number[]> {
+  const running: number[] = [];
+  for (const pid of connectorPids(stateDirectory))
+    if ((await dialConnector(stateDirectory, pid))?.destroy()) running.push(pid);
+  return running;
+}

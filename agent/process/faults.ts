@@ -1,0 +1,60 @@
+/** Keeps an unexpected error from ending more than the session or task in which it arose. Spec: PROC-1 */
+import { withoutPasswords } from "#shared/domain/secret-text.ts";
+
+/** A client may be able to cause the same fault again and again. */
+const LOG_EVERY_MS = 1_000;
+const MAX_STACK_CHARS = 4_000;
+
+interface FaultLog {
+  error: (fields: object, message: string) => void;
+}
+
+class FatalError extends Error {}
+
+let log: FaultLog | null = null;
+let count = 0;
+let loggedMs = Number.NEGATIVE_INFINITY;
+
+/** From now on the process logs and counts uncaught errors, and continues. Only `crash` ends it. */
+export function surviveFaults(faultLog: FaultLog): void {
+  log = faultLog;
+  process.on("uncaughtException", (error) => {
+    if (!(error instanceof FatalError)) return reportFault("a background task", error);
+    faultLog.error({ error: stackOf(error.cause) }, "internal error: the process exits");
+    process.exit(1);
+  });
+}
+
+/** Before `surviveFaults` the error counts as uncaught, so no test overlooks it. */
+export function reportFault(where: string, error: unknown): void {
+  if (!log) return crash(error);
+  count += 1;
+  if (performance.now() - loggedMs < LOG_EVERY_MS) return;
+  loggedMs = performance.now();
+  log.error({ error: stackOf(error), faults: count }, `internal error in ${where}: please report it`);
+}
+
+/** Returns undefined if `work` throws. */
+export function contain<T>(where: string, work: () => T): T | undefined {
+  try {
+    return work();
+  } catch (error) {
+    reportFault(where, error);
+    return undefined;
+  }
+}
+
+/** For an error in work without which the process would be useless: its restart is the remedy. */
+export function crash(cause: unknown): void {
+  process.nextTick(() => {
+    throw new FatalError(String(cause), { cause });
+  });
+}
+
+export function faultCount(): number {
+  return count;
+}
+
+function stackOf(error: unknown): string {
+  return withoutPasswords(((error instanceof Error && error.stack) || String(error)).slice(0, MAX_STACK_CHARS));
+}

@@ -1,0 +1,53 @@
+/**
+ * Lines of JSON between the processes of one host. The two ends may be of different versions, so messages only ever gain optional
+ * fields, and a receiver ignores a kind that it does not know.
+ */
+import type { Socket } from "node:net";
+import { contain } from "./faults.ts";
+
+/** Of one message, and of all that the other end has not read yet. Beyond it the connection is closed. */
+const MAX_CHARS = 16 * 1_024 * 1_024;
+
+export interface Message {
+  kind: string;
+}
+
+export class MessageSocket<In extends Message, Out extends Message> {
+  readonly socket: Socket;
+  onMessage: (message: In) => void = () => {};
+  #partial = "";
+
+  constructor(socket: Socket) {
+    this.socket = socket;
+    socket.setEncoding("utf8").on("data", (text: string) => this.#read(text));
+    for (const event of ["error", "end"]) socket.on(event, () => socket.destroy());
+  }
+
+  /** Never waits, and never throws. */
+  send(message: Out): void {
+    if (this.socket.writableLength > MAX_CHARS) this.socket.destroy();
+    else if (this.socket.writable) this.socket.write(`${JSON.stringify(message)}\n`);
+  }
+
+  #read(text: string): void {
+    const lines = text.split("\n");
+    lines[0] = this.#partial + lines[0];
+    this.#partial = lines.pop() ?? "";
+    if (this.#partial.length > MAX_CHARS) this.socket.destroy();
+    for (const line of lines) {
+      const message = parse(line);
+      if (!message || this.socket.destroyed) return void this.socket.destroy();
+      contain("a message between processes", () => this.onMessage(message as In));
+    }
+  }
+}
+
+/** The parser's error would quote the line, which may hold a secret. */
+function parse(line: string): Message | null {
+  try {
+    const message = JSON.parse(line) as Partial<Message> | null;
+    return typeof message?.kind === "string" ? (message as Message) : null;
+  } catch {
+    return null;
+  }
+}
