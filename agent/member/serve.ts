@@ -1,6 +1,6 @@
 /** Connects the agent's shell to its peers, guardian, connector and backup process, and runs until a signal ends it. */
 import type { Logger } from "pino";
-import { begin } from "#shared/core/member/step.ts";
+import type { begin } from "#shared/core/member/step.ts";
 import type { AgentKeys } from "#shared/domain/successor.ts";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
@@ -26,7 +26,7 @@ import { PeerChannel, type PeerChannelOptions } from "./peer/channel.ts";
 import { destinationOf } from "./peer/tunnel.ts";
 import type { TailRequest } from "./peer/tail.ts";
 import { tellOutcomes } from "./coordinator/failures.ts";
-import { StateFile, StateFileError } from "./state/state-file.ts";
+import type { StateFile, StateFileError } from "./state/state-file.ts";
 import { ManagerWatch } from "./watch/other-manager.ts";
 import { Secrets } from "./secrets/secrets.ts";
 import { systemNames } from "../os/name-service.ts";

@@ -27,6 +27,7 @@ import { readIfThere } from "../../agent/os/files.ts";
 import { isAlive } from "../../agent/os/processes.ts";
 import { run } from "../live/support/disks.ts";
 import { eventually } from "../live/support/eventually.ts";
+import { processesIn } from "../harness/tempdir.ts";
 
 // Many short programs run, at a low priority beside the live tests.
 vi.setConfig({ testTimeout: 180_000 });
@@ -172,6 +173,24 @@ test("a restore is cancelled", async () => {
   await expect(restored).rejects.toThrow("aborted");
   await eventually("the end of the command", () => !isAlive(pid));
 });
+
+// Spec: PROC-5
+test.each([
+  ["SIGKILL", "interrupted"],
+  ["SIGSTOP", "gave-way"],
+] as const)(
+  "after %s to the backup process its tool dies, nothing is left, and the next backup works",
+  async (signal, code) => {
+    const runner = await runnerOf(`${WRITES}; test -e ${at("pid")} || { ${hangs()}; }`);
+    runner.obey({ backup: "1" });
+    const pid = await untilHanging();
+    process.kill(processesIn(at("state"))[0]!, signal);
+    if (signal === "SIGSTOP") await runner.giveWayTo("fence", async () => {});
+    expect(await resultOf(runner, "1")).toMatchObject({ code });
+    expect([isAlive(pid), readdirSync(at("backups")), runner.host.link.health.restarts]).toEqual([false, [], 1]);
+    expect(await resultOf(runner, "2")).toMatchObject({ state: "done" });
+  },
+);
 
 test("a tool dies with its agent", async () => {
   const job = join(import.meta.dirname, "../../agent/os/job.ts");

@@ -75,7 +75,7 @@ async function setUp(rex: string) {
   stages.push(stage);
   const cluster = await stage.cluster({ agentRex: rex });
   await cluster.untilOnline();
-  await cluster.host("db3").serveAnother({ more: { backup_tool: '"command"', backup_command: '"true"' } });
+  await cluster.host("db3").serveAnother({ more: { backup_tool: "command", backup_command: "true" } });
   const host = cluster.host(FIRST_PRIMARY);
   const relay = await openRelay(Number(new URL(cluster.coordinator.url).port));
   await host.reachCoordinatorAt(`http://127.0.0.1:${relay.port}`);

@@ -78,12 +78,14 @@ function finalCopies(history: readonly Entry[]): { server: string; ids: Set<numb
 }
 
 /**
- * A server is stopped at the end of its term as primary, so the writes of one life come all before or all after those of
- * another server. An acknowledgement that only arrives late proves nothing.
+ * A server is stopped or read-only at the end of its term as primary. So the writes between two such times come all before or all
+ * after those of another server. An acknowledgement that only arrives late proves nothing.
  */
 function twoWriters(history: readonly Entry[]): string[] {
   const lives = new Map<string, { server: string; firstAckMs: number; lastSentMs: number }>();
-  for (const { server, life, sentMs, atMs } of entriesOf(history, "write")) {
+  const refusals = entriesOf(history, "error").filter(({ error }) => /read-only/.test(error));
+  for (const { server, life: start, sentMs, atMs } of entriesOf(history, "write")) {
+    const life = `${start} ${refusals.findLast((each) => each.via === server && each.atMs < sentMs)?.atMs}`;
     const { firstAckMs = atMs, lastSentMs = sentMs } = lives.get(`${server} ${life}`) ?? {};
     lives.set(`${server} ${life}`, {
       server,

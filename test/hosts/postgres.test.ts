@@ -1,5 +1,11 @@
-import { expect, test } from "vitest";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { join } from "node:path";
+import { json } from "node:stream/consumers";
+import { expect, onTestFinished, test } from "vitest";
 import { story } from "./story.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { setTimeout as pause } from "node:timers/promises";
 
 story("postgres", (get) => {
   test("a start that fails says so, and the service works again once the agent has started the server", async () => {
@@ -12,6 +18,44 @@ story("postgres", (get) => {
     await company.settled();
     await company.shows(replica, `systemctl is-active ${unit}`, /^active/);
   });
+
+  // Spec: PROC-3, PROC-4
+  test("an upgrade of all hosts, and a crash of their agents, cost pooled clients no error", async () => {
+    const company = get();
+    const { mon1, db1, db2, db3, app1 } = company.at;
+    await db3.type("rex agent setup --connector-port 6432 --apply");
+    const moves = await company.moves();
+    const pools = [];
+    for (const { namespace } of [app1, db3]) {
+      const pool = spawn("nsenter", [
+        `--net=/run/netns/${namespace}`,
+        process.execPath,
+        join(import.meta.dirname, "pool.ts"),
+      ]);
+      onTestFinished(() => void pool.kill());
+      expect(String(await once(pool.stderr, "data"))).toBe("ready\n");
+      pools.push(pool);
+    }
+    for (const host of [mon1, db1, db2, db3, app1]) {
+      await company.update(host);
+      await host.type(`apt-get install --reinstall interrex ${host === mon1 ? "interrex-coordinator" : ""}`);
+      // The revisions have the same program.
+      await host.type("echo // >> /usr/lib/interrex/dist/agent/connector.cjs");
+      expect(await host.type(`rex ${host === mon1 ? "coordinator" : "agent"} setup --apply`)).not.toContain("are cut");
+    }
+    for (const host of [app1, db3]) {
+      await company.shows(host, "ps -o user= -p $(pgrep -d, -f 'connector[.]cjs$')", /^interrex\ninterrex\n$/);
+      await host.type("systemctl kill --kill-whom=main -s KILL interrex-agent");
+    }
+    await company.losesNothing("the crash of two agents", () => pause(DEFAULT_SETTINGS.ttlMs));
+    for (const pool of pools) {
+      pool.stdin.end();
+      const seen = await json(pool.stdout);
+      console.log(seen);
+      expect(seen).toMatchObject({ errors: [] });
+    }
+    expect(await company.moves()).toEqual(moves);
+  }, 600_000);
 
   test("systemctl reload reloads", async () => {
     const company = get();

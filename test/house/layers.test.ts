@@ -27,17 +27,24 @@ const LAYERS: [folder: string, layers: string][] = [
   ],
   ["", "selfhost/runtime|agent"],
   ["worker/", "answer.ts  auth|webhooks  object  http  http/routes  index.ts"],
-  ["agent/", "os  engine/binlog|engine/postgres  engine/registry.ts"],
+  ["agent/", "os  process  engine|guardian  backup|connector  member  tools|main.ts"],
+  ["agent/", "os  config  backup|connector|guardian"],
+  ["agent/", "config  member"],
+  ["agent/engine/", "binlog|postgres  options.ts  registry.ts"],
+  ["agent/backup/", "driver.ts  binlog|postgres  mariadb|mysql  drivers.ts"],
   ["agent/engine/", "supervisor.ts  binlog  mariadb|mysql"],
   ["agent/engine/", "postgres|mariadb|mysql"],
   [
     "agent/engine/postgres/",
-    "options.ts  files  host  connection  wal  archive  server  probe  replication  rebuild|backup  recovery|check  driver.ts|setup",
+    "options.ts  files  host  connection  wal  archive  server  probe  replication  rebuild  check  driver.ts",
   ],
 ];
 
-function importsOf(file: string): string[] {
-  const specifiers = readFileSync(join(ROOT, file), "utf8").matchAll(/(?:from |import\()"([.#][^"]+)"/g);
+function importsOf(file: string, { withTypes = true } = {}): string[] {
+  const source = readFileSync(join(ROOT, file), "utf8");
+  const specifiers = (withTypes ? source : source.replaceAll(/^import type [^;]*;/gm, "")).matchAll(
+    /(?:from |import\()"([.#][^"]+)"/g,
+  );
   return [...specifiers].map(([, path = ""]) => (path.startsWith("#") ? path.slice(1) : join(dirname(file), path)));
 }
 
@@ -62,8 +69,8 @@ test.each(LAYERS)("%s %s", (folder, row) => {
   expect(empty).toEqual([]);
 });
 
-test("no file of shared/ imports itself by way of others, not even a type", () => {
-  let left = IMPORTS.filter(({ file }) => file.startsWith("shared/"));
+test.each(["shared/", "agent/"])("no file of %s imports itself by way of others, not even a type", (folder) => {
+  let left = IMPORTS.filter(({ file }) => file.startsWith(folder));
   // An import is in no ring if its file is not imported, or the imported file imports nothing.
   for (let before = Infinity; left.length < before;) {
     before = left.length;
@@ -71,4 +78,18 @@ test("no file of shared/ imports itself by way of others, not even a type", () =
     left = left.filter((each) => imported.has(each.file) && importing.has(each.imported));
   }
   expect(left).toEqual([]);
+});
+
+test.each([
+  ["agent/main.ts", /^agent\/(?:connector|backup|tools)\//],
+  ["agent/connector/main.ts", /^agent\/(?:config|member)\/|^shared\/protocol\//],
+])("%s loads nothing of %s, not even on demand", (entry, forbidden) => {
+  const loaded = new Set([entry]);
+  for (const file of loaded) for (const imported of importsOf(file, { withTypes: false })) loaded.add(imported);
+  expect([...loaded].filter((file) => forbidden.test(file))).toEqual([]);
+});
+
+test("there are at most ten folders at the top", () => {
+  const folders = globSync("*/", { cwd: ROOT }).filter((name) => !["coverage", "dist", "node_modules"].includes(name));
+  expect(folders.length).toBeLessThanOrEqual(10);
 });

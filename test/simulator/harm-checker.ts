@@ -103,7 +103,7 @@ export class HarmChecker {
     if (nowMs - sinceMs > MAX_WAIT_MS) this.#fail(`${client} waits too long`);
   }
 
-  /** A connector is a part of its agent: its clients wait while that stands still, its sessions end with it, and it serves after the first poll. */
+  /** A simulated connector is a part of its agent: its clients wait while that stands still, its sessions end with it, and it serves after the first poll. */
   #judgeConnector(host: Host): void {
     const listeners = host.agent?.isAlive && host.agent.listeners?.hasPolled ? host.agent.listeners : null;
     const client = `a writer through ${host.name}`;

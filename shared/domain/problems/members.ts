@@ -271,7 +271,7 @@ function whereSaved({ member, saved, reports, isHeld, isRebuilt }: typeof LOSS):
 
 const replica = rowsWith({ member: "db2" });
 
-const processRows = rowsWith({ host: "app1", name: "connector" as ProcessName });
+const processRows = rowsWith<{ host: string; name: ProcessName }>({ host: "app1", name: "connector" });
 
 /** Problems of members that are still ONLINE or are being brought back, and of connectors. */
 export const MEMBER_PROBLEMS = {

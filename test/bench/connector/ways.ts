@@ -114,7 +114,7 @@ async function openDataservice(stage: Stage): Promise<{ cluster: RealCluster; se
     appendFileSync(join(dataDirectory, "postgresql.conf"), "max_connections = 500\n");
   }
   // Nothing in the kernel is to judge the packets that are measured.
-  const cluster = await stage.cluster({ leaseFirewall: "off", create: { routers: [ROUTER, KEEPER, OTHER] } });
+  const cluster = await stage.cluster({ leaseFirewall: "off", create: { routers: [ROUTER, KEEPER, OTHER, "app4"] } });
   const { primary } = await cluster.untilOnline();
   const server = cluster.host(primary ?? "").plan.server?.member.port;
   if (server === undefined) throw new Error(`${primary} has no server`);

@@ -47,13 +47,21 @@ const POSTGRES_REQUESTS = [
   "B\0s\0\0\x01\0\x01\0\x01\0\0\0\x04\0\0\0\x39\0\0",
   "E\0\0\0\0\0",
   "F\0\0\x08\x1e\0\0\0\0\0\0",
-  ...["CSs\0", "DSs\0", "S", "H", "drow", "c"],
+  "CSs\0",
+  "DSs\0",
+  "S",
+  "H",
+  "drow",
+  "c",
 ];
 const MYSQL_REQUESTS = [
   ...[...MYSQL_SQL, "KILL QUERY ?"].flatMap((sql) => [`\x03${sql}`, `\x16${sql}`]),
   ...["\x17", "\xfa"].map((command) => `${command}\x01\0\0\0\0\x01\0\0\0\0\x01\x08\0\x39\0\0\0\0\0\0\0`),
   ...["\x0c", "\x18", "\x19", "\x1a", "\x1c"].map((command) => `${command}\x01\0\0\0`),
-  ...["\x02shop", "\x0e", "\x1f", "\x11app\0\x01xshop\0"],
+  "\x02shop",
+  "\x0e",
+  "\x1f",
+  "\x11app\0\x01xshop\0",
 ];
 const PREPARED = my("\0\x01\0\0\0\0\0\x01\0\0\0\0", 1) + my("\x03def", 2);
 

@@ -6,7 +6,7 @@ import type { Random } from "../../simulator/random.ts";
 export type Input = (size: number) => string;
 
 const SIGNS = [
-  ..."\n\r\t\0\xff'\"`\\()[]{},;:=.-+*/#@$?%_!<>&|",
+  ..."\n\r\t\0\xff'\"`\\()[]{},;:=.-+*/#@$?%_!<>&|".split(""),
   " ",
   " ",
   "--",

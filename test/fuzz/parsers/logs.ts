@@ -80,7 +80,11 @@ export function logTargets(directory: string): Record<string, Target> {
   };
   const archiving = (format: typeof MYSQL_LOG) => async (input: string) => {
     const file = await LogFile.open(stored(input), { format, systemId: "7", unlogged: "", onProgress: () => {} });
-    await file.scan(() => true).finally(() => file.close());
+    try {
+      await file.scan(() => true);
+    } finally {
+      await file.close();
+    }
   };
   const messages = (read: Target["read"]): Target => ({ draw: (random) => textOf(random, MESSAGES, WORDS), read });
   const positions = (sample: string, read: Target["read"]): Target => ({

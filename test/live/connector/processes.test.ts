@@ -25,8 +25,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
   const problems = async () => (await cluster.status()).problems?.map(({ code }) => code) ?? [];
   const switchOver = async () =>
     untilSwitched(cluster, (await cluster.client.command(DATASERVICE, { command: "switch" })).op);
-  const askPrimary = async (sql: string) =>
-    administer(database, cluster.member((await cluster.status()).primary!), sql);
+  const askPrimary = async (sql: string) => administer(database, cluster.member((await cluster.status()).primary), sql);
 
   beforeAll(async () => {
     stage = await Stage.open(() => {}, database);
