@@ -254,8 +254,8 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "DOOR-3",
     what: "what a session that is cut had sent is still delivered to its old server",
     file: CONNECTION,
-    search: "phase.session.resetServer();",
-    replace: "",
+    search: "phase.session.resetServer(); return",
+    replace: "return",
     ...BY_CONNECTOR,
   },
   {

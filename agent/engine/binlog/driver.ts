@@ -2,7 +2,7 @@
 import { type Endpoint, type LogNeed, MAX_TROUBLES, type StopKind, type SyncSet } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
 import { Deadline, within } from "../../os/deadline.ts";
-import { SpaceWatch } from "../../os/disks.ts";
+import { SpaceWatch } from "../space.ts";
 import type { Conditions } from "../conditions.ts";
 import type {
   BlockTask,

@@ -1,6 +1,6 @@
 /** Watches a MariaDB or MySQL server that somebody else manages. */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { SpaceWatch } from "../../os/disks.ts";
+import { SpaceWatch } from "../space.ts";
 import { UNFOUNDED } from "../conditions.ts";
 import type { Engine } from "../engine.ts";
 import { refuse, watcher } from "../watcher.ts";

@@ -46,7 +46,7 @@ import { endpointOfConninfo, keepConninfo, operatorsOptions, sourceLogin } from 
 import { UpstreamWatch } from "../watches.ts";
 import { codeOf, isServerRefusal, ServerConnection, type ConnectionTarget, type Row } from "./connection/connection.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { SpaceWatch } from "../../os/disks.ts";
+import { SpaceWatch } from "../space.ts";
 import { fenceServer, type FenceLimits } from "./server/fence.ts";
 import { isListening } from "../../os/sockets.ts";
 import { LogPages } from "./wal/pages.ts";

@@ -1,5 +1,5 @@
 /** Watches a PostgreSQL server that somebody else manages. */
-import { SpaceWatch } from "../../os/disks.ts";
+import { SpaceWatch } from "../space.ts";
 import { Conditions, UNFOUNDED } from "../conditions.ts";
 import type { Engine } from "../engine.ts";
 import { refuse, watcher } from "../watcher.ts";

@@ -19,8 +19,8 @@ const PROGRAM = `
   import { once } from "node:events";
   import { connect } from "node:net";
   import { readClocks } from "${AGENT}os/clocks.ts";
-  import { LeaseFirewall } from "${AGENT}firewall/lease-firewall.ts";
-  import { orphansOf } from "${AGENT}firewall/listeners.ts";
+  import { LeaseFirewall } from "${AGENT}member/firewall/lease-firewall.ts";
+  import { orphansOf } from "${AGENT}member/firewall/listeners.ts";
   const server = spawn(process.execPath, ["-e", ${JSON.stringify(TALKATIVE)}], { stdio: ["ignore", "pipe", "inherit"] });
   const port = Number(String(await once(server.stdout, "data")));
   const client = connect(port, "127.0.0.1").pause().on("error", () => {});

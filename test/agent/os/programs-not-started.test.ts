@@ -44,7 +44,7 @@ describe("the lease firewall", () => {
   // On a busy host nft may be late, which is another refusal: then it is asked again.
   const FIREWALL = `
     const { readBootId, readClocks } = await import("${AGENT}os/clocks.ts");
-    const { LeaseFirewall } = await import("${AGENT}firewall/lease-firewall.ts");
+    const { LeaseFirewall } = await import("${AGENT}member/firewall/lease-firewall.ts");
     const firewall = new LeaseFirewall({ table: "interrex_test", port: 1 }, readClocks);
     const lease = { epoch: 1, ttlMs: 600_000, base: readClocks(), bootId: readBootId(), hasLeaseDoor: true };
     const set = async (rule) => {

@@ -5,7 +5,8 @@ import { lsnBytes, lsnOf, positionNumber, type Position } from "#shared/domain/p
 import { Deadline, OutOfTime, within } from "../../../os/deadline.ts";
 import type { Supervision } from "../../driver.ts";
 import { type Observation, AWAITS_ITS_DELAY, problemReport } from "../../engine.ts";
-import { bytesMovedBy, diskTroubles } from "../../../os/disks.ts";
+import { diskTroubles } from "../../space.ts";
+import { bytesMovedBy } from "../../../os/disks.ts";
 import { processSeen, serverProcesses } from "../../../os/processes.ts";
 import { listeningSocketsOf } from "../../../os/sockets.ts";
 import { StartProgress } from "../../start-progress.ts";

@@ -39,7 +39,7 @@ import { Strangers, STREAMS_SQL } from "./foreign-standbys.ts";
 import { livingPostmaster, type LockFile } from "../host/postmaster.ts";
 import { isArchiveShut, RestoreWatch } from "../archive/restore-command.ts";
 import { ArchiveBacklog } from "../archive/backlog.ts";
-import { diskTroubles } from "../../../os/disks.ts";
+import { diskTroubles } from "../../space.ts";
 import { ServerCertificate } from "./server-certificate.ts";
 import { endAwaitingSnapshot, endBehindLock } from "../server/awaits-snapshot.ts";
 import type { ShutdownCheckpoint } from "../server/shutdown-checkpoint.ts";
