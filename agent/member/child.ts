@@ -32,6 +32,7 @@ export class ProcessHealth {
   readonly running = new Set<{ isSilent: boolean; silentMs: number; vitals: Vitals | null }>();
   faults = 0;
   restarts = 0;
+  lacksPort = false;
   #restarted = new Deadline(0);
   #faulted = new Deadline(0);
   #delayMs = 0;
@@ -42,6 +43,7 @@ export class ProcessHealth {
 
   get trouble(): ProcessTrouble | null {
     if ([...this.running].some(({ isSilent }) => isSilent)) return "silent";
+    if (this.lacksPort) return "not-listening";
     if (!this.#restarted.isOver) return "restarted";
     return this.#faulted.isOver ? null : "fault";
   }
@@ -89,7 +91,7 @@ export function spawnChild({ program, env, inherited = [], ...options }: Spawnin
   child.stderr?.setEncoding("utf8").on("data", (text: string) => (output = (output + text).slice(-KEPT_STDERR_CHARS)));
   child.once("close", (status, killer) => {
     if (status !== 0)
-      log.warn({ pid }, `${program}: ${lastOutput({ how: killer ?? `exit status ${status}`, output })}`);
+      log.warn({ pid }, `${program} has exited: ${lastOutput({ how: killer ?? `exit status ${status}`, output })}`);
   });
   return { pid, socket: child.stdio[3] as Socket };
 }

@@ -8,7 +8,7 @@ export const PROCESS_NOUNS: Record<ProcessName, string> = {
   backup: "the backup process",
 };
 
-export const PROCESS_TROUBLES = ["silent", "restarted", "fault"] as const;
+export const PROCESS_TROUBLES = ["silent", "not-listening", "restarted", "fault"] as const;
 export type ProcessTrouble = (typeof PROCESS_TROUBLES)[number];
 
 export type ProcessTroubles = Partial<Record<ProcessName, ProcessTrouble>>;

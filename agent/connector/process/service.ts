@@ -48,7 +48,7 @@ export class ConnectorService {
     const { keys, dataservice } = start;
     [this.#start, this.#agent, this.#log, this.#files] = [start, agent, log, start.files];
     const keeping = keepingOf(keys, log, () => this.#files);
-    this.#siblings = new Siblings(keeping?.protocol.ids, () => this.#drain());
+    this.#siblings = new Siblings(keeping?.protocol.ids, (timeoutMs) => this.#drain(timeoutMs));
     this.#connector = new Connector({
       dataservice,
       listenHost: keys.host,
@@ -91,7 +91,7 @@ export class ConnectorService {
       if (sibling) this.#siblings.add(sibling);
     }
     keepCompiled();
-    await this.#siblings.drain();
+    await this.#siblings.drain(keys.drain_timeout_ms);
     const listen = () => this.#drainTimeout !== null || this.#listen(passed);
     const isListening = await listen();
     const obstacle = dropRoot();
@@ -156,15 +156,15 @@ export class ConnectorService {
     }
   }
 
-  #drain(): void {
+  /** `timeoutMs` is that of the new configuration. */
+  #drain(timeoutMs: number): void {
     if (this.#drainTimeout) return;
-    const { drain_timeout_ms: timeoutMs } = this.#start.keys;
     this.#drainTimeout = new Deadline(timeoutMs);
     this.#connector.stopAccepting();
     const { pid, active: sessions } = this.#connector.report();
     this.#log.info(
       { pid, sessions, timeoutMs },
-      "a new connector has the ports: the old one serves its sessions to their end",
+      "a new connector has started: the old one serves its sessions to their end",
     );
     this.#sendStatus();
   }

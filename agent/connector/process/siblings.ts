@@ -10,7 +10,7 @@ import type { Place, SessionIds, SharedSeat } from "../keep/session-ids.ts";
 
 const ANSWER_TIMEOUT_MS = 2_000;
 
-type Request = { kind: "drain" } | { kind: "cancel"; places: Place[] };
+type Request = { kind: "drain"; timeoutMs: number } | { kind: "cancel"; places: Place[] };
 type SiblingMessage =
   | { kind: "sibling" }
   | { kind: "sessions"; seats: SharedSeat[] }
@@ -30,13 +30,13 @@ interface Sibling {
 
 export class Siblings {
   readonly #ids: SessionIds | undefined;
-  readonly #onDrain: () => void;
+  readonly #onDrain: (timeoutMs: number) => void;
   readonly #all = new Set<Sibling>();
   #sharedVersion = -1;
   #lastId = 0;
 
   /** `ids`: undefined if this connector does not follow its sessions. */
-  constructor(ids: SessionIds | undefined, onDrain: () => void) {
+  constructor(ids: SessionIds | undefined, onDrain: (timeoutMs: number) => void) {
     this.#ids = ids;
     this.#onDrain = onDrain;
     if (ids) ids.announceCancel = (places) => (this.#all.size > 0 ? this.#announce(places) : null);
@@ -57,8 +57,8 @@ export class Siblings {
   }
 
   /** Resolves when all have stopped listening. One that hangs does so when it continues. */
-  async drain(): Promise<void> {
-    await this.#askAll({ kind: "drain" }, ++this.#lastId).catch(() => {});
+  async drain(timeoutMs: number): Promise<void> {
+    await this.#askAll({ kind: "drain", timeoutMs }, ++this.#lastId).catch(() => {});
   }
 
   /** Sends this process's sessions, if they have changed. */
@@ -95,7 +95,7 @@ export class Siblings {
         sibling.seats = message.seats;
         return this.#index();
       case "drain":
-        this.#onDrain();
+        this.#onDrain(message.timeoutMs);
         this.shareSessions();
         return messages.send({ kind: "done", id: message.id });
       case "cancel":

@@ -17,7 +17,7 @@ import { Deadline } from "../../os/deadline.ts";
 import { until } from "../../os/wait.ts";
 import { connectorPids, dialConnector } from "../../process/connector-sockets.ts";
 import { Child, type Connected, HUNG_MS, ProcessHealth } from "../child.ts";
-import { hostReport, NO_TOTALS, sumTotals, withoutSessions, zConnectorStatus } from "./report.ts";
+import { hostReport, NO_TOTALS, sumTotals, countersOf, zConnectorStatus } from "./report.ts";
 import { spawnConnector } from "./spawn.ts";
 
 const TICK_MS = 1_000;
@@ -208,7 +208,10 @@ export class ConnectorLink {
     if (message.kind !== "status") return;
     const [before, status] = [from.status, zConnectorStatus.parse(message.status)];
     const { ports, listenError: complaint } = (from.status = status);
+    // Counters begin at 0 with each agent: it cannot know those of the processes that have exited before it.
+    if (!before && from.spawnedBootMs === null) this.#exited = sumTotals([this.#exited, countersOf(status, -1)]);
     if (complaint !== before?.listenError && this.#isCurrent(from)) {
+      this.health.lacksPort = complaint !== null;
       if (complaint === null) log.info({ pid: from.child.pid, ...ports }, "the connector listens");
       else log.error({ complaint }, "the connector tries again to listen");
     }
@@ -219,7 +222,7 @@ export class ConnectorLink {
 
   #remove(gone: ConnectorProcess): void {
     this.#processes = this.#processes.filter((each) => each !== gone);
-    if (gone.status) this.#exited = sumTotals([this.#exited, withoutSessions(gone.status)]);
+    if (gone.status) this.#exited = sumTotals([this.#exited, countersOf(gone.status, 1)]);
     if (this.#isClosed || gone.isDrained) return;
     // One that was found while it exited has been counted already, or had no agent.
     if (gone.status || gone.spawnedBootMs !== null) {

@@ -45,8 +45,19 @@ export function sumTotals(all: readonly Totals[]): Totals {
   };
 }
 
-export function withoutSessions({ report: { created, targets }, moveTotals }: Totals): Totals {
-  return { report: { created, active: 0, targets: targets.map((each) => ({ ...each, active: 0 })) }, moveTotals };
+/** Without the open sessions, to be added or subtracted. */
+export function countersOf({ report: { created, targets }, moveTotals: moves }: Totals, sign: 1 | -1): Totals {
+  return {
+    report: {
+      created: sign * created,
+      active: 0,
+      targets: targets.map((each) => ({ ...each, created: sign * each.created, active: 0 })),
+    },
+    moveTotals: moves && {
+      moved: sign * moves.moved,
+      cut: moves.cut.map((each) => ({ ...each, count: sign * each.count })),
+    },
+  };
 }
 
 /** `processes`: the oldest first. `exited`: the totals of those that are gone. */

@@ -389,6 +389,12 @@ export const MEMBER_PROBLEMS = {
     severity: "warning",
     note: "The connector or the backup process has been silent for 5 s. The server and its lease are not affected.",
   }),
+  "process-not-listening": processRows({
+    detail: ({ host }) => `On ${host}, the connector cannot open a port. New clients of that port are refused.`,
+    remedy: () => say`The agent's log names the port. Free it, or choose another in agent.toml and restart the agent.`,
+    severity: "warning",
+    note: "The connector tries again every second.",
+  }),
   "process-restarted": processRows({
     detail: ({ host, name }) =>
       `On ${host}, ${PROCESS_NOUNS[name]} has exited unexpectedly. ${name === "connector" ? "Its sessions were cut." : "A backup under way has failed."}`,

@@ -1,7 +1,7 @@
 /** Spec: PROC-2, PROC-3 */
 import { expect, test } from "vitest";
 import type { ConnectorReport } from "#shared/domain/messages.ts";
-import { hostReport, NO_TOTALS, type ProcessView, withoutSessions } from "../../../agent/member/connector/report.ts";
+import { hostReport, NO_TOTALS, type ProcessView, countersOf } from "../../../agent/member/connector/report.ts";
 
 function processWith(more: Partial<ConnectorReport>, isDraining = false): ProcessView {
   const targets = [{ member: "db1", created: 2, active: 1 }];
@@ -31,7 +31,7 @@ test.each([
 });
 
 test("counters do not fall when a process exits", () => {
-  expect(hostReport([holding], withoutSessions(old.status!))).toMatchObject({
+  expect(hostReport([holding], countersOf(old.status!, 1))).toMatchObject({
     created: 4,
     active: 1,
     targets: [{ member: "db1", created: 4, active: 1 }],

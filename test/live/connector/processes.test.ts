@@ -1,5 +1,7 @@
 /** The connector is a process of its own. Spec: PROC-2, PROC-3, PROC-4 */
 import { readFileSync, writeFileSync } from "node:fs";
+import { once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { DATASERVICE, type RealCluster } from "../../harness/cluster.ts";
@@ -104,11 +106,23 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
   });
 
   test("an old process cuts its sessions at its limit", async () => {
-    await upgrade(1_000);
     const client = await clientAt(database, cluster.connectorPort);
-    await upgrade();
+    await upgrade(1_000);
     await eventually("its exit", () => pids().length === 1);
     await expect(client.query("SELECT 1")).rejects.toThrow(/./);
+  });
+
+  test("a port that is taken is a problem until it is free", async () => {
+    const squatter = createServer().listen(0, "127.0.0.1");
+    await once(squatter, "listening");
+    const [{ configPath }, { port }] = [router(), squatter.address() as AddressInfo];
+    const text = readFileSync(configPath, "utf8").replace(/^read_only_port.*\n/m, "");
+    writeFileSync(configPath, text.replace("[connector]\n", `$&read_only_port = ${port}\n`));
+    await router().upgradeAgent();
+    const isShown = async () => JSON.stringify((await cluster.status()).problems).includes("process-not-listening");
+    await eventually("the problem", isShown);
+    squatter.close();
+    await eventually("its end", async () => pids().length === 1 && !(await isShown()));
   });
 
   test("one that is killed or hangs is a problem, and is replaced without a failover", async () => {
