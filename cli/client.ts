@@ -77,6 +77,7 @@ import {
   zVerifications,
 } from "#shared/protocol/backups.ts";
 import { type Differences, zDifferences } from "#shared/protocol/differences.ts";
+import { type Incident, type Incidents, zIncident, zIncidents } from "#shared/protocol/incidents.ts";
 
 /** The settings that a request needs. */
 export type Access = Pick<Settings, "url" | "otherUrls" | "isPinned" | "token" | "ca" | "requestTimeoutMs">;
@@ -92,6 +93,10 @@ export interface Client {
   status(service: string): Promise<Status>;
   readiness(service: string): Promise<Readiness>;
   production(service: string): Promise<ProductionItem[]>;
+  monitorToken(): Promise<string>;
+  deleteDataservice(service: string, isForced: boolean): Promise<void>;
+  incidents(service: string): Promise<Incidents>;
+  incident(service: string, id: number): Promise<Incident>;
   differences(service: string): Promise<Differences>;
   /** Has every host checked again; `readiness` shows when they have reported. */
   requestChecks(service: string): Promise<void>;
@@ -160,6 +165,8 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
       checked(zDataservices, await get("/v1/dataservices")).dataservices.map(({ name }) => name),
     status: async (name) => checked(zStatus, await get(service(name))),
     readiness: async (name) => checked(zReadiness, await get(`${service(name)}/readiness`)),
+    incidents: async (name) => checked(zIncidents, await get(`${service(name)}/incidents`)),
+    incident: async (name, id) => checked(zIncident, await get(`${service(name)}/incidents/${id}`)),
     production: async (name) => checked(zProduction, await get(`${service(name)}/production`)).items,
     differences: async (name) => checked(zDifferences, await get(`${service(name)}/differences`)),
     requestChecks: async (name) => void (await post(`${service(name)}/checks`, {})),
@@ -200,6 +207,8 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
     changeSite: async (name, body) => void (await ask({ method: "PATCH", path: `${service(name)}/sites`, body })),
     addRouter: async (name, host, site) =>
       checked(zHostAdded, await post(`${service(name)}/routers`, { name: host, site })),
+    monitorToken: async () => checked(zTokenCreated.pick({ token: true }), await post("/v1/monitor-token", {})).token,
+    deleteDataservice: (name, isForced) => remove(`${service(name)}?confirm=${name}&force=${isForced}`),
     removeRouter: (name, host) => remove(`${service(name)}/routers/${host}`),
     orderConnector: async (name, host, order) =>
       void checked(

@@ -33,6 +33,7 @@ import { serveWebhooks } from "./http/routes/webhooks.ts";
 import { serveBackups } from "./http/routes/backups.ts";
 import { serveDifferences } from "./http/routes/differences.ts";
 import { serveRotation } from "./http/routes/rotation.ts";
+import { serveIncidents } from "./http/routes/incidents.ts";
 
 export { Coordinator } from "./object/coordinator.ts";
 export { Registry } from "./object/registry.ts";
@@ -85,6 +86,7 @@ serveCommands(app);
 serveReadiness(app);
 serveDifferences(app);
 serveProduction(app);
+serveIncidents(app);
 serveSettings(app);
 serveConfig(app);
 serveHistory(app);

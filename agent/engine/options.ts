@@ -54,7 +54,7 @@ function commonOptionsOf(server: ServerConfig, host: string, log: Logger): Omit<
     runAs: server.run_as === undefined ? accountOfRoot() : accountOf(server.run_as),
     probeTimeoutMs: server.probe_timeout_ms,
     configAllow: server.config_allow?.toLowerCase().match(/[^\s,]+/g) ?? [],
-    logFile: server.log_file ?? join(server.state_directory ?? server.data_directory, `${server.engine}.log`),
+    logFile: logFileOf(server),
     log,
   };
 }
@@ -117,4 +117,8 @@ function accountOf(name: string): RunAs | null {
   } catch {
     throw new ConfigError([`server.run_as = "${name}": no such account: name the one that owns the data directory`]);
   }
+}
+
+export function logFileOf(server: ServerConfig): string {
+  return server.log_file ?? join(server.state_directory ?? server.data_directory, `${server.engine}.log`);
 }

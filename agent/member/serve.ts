@@ -37,6 +37,7 @@ import { logEvent, withFewRenewals } from "../process/log.ts";
 import { listenToOperator } from "./service/continue.ts";
 import { staySmall } from "../process/memory.ts";
 import { surviveFaults } from "../process/faults.ts";
+import { ServerExitWatch } from "./server-exit.ts";
 
 /** A guardian starts in a fraction of a second. Without one the agent continues, and logs that. */
 const GUARDIAN_TIMEOUT_MS = 2_000;
@@ -140,6 +141,7 @@ export async function serve(parts: {
   const service = server ? new ServiceLink(config.state_directory, log, pollSoon) : null;
   const tidy = server ? keepUnitTidy(server, config.state_directory, log) : null;
   const membership = server && engine && new Membership(server, engine, log);
+  const exits = server && new ServerExitWatch(server, ending.signal);
   let hasPolled = false;
   let end: (status: number) => void = () => {};
   const ended = new Promise<number>((resolve) => {
@@ -183,7 +185,11 @@ export async function serve(parts: {
       onRoutes: (routes, sentBootMs) => connector?.setRoutes(routes, sentBootMs),
       onConnectorOrders: (orders, isWatched) => connector?.obey(orders, isWatched),
       processTroubles: processes.troubles,
-      onLogEvent: withFewRenewals((reason) => logEvent(log, reason, config.log_format)),
+      onLogEvent: withFewRenewals((reason) => {
+        logEvent(log, reason, config.log_format);
+        exits?.hear(reason);
+      }),
+      serverExit: () => exits?.report,
       onWarning: (text) => log.warn(text),
       onPollOutcome: (outcome) => {
         tell(outcome);

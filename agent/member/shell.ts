@@ -58,6 +58,7 @@ export interface HostPorts {
   /** Writes the durable state; throws a StateFileError when it could not. */
   keep: (durable: MemberState["durable"], fsync: boolean) => void;
   connectorReport: () => ConnectorReport | null;
+  serverExit?: () => Poll["serverExit"];
   processTroubles?: () => Poll["processes"];
   /** The routes of a reply; `sentBootMs` is when its poll was sent, by the clock that includes sleep. */
   onRoutes: (routes: Reply["routes"], sentBootMs: number) => void;
@@ -125,6 +126,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         hostOrder: service?.order,
         rebuild: ports.rebuilds && { method: ports.rebuilds.method, losses: ports.rebuilds.retention.losses },
         backup: contain("the report on backups", () => ports.backups?.report),
+        serverExit: ports.serverExit?.(),
         processes: ports.processTroubles?.(),
         jobs: ports.jobs?.report,
         profile: contain("the server's profile", () => profile?.report()),

@@ -7,6 +7,7 @@ import {
   type SpawnSyncReturns,
   type StdioOptions,
 } from "node:child_process";
+import { channel } from "node:diagnostics_channel";
 import type { Readable, Writable } from "node:stream";
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
 import { Deadline } from "./deadline.ts";
@@ -54,6 +55,8 @@ export interface ProgramEnd {
   stderr: string;
 }
 
+/** The diagnostics channel that gets the signal, or null, by which a server has ended. All bundles of a process share it. */
+export const SERVER_EXITS = "interrex.server-exit";
 export const NOT_IN_TIME = "timed out";
 const KEPT_OUTPUT_CHARS = 65_536;
 const KEPT_ANSWER_CHARS = 1_048_576;
@@ -172,6 +175,7 @@ export function startProcess(
   if (rank === undefined) return spawn(file, args, { ...options, env });
   const child = withOomScore(rank === "server", () => spawn(file, args, { ...options, env, detached: true }));
   stepBack(child.pid);
+  if (rank === "server") child.once("exit", (_, signal) => channel(SERVER_EXITS).publish(signal));
   return child;
 }
 

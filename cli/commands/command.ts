@@ -17,6 +17,8 @@ export interface Call {
 export interface CommandSpec {
   name: string;
   aliases: string[];
+  /** Its heading in the help text, which the table of commands sets. */
+  group?: string;
   /** The operands after the name: `[to MEMBER]`. */
   operands: string;
   summary: string;

@@ -1,9 +1,10 @@
 /** The verbs of `config` that compare the members' servers. */
 import { setTimeout as delay } from "node:timers/promises";
-import { allowanceOf, type Effect } from "#shared/domain/differences.ts";
+import { allowanceOf } from "#shared/domain/differences.ts";
 import type { Differences } from "#shared/protocol/differences.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
+import { fails, renderDifferences } from "../render/differences.ts";
 import { plain } from "../render/text.ts";
 import { clientOf, serviceOf, type Session, writeJson } from "../session.ts";
 import type { Call } from "./command.ts";
@@ -12,9 +13,6 @@ import { nearest, parseName } from "./operands.ts";
 const ASK_EVERY_MS = 200;
 /** The coordinator gives up earlier, unless others keep asking. */
 const MAX_WAIT_MS = 30_000;
-
-type Member = Differences["members"][number];
-type Difference = NonNullable<Member["differences"]>[number];
 
 export const DIFFERENCE_VERBS = {
   diff: {
@@ -50,7 +48,7 @@ async function diff({ operands }: Call, session: Session): Promise<number> {
   const isAlike =
     !isUnknown && !replicas.some((each) => each.differences?.some((difference) => fails(each, difference)));
   if (session.json) writeJson(session, { ...found, isAlike });
-  else session.screen.write(render(found));
+  else session.screen.write(renderDifferences(found));
   return isAlike ? 0 : 1;
 }
 
@@ -64,48 +62,6 @@ async function freshDifferences(session: Session): Promise<Differences> {
     // The next request reports an interruption.
     await delay(ASK_EVERY_MS, undefined, { signal: session.signal }).catch(() => {});
   }
-}
-
-function fails({ neverPrimary }: Member, { effect, isAllowed, isPassing }: Difference): boolean {
-  return effect !== "minor" && !isAllowed && !isPassing && !neverPrimary;
-}
-
-const EFFECT_TEXTS: Record<Effect, string> = {
-  logins: " (logins would be refused)",
-  results: "",
-  minor: "",
-};
-
-function render({ primary, members, allowed }: Differences): string {
-  const width = Math.max(...members.map(({ member }) => member.length));
-  const side = (member: string, value: string | null) =>
-    `           ${member.padEnd(width)}  ${value === null ? "(none)" : value || "(empty)"}`;
-  const lines = members.flatMap((each) => {
-    const { member, unread, differences } = each;
-    const gap = unread === "" ? [] : [`The present configuration of ${member} is unknown: ${unread}.`];
-    if (member === primary) return gap;
-    if (!differences) return [...gap, `${member} was not compared with the primary ${primary}.`];
-    const isOld = members.some((other) => [member, primary].includes(other.member) && other.unread !== "");
-    const when = isOld ? ", by the last reports" : "";
-    if (differences.length === 0) return [...gap, `${member} is configured like the primary ${primary}${when}.`];
-    return [
-      ...gap,
-      `${member} differs from the primary ${primary}${when}:`,
-      ...differences.flatMap((difference) => [
-        `  ${labelOf(each, difference).padEnd(7)}  ${difference.name}${EFFECT_TEXTS[difference.effect]}`,
-        side(primary, difference.onPrimary),
-        side(member, difference.onMember),
-      ]),
-    ];
-  });
-  if (allowed.length > 0) lines.push(`Allowed to differ: ${allowed.join(", ")}`);
-  return lines.map((line) => `${plain(line)}\n`).join("");
-}
-
-function labelOf(member: Member, difference: Difference): string {
-  if (difference.isAllowed) return "allowed";
-  if (difference.isPassing) return "pending";
-  return fails(member, difference) ? "FAIL" : "WARN";
 }
 
 async function declare({ operands }: Call, session: Session, verb: `${"allow" | "forbid"}-difference`): Promise<void> {

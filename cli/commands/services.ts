@@ -1,5 +1,6 @@
 /** The dataservices of a coordinator: listing them, choosing one, and how its members replicate. */
 import { usageFailure } from "../failure.ts";
+import { confirmExpert } from "../order.ts";
 import { withProgress } from "../progress.ts";
 import { renderService, renderTopology, topologyOf } from "../render/replication.ts";
 import { clientOf, writeJson, type Session } from "../session.ts";
@@ -34,12 +35,30 @@ export async function showServices(session: Session): Promise<void> {
   session.screen.write(services.map((each) => `${renderService(each)}\n`).join(""));
 }
 
-/** Only the administrator may list them. Every other token is for one dataservice. */
+/** Only the administrator and the monitor may list them. Every other token is for one dataservice. */
 async function namesOf(session: Session): Promise<string[]> {
   const { token } = session.settings();
   const own = serviceOfToken(token ?? undefined);
   return own === undefined ? clientOf(session).dataservices() : [own];
 }
+
+export const DELETE: CommandSpec = {
+  ...ORDINARY,
+  name: "delete",
+  operands: "DATASERVICE",
+  summary: "delete a dataservice with its events and tokens; needs the administrator's token",
+  details: ["First remove Interrex from its hosts, or the primary loses its lease and is stopped. No data is deleted."],
+  example: "delete alpha --force",
+  options: [{ flags: "--force", summary: "also while a primary is on record, as it is after a removal" }],
+  isExpert: true,
+  run: async ({ operands: [typed, extra], options }, session) => {
+    if (typed === undefined || extra !== undefined) throw usageFailure("name one dataservice", usageOf(DELETE));
+    const [client, name] = [clientOf(session), parseName(typed, "the dataservice")];
+    await confirmExpert(session, `delete ${name}`);
+    await withProgress(session, `deleting ${name}`, client.deleteDataservice(name, options["force"] === true));
+    return session.json ? writeJson(session, { deleted: name }) : session.screen.write(`Dataservice ${name} deleted\n`);
+  },
+};
 
 export const USE: CommandSpec = {
   ...ORDINARY,

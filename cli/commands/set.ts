@@ -17,7 +17,7 @@ import { withProgress } from "../progress.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { nearest, parseValue, parsePairs } from "./operands.ts";
-import { withTypedNames } from "../render/settings.ts";
+import { valueText, withTypedNames } from "../render/settings.ts";
 
 const POLICIES = ["automatic", "manual", "maintenance"] as const;
 const TRUTHS = ["true", "false"] as const;
@@ -211,7 +211,7 @@ async function changeSettings(session: Session, change: SettingsChange, { isQuie
   const settings = await withProgress(session, `setting ${keys.map(typedName).join(", ")}`, typed(asked));
   if (isQuiet) return;
   if (session.json) writeJson(session, settings);
-  else session.screen.write(keys.map((key) => `${typedName(key)} is now ${String(settings[key])}\n`).join(""));
+  else session.screen.write(keys.map((key) => `${typedName(key)} is now ${valueText(key, settings[key])}\n`).join(""));
 }
 
 /** The coordinator names settings as its API does. */

@@ -19,7 +19,7 @@ import { AGENT, COORDINATOR } from "./process.ts";
 import { VALIDATE, WHY } from "./readiness.ts";
 import { RESTORED, TAKEOVER } from "./coordinator.ts";
 import { REPLICATOR } from "./replicator.ts";
-import { SERVICES, SHOW, USE } from "./services.ts";
+import { DELETE, SERVICES, SHOW, USE } from "./services.ts";
 import { ROUTER } from "./router.ts";
 import { SET } from "./set.ts";
 import { SETTINGS } from "./settings.ts";
@@ -31,50 +31,23 @@ import { BACKUP, BACKUPS } from "./backups.ts";
 import { SITE } from "./site.ts";
 import { ROTATE } from "./rotate.ts";
 import { ADOPT } from "./adopt.ts";
+import { INCIDENTS } from "./incidents.ts";
 
 /** In the order of the help text. */
-export const COMMANDS: readonly CommandSpec[] = [
-  LS,
-  WHY,
-  VALIDATE,
-  WATCH,
-  EVENTS,
-  OPERATIONS,
-  DIAG,
-  MEMBERS,
-  MEMBER,
-  ROUTER,
-  SITE,
-  PING,
-  SHOW,
-  SERVICES,
-  USE,
-  CLUSTER,
-  SWITCH,
-  FAILOVER,
-  RECOVER,
-  DATASOURCE,
-  REPLICATOR,
-  RESTART,
-  BACKUP,
-  BACKUPS,
-  CANCEL,
-  SET,
-  SETTINGS,
-  CONFIG,
-  RESTORED,
-  TAKEOVER,
-  CREATE,
-  ADOPT,
-  TOKEN,
-  ROTATE,
-  WEBHOOK,
-  EXPERT,
-  AGENT,
-  COORDINATOR,
-  helpCommand({ commandsIn, findCommand, noSuchCommand }),
-  EXIT,
-];
+const GROUPS: Record<string, CommandSpec[]> = {
+  State: [LS, WHY, VALIDATE, WATCH, MEMBERS, PING, SHOW, SERVICES],
+  History: [INCIDENTS, EVENTS, OPERATIONS, DIAG],
+  "Roles and repair": [SWITCH, FAILOVER, RECOVER, DATASOURCE, REPLICATOR, RESTART, CLUSTER, CANCEL],
+  Backups: [BACKUP, BACKUPS],
+  Configuration: [SET, SETTINGS, CONFIG, TOKEN, ROTATE, WEBHOOK],
+  "Dataservices and hosts": [CREATE, ADOPT, DELETE, MEMBER, ROUTER, SITE, AGENT],
+  "The coordinator": [COORDINATOR, TAKEOVER, RESTORED],
+  "The console": [USE, EXPERT, helpCommand({ commandsIn, findCommand, noSuchCommand }), EXIT],
+};
+
+export const COMMANDS: readonly CommandSpec[] = Object.entries(GROUPS).flatMap(([group, specs]) =>
+  specs.map((spec) => Object.assign(spec, { group })),
+);
 
 export function commandsIn(place: Place): CommandSpec[] {
   return COMMANDS.filter((spec) => spec.place === "anywhere" || spec.place === place);

@@ -8,7 +8,7 @@ import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { optionText, parseId, parseName } from "./operands.ts";
 import { isYes } from "../order.ts";
 
-const KINDS = ["operator", "viewer", "agent"] as const;
+const KINDS = ["operator", "viewer", "agent", "monitor"] as const;
 
 /** Manages the tokens of a dataservice. */
 export const TOKEN: CommandSpec = {
@@ -20,6 +20,7 @@ export const TOKEN: CommandSpec = {
     "operator  reads and runs commands",
     "viewer    reads",
     "agent     polls for one host: create a second one, give it to the agent, then revoke the first",
+    "monitor   reads all dataservices. There is one; the administrator gets it, and `rotate admin-token` ends it",
     "A new token is written to standard output, only once; a revoked one is refused at once.",
   ],
   example: "token create viewer --label grafana",
@@ -46,10 +47,15 @@ export const TOKEN: CommandSpec = {
   },
 };
 
-function parseSpec(call: Call, word: string): TokenSpec {
+function parseSpec(call: Call, word: string): TokenSpec | "monitor" {
   const kind = KINDS.find((each) => each === word);
   const [host, label] = [optionText(call, "host"), optionText(call, "label")];
   if (!kind) throw failure("usage", `the kind is '${word}'`, `give one of ${KINDS.join(", ")}`);
+  if (kind === "monitor") {
+    if ((host ?? label) !== undefined)
+      throw usageFailure("the monitor's token has no host and no label", usageOf(TOKEN));
+    return kind;
+  }
   if (kind !== "agent") {
     if (host !== undefined)
       throw failure("usage", `--host is '${host}'`, `leave it out: ${kind} tokens belong to no host`);
@@ -61,7 +67,11 @@ function parseSpec(call: Call, word: string): TokenSpec {
   return { kind, host: parseName(host, "the host") };
 }
 
-async function create(session: Session, call: Call, spec: TokenSpec): Promise<void> {
+async function create(session: Session, call: Call, spec: TokenSpec | "monitor"): Promise<void> {
+  if (spec === "monitor") {
+    const token = await withProgress(session, "asking the coordinator", clientOf(session).monitorToken());
+    return session.json ? writeJson(session, { kind: spec, token }) : session.screen.write(`${token}\n`);
+  }
   const dataservice = serviceOf(session);
   const joiner = await joinerOf(call, session);
   const created = await withProgress(session, "creating the token", clientOf(session).createToken(dataservice, spec));

@@ -1,3 +1,4 @@
+import { mayBeTeams, TEAMS_ADVICE } from "#shared/domain/teams.ts";
 import type { WebhookSpec, WebhookTemplate } from "#shared/protocol/api.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
@@ -6,7 +7,7 @@ import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { optionText, parseValue, parseId } from "./operands.ts";
 
-const TEMPLATES = ["standard", "slack", "pagerduty"] as const satisfies WebhookTemplate[];
+const TEMPLATES = ["standard", "slack", "pagerduty", "teams", "heartbeat"] as const satisfies WebhookTemplate[];
 const DEEDS = ["create", "ls", "deliveries", "retry", "enable", "delete"];
 
 /** Manages the webhooks of a dataservice. */
@@ -14,7 +15,7 @@ export const WEBHOOK: CommandSpec = {
   ...ORDINARY,
   name: "webhook",
   operands: "{create URL | ls | deliveries ID | retry ID [N] | enable ID | delete ID}",
-  summary: "have events sent to an address of yours, to Slack or to PagerDuty",
+  summary: "have events sent to an address of yours, to Slack, Teams or PagerDuty",
   details: [
     "Each event is sent at least once, with a Standard Webhooks signature.",
     "The secret that checks it is written to standard output, only once.",
@@ -23,12 +24,17 @@ export const WEBHOOK: CommandSpec = {
     "enable      after a receiver has answered 410, which disables its webhook",
     "Slack: give the address of an incoming webhook. It gets failures and switches as sentences.",
     "PagerDuty: give https://events.pagerduty.com/v2/enqueue and --routing-key. Each outage is one incident.",
+    "Teams: give the address of a workflow, and --template teams.",
+    "A dead man's switch: give its address, and --template heartbeat. It is called every minute while the coordinator works.",
   ],
   example: "webhook create https://example.com/hook --events failover-completed,failover-aborted",
   options: [
     { flags: "--events <kinds>", summary: "only these kinds, comma-separated, as `events` shows them (default all)" },
     { flags: "--routing-key <key>", summary: "the integration key of a PagerDuty service" },
-    { flags: "--template <name>", summary: "standard, slack or pagerduty, if the address does not show which" },
+    {
+      flags: "--template <name>",
+      summary: "standard, slack, pagerduty, teams or heartbeat, if the address does not show which",
+    },
   ],
   next: (before) => (before.length === 0 ? DEEDS : []),
   run: (call, session) => {
@@ -83,12 +89,13 @@ async function create(session: Session, spec: WebhookSpec): Promise<void> {
   const asked = clientOf(session).createWebhook(serviceOf(session), spec);
   const created = await withProgress(session, "creating the webhook", asked);
   if (session.json) return writeJson(session, created);
-  // Slack and PagerDuty check no signature.
+  // The others check no signature.
   if ((created.template ?? "standard") !== "standard") {
     return session.screen.note(`Webhook ${created.id} created. See \`webhook deliveries ${created.id}\`.\n`);
   }
   session.screen.note(`Webhook ${created.id} created. Its secret is shown this once:\n`);
   session.screen.write(`${created.secret}\n`);
+  if (mayBeTeams(spec.url)) session.screen.note(`${TEAMS_ADVICE}\n`);
 }
 
 async function list(session: Session): Promise<void> {

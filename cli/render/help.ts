@@ -4,7 +4,9 @@ import { wrap } from "./text.ts";
 
 /** Each command on a line. The command line's help also says how to call the console. */
 export function renderHelp(commands: readonly CommandSpec[], place: "command-line" | "session"): string {
-  const listed = columns(commands.map((spec) => [briefly(spec), spec.summary]));
+  const listed = columns(commands.map((spec) => [briefly(spec), spec.summary])).flatMap((line, index) =>
+    commands[index]?.group === commands[index - 1]?.group ? [line] : ["", `${commands[index]?.group}:`, line],
+  );
   if (place === "session") return ["Commands (`help COMMAND` explains one):", ...listed, ""].join("\n");
   return [
     "rex: the console of Interrex",

@@ -36,10 +36,10 @@ export function renderHostAdded(name: string): string {
 
 /** `7 failover automatic succeeded 2025-01-27 13:51:23.042 UTC (0.412 s)`. An operator's ends in `by NAME`. */
 export function renderOperation(operation: OperationStatus): string {
-  const { op, kind, requestedBy, state, code, startedWallMs, endedWallMs, by } = operation;
+  const { op, kind, command = kind, requestedBy, state, code, startedWallMs, endedWallMs, by } = operation;
   const took = endedWallMs === null ? "" : ` (${seconds(endedWallMs - startedWallMs)})`;
   const asker = by === undefined ? "" : ` by ${plain(personOf(by))}`;
-  return `${op} ${kind} ${requestedBy} ${state}${code ? `(${plain(code)})` : ""} ${logTime(startedWallMs)}${took}${asker}`;
+  return `${op} ${plain(command)} ${requestedBy} ${state}${code ? `(${plain(code)})` : ""} ${logTime(startedWallMs)}${took}${asker}`;
 }
 
 /** The line, with the transcript below it. Ends in a newline. */

@@ -29,6 +29,15 @@ export function renderSettings(
   return ["`set NAME VALUE` changes these:", ...lines, ...timing, ""].join("\n");
 }
 
+const LONG_UNITS = Object.entries({ d: 86_400_000, h: 3_600_000, min: 60_000 });
+
+/** `604800000 (7d)` */
+export function valueText(key: keyof Settings, value: unknown): string {
+  const ms = SETTINGS[key].type === "duration" ? Number(value) : 0;
+  const unit = LONG_UNITS.find(([, size]) => ms > 0 && ms % size === 0);
+  return unit ? `${ms} (${ms / unit[1]}${unit[0]})` : String(value);
+}
+
 /** The settings that contradict others, each with its remedy: a dataservice can be created with them. */
 export function renderConflicts(settings: SettingsInForce): string {
   return findConflicts(settings)

@@ -25,6 +25,7 @@ import type { ProfileOrder, ProfileReport } from "./server-profile.ts";
 import type { SecretsOrder, SecretsReport } from "./secrets.ts";
 import type { WatchReport } from "./watch.ts";
 import type { ProcessTroubles } from "./processes.ts";
+import type { ServerExit } from "./server-exit.ts";
 
 /** Where clients and replicas reach a server. */
 export interface Endpoint {
@@ -376,6 +377,8 @@ export interface Poll {
   hostOrder?: HostOrder | undefined;
   /** Absent while all of the host's processes are well; protocol version 5. */
   processes?: ProcessTroubles | undefined;
+  /** Protocol version 5. */
+  serverExit?: ServerExit | undefined;
   /** Protocol version 3. */
   rebuild?: RebuildReport | undefined;
   /** Protocol version 3. */

@@ -481,7 +481,7 @@ export const zTokens = z.strictObject({ tokens: z.array(zToken) });
 export const zTokenCreated = zToken.extend({ token: z.string() });
 
 /** The format of the messages: that of Standard Webhooks, Slack or PagerDuty. */
-const zWebhookTemplate = z.enum(["standard", "slack", "pagerduty"]);
+const zWebhookTemplate = z.enum(["standard", "slack", "pagerduty", "teams", "heartbeat"]);
 
 /** `POST /v1/dataservices/{s}/webhooks` */
 export const zWebhookSpec = z.strictObject({

@@ -34,6 +34,7 @@ import { zProfileOrder, zProfileReport } from "./server-profile.ts";
 import { zSecretsOrder, zSecretsReport } from "./rotation.ts";
 import { MANAGER_STATES, MAX_WATCH } from "../domain/watch.ts";
 import { PROCESS_NAMES, PROCESS_TROUBLES } from "../domain/processes.ts";
+import { EXIT_SIGNS } from "../domain/server-exit.ts";
 
 export const zName = z.string().regex(NAME_PATTERN, { error: `must be ${NAME_RULE}` });
 const zCount = z.int().min(0);
@@ -421,6 +422,17 @@ export const zPoll = z.strictObject({
   hostOrder: z.enum(["stop", "start"]).optional(),
   /** Protocol version 5. */
   processes: z.partialRecord(z.enum(PROCESS_NAMES), z.enum(PROCESS_TROUBLES)).optional(),
+  /** Protocol version 5. */
+  serverExit: z
+    .strictObject({
+      epoch: zCount,
+      signal: z
+        .string()
+        .regex(/^SIG\w{1,12}$/)
+        .nullable(),
+      signs: z.array(z.enum(EXIT_SIGNS)).max(EXIT_SIGNS.length),
+    })
+    .optional(),
   rebuild: zRebuildReport.optional(),
   backup: zBackupReport.optional(),
   /** The newest job of each kind; protocol version 4. */

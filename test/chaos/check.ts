@@ -2,6 +2,7 @@
 import { harmsOf } from "../harness/hosts/disturbances/harm.ts";
 import { alarmsOf, standingAt, WRITES_LOST } from "./alarms.ts";
 import { failedCommands, unequalMembers, unrecoverable, wrongRecoveries } from "./check-data.ts";
+import { wrongReports } from "./check-incidents.ts";
 import { changedSessions, refusedLogins } from "./check-sessions.ts";
 import { clockOf, entriesOf, type Entry, type Write } from "./history.ts";
 
@@ -17,6 +18,7 @@ export type Check =
   | "failed-command"
   | "refused-login"
   | "changed-session"
+  | "wrong-report"
   | "growth"
   | "silent-outage"
   | "silent-loss"
@@ -38,7 +40,9 @@ const LONGEST_DELAY_MS = 60_000;
 export function violationsOf(history: readonly Entry[]): Violation[] {
   const as = (check: Check, details: string[]) => details.map((detail) => ({ check, detail }));
   const lost = lostWrites(history);
-  const first = lost.slice(0, 1).map(({ id, server, atMs }) => `row ${id}, by ${server} at ${clockOf(atMs)}`);
+  const first = lost
+    .slice(0, entriesOf(history, "start")[0]?.mayLose ? 0 : 1)
+    .map(({ id, server, atMs }) => `row ${id}, by ${server} at ${clockOf(atMs)}`);
   return [
     ...as(
       "lost-write",
@@ -54,6 +58,7 @@ export function violationsOf(history: readonly Entry[]): Violation[] {
     ...as("failed-command", failedCommands(history)),
     ...as("refused-login", refusedLogins(history)),
     ...as("changed-session", changedSessions(history)),
+    ...as("wrong-report", wrongReports(history, lost)),
     ...(entriesOf(history, "listening").length === 0
       ? []
       : [

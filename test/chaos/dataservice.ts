@@ -91,6 +91,10 @@ export class Dataservice extends Installation {
     this.layout = layout;
   }
 
+  get mayLose(): boolean {
+    return this.layout.durability === "async" && !this.layout.disturbances;
+  }
+
   /** Those that stay, on their present hosts. */
   get members(): Machine[] {
     return this.#names.map((name) => this.at[name]);
@@ -209,7 +213,7 @@ export class Dataservice extends Installation {
           .filter(({ state }) => state !== "online")
           .map(({ member, state }) => `${member} ${state}`),
         ...(status.problems ?? [])
-          .filter(({ code }) => !outlastsRepair(code))
+          .filter(({ code }) => !outlastsRepair(code) && !(this.mayLose && code === "writes-lost"))
           // One late reply renews this notice, and it only says that a failover would wait.
           .filter(({ code }) => !this.layout.disturbances || code !== "promises-in-use")
           .map(({ code, member }) => (member === null ? code : `${code} of ${member}`)),

@@ -83,6 +83,16 @@ export interface Span {
   toWallMs: number;
 }
 
+/** What is checked of a line of `rex --json incidents`. */
+export interface Reported {
+  id: number;
+  fromWallMs: number;
+  durationMs: number;
+  isAtMost: boolean;
+  oldPrimary: string;
+  loss: { verdict: string; window: Span | null };
+}
+
 /** So many failovers within the window are not delayed. */
 interface Budget {
   failovers: number;
@@ -97,6 +107,8 @@ export type Entry =
       time: string;
       members: string[];
       boundMs: number;
+      /** Rows may be lost, if that is reported. */
+      mayLose?: boolean;
       budget?: Budget;
       settings?: SessionSettings;
     }
@@ -134,6 +146,8 @@ export type Entry =
   | Alarm
   /** Between episodes: all is well, and alarms have had their time to be resolved. */
   | { kind: "well"; atMs: number }
+  /** Before the end. `unobserved`: the times of which the coordinator says that it knows nothing. */
+  | { kind: "incidents"; atMs: number; incidents: Reported[]; unobserved: Span[] }
   /** The clients stop writing. */
   | { kind: "end"; atMs: number; online: string[] }
   /** All rows of a server, after the end. */

@@ -61,7 +61,11 @@ const options = new Command("npm run chaos --")
       "sites",
     ),
   )
-  .addOption(new Option("--durability <mode>", "with --disturbances").choices(["sync", "async"]).default("sync"))
+  .addOption(
+    new Option("--durability <mode>", "async may lose rows, if `incidents` says so")
+      .choices(["sync", "async"])
+      .default("sync"),
+  )
   .option("--no-firewall", "with --disturbances: the members have no lease firewall")
   .option("--sources <checkout>", "make the packages of another version, after `npm ci` there", typedPath)
   .option("--out <directory>", "an empty one, for history and evidence (default: a new one in /var/tmp)", typedPath)
@@ -88,8 +92,7 @@ try {
 }
 
 async function chaos({ engine, seed, plant, ...rest }: Options): Promise<Entry[]> {
-  if (!rest.disturbances && (rest.durability !== "sync" || !rest.firewall))
-    throw new Error("--durability async and --no-firewall need --disturbances");
+  if (!rest.disturbances && !rest.firewall) throw new Error("--no-firewall needs --disturbances");
   const missing = whyNoChaos() ?? (engine === "mysql" ? provide(engine) : null);
   if (missing !== null) throw new Error(`no test hosts: ${missing}`);
   const out = rest.out ?? mkdtempSync("/var/tmp/interrex-chaos-");

@@ -107,6 +107,11 @@ const SPLIT_BRAIN = {
 };
 
 export const PLANTED: Record<Check, Planted> = {
+  "wrong-report": {
+    patches: [{ file: "worker/incidents/facts.ts", search: "wallOf(sinceAt),", replace: "wallOf(sinceAt) - 3_000," }],
+    only: ["primary:kill-server"],
+    minutes: 0,
+  },
   "lost-write": SPLIT_BRAIN,
   "two-writers": SPLIT_BRAIN,
   outage: { patches: [HANGING_PRIMARY_STAYS], only: ["primary:freeze-server"], minutes: 0 },

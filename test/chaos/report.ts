@@ -1,6 +1,7 @@
 /** The figures and the verdict of a history. */
 import { alarmsOf } from "./alarms.ts";
 import { lostWrites, outagesOf, silencesOf, violationsOf, type Violation } from "./check.ts";
+import { lengthErrors } from "./check-incidents.ts";
 import { clockOf, entriesOf, type Entry } from "./history.ts";
 import { trendsOf } from "./resources.ts";
 
@@ -46,6 +47,8 @@ export function reportOf(history: readonly Entry[]) {
         const first = entriesOf(history, "write").find((write) => write.via === "connector" && write.atMs > atMs);
         return first ? first.atMs - atMs : [];
       }),
+    incidents: entriesOf(history, "incidents")[0]?.incidents.length ?? 0,
+    incidentErrorMs: Math.max(0, ...lengthErrors(history).map(({ ms }) => ms)),
     alarmsRaised: alarmsOf(history).length,
     longestSilenceMs: Math.max(0, ...silencesOf(history).map(({ fromMs, toMs }) => toMs - fromMs)),
     personNeeded: entriesOf(history, "person").length,
@@ -77,6 +80,8 @@ export function textOf(report: Report): string {
     ...(report.siteFailoversMs.length > 0
       ? [row("from `failover to site` to a write", ...report.siteFailoversMs.map(seconds))]
       : []),
+    row("incidents reported", report.incidents),
+    row("  largest error of a length", seconds(report.incidentErrorMs)),
     row("alarms raised", report.alarmsRaised),
     row("longest outage without an alarm", seconds(report.longestSilenceMs)),
     row("times a person was needed", report.personNeeded),

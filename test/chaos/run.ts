@@ -9,6 +9,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { toleranceMs } from "#shared/domain/timing.ts";
 import type { Status } from "#shared/protocol/api.ts";
+import type { Incidents } from "#shared/protocol/incidents.ts";
 import { harmsOf } from "../harness/hosts/disturbances/harm.ts";
 import { DISTURBANCES, UNITS } from "../harness/hosts/disturbances/kinds.ts";
 import { LongSessions } from "../harness/hosts/disturbances/long-sessions.ts";
@@ -47,6 +48,7 @@ export interface RunOptions {
   minutes: number;
   only?: string[];
   out: string;
+  sources?: string;
 }
 
 export class Run {
@@ -74,6 +76,7 @@ export class Run {
       seed: options.seed,
       time: new Date().toISOString(),
       members: members.map(({ name }) => name),
+      mayLose: service.mayLose,
       boundMs: outageBoundMs(),
       budget: { failovers: DEFAULT_SETTINGS.budget, windowMs: DEFAULT_SETTINGS.budgetWindowMs },
       settings: SETTINGS[engine].tuned,
@@ -125,17 +128,28 @@ export class Run {
     this.#sessions.close();
     this.#stopped.signal.throwIfAborted();
     const online = this.#status?.datasources.filter(({ state }) => state === "online") ?? [];
+    await this.#noteIncidents();
     this.#note({ kind: "end", atMs: this.#now, online: online.map(({ member }) => member) });
     this.#say("reading every server's rows");
     this.#clients.stdin.end();
     await once(this.#clients, "close");
-    if (!this.#isLight) await this.#auditor.recoverInTheEnd(entriesOf(this.history, "write"), FINAL_RECOVERIES);
+    if (!this.#isLight && !this.#service.mayLose)
+      await this.#auditor.recoverInTheEnd(entriesOf(this.history, "write"), FINAL_RECOVERIES);
   }
 
   stop(): void {
     this.#stopped.abort();
     this.#sessions.close();
     for (const child of [this.#clients, this.#receiver]) child.kill("SIGKILL");
+  }
+
+  /** Released versions have no reports, and a dataservice that has not healed may have no coordinator. */
+  async #noteIncidents(): Promise<void> {
+    if (this.#options.sources !== undefined || this.#status === null) return;
+    const { incidents, unobserved } = JSON.parse(await this.#service.rex("--json incidents")) as Incidents;
+    this.#note({ kind: "incidents", atMs: this.#now, incidents, unobserved });
+    for (const words of ["incidents", ...incidents.map(({ id }) => `incidents ${id}`).toReversed()])
+      appendFileSync(join(this.#options.out, "incidents.txt"), `${await this.#service.rex(words)}\n`);
   }
 
   async #playAll(): Promise<void> {
@@ -151,7 +165,7 @@ export class Run {
       if (wrong !== null) this.#note({ kind: "person", atMs: this.#now, why: wrong });
       else if (!this.#isLight) {
         await this.#awaitResolution();
-        if (this.#now > recoverAtMs) {
+        if (this.#now > recoverAtMs && !this.#service.mayLose) {
           await this.#auditor.recoverMeanwhile(entriesOf(this.history, "write"));
           recoverAtMs = this.#now + RECOVER_EVERY_MS;
         }

@@ -139,7 +139,6 @@ onHosts(
 
     test("the dataservice is deleted", async () => {
       const company = get();
-      await company.at.mon1.type("apt-get install curl");
       await run(company, "delete-dataservice");
       await expect(company.rex("ls --service alpha")).rejects.toThrow(/no.such|not.found|unknown/);
     });

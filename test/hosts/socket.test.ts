@@ -25,10 +25,8 @@ onHosts("socket_activation", "postgres", (get) => {
       "no primary",
     );
     expect(await app1.type(socketAt(6432))).toBe(socket);
-    // O_CLOEXEC: no child inherits it.
-    expect(await app1.type("cat /proc/$(systemctl show -P MainPID interrex-agent)/fdinfo/3")).toMatch(
-      /^flags:\s+02\d{6}$/m,
-    );
+    // O_CLOEXEC: no server inherits it. The connector has answered before the next agent runs.
+    await company.shows(app1, "cat /proc/$(systemctl show -P MainPID interrex-agent)/fdinfo/3", /^flags:\s+02\d{6}$/m);
 
     await app1.type("systemctl stop interrex-agent");
     await company.shows(app1, `! ${socketAt(6432)}`, /^$/);

@@ -1,9 +1,10 @@
 /** What the charts of the status page begin with. */
+import { runInDurableObject } from "cloudflare:test";
 import { expect } from "vitest";
 import type { Samples as Listed } from "#shared/protocol/api.ts";
-import { Samples } from "../../worker/object/samples.ts";
+import { Samples, storeSample } from "../../worker/object/samples.ts";
 import { it } from "./fixtures.ts";
-import { ask, createService, refusedWith, round, send, status } from "./service.ts";
+import { ask, createService, refusedWith, round, send, status, stub } from "./service.ts";
 
 const SAMPLES = "/v1/dataservices/alpha/samples";
 const EVERY_MS = 10_000;
@@ -41,4 +42,21 @@ it("ends with its dataservice: another of the same name has none yet", async ({ 
 
 it("is for those who may read", async ({ service }) => {
   await refusedWith(await ask(SAMPLES, { token: service.tokens["db1"] ?? "" }), "forbidden");
+});
+
+it("keeps the worst lag of each five minutes for a week, and no more rows than that", async ({ service }) => {
+  await round(service);
+  const [seen, samples, count] = [await status(), new Samples(), 8 * 8_640];
+  const rows = await runInDurableObject(stub(), (_, { storage: { sql } }) => {
+    for (let index = 1; index <= count; index += 1) {
+      const wallMs = Date.now() - (count - index) * EVERY_MS;
+      for (const each of seen.datasources) each.latencyMs = index === count - 5 ? 9_000 : 10;
+      const due = samples.observe(wallMs, () => Object.assign(seen, { wallMs }));
+      if (due) storeSample(sql, due);
+    }
+    return sql.exec("SELECT 1 FROM samples").toArray().length;
+  });
+  const week = (await (await ask(`${SAMPLES}?range=week`)).json<Listed>()).samples;
+  expect([rows, week.length]).toEqual([2_016, 2_016]);
+  expect(week.slice(-2).map(({ latencyMs }) => latencyMs["db2"])).toEqual([10, 9_000]);
 });

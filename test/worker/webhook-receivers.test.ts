@@ -7,7 +7,18 @@ import { newsOf, type Outage } from "../../worker/webhooks/news.ts";
 import { ORDERED_TRIES } from "../../worker/webhooks/outbox.ts";
 import { templateOf } from "../../worker/webhooks/templates.ts";
 import { it } from "./fixtures.ts";
-import { ask, createService, eventsOf, isWhole, killPrimary, pass, refusedWith, roundsUntil, stub } from "./service.ts";
+import {
+  ask,
+  createService,
+  eventsOf,
+  isWhole,
+  killPrimary,
+  pass,
+  refusedWith,
+  rest,
+  roundsUntil,
+  stub,
+} from "./service.ts";
 import {
   causeEvent,
   deliveries,
@@ -25,6 +36,32 @@ import {
 
 const bodies = async (webhook: Made, count: number): Promise<Record<string, unknown>[]> =>
   (await received(webhook, count)).letters.map(({ body }) => JSON.parse(body) as Record<string, unknown>);
+
+// Spec: HOOK-5
+it("a heartbeat comes each minute in which members poll, whatever became of the last", async ({ service }) => {
+  const advice = async () => (await ask("/v1/dataservices/alpha/production")).text();
+  expect(await advice()).toContain("--template heartbeat");
+  const webhook = await subscribe({ template: "heartbeat", answers: [{ status: 503, retryAfter: "3600" }, 204] });
+  await until(isTried(1), webhook);
+  expect(await advice()).toContain("was NOT accepted");
+  await causeEvent("one");
+  await rest(service, 61);
+  await until(isEmpty, webhook);
+  expect(await advice()).toMatch(/no-webhook.*was accepted/);
+  pass(120_000);
+  await runDurableObjectAlarm(stub());
+  await until(isEmpty, webhook);
+  const beat = { type: "heartbeat", dataservice: "alpha" };
+  expect(await bodies(webhook, 2)).toEqual([beat, beat]);
+});
+
+it("Teams gets its sentences in a card", async () => {
+  await createService();
+  const inlines = [{ text: "Interrex reports failures and switches of alpha here." }];
+  expect(await bodies(await subscribe({ template: "teams" }), 1)).toMatchObject([
+    { type: "message", attachments: [{ content: { type: "AdaptiveCard", body: [{ inlines }] } }] },
+  ]);
+});
 
 // Spec: HOOK-4
 describe("a receiver that answers", () => {

@@ -24,6 +24,8 @@ type Purpose =
 export interface Macs {
   /** The MAC of a token's public part: the last 24 digits of its text. */
   token(publicPart: string): string;
+  /** The secret part of the monitor's token. */
+  monitor(adminToken: string): string;
   /** A signed summary of the dataservice's state. Members keep it and send it back with their polls. */
   voucher(dataservice: string, voucher: Voucher): string;
   /** The summary that a member sent back; null if it was not signed with this secret. */
@@ -63,6 +65,7 @@ export function macsOf(secret: string): Macs {
   return {
     label: (seed) => mac("label", [seed]),
     token: (publicPart) => mac("token", [publicPart]).slice(0, 24),
+    monitor: (adminToken) => mac("token", ["monitor", adminToken]),
     voucher: (dataservice, voucher) => {
       const text = voucherText(voucher);
       return mac("version", [dataservice, text]) + text;

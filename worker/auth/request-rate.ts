@@ -23,8 +23,8 @@ export class RequestRate {
 
   /** Takes one request from the bucket of a valid token; refuses when that is empty. Spec: TOKEN-4 */
   refuse(caller: Caller, nowMs: number): Refused | null {
-    if (caller.kind === "admin" || caller.token.kind === "agent") return null;
-    const { id } = caller.token;
+    if (caller.kind === "admin" || (caller.kind === "token" && caller.token.kind === "agent")) return null;
+    const id = caller.kind === "token" ? caller.token.id : caller.kind;
     const { left, atMs } = this.#buckets.get(id) ?? { left: BURST, atMs: nowMs };
     const filled = Math.min(BURST, left + (Math.max(0, nowMs - atMs) / 1_000) * PER_SECOND);
     const isFree = filled >= 1;

@@ -13,6 +13,8 @@ const RIGHTS: Record<TokenKind, readonly Right[]> = {
   agent: ["poll"],
 };
 
+export const ONLY_READS = "the monitor's token can only read dataservices and metrics";
+
 /** The event log gets at most one refusal of a token in this time, because refused clients keep trying. */
 const FORBIDDEN_EVERY_MS = 60_000;
 
@@ -35,6 +37,7 @@ export class Rights {
   /** Why `caller` may not do this; null when it may. Spec: ID-1, TOKEN-1 */
   refuse(caller: Caller, right: Right): Refused | null {
     if (caller.kind === "admin") return null;
+    if (caller.kind === "monitor") return right === "read" ? null : refuse("forbidden", ONLY_READS);
     const stored = this.#options.tokens.find(caller.token.id);
     if (!stored || stored.kind !== caller.token.kind || !isSameToken(stored.sha256, caller.token)) {
       const more = caller.token.kind === "agent" ? ", or comes from a join line that was already used" : "";
@@ -55,6 +58,7 @@ export class Rights {
   /** An agent speaks for its own host only. Spec: ID-1, TOKEN-3 */
   refuseHost(caller: Caller, host: string): Refused | null {
     if (caller.kind === "admin") return null;
+    if (caller.kind === "monitor") return refuse("forbidden", ONLY_READS);
     const stored = this.#options.tokens.find(caller.token.id);
     const own = stored?.host ?? null;
     if (own === host) return null;
@@ -67,7 +71,7 @@ export class Rights {
 
   /** The caller's name in the event log. Its token must be valid. Spec: TOKEN-2 */
   nameOf(caller: Caller): string {
-    if (caller.kind === "admin") return "admin";
+    if (caller.kind !== "token") return caller.kind;
     const { kind, id } = caller.token;
     const label = this.#options.tokens.find(id)?.label ?? null;
     return [kind, id, ...(label === null ? [] : [label])].join(":");
@@ -86,7 +90,7 @@ export class Rights {
 
 /** Whether the caller may see details that are needed only to manage tokens and webhooks. */
 export function mayManage(caller: Caller): boolean {
-  return caller.kind === "admin" || hasRight(caller.token.kind, "manage");
+  return caller.kind === "admin" || (caller.kind === "token" && hasRight(caller.token.kind, "manage"));
 }
 
 function hasRight(kind: TokenKind, right: Right): boolean {

@@ -21,8 +21,8 @@ export interface PresentedToken {
   sha256: string;
 }
 
-/** The administrator's token is a secret of the Worker and may do everything. */
-export type Caller = ({ kind: "admin" } | { kind: "token"; token: PresentedToken }) & {
+/** The administrator's token is a secret of the Worker and may do everything. The monitor's reads all dataservices. */
+export type Caller = ({ kind: "admin" } | { kind: "monitor" } | { kind: "token"; token: PresentedToken }) & {
   /** It wants no answer from a standby's copy. */
   wantsDeciding?: true;
 };
@@ -41,6 +41,13 @@ export function newToken(
   return { text, token: { kind, dataservice, id, sha256: sha256(text) } };
 }
 
+const MONITOR_PREFIX = "rex_monitor_";
+
+/** Derived, and so valid as long as that administrator's token is, also at a standby. Spec: TOKEN-1 */
+export function monitorToken(macs: Macs, adminToken: string): string {
+  return MONITOR_PREFIX + macs.monitor(adminToken);
+}
+
 /** The text of the token in an `Authorization` header, unchecked; null where there is none. */
 export function bearerOf(header: string | undefined): string | null {
   return /^Bearer +(\S+) *$/i.exec(header ?? "")?.[1] ?? null;
@@ -52,6 +59,11 @@ export function callerOf(header: string | undefined, adminTokens: readonly strin
   if (text === null) return null;
   // Both sides are hashed first, so that the time taken does not even show the length of the administrator's token.
   if (adminTokens.some((each) => equalInConstantTime(sha256(text), sha256(each)))) return { kind: "admin" };
+  if (
+    text.startsWith(MONITOR_PREFIX) &&
+    adminTokens.some((each) => equalInConstantTime(text, monitorToken(macs, each)))
+  )
+    return { kind: "monitor" };
   const token = presentedToken(text, macs);
   return token && { kind: "token", token };
 }

@@ -5,6 +5,7 @@
 import type { Context, MiddlewareHandler } from "hono";
 import { DECIDING_HEADER } from "#shared/protocol/copies.ts";
 import { macsOf, type Macs } from "../auth/mac.ts";
+import { ONLY_READS } from "../auth/rights.ts";
 import { callerOf, type Caller } from "../auth/token.ts";
 import { missingSecret, type App } from "./env.ts";
 import { HttpProblem } from "./problems.ts";
@@ -18,7 +19,7 @@ export const identified: MiddlewareHandler<App> = async (c, next) => {
 
 export const authenticated: MiddlewareHandler<App> = async (c, next) => {
   const caller = identify(c);
-  const refused = refuseScope(caller, c.req.path);
+  const refused = refuseScope(caller, c.req);
   if (refused !== null) throw new HttpProblem("forbidden", refused);
   c.set("caller", caller);
   return next();
@@ -40,16 +41,18 @@ function identify(c: Context<App>): Caller {
 /** Kept between requests, because deriving the keys takes time. */
 let derived: { secret: string; macs: Macs } | null = null;
 
-function macsFor(secret: string): Macs {
+export function macsFor(secret: string): Macs {
   if (derived?.secret !== secret) derived = { secret, macs: macsOf(secret) };
   return derived.macs;
 }
 
 /** A token is valid only for its own dataservice. Spec: TOKEN-1 */
-function refuseScope(caller: Caller, path: string): string | null {
+function refuseScope(caller: Caller, { method, path }: { method: string; path: string }): string | null {
   if (caller.kind === "admin") return null;
-  const { id, dataservice } = caller.token;
   const asked = /^\/v1\/dataservices\/([^/]+)/.exec(path)?.[1] ?? null;
+  if (caller.kind === "monitor")
+    return asked !== null || (method === "GET" && path === "/v1/dataservices") ? null : ONLY_READS;
+  const { id, dataservice } = caller.token;
   if (asked === dataservice) return null;
   return asked === null
     ? `token ${id} belongs to dataservice '${dataservice}': creating, listing and copying them needs the administrator's token`

@@ -92,7 +92,7 @@ import { productionOf } from "#shared/core/cluster/production.ts";
 import type { ProductionItem } from "#shared/domain/production.ts";
 import { coordinatorBackupWarnings, surroundingsOf } from "./production.ts";
 import type { Deletion } from "./registry.ts";
-import { Samples } from "./samples.ts";
+import { Samples, samplesOfWeek, storeSample } from "./samples.ts";
 import { Store } from "./store.ts";
 import { type StoredEvent, withoutOrigin } from "./events.ts";
 import { AgentVersions } from "./versions.ts";
@@ -109,6 +109,8 @@ import type { Rotation, RotationRequest } from "#shared/protocol/rotation.ts";
 import { Rotations } from "./rotation.ts";
 import { onlyWatched } from "#shared/core/cluster/watch/gate.ts";
 import { isWatched } from "#shared/core/cluster/watch/observed.ts";
+import { listIncidents, reportIncident } from "../incidents/report.ts";
+import type { Incident, Incidents } from "#shared/protocol/incidents.ts";
 
 export interface CoordinatorEnv {
   /** Every key of the coordinator is derived from it. It is never stored in an object. */
@@ -228,7 +230,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
 
   /** The same request is answered the same again, after the same confirmation, and changes nothing. */
   #once(caller: Caller, request: KeyedRequest, make: () => Made<Answer<unknown>>): Made<Answer<unknown>> {
-    const by = caller.kind === "admin" ? "admin" : caller.token.id;
+    const by = caller.kind === "token" ? caller.token.id : caller.kind;
     const earlier = this.#dataservice && this.#answered.find(by, request, this.#clock.read().wallMs);
     if (earlier) {
       // The token may have been revoked since.
@@ -266,12 +268,14 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     };
   }
 
-  /** For the charts of the status page. No poll may fail because of them. */
+  /** For charts and heartbeats. No poll may fail because of them. */
   #observe(state: ClusterState): void {
     try {
-      this.#samples.observe(state.live.wallMs, () => statusOf(state, this.env.COORDINATOR_NAME));
+      const sample = this.#samples.observe(state.live.wallMs, () => statusOf(state, this.env.COORDINATOR_NAME));
+      if (sample) this.#dataservice?.write(() => storeSample(this.ctx.storage.sql, sample));
+      this.#dataservice?.sendHeartbeats();
     } catch (error) {
-      console.error(JSON.stringify({ message: "no sample was taken", error: String(error) }));
+      console.error(JSON.stringify({ message: "no sample or no heartbeat", error: String(error) }));
     }
   }
 
@@ -511,9 +515,27 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return { ok: true, value: this.#streams.open(after, { isAllowed, shown: shownTo(caller) }) };
   }
 
-  samples(caller: Caller): Answer<Sample[]> {
+  incidents(caller: Caller): Answer<Incidents> {
+    const status = this.status(caller);
+    return status.ok
+      ? { ok: true, value: listIncidents(this.#store.incidents, status.value.wallMs ?? Date.now()) }
+      : status;
+  }
+
+  /** Without `id` the newest. */
+  incident(caller: Caller, id?: number): Answer<Incident | null> {
+    const status = this.status(caller);
+    if (!status.ok) return status;
+    const { wallMs = Date.now(), problems } = status.value;
+    return { ok: true, value: reportIncident(this.#store.incidents, { id, wallMs, problems }) };
+  }
+
+  samples(caller: Caller, range: "hour" | "week"): Answer<Sample[]> {
     const found = this.#find(caller, "read");
-    return found.ok ? { ok: true, value: this.#samples.list() } : found;
+    if (!found.ok) return found;
+    const value =
+      range === "hour" ? this.#samples.list() : samplesOfWeek(this.ctx.storage.sql, this.#clock.read().wallMs);
+    return { ok: true, value };
   }
 
   tokens(caller: Caller): Answer<TokenLine[]> {
@@ -631,7 +653,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const { name } = found.value;
     const hadPrimary = "primary" in phase && phase.kind !== "founding" ? phase.primary : null;
     if (hadPrimary !== null && !force && !found.value.referral) {
-      const detail = `'${hadPrimary}' is the primary of '${name}', and its agent would fence it when its lease ends: stop the agents first, or give force=true`;
+      const detail = `'${hadPrimary}' is the primary of '${name}', and its agent would fence it when its lease ends: stop the agents first, or give force=true (--force)`;
       return refuse("primary-is-live", detail);
     }
     const deletion = { name, deletedWallMs: this.#clock.read().wallMs, by: this.#rights.nameOf(caller), hadPrimary };

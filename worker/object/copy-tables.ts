@@ -22,6 +22,8 @@ const TABLES: Record<string, { key: string; changed: string; by: (keyof Marks)[]
   webhooks: null,
   problems: null,
   silences: null,
+  unobserved: null,
+  incidents: { key: "id", changed: "event_id >= ?", by: ["event"] },
   events: { key: "id", changed: "id > ?", by: ["event"] },
   operations: { key: "op", changed: "op >= ?", by: ["op"] },
   transcript: { key: "op", changed: "op >= ?", by: ["op"] },
@@ -90,7 +92,7 @@ function rangesOf(sql: SqlStorage, table: string, key: string): [number, number]
 /** Call it in a transaction. A whole copy is written into the tables of its version, which are then brought up to date. */
 export function writeTables(sql: SqlStorage, copy: Copy, now: { generation: number; wallMs: number }): void {
   if (copy.since === "") {
-    for (const name of [...Object.keys(TABLES), "meta", "timers", "migrations"])
+    for (const name of [...Object.keys(TABLES), "meta", "timers", "samples", "migrations"])
       sql.exec(`DROP TABLE IF EXISTS ${name}`);
     migrate(sql, MIGRATIONS.slice(0, copy.migration), now.wallMs);
     sql.exec("INSERT INTO meta (id, generation, creation) VALUES (1, ?, ?)", now.generation, copy.creation);

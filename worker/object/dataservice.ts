@@ -26,6 +26,13 @@ import { ProblemWatch } from "./problem-watch.ts";
 import { Silences } from "./silences.ts";
 import { StandbyAlerts } from "./standby-alerts.ts";
 import { StaleInstance, type Instance, type Store } from "./store.ts";
+import { IncidentRecorder } from "../incidents/recorder.ts";
+import { reportIncident } from "../incidents/report.ts";
+import type { Incident } from "#shared/protocol/incidents.ts";
+import type { LogEvent } from "#shared/core/cluster/events.ts";
+import { statusOf } from "#shared/core/cluster/status.ts";
+
+const HEARTBEAT_EVERY_MS = 60_000;
 
 export interface DataserviceOptions {
   storage: DurableObjectStorage;
@@ -50,12 +57,14 @@ export interface Confirmed<T> {
 export class Dataservice {
   readonly problems: ProblemWatch;
   readonly #silences: Silences;
+  readonly #incidents: IncidentRecorder;
   readonly #standbyAlerts: StandbyAlerts;
   readonly #storage: DurableObjectStorage;
   readonly #store: Store;
   readonly #clock: Clock;
   readonly #alarm: Alarm;
   readonly #deliverer: Deliverer;
+  #heartbeatMs = 0;
   readonly #instance: Instance;
   readonly #waits = new Waits();
   readonly #shell: CoordinatorShell;
@@ -85,8 +94,18 @@ export class Dataservice {
     this.#instance = store.nextInstance();
     this.problems = new ProblemWatch(store, (change) => this.#transaction(change), site);
     this.#silences = new Silences(store, (change) => this.#transaction(change));
+    this.#incidents = new IncidentRecorder(store.incidents, (op) => store.operation(op)?.by);
     this.#shell = new CoordinatorShell(
-      { clock, step, store: (before, next, { wallMs }) => store.save(before, next, wallMs) },
+      {
+        clock,
+        step: (before, event) => {
+          const next = step(before, event);
+          attempt("incident", () => this.#incidents.observe(before, next));
+          return next;
+        },
+        store: (before, next, { wallMs }) =>
+          store.save(before, next, wallMs, (event) => this.#incidentEndedBy(event, next)),
+      },
       { ...store.load(), generation: this.#instance.generation, place, random: Math.random() },
     );
     this.#standbyAlerts = new StandbyAlerts({
@@ -129,6 +148,7 @@ export class Dataservice {
       this.#shell.continueOn(this.#store.load());
       this.problems.reload();
       this.#silences.reload();
+      this.#incidents.reload();
       this.#deliverer.reset();
     };
     const wasActive = this.referral !== null && this.state.durable.installation.standing !== "unconfirmed";
@@ -167,7 +187,10 @@ export class Dataservice {
         }),
       ),
     );
-    if (!done.ok) return done;
+    if (!done.ok) {
+      this.#incidents.reload();
+      return done;
+    }
     const { answer, hasAdvanced, state } = done.value;
     const awaited = answer.kind === "none" && awaitedBy(state, request);
     if (awaited) this.#wait = { awaited, version: state.durable.version };
@@ -237,6 +260,14 @@ export class Dataservice {
     if (dueMs !== null) this.#alarm.wakeBy(dueMs, this.#clock.last.wallMs);
   }
 
+  /** To be called after each poll: a coordinator that hears nobody is as good as gone. Spec: HOOK-5 */
+  sendHeartbeats(): void {
+    const [{ outbox }, { wallMs }] = [this.#store, this.#clock.last];
+    if (this.referral || Math.abs(wallMs - this.#heartbeatMs) < HEARTBEAT_EVERY_MS) return;
+    this.#heartbeatMs = wallMs;
+    for (const id of outbox.heartbeatWebhooks()) this.write(() => outbox.enqueueHeartbeat(id, this.name, wallMs));
+  }
+
   abortDelivery(webhook: string): void {
     this.#deliverer.abort(webhook);
   }
@@ -248,6 +279,14 @@ export class Dataservice {
     const done = attempt("change", () => this.#transaction(() => {}));
     if (done.ok) this.#deliverer.abort();
     return done;
+  }
+
+  #incidentEndedBy({ kind }: LogEvent, { state }: ClusterStep): Incident | undefined {
+    if (kind !== "primary-opened" && kind !== "failover-completed" && kind !== "switch-completed") return undefined;
+    const found = attempt("incident", () =>
+      reportIncident(this.#store.incidents, { wallMs: state.live.wallMs, problems: statusOf(state, "").problems }),
+    );
+    return (found.ok && found.value) || undefined;
   }
 
   #dueMs(): number | null {

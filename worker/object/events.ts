@@ -420,3 +420,7 @@ export function eventLine({ id, wallMs, event }: StoredEvent): EventLine {
   const [topic, textOf, internal] = EVENTS[kind] as Row<LoggedEvent>;
   return { id, wallMs, kind, data, text: textOf(event), topic, isInternal: internal !== undefined };
 }
+
+export function eventText(event: LoggedEvent): string {
+  return (EVENTS[event.kind] as Row<LoggedEvent>)[1](event);
+}

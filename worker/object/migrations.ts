@@ -93,6 +93,15 @@ export const MIGRATIONS: readonly Migration[] = [
     name: "the state of version 0.5.0, and the hosts' silences",
     statements: ["CREATE TABLE silences (host TEXT PRIMARY KEY, body TEXT NOT NULL) WITHOUT ROWID"],
   },
+  {
+    id: 10,
+    name: "incidents, and the samples of a week",
+    statements: [
+      "CREATE TABLE incidents (id INTEGER PRIMARY KEY, event_id INTEGER NOT NULL, body TEXT NOT NULL)",
+      "CREATE TABLE unobserved (n INTEGER PRIMARY KEY, from_wall_ms INTEGER NOT NULL, to_wall_ms INTEGER NOT NULL)",
+      "CREATE TABLE samples (slot INTEGER PRIMARY KEY, body TEXT NOT NULL)",
+    ],
+  },
 ];
 
 /** Whether this object has tables. Only reads, because a write would make the platform store the object. */

@@ -2,6 +2,7 @@
 import type { Surroundings } from "#shared/core/cluster/production.ts";
 import { type Problem, problemOf } from "#shared/domain/problems/declare.ts";
 import { BACKUP_WARNINGS } from "#shared/domain/problems/disasters.ts";
+import { mayBeTeams } from "#shared/domain/teams.ts";
 import type { LoggedEvent } from "./events.ts";
 import type { Store } from "./store.ts";
 
@@ -40,10 +41,16 @@ export function surroundingsOf(store: Store, isSelfHosted: boolean): Surrounding
   const webhooks = store.webhooks
     .list()
     .filter(({ events, disabledWallMs }) => disabledWallMs === null && events?.includes("problem-raised") !== false)
-    .map(({ id }) => {
+    .map(({ id, url, template }) => {
       const { pending, delivered, dead } = store.outbox.deliveries(id, { limit: 1 });
       const hasMessages = pending.length + delivered.length + dead.length > 0;
-      return { id, hasMessages, isAccepted: !pending[0]?.tries && (delivered[0]?.n ?? 0) > (dead[0]?.n ?? 0) };
+      return {
+        id,
+        isHeartbeat: template === "heartbeat",
+        mayBeUnseen: template === "standard" && mayBeTeams(url),
+        hasMessages,
+        isAccepted: !pending[0]?.tries && (delivered[0]?.n ?? 0) > (dead[0]?.n ?? 0),
+      };
     });
   const last = store.newestEvent(["coordinator-backed-up"]);
   if (last?.event.kind !== "coordinator-backed-up") return { isSelfHosted, webhooks, backup: null };

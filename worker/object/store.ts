@@ -13,6 +13,8 @@ import { WebhookTable } from "../webhooks/webhook-table.ts";
 import type { LoggedEvent, StoredEvent } from "./events.ts";
 import { upgraded, upgradedLease, type StoredState } from "./upgrade.ts";
 import { KeyringTable } from "../auth/keyring.ts";
+import { IncidentTable } from "../incidents/table.ts";
+import type { Incident } from "#shared/protocol/incidents.ts";
 
 /** How many events are kept. Older ones are deleted in batches. */
 export const EVENTS_KEPT = 10_000;
@@ -57,6 +59,7 @@ export class Store {
   readonly keyring: KeyringTable;
   readonly webhooks: WebhookTable;
   readonly outbox: Outbox;
+  readonly incidents: IncidentTable;
 
   /** `onEvent` is called when an event was appended, in its transaction. */
   constructor(sql: SqlStorage, onEvent: () => void = () => {}) {
@@ -66,6 +69,7 @@ export class Store {
     this.keyring = new KeyringTable(sql);
     this.webhooks = new WebhookTable(sql);
     this.outbox = new Outbox(sql, this.webhooks);
+    this.incidents = new IncidentTable(sql);
   }
 
   /** The first rows of a new dataservice. */
@@ -103,8 +107,13 @@ export class Store {
     };
   }
 
-  /** Writes what a step changed. */
-  save(before: { durable: DurableState; lease: LeaseRecord | null }, step: ClusterStep, wallMs: number): void {
+  /** Writes what a step changed. `incidentOf` gives what webhooks get with an event. */
+  save(
+    before: { durable: DurableState; lease: LeaseRecord | null },
+    step: ClusterStep,
+    wallMs: number,
+    incidentOf?: (event: LogEvent) => Incident | undefined,
+  ): void {
     const { durable, lease } = step.state;
     if (durable !== before.durable) this.saveDurable(before.durable, durable);
     if (lease !== before.lease) {
@@ -117,14 +126,14 @@ export class Store {
       if (effect.kind === "operation") this.#saveOperation(effect.record, asker);
       else this.#appendTranscript(effect.op, effect.entry);
     }
-    for (const event of step.events) this.appendEvent(event, wallMs);
+    for (const event of step.events) this.appendEvent(event, wallMs, incidentOf?.(event));
   }
 
   /** Spec: HOOK-1 */
-  appendEvent(event: LoggedEvent, wallMs: number): void {
+  appendEvent(event: LoggedEvent, wallMs: number, incident?: Incident): void {
     const insert = "INSERT INTO events (wall_ms, body) VALUES (?, ?) RETURNING id";
     const { id } = this.#sql.exec<{ id: number }>(insert, wallMs, JSON.stringify(event)).one();
-    this.outbox.enqueue({ id, event, wallMs });
+    this.outbox.enqueue({ id, event, wallMs, incident });
     if (id % EVENTS_BATCH === 0) this.#write("DELETE FROM events WHERE id <= ?", id - EVENTS_KEPT);
     this.#onEvent();
   }

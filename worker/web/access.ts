@@ -4,13 +4,14 @@ const KEY = "interrex-token";
 
 export interface Access {
   token: string;
-  kind: "administrator" | "operator" | "viewer" | "agent";
-  /** The dataservice of the token; null for the administrator's, which opens all. */
+  kind: "administrator" | "monitor" | "operator" | "viewer" | "agent";
+  /** The dataservice of the token; null for the administrator's and the monitor's, which open all. */
   dataservice: string | null;
 }
 
 /** What the text of a token says about itself. Whether it is valid, only the coordinator knows. */
 export function accessOf(token: string): Access {
+  if (token.startsWith("rex_monitor_")) return { token, kind: "monitor", dataservice: null };
   const [, kind, dataservice] = /^rex_(operator|viewer|agent)_([a-z0-9.-]+)_/.exec(token) ?? [];
   if (kind === undefined || dataservice === undefined) return { token, kind: "administrator", dataservice: null };
   return { token, kind: kind as Access["kind"], dataservice };

@@ -28,6 +28,8 @@ export interface Api {
   status: (service: string) => Promise<Status>;
   events: (service: string, after: number, limit: number) => Promise<Events>;
   samples: (service: string) => Promise<Samples>;
+  /** Any other resource of a dataservice. */
+  read: <T>(service: string, path: string) => Promise<T>;
   /** Gives a command; answers the operation that carries it out. */
   command: (service: string, command: CommandRequest) => Promise<OperationStatus>;
   operation: (service: string, op: number) => Promise<OperationStatus>;
@@ -61,6 +63,7 @@ export function createApi(token: string): Api {
     status: (service) => ask(`/${service}`),
     events,
     samples: (service) => ask(`/${service}/samples`),
+    read: (service, path) => ask(`/${service}/${path}`),
     command: async (service, command) => {
       const body = JSON.stringify(command);
       return (await ask<{ operation: OperationStatus }>(`/${service}/commands`, { method: "POST", body })).operation;

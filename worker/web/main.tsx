@@ -26,12 +26,13 @@ function Page() {
 function Signed({ access, signOut }: { access: Access; signOut: (reason: string | null) => void }) {
   const api = useMemo(() => createApi(access.token), [access.token]);
   const { names, trouble } = useDataservices(access.dataservice === null ? api : null, signOut);
-  const [chosen, setChosen] = useState(location.hash.slice(1));
+  const [hash, setHash] = useState(location.hash.slice(1));
   useEffect(() => {
-    const follow = (): void => setChosen(location.hash.slice(1));
+    const follow = (): void => setHash(location.hash.slice(1));
     addEventListener("hashchange", follow);
     return () => removeEventListener("hashchange", follow);
   }, []);
+  const [chosen, ...place] = hash.split("/");
   const service = access.dataservice ?? names?.find((name) => name === chosen) ?? null;
   return (
     <>
@@ -55,7 +56,14 @@ function Signed({ access, signOut }: { access: Access; signOut: (reason: string 
         ) : service === null ? (
           names && <Overview api={api} names={names} />
         ) : (
-          <Dataservice key={service} api={api} service={service} mayCommand={mayCommand(access)} signOut={signOut} />
+          <Dataservice
+            key={service}
+            api={api}
+            service={service}
+            place={place}
+            mayCommand={mayCommand(access)}
+            signOut={signOut}
+          />
         )}
       </main>
     </>

@@ -5,13 +5,21 @@ import type { Sample } from "#shared/protocol/api.ts";
 const GAP_MS = 30_000;
 
 /** How fast the primary's log grew up to each sample, in bytes per second; null where two cannot be compared. */
-export function logGrowth(samples: readonly Sample[]): (number | null)[] {
+export function logGrowth(samples: readonly Sample[], gapMs = GAP_MS): (number | null)[] {
   return samples.map((sample, index) => {
     const before = samples[index - 1];
     if (!before || sample.logBytes === null || before.logBytes === null) return null;
     const ms = sample.wallMs - before.wallMs;
-    if (sample.primary !== before.primary || ms <= 0 || ms > GAP_MS) return null;
+    if (sample.primary !== before.primary || ms <= 0 || ms > gapMs) return null;
     return (Math.max(0, sample.logBytes - before.logBytes) * 1_000) / ms;
+  });
+}
+
+/** With an empty sample in each gap, so that no line is drawn across it. */
+export function withGaps(samples: readonly Sample[], gapMs = GAP_MS): Sample[] {
+  return samples.flatMap((sample, index) => {
+    const isLast = (samples[index + 1]?.wallMs ?? 0) - sample.wallMs > gapMs;
+    return isLast ? [sample, { wallMs: sample.wallMs + 1, primary: null, logBytes: null, latencyMs: {} }] : [sample];
   });
 }
 

@@ -12,6 +12,8 @@ import { OUTAGE, type ProblemEvent } from "#shared/core/cluster/problems/raised.
 import { isSetByOperator, type StateReason } from "#shared/domain/datasource.ts";
 import { sentence, type Severity } from "#shared/domain/problems/declare.ts";
 import { lossText } from "#shared/domain/watch.ts";
+import type { Incident } from "#shared/protocol/incidents.ts";
+import { outageText } from "#shared/protocol/incident-text.ts";
 
 /** An outage that was reported to a webhook, and is not over. */
 export interface Outage {
@@ -34,16 +36,25 @@ export interface Happening {
   id: number;
   event: { kind: string };
   dataservice: string;
+  /** With an event that gives clients a primary again. */
+  incident?: Incident | undefined;
 }
 
 export const SEVERITY_WORDS: Record<Severity, string> = { critical: "Critical", warning: "Warning", info: "Notice" };
 
 /** The message for an event, and the outage that is open after it. `outage` is the one that was open before. */
-export function newsOf({ id, event, dataservice }: Happening, outage: Outage | null): [News | null, Outage | null] {
+export function newsOf(
+  { id, event, dataservice, incident }: Happening,
+  outage: Outage | null,
+): [News | null, Outage | null] {
   // Events of other kinds match no case below.
   const happened = event as KnownEvent;
   const end = outageEnd(happened, dataservice);
-  if (end !== null) return [outage && { text: end, incident: { key: `outage/${outage.since}`, isOver: true } }, null];
+  if (end !== null)
+    return [
+      outage && { text: end + summaryOf(incident), incident: { key: `outage/${outage.since}`, isOver: true } },
+      null,
+    ];
   const harm = outageHarm(happened, dataservice);
   if (harm === null) return [otherNews(happened, dataservice), outage];
   const isCovered = happened.kind === "problem-raised" && outage?.covers?.includes(happened.code) === true;
@@ -53,6 +64,12 @@ export function newsOf({ id, event, dataservice }: Happening, outage: Outage | n
     { text: harm.lastText, incident: { key: `outage/${since}`, isOver: false } },
     { since, ...harm },
   ];
+}
+
+function summaryOf(incident: Incident | undefined): string {
+  return incident
+    ? ` No writes for ${outageText(incident)}. ${incident.loss.text} See \`incidents ${incident.id}\`.`
+    : "";
 }
 
 function outageEnd(event: KnownEvent, dataservice: string): string | null {

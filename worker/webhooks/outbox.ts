@@ -5,7 +5,7 @@
  */
 import type { Deliveries, Delivery, WebhookTemplate } from "#shared/protocol/api.ts";
 import { pageOf, type PageRequest } from "../answer.ts";
-import { compose, type TimedHappening } from "./templates.ts";
+import { compose, heartbeatBody, type TimedHappening } from "./templates.ts";
 import type { WebhookTable } from "./webhook-table.ts";
 
 /**
@@ -87,17 +87,30 @@ export class Outbox {
   }
 
   /** Adds a delivery for each webhook that receives this event. */
-  enqueue({ id, event, wallMs }: Omit<TimedHappening, "dataservice">): void {
+  enqueue({ id, event, wallMs, incident }: Omit<TimedHappening, "dataservice">): void {
     const webhooks = this.#webhooks.list().filter(({ disabledWallMs }) => disabledWallMs === null);
     if (webhooks.length === 0) return;
     const { dataservice } = this.#sql
       .exec<{ dataservice: string }>("SELECT json_extract(body, '$.dataservice') AS dataservice FROM state")
       .one();
     for (const webhook of webhooks) {
-      const { body, outage } = compose(webhook, { id, event, dataservice, wallMs });
+      const { body, outage } = compose(webhook, { id, event, dataservice, wallMs, incident });
       if (outage !== webhook.outage) this.#webhooks.setOutage(webhook.id, outage);
       if (body !== null) this.#add(webhook.id, { id, kind: event.kind, body, wallMs });
     }
+  }
+
+  /** The enabled webhooks that get heartbeats. */
+  heartbeatWebhooks(): string[] {
+    return this.#webhooks
+      .list()
+      .flatMap(({ id, template, disabledWallMs }) => (template === "heartbeat" && disabledWallMs === null ? id : []));
+  }
+
+  /** It replaces one that has not arrived, whose backoff would delay it. Spec: HOOK-5 */
+  enqueueHeartbeat(webhook: string, dataservice: string, wallMs: number): void {
+    this.#write("DELETE FROM deliveries WHERE webhook = ? AND state IN ('pending', 'dead')", webhook);
+    this.#add(webhook, { id: 0, kind: "heartbeat", body: heartbeatBody(dataservice), wallMs });
   }
 
   /** The next delivery of each webhook: the oldest pending one, or an older one that no longer holds it up and is due. */

@@ -50,8 +50,10 @@ export function compose(webhook: StoredWebhook, happening: TimedHappening): Comp
     return { body: isWanted ? standardBody(happening) : null, outage };
   }
   if (isOwnCreation(webhook, happening)) return { body: firstBody(webhook, happening), outage };
+  if (template === "heartbeat") return { body: null, outage };
   const [news, ongoing] = newsOf(happening, outage);
-  const body = template === "slack" ? slackBody(news) : pagerDutyBody(webhook, happening, news);
+  const body =
+    template === "pagerduty" ? pagerDutyBody(webhook, happening, news) : news && chatBody(template, news.text);
   return { body, outage: ongoing };
 }
 
@@ -61,21 +63,30 @@ function isOwnCreation({ id }: StoredWebhook, { event }: TimedHappening): boolea
 
 /** The first message shows at once whether the receiver accepts any. PagerDuty alerts nobody for it. */
 function firstBody({ template, routingKey }: StoredWebhook, { id, dataservice }: TimedHappening): string {
-  if (template === "slack") return slackText(`Interrex reports failures and switches of ${dataservice} here.`);
+  if (template === "heartbeat") return heartbeatBody(dataservice);
+  if (template !== "pagerduty")
+    return chatBody(template, `Interrex reports failures and switches of ${dataservice} here.`);
   return JSON.stringify({ ...incidentOf(routingKey, dataservice, `outage/${id}`), event_action: "resolve" });
 }
 
-function standardBody({ event, wallMs, dataservice }: TimedHappening): string {
+function standardBody({ event, wallMs, dataservice, incident }: TimedHappening): string {
   const { kind, ...data } = event;
-  return JSON.stringify({ type: kind, timestamp: new Date(wallMs).toISOString(), dataservice, data });
+  return JSON.stringify({ type: kind, timestamp: new Date(wallMs).toISOString(), dataservice, data, incident });
 }
 
-function slackBody(news: News | null): string | null {
-  return news && slackText(news.text);
+export function heartbeatBody(dataservice: string): string {
+  return JSON.stringify({ type: "heartbeat", dataservice });
 }
 
-function slackText(text: string): string {
-  return JSON.stringify({ text: escaped(text) });
+function chatBody(template: WebhookTemplate, text: string): string {
+  if (template === "slack") return JSON.stringify({ text: escaped(text) });
+  // Unlike a TextBlock, a TextRun is not read as Markdown.
+  const body = [{ type: "RichTextBlock", inlines: [{ type: "TextRun", text }] }];
+  const content = { type: "AdaptiveCard", version: "1.2", body };
+  return JSON.stringify({
+    type: "message",
+    attachments: [{ contentType: "application/vnd.microsoft.card.adaptive", contentUrl: null, content }],
+  });
 }
 
 /** Slack interprets text between angle brackets as links and mentions. */

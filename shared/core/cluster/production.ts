@@ -8,6 +8,7 @@ import {
   type ProductionTopic,
   type ShellCommand,
 } from "../../domain/production.ts";
+import { TEAMS_ADVICE } from "../../domain/teams.ts";
 import { standbyOf } from "./identity/standby.ts";
 import { backupSummary, backupWarnings } from "./problems/backups.ts";
 import type { ClusterState } from "./state.ts";
@@ -15,8 +16,8 @@ import type { ClusterState } from "./state.ts";
 /** What the coordinator knows outside its state machine. */
 export interface Surroundings {
   isSelfHosted: boolean;
-  /** The enabled webhooks that get problems. `isAccepted`: the receiver has taken the last message that was sent. */
-  webhooks: { id: string; hasMessages: boolean; isAccepted: boolean }[];
+  /** The enabled webhooks that get problems or heartbeats. `isAccepted`: the receiver has taken the last message that was sent. */
+  webhooks: { id: string; hasMessages: boolean; isAccepted: boolean; isHeartbeat?: boolean; mayBeUnseen?: boolean }[];
   /** The last `coordinator backup`. `standby`: the address of the standby at that time. */
   backup: { wallMs: number; standby: string | null; isOutdated: boolean } | null;
 }
@@ -121,14 +122,27 @@ function backups(state: ClusterState): Verdict {
 
 const ALERT_EVENTS = "webhook-created,failover-completed,problem-raised,problem-resolved";
 
+/** A heartbeat is only advised: Prometheus may watch the coordinator. */
 function alerts(_: ClusterState, { webhooks }: Surroundings): Verdict {
+  const verdict = problemAlerts(webhooks.filter(({ isHeartbeat }) => !isHeartbeat));
+  const heartbeat = webhooks.find(({ isHeartbeat }) => isHeartbeat);
+  const advice = heartbeat
+    ? `The last heartbeat to webhook ${heartbeat.id} was ${heartbeat.isAccepted ? "" : "NOT "}accepted.`
+    : "A coordinator that is gone reports nothing: have a dead man's switch watch it, with `webhook create URL --template heartbeat`.";
+  return { ...verdict, detail: `${verdict.detail} ${advice}` };
+}
+
+function problemAlerts(webhooks: Surroundings["webhooks"]): Verdict {
   const [first] = webhooks;
   if (!first) {
     const detail = "No webhook reports problems. With the alerts of Prometheus instead, add `--except alerts`.";
     return lacking("no-webhook", detail, rex("webhook create URL"));
   }
   const working = webhooks.find(({ isAccepted }) => isAccepted);
-  if (working) return met(`Webhook ${working.id} reports problems, and its receiver has accepted the last message.`);
+  if (working)
+    return met(
+      `Webhook ${working.id} reports problems, and its receiver has accepted the last message.${working.mayBeUnseen ? ` ${TEAMS_ADVICE}` : ""}`,
+    );
   if (!first.hasMessages) {
     const detail = `Webhook ${first.id} has had no message yet. To get a test message, replace it with one that has webhook-created among its events.`;
     return lacking("untested", detail, rex(`webhook create URL --events ${ALERT_EVENTS}`));

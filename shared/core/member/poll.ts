@@ -23,7 +23,15 @@ import { type HostWatch, MAX_WATCH } from "../../domain/watch.ts";
 
 interface Sending extends Pick<
   Poll,
-  "unansweredMs" | "coordinatorsId" | "backup" | "jobs" | "agentKeys" | "streamTag" | "profile" | "processes"
+  | "unansweredMs"
+  | "coordinatorsId"
+  | "backup"
+  | "jobs"
+  | "agentKeys"
+  | "streamTag"
+  | "profile"
+  | "processes"
+  | "serverExit"
 > {
   seq: number;
   clocks: Clocks;
@@ -76,6 +84,7 @@ export function pollOf(state: MemberState, sending: Sending): Poll {
     ...(sending.backup && { backup: sending.backup }),
     ...(sending.streamTag !== undefined && { streamTag: sending.streamTag }),
     ...(sending.profile && { profile: sending.profile }),
+    ...(sending.serverExit && { serverExit: sending.serverExit }),
     ...(sending.hostOrder && { hostOrder: sending.hostOrder }),
     ...(sending.watch && { watch: watchOf(state, sending.watch) }),
   };

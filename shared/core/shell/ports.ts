@@ -79,6 +79,7 @@ export interface ShellPorts {
     | "streamTag"
     | "profile"
     | "processes"
+    | "serverExit"
   > & {
     rebuild?: Omit<RebuildReport, "hasData"> | undefined;
     watch?: HostWatch | undefined;

@@ -373,7 +373,7 @@ export const MEMBER_PROBLEMS = {
     remedy: (facts) =>
       say`${whereSaved(facts)}Retrieve the data you need, then run ${rex(`datasource ${facts.member} acknowledge`)}.`,
     severity: ({ isCertain }) => (isCertain ? "critical" : "warning"),
-    note: "After a failover or a rebuild. It lasts until you acknowledge it, and until then the saved data is not deleted. While the amount is unknown it is a warning, which also ends if the member returns with nothing that the primary lacks.",
+    note: "After a failover or a rebuild. It lasts until you acknowledge it, and until then the saved data is not deleted. `incidents` says from when to when writes are in doubt. While the amount is unknown it is a warning, which also ends if the member returns with nothing that the primary lacks.",
   }),
   "connector-offline": rowsWith({ host: "app1" })({
     detail: ({ host }) => `An operator has taken the connector of ${host} offline: it refuses new clients.`,

@@ -228,6 +228,8 @@ const PRIMARY = {
   hasTwoAgents: false as boolean,
   /** A lease of MAINTENANCE does not expire. */
   leaseExpires: true as boolean,
+  /** AUTOMATIC will act within seconds, and safely. */
+  isFailoverNear: false as boolean,
 };
 export type Primary = typeof PRIMARY;
 
@@ -241,8 +243,10 @@ const LOSING = {
     const never = " Its lease was granted in MAINTENANCE and does not expire, so there is no automatic failover.";
     return `The agent of the primary, ${member}, is not reporting.${leaseExpires ? then : never}`;
   },
-  remedy: ({ isReporting, hasTwoAgents }: Primary) =>
-    isReporting || hasTwoAgents ? "" : say`If you are certain that its host is down, run ${FORCED}.`,
+  remedy: ({ isReporting, hasTwoAgents, isFailoverNear }: Primary) => {
+    if (isReporting || hasTwoAgents) return "";
+    return isFailoverNear ? "Wait for that." : say`If you are certain that its host is down, run ${FORCED}.`;
+  },
 };
 
 const ELECTION = {

@@ -17,10 +17,7 @@ async function photographFailover(stage: Stage): Promise<void> {
     await visitor.untilHeadline("Clients can write to db1");
     await cluster.host("db1").kill();
     await visitor.untilHeadline(/Clients can write to db[23]/);
-    await visitor.page
-      .getByRole("region", { name: "The last failover" })
-      .getByText("The failover is complete")
-      .waitFor();
+    await visitor.page.getByText(/No writes for [\d.]+ s,/).waitFor();
     await visitor.page.screenshot({ path: PICTURE });
   } finally {
     await browser.close();

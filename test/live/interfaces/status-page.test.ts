@@ -33,9 +33,20 @@ describe.skipIf(!hasBrowser)("the status page", () => {
 
     await cluster.host("db1").kill();
     await visitor.untilHeadline(/Clients can write to db[23]/);
-    const last = page.getByRole("region", { name: "The last failover" });
-    await last.getByText("The failover is complete").waitFor();
-    expect(await last.innerText()).toMatch(/replaced db1\.\s+Nobody could write for [\d.]+ m?s/);
+    const last = page.getByRole("region", { name: "The last incident" });
+    await last.getByText(/from db1 to db[23]\. No writes for [\d.]+ s,/).waitFor();
+    await last.getByRole("link").click();
+    await page.getByRole("region", { name: "Incident 1" }).getByText("Nothing was lost").waitFor();
+    for (const [name, text] of Object.entries({
+      Operations: "failover automatic succeeded",
+      Backups: "There is no backup yet",
+      Configuration: "Nothing is set",
+      Production: "rex set durability sync 1",
+      Status: "Lag of the replicas",
+    })) {
+      await page.getByRole("navigation").getByRole("link", { name }).click();
+      await page.getByText(text).waitFor();
+    }
 
     // What is wrong comes with the command that ends it.
     await visitor.order("Recover db1", page.getByRole("region", { name: "What is wrong" }));
@@ -68,7 +79,7 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     const { page } = visitor;
     await visitor.signIn(cluster.coordinator.adminToken);
     const overview = page.getByRole("region", { name: "Dataservices" });
-    await overview.getByText("3 of 3 members online").waitFor();
+    await overview.getByText("3 of 3").waitFor();
     await overview.getByText("beta has not started yet").waitFor();
     expect(await overview.getByRole("link").allInnerTexts()).toEqual(["beta", "alpha"]);
     await overview.getByRole("link", { name: "alpha" }).click();
@@ -141,7 +152,7 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     await visitor.page.getByLabel("Internal events and details").check();
     await visitor.page.getByRole("button", { name: "Show more" }).waitFor();
     const buttons = await visitor.page.getByRole("button").allInnerTexts();
-    expect(buttons).toEqual(["Sign out", "Show more"]);
+    expect(buttons).toEqual(["Sign out", "Hour", "Day", "Week", "Show more"]);
 
     const tokens = await cluster.client.tokens("alpha");
     await cluster.client.revokeToken("alpha", tokens.find(({ kind }) => kind === "viewer")?.id ?? "");

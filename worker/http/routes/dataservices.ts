@@ -26,7 +26,7 @@ const listDataservices = createRoute({
   method: "get",
   path: "/v1/dataservices",
   summary: "Every dataservice, and the newest deletions",
-  description: "Needs the administrator's token.",
+  description: "Needs the monitor's or the administrator's token.",
   security: SECURITY,
   request: {
     query: z.object({

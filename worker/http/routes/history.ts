@@ -66,10 +66,14 @@ const listSamples = createRoute({
   operationId: "listSamples",
   method: "get",
   path: "/v1/dataservices/{s}/samples",
-  summary: "Lag and growth of the log in the last hour",
-  description: "Measured every 10 seconds while agents poll. A coordinator that has restarted begins again.",
+  summary: "Lag and growth of the log in the last hour or week",
+  description:
+    "Measured every 10 seconds while agents poll. The week has the worst lag of every 5 minutes, and outlasts a restart.",
   security: SECURITY,
-  request: { params: zPath },
+  request: {
+    params: zPath,
+    query: z.object({ range: z.enum(["hour", "week"]).default("hour").describe("how far back") }),
+  },
   responses: { 200: json(zSamples, "Oldest first"), ...refused },
 });
 
@@ -98,7 +102,7 @@ export function serveHistory(app: OpenAPIHono<App>): void {
 
   app.openapi(listSamples, async (c) => {
     const { s } = c.req.valid("param");
-    const samples = valueOf(await coordinator(c, s).samples(c.var.caller));
+    const samples = valueOf(await coordinator(c, s).samples(c.var.caller, c.req.valid("query").range));
     return c.json({ samples }, 200);
   });
 }

@@ -17,7 +17,7 @@ const showMetrics = createRoute({
   method: "get",
   path: "/metrics",
   summary: "Metrics for Prometheus",
-  description: "Of the token's dataservice; with the administrator's token of all, or of one.",
+  description: "Of the token's dataservice; with the monitor's or the administrator's token of all, or of one.",
   security: SECURITY,
   request: { query: z.object({ dataservice: zName.optional().describe("of this dataservice alone") }) },
   responses: {
@@ -37,7 +37,7 @@ export function serveMetrics(app: OpenAPIHono<App>): void {
 
 async function measure(c: Context<App>, asked: string | undefined): Promise<MeasuredDataservice[]> {
   const { caller } = c.var;
-  const only = caller.kind === "admin" ? asked : caller.token.dataservice;
+  const only = caller.kind === "token" ? caller.token.dataservice : asked;
   if (asked !== undefined && only !== asked) {
     throw new HttpProblem("forbidden", `dataservice: this token belongs to '${only}', not to '${asked}'`);
   }

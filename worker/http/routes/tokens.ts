@@ -3,6 +3,8 @@ import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
 import { zToken, zTokenCreated, zTokens, zTokenSpec } from "#shared/protocol/api.ts";
 import { zHostView } from "#shared/protocol/hosts.ts";
 import { zName } from "#shared/protocol/wire.ts";
+import { bearerOf, monitorToken } from "../../auth/token.ts";
+import { macsFor } from "../authenticate.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { valueOf } from "../problems.ts";
@@ -66,7 +68,21 @@ const expireToken = createRoute({
   responses: { 200: json(zToken, "Changed"), ...refused },
 });
 
+const showMonitorToken = createRoute({
+  operationId: "showMonitorToken",
+  method: "post",
+  path: "/v1/monitor-token",
+  summary: "The token that reads all dataservices and their metrics",
+  description: "Needs the administrator's token. It is always the same, and is valid until that token is replaced.",
+  security: SECURITY,
+  responses: { 200: json(zTokenCreated.pick({ token: true }), "The token"), ...refused },
+});
+
 export function serveTokens(app: OpenAPIHono<App>): void {
+  app.openapi(showMonitorToken, (c) =>
+    c.json({ token: monitorToken(macsFor(c.env.SECRET), bearerOf(c.req.header("Authorization")) ?? "") }, 200),
+  );
+
   app.openapi(expireToken, async (c) => {
     const [{ s, id }, { expiresInMs }] = [c.req.valid("param"), c.req.valid("json")];
     return c.json(valueOf(await coordinator(c, s).expireToken(c.var.caller, id, expiresInMs)), 200);

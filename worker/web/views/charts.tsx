@@ -1,10 +1,11 @@
-/** How old the replicas' data is, and how fast the primary's log grows: in the last hour. */
+/** How old the replicas' data is, and how fast the primary's log grows. */
 import { useEffect, useRef, useState } from "hono/jsx/dom";
 import uPlot from "uplot";
 import type { LogUnit } from "#shared/domain/position.ts";
-import type { Sample } from "#shared/protocol/api.ts";
+import type { Sample, Samples } from "#shared/protocol/api.ts";
 import { bytes, clock, duration, timeOfDay } from "../format.ts";
-import { logGrowth, successionTimes } from "../series.ts";
+import { type Source, useResource } from "../resource.ts";
+import { logGrowth, successionTimes, withGaps } from "../series.ts";
 
 const HEIGHT_PX = 170;
 const AXIS_PX = 62;
@@ -13,6 +14,10 @@ const COLOURS = 5;
 /** A chart shows at least that much, so that its axes have different marks. */
 const SHORTEST_SECONDS = 60;
 const LOWEST_TOP = 10;
+const DAY_MS = 86_400_000;
+const RANGES = { Hour: 0, Day: DAY_MS, Week: 7 * DAY_MS };
+/** Between two stored samples. */
+const STORED_MS = 300_000;
 
 interface Line {
   name: string;
@@ -23,13 +28,20 @@ interface Line {
 }
 
 interface ChartsProps {
-  samples: Sample[];
+  source: Source;
+  hour: Sample[];
   members: string[];
   /** What the log's numbers count. */
   unit: LogUnit;
 }
 
-export function Charts({ samples, members, unit }: ChartsProps) {
+export function Charts({ source, hour, members, unit }: ChartsProps) {
+  const [rangeMs, setRangeMs] = useState(RANGES.Hour);
+  const week = useResource<Samples>({ ...source, eventId: 0 }, rangeMs > 0 ? "samples?range=week" : null, STORED_MS);
+  const nowMs = hour.at(-1)?.wallMs ?? 0;
+  const stored = week.value?.samples.filter(({ wallMs }) => nowMs - rangeMs < wallMs && wallMs < nowMs) ?? [];
+  const gapMs = rangeMs > 0 ? 3 * STORED_MS : undefined;
+  const samples = withGaps(stored.length > 0 ? [...stored, ...hour.slice(-1)] : hour, gapMs);
   const latencies = members
     .map((name, index) => ({
       name,
@@ -37,11 +49,24 @@ export function Charts({ samples, members, unit }: ChartsProps) {
       values: samples.map(({ latencyMs }) => latencyMs[name] ?? null),
     }))
     .filter(({ values }) => values.some((value) => value !== null));
-  const growth = [{ name: "written", colour: 0, values: logGrowth(samples) }];
+  const growth = [{ name: "written", colour: 0, values: logGrowth(samples, gapMs) }];
   const seconds = samples.map(({ wallMs }) => wallMs / 1_000);
   const marks = successionTimes(samples).map((wallMs) => wallMs / 1_000);
   return (
     <div class="charts">
+      <div class="choice" role="group" aria-label="Range of the charts">
+        {Object.entries(RANGES).map(([name, ms]) => (
+          <button
+            key={name}
+            type="button"
+            aria-pressed={ms === rangeMs ? "true" : "false"}
+            onClick={() => setRangeMs(ms)}
+          >
+            {name}
+          </button>
+        ))}
+        <span class="trouble">{week.trouble}</span>
+      </div>
       <Chart title="Lag of the replicas" lines={latencies} seconds={seconds} marks={marks} format={duration} />
       <Chart title="Writes" lines={growth} seconds={seconds} marks={marks} format={speedIn(unit)} />
     </div>
@@ -164,8 +189,11 @@ function optionsOf(element: HTMLElement, { lines, format, marks, point }: Drawn)
   };
 }
 
-/** `14:05`, and with seconds where the ticks are closer than a minute. */
+/** `14:05`; with seconds where the ticks are close, and with the day where they are far apart. */
 function timeOf(stepSeconds: number): (seconds: number) => string {
+  if (stepSeconds >= 12 * 3_600)
+    return (seconds) =>
+      new Date(seconds * 1_000).toLocaleString("en-GB", { weekday: "short", hour: "2-digit", minute: "2-digit" });
   const length = stepSeconds < 60 ? "HH:MM:SS".length : "HH:MM".length;
   return (seconds) => timeOfDay(seconds * 1_000).slice(0, length);
 }

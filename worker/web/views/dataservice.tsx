@@ -10,20 +10,25 @@ import { Confirmation } from "./confirmation.tsx";
 import { CutForecast } from "./cut-forecast.tsx";
 import { Events } from "./events.tsx";
 import { Headline } from "./headline.tsx";
+import { Incidents, LastIncident } from "./incidents.tsx";
+import { Backups, Configuration, Operations, Production } from "./listings.tsx";
 import { Operation } from "./operation.tsx";
 import { OtherCoordinator } from "./other-coordinator.tsx";
 import { Problems } from "./problems.tsx";
-import { Successions } from "./succession.tsx";
 import { Topology } from "./topology.tsx";
+
+const VIEWS = Object.entries({ Incidents, Operations, Backups, Configuration, Production });
 
 interface DataserviceProps {
   api: Api;
   service: string;
+  /** What follows its name in the address: a view, and a number. */
+  place: string[];
   mayCommand: boolean;
   signOut: (reason: string) => void;
 }
 
-export function Dataservice({ api, service, mayCommand, signOut }: DataserviceProps) {
+export function Dataservice({ api, service, place, mayCommand, signOut }: DataserviceProps) {
   const [snapshot, setSnapshot] = useState<Snapshot>(EMPTY);
   const [order, setOrder] = useState<Order | null>(null);
   const live = useRef<Live | null>(null);
@@ -52,18 +57,39 @@ export function Dataservice({ api, service, mayCommand, signOut }: DataservicePr
   const isOutdated = ask === null || (order?.op !== undefined && order.op !== status.operation?.op);
   const members = status.datasources.map(({ member }) => member).toSorted();
   const engine = status.datasources.find(({ position }) => position !== null)?.position?.engine ?? "postgres";
+  const source = { api, service, eventId: events.at(-1)?.id ?? 0 };
+  const [chosen = "Status", View] = VIEWS.find(([name]) => name.toLowerCase() === place[0]) ?? [];
   return (
     <>
       <Headline snapshot={snapshot} status={status} />
       <OtherCoordinator status={status} isLost={trouble !== null} />
-      <Operation status={status} ask={ask} />
-      <Problems status={status} ask={ask} />
-      <Topology status={status} ask={ask} />
-      <CutForecast status={status} />
-      {ask && !status.watch ? <Commands status={status} ask={ask} /> : null}
-      <Successions events={events} />
-      <Charts samples={samples} members={members} unit={unitOf(engine)} />
-      <Events events={events} members={members} loadOlder={hasOlder ? () => void live.current?.loadOlder() : null} />
+      <nav aria-label="Views">
+        {["Status", ...VIEWS.map(([name]) => name)].map((name) => (
+          <a key={name} href={`#${service}/${name.toLowerCase()}`} aria-current={name === chosen ? "page" : "false"}>
+            {name}
+          </a>
+        ))}
+      </nav>
+      {View ? (
+        <div key={chosen} class="view">
+          <View source={source} id={Number(place[1])} />
+        </div>
+      ) : (
+        <div key={chosen} class="view">
+          <LastIncident source={source} />
+          <Operation status={status} ask={ask} />
+          <Problems status={status} ask={ask} />
+          <Topology status={status} ask={ask} />
+          <CutForecast status={status} />
+          {ask && !status.watch ? <Commands status={status} ask={ask} /> : null}
+          <Charts source={source} hour={samples} members={members} unit={unitOf(engine)} />
+          <Events
+            events={events}
+            members={members}
+            loadOlder={hasOlder ? () => void live.current?.loadOlder() : null}
+          />
+        </div>
+      )}
       {order ? (
         <Confirmation
           key={order.words}

@@ -1,69 +1,114 @@
-/** All dataservices with their health, for the administrator. */
+/** All dataservices, the worst first. */
 import { useEffect, useState } from "hono/jsx/dom";
 import type { Status } from "#shared/protocol/api.ts";
 import { messageOf, type Api } from "../api.ts";
+import { duration } from "../format.ts";
 import { verdictOf, type Verdict } from "../verdict.ts";
 import { Icon } from "./icon.tsx";
 import { OtherCoordinator } from "./other-coordinator.tsx";
+import { Table } from "./panel.tsx";
+import { Sentence } from "./problems.tsx";
 
 const REFRESH_MS = 5_000;
-const URGENCY = { bad: 0, busy: 1, good: 2 };
+const DRAW_EVERY_MS = 300;
+/** A burst of requests would delay the agents' polls. */
+const AT_ONCE = 4;
+const URGENCY = { bad: 0, busy: 1, critical: 2, warning: 3, info: 4, good: 5 };
+const ENGINE_NAMES = { postgres: "PostgreSQL", mariadb: "MariaDB", mysql: "MySQL" };
 
-interface OverviewProps {
-  api: Api;
-  names: string[];
+/** The last status, which names the standby when the coordinator no longer answers; and why there is no newer one. */
+interface Answer {
+  status?: Status;
+  trouble?: string;
 }
 
-/** A status, or why there is none. */
-type Answers = Record<string, Status | string | undefined>;
-
-export function Overview({ api, names }: OverviewProps) {
-  const [answers, setAnswers] = useState<Answers>({});
-  /** The last status of each: it names the standby when the coordinator no longer answers. */
-  const [known, setKnown] = useState<Record<string, Status>>({});
-  useEffect(() => {
-    document.title = "Dataservices · Interrex";
-    const asked = new Set<string>();
-    const ask = async (name: string): Promise<void> => {
-      asked.add(name);
-      const answer = await api.status(name).catch(messageOf);
-      asked.delete(name);
-      if (typeof answer === "object") setKnown((before) => ({ ...before, [name]: answer }));
-      setAnswers((before) => ({ ...before, [name]: answer }));
-    };
-    const refresh = (): void => {
-      if (!document.hidden) for (const name of names) if (!asked.has(name)) void ask(name);
-    };
-    refresh();
-    const timer = setInterval(refresh, REFRESH_MS);
-    return () => clearInterval(timer);
-  }, [api, names]);
-  const rows = names.map((name) => rowOf(name, answers[name])).toSorted((a, b) => URGENCY[a.tone] - URGENCY[b.tone]);
+export function Overview({ api, names }: { api: Api; names: string[] }) {
+  const answers = useAnswers(api, names);
+  const rows = names.map((name) => ({ name, ...answers.get(name), ...rowOf(answers.get(name) ?? {}) }));
   return (
     <section aria-labelledby="dataservices">
       <h2 id="dataservices">Dataservices</h2>
-      <ul class="overview">
-        {rows.map(({ name, tone, headline, summary }) => (
-          <li key={name} class={`verdict ${tone}`}>
-            <Icon tone={tone} />
-            <p>
-              <a href={`#${name}`}>{name}</a> {headline}
-            </p>
-            <p class="soft">{summary}</p>
-            {known[name] && <OtherCoordinator status={known[name]} isLost={typeof answers[name] === "string"} />}
-          </li>
-        ))}
-      </ul>
+      <div class="card panel overview">
+        <Table heads={["Name", "Engine", "Primary", "Online", "Lag", "Backup's age", "Worst problem"]}>
+          {rows
+            .toSorted((a, b) => a.urgency - b.urgency)
+            .map(({ name, tone, headline, status, trouble }) => (
+              <tr key={name}>
+                <td>
+                  <Icon tone={tone} /> <a href={`#${name}`}>{name}</a>
+                </td>
+                {(status && !trouble ? figuresOf(status) : ["", "", "", "", ""]).map((text, index) => (
+                  <td key={index}>{text}</td>
+                ))}
+                <td>
+                  <Sentence text={headline} />
+                  {status && <OtherCoordinator status={status} isLost={trouble !== undefined} />}
+                </td>
+              </tr>
+            ))}
+        </Table>
+      </div>
     </section>
   );
 }
 
+function useAnswers(api: Api, names: string[]): ReadonlyMap<string, Answer> {
+  const [shown, setShown] = useState(new Map<string, Answer>());
+  useEffect(() => {
+    document.title = "Dataservices · Interrex";
+    const answers = new Map<string, Answer>();
+    const waiting = new Set<string>();
+    let [running, hasNews] = [0, false];
+    const work = async (): Promise<void> => {
+      running += 1;
+      for (const name of waiting) {
+        waiting.delete(name);
+        const answer = await api.status(name).catch(messageOf);
+        answers.set(name, typeof answer === "string" ? { ...answers.get(name), trouble: answer } : { status: answer });
+        hasNews = true;
+      }
+      running -= 1;
+    };
+    const refresh = (): void => {
+      if (!document.hidden) for (const name of names) waiting.add(name);
+      for (let free = AT_ONCE - running; free > 0; free -= 1) void work();
+    };
+    const draw = (): void => {
+      if (hasNews) setShown(new Map(answers));
+      hasNews = false;
+    };
+    refresh();
+    const timers = [setInterval(refresh, REFRESH_MS), setInterval(draw, DRAW_EVERY_MS)];
+    return () => {
+      for (const timer of timers) clearInterval(timer);
+      waiting.clear();
+    };
+  }, [api, names]);
+  return shown;
+}
+
 /** One that clients can write to is not green while it has problems. */
-function rowOf(name: string, status: Answers[string]): Verdict & { name: string; summary: string } {
-  if (typeof status !== "object") return { name, tone: "busy", headline: status ?? "Loading…", summary: "" };
-  const { datasources, policy, durability, problems = [] } = status;
+function rowOf({ status, trouble }: Answer): Verdict & { urgency: number } {
+  if (!status || trouble)
+    return { tone: "busy", headline: trouble ?? "Loading…", urgency: trouble ? URGENCY.bad : URGENCY.good };
   const { tone, headline } = verdictOf(status);
-  const online = datasources.filter(({ state, isUnknown }) => state === "online" && !isUnknown).length;
-  const summary = `${online} of ${datasources.length} members online, ${status.watch ? "only watched" : `${policy}, ${durability.mode}`}. ${problems[0]?.detail ?? ""}`;
-  return { name, tone: tone === "good" && problems.length > 0 ? "busy" : tone, headline, summary };
+  const problems = status.problems?.map(({ severity = "warning", detail }) => ({ detail, urgency: URGENCY[severity] }));
+  const [worst] = problems?.toSorted((a, b) => a.urgency - b.urgency) ?? [];
+  if (tone === "good")
+    return { tone: worst ? "busy" : tone, headline: worst?.detail ?? "", urgency: worst?.urgency ?? URGENCY.good };
+  const isOutage = tone === "bad" || (status.founded && !status.watch);
+  return { tone, headline: `${headline}. ${worst?.detail ?? ""}`, urgency: isOutage ? URGENCY[tone] : URGENCY.warning };
+}
+
+function figuresOf({ datasources, primary, backups }: Status): string[] {
+  const engine = datasources.find(({ position }) => position !== null)?.position?.engine;
+  const online = datasources.filter(({ state, isUnknown }) => state === "online" && !isUnknown);
+  const lags = online.flatMap(({ role, latencyMs }) => (role === "replica" ? (latencyMs ?? []) : []));
+  return [
+    engine ? ENGINE_NAMES[engine] : "",
+    primary ?? "none",
+    `${online.length} of ${datasources.length}`,
+    lags.length > 0 ? duration(Math.max(...lags)) : "",
+    typeof backups?.ageMs === "number" ? duration(backups.ageMs) : "none",
+  ];
 }

@@ -43,8 +43,16 @@ export function Problems({ status, ask }: ProblemsProps) {
   );
 }
 
-/** What stands in backticks is to be typed. */
 export function Remedy({ text }: { text: string }) {
   if (text === "") return null;
-  return <p class="soft">{text.split("`").map((part, index) => (index % 2 === 1 ? <code>{part}</code> : part))}</p>;
+  return (
+    <p class="soft">
+      <Sentence text={text} />
+    </p>
+  );
+}
+
+/** What stands in backticks is to be typed. */
+export function Sentence({ text }: { text: string }) {
+  return <>{text.split("`").map((part, index) => (index % 2 === 1 ? <code>{part}</code> : part))}</>;
 }

@@ -72,12 +72,16 @@ function Member({ datasource, status, ask }: TopologyProps & { datasource: Datas
   const { member, state } = datasource;
   const reason = reasonOf(datasource);
   if (datasource.isUnknown) return <UnknownMember member={member} />;
+  // Its state stays ONLINE until its lease has expired.
+  const isSilent = member === status.primary && status.problems?.some(({ code }) => code === "primary-silent");
   const orders = ask ? memberOrders(member, status) : [];
   return (
     <article class={`card member ${member === status.primary ? "primary" : ""}`} aria-label={member}>
       <header>
         <h3>{member + inSite(status, member)}</h3>
-        <span class={`state ${datasource.status}`}>{state.toUpperCase()}</span>
+        <span class={`state ${isSilent ? "warn" : datasource.status}`}>
+          {isSilent ? "SILENT" : state.toUpperCase()}
+        </span>
         <p class="soft">{[roleOf(datasource, status), ...(reason === null ? [] : [reason])].join(": ")}</p>
       </header>
       <dl>

@@ -354,7 +354,7 @@ const TEXTS: Record<Ineligible, string> = {
   "not-on-lineage": "it has diverged from the last primary",
   "log-lost": "its data directory is an older copy",
   "log-unread": "its server is still recovering",
-  "server-writable": "its server may still accept writes",
+  "server-writable": "it has not reported as a read-only replica",
   "sync-unsettled": "its server has not applied its sync settings yet",
   "not-in-electorate": "it was absent or excluded at the last primary's final report",
   "never-primary": "set never to be the primary",

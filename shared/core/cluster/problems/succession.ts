@@ -82,9 +82,12 @@ function notWritable({ live }: ClusterState, member: MemberName): Problem | null
 }
 
 function primaryFacts(state: ClusterState, member: MemberName): Primary {
+  const { policy, settings } = state.durable;
+  const silentMs = state.live.at - (state.live.hosts[member]?.handledAt ?? -Infinity);
   return {
     member,
-    policy: state.durable.policy,
+    policy,
+    isFailoverNear: policy === "automatic" && !hasNoExpiry(state) && silentMs < 3 * settings.ttlMs,
     isReporting: isHeard(state, member),
     hasTwoAgents: hasDuplicateAgent(state, member),
     leaseExpires: !hasNoExpiry(state),

@@ -1,0 +1,86 @@
+/** Finds out why the primary's server has ended, for the report of the incident. Nothing waits for it. Spec: INCIDENT-3 */
+import { subscribe } from "node:diagnostics_channel";
+import { open, stat } from "node:fs/promises";
+import { constants } from "node:os";
+import type { MemberLogEvent } from "#shared/core/member/state.ts";
+import { ENGINES } from "#shared/domain/engines.ts";
+import type { ExitSign, ServerExit } from "#shared/domain/server-exit.ts";
+import type { ServerConfig } from "../config/config.ts";
+import { logFileOf } from "../engine/options.ts";
+import { askProgram, SERVER_EXITS } from "../os/programs.ts";
+import { pause, repeat } from "../os/wait.ts";
+
+/** What was logged up to twice this long before counts. */
+const MARK_EVERY_MS = 5_000;
+/** The failover goes first. */
+const DELAY_MS = 500;
+const DMESG_TIMEOUT_MS = 2_000;
+const MAX_LOG_BYTES = 65_536;
+
+/** Levels that no ordinary statement can cause. */
+const FATAL = String.raw`(?:PANIC|FATAL|\[ERROR\]).{0,300}`;
+const LOGGED: [ExitSign, RegExp][] = [
+  ["no-space", new RegExp(`${FATAL}No space left on device`)],
+  ["io-error", new RegExp(`${FATAL}Input/output error`)],
+  ["shutdown-request", /LOG: {2}received \w+ shutdown request|: Normal shutdown|Received SHUTDOWN from/],
+];
+const SIGNAL = /(?:\(PID \d+\) was terminated by|(?:mysqld|mariadbd) got) signal (\d+)/;
+
+export class ServerExitWatch {
+  report: ServerExit | undefined;
+  readonly #server: ServerConfig;
+  /** The log's sizes at the last two marks. */
+  #sizes = [0, 0];
+  #exit = { signal: null as string | null, atMs: -Infinity };
+
+  constructor(server: ServerConfig, signal: AbortSignal) {
+    this.#server = server;
+    subscribe(SERVER_EXITS, (killer) => (this.#exit = { signal: killer as string | null, atMs: performance.now() }));
+    void repeat({ everyMs: MARK_EVERY_MS, signal }, async (before) => {
+      const { size } = await stat(logFileOf(server)).catch(() => ({ size: 0 }));
+      this.#sizes = [before === 0 ? size : (this.#sizes[1] ?? 0), size];
+    });
+  }
+
+  hear(event: MemberLogEvent): void {
+    if (event.kind === "fencing" && (event.cause === "server-died" || event.cause === "found-in-recovery"))
+      void this.#investigate(event.releases, event.cause === "server-died");
+  }
+
+  /** `isGone`: the server had ended before the fence, whose own signals therefore reach nothing. */
+  async #investigate(epoch: number, isGone: boolean): Promise<void> {
+    const logged = exitIn(await readFrom(logFileOf(this.#server), this.#sizes[0] ?? 0).catch(() => ""));
+    await pause(DELAY_MS);
+    const args = ["--level=err", "--since", `-${(2 * MARK_EVERY_MS) / 1_000}s`];
+    const { stdout } = await askProgram({ file: "dmesg", args }, { timeoutMs: DMESG_TIMEOUT_MS });
+    const isKilled = new RegExp(
+      String.raw`Killed process \d+ \((?:${ENGINES[this.#server.engine].programs.join("|")})\)`,
+    );
+    const signs = logged.signs.filter((sign) => isGone || sign !== "shutdown-request");
+    const own = isGone && performance.now() - this.#exit.atMs < MARK_EVERY_MS ? this.#exit.signal : null;
+    this.report = {
+      epoch,
+      signal: logged.signal ?? (own?.startsWith("SIG") ? own : null),
+      signs: isKilled.test(stdout) ? ["oom-killer", ...signs] : signs,
+    };
+  }
+}
+
+export function exitIn(log: string): Omit<ServerExit, "epoch"> {
+  const number = Number(SIGNAL.exec(log)?.[1]);
+  const [signal = null] = Object.entries(constants.signals).find(([, each]) => each === number) ?? [];
+  return { signal, signs: LOGGED.flatMap(([sign, pattern]) => (pattern.test(log) ? sign : [])) };
+}
+
+async function readFrom(path: string, from: number): Promise<string> {
+  const file = await open(path, "r");
+  try {
+    const { size } = await file.stat();
+    // A shorter file was rotated.
+    const position = Math.max(size < from ? 0 : from, size - MAX_LOG_BYTES);
+    const { buffer, bytesRead } = await file.read({ buffer: Buffer.alloc(MAX_LOG_BYTES), position });
+    return buffer.toString("latin1", 0, bytesRead);
+  } finally {
+    await file.close();
+  }
+}

@@ -1,0 +1,49 @@
+/** What `config diff` shows. */
+import type { Effect } from "#shared/domain/differences.ts";
+import type { Differences } from "#shared/protocol/differences.ts";
+import { plain } from "./text.ts";
+
+type Member = Differences["members"][number];
+type Difference = NonNullable<Member["differences"]>[number];
+
+export function fails({ neverPrimary }: Member, { effect, isAllowed, isPassing }: Difference): boolean {
+  return effect !== "minor" && !isAllowed && !isPassing && !neverPrimary;
+}
+
+const EFFECT_TEXTS: Record<Effect, string> = {
+  logins: " (logins would be refused)",
+  results: "",
+  minor: "",
+};
+
+export function renderDifferences({ primary, members, allowed }: Differences): string {
+  const width = Math.max(...members.map(({ member }) => member.length));
+  const side = (member: string, value: string | null) =>
+    `           ${member.padEnd(width)}  ${value === null ? "(none)" : value || "(empty)"}`;
+  const lines = members.flatMap((each) => {
+    const { member, unread, differences } = each;
+    const gap = unread === "" ? [] : [`The present configuration of ${member} is unknown: ${unread}.`];
+    if (member === primary) return gap;
+    if (!differences) return [...gap, `${member} was not compared with the primary ${primary}.`];
+    const isOld = members.some((other) => [member, primary].includes(other.member) && other.unread !== "");
+    const when = isOld ? ", by the last reports" : "";
+    if (differences.length === 0) return [...gap, `${member} is configured like the primary ${primary}${when}.`];
+    return [
+      ...gap,
+      `${member} differs from the primary ${primary}${when}:`,
+      ...differences.flatMap((difference) => [
+        `  ${labelOf(each, difference).padEnd(7)}  ${difference.name}${EFFECT_TEXTS[difference.effect]}`,
+        side(primary, difference.onPrimary),
+        side(member, difference.onMember),
+      ]),
+    ];
+  });
+  if (allowed.length > 0) lines.push(`Allowed to differ: ${allowed.join(", ")}`);
+  return lines.map((line) => `${plain(line)}\n`).join("");
+}
+
+function labelOf(member: Member, difference: Difference): string {
+  if (difference.isAllowed) return "allowed";
+  if (difference.isPassing) return "pending";
+  return fails(member, difference) ? "FAIL" : "WARN";
+}

@@ -1,0 +1,50 @@
+/** Incidents as plain text, to be pasted into a post-mortem. Times are in UTC. */
+import { utcDateAndTime } from "#shared/domain/utc.ts";
+import { availabilityText, LOSS_WORDS, outageText, sectionsOf, titleOf } from "#shared/protocol/incident-text.ts";
+import type { Incident, Incidents } from "#shared/protocol/incidents.ts";
+import { plain, wrap } from "./text.ts";
+
+const [WIDTH, LABEL] = [100, 12];
+
+export function renderIncidents(all: Incidents): string {
+  const summary = wrap(availabilityText(all), WIDTH);
+  if (all.incidents.length === 0) return textOf(["No incident is recorded.", ...summary]);
+  const head = ["N", "BEGAN (UTC)", "NO WRITES", "LOST", "WHAT", "CAUSE"];
+  const rows = all.incidents
+    .toReversed()
+    .map((each) => [
+      String(each.id),
+      utcDateAndTime(each.fromWallMs),
+      outageText(each),
+      LOSS_WORDS[each.loss.verdict],
+      titleOf(each),
+      each.isPlanned ? "planned" : each.cause.text,
+    ]);
+  const widths = head.map((title, column) => Math.max(title.length, ...rows.map((row) => row[column]?.length ?? 0)));
+  const table = [head, ...rows].map((row) => row.map((cell, column) => cell.padEnd(widths[column] ?? 0)).join("  "));
+  return textOf([...table, "", ...summary]);
+}
+
+export function renderIncident(incident: Incident, service: string): string {
+  const { id, isPlanned, fromWallMs, toWallMs, timeline } = incident;
+  const end = toWallMs === null ? "" : ` to ${utcDateAndTime(toWallMs)}`;
+  const outage = `${outageText(incident)}, from ${utcDateAndTime(fromWallMs)}${end} UTC`;
+  return textOf([
+    `Incident ${id} of ${service}: ${titleOf(incident)} (${isPlanned ? "planned" : "unplanned"})`,
+    "",
+    ...labelled("No writes", [outage]),
+    ...sectionsOf(incident).flatMap(([title, lines]) => labelled(title, lines)),
+    "",
+    ...timeline.flatMap(({ atMs, text }) => labelled(new Date(fromWallMs + atMs).toISOString().slice(11, 21), [text])),
+  ]);
+}
+
+function labelled(label: string, texts: string[]): string[] {
+  return texts
+    .flatMap((text) => wrap(text, WIDTH - LABEL))
+    .map((line, index) => (index === 0 ? label : "").padEnd(LABEL) + line);
+}
+
+function textOf(lines: string[]): string {
+  return lines.map((line) => `${plain(line).trimEnd()}\n`).join("");
+}

@@ -1,0 +1,55 @@
+/** The sentences that the console, the page and chat messages make of an incident's figures. */
+import { utcDateAndTime } from "../domain/utc.ts";
+import type { Incident, IncidentLine, Incidents } from "./incidents.ts";
+
+export const LOSS_WORDS: Record<IncidentLine["loss"]["verdict"], string> = {
+  none: "nothing",
+  unknown: "not known yet",
+  possible: "IN DOUBT",
+  certain: "WRITES",
+};
+
+/** `7.2 s`, `3 min 5 s`, `2 h 10 min`. */
+export function lengthText(ms: number): string {
+  const seconds = Math.round(ms / 1_000);
+  if (seconds < 60) return `${(ms / 1_000).toFixed(1)} s`;
+  const minutes = Math.floor(seconds / 60);
+  return minutes < 60 ? `${minutes} min ${seconds % 60} s` : `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
+}
+
+export function outageText({ durationMs, isAtMost, toWallMs }: IncidentLine): string {
+  return `${isAtMost ? "up to " : ""}${lengthText(durationMs)}${toWallMs === null ? " so far" : ""}`;
+}
+
+export function titleOf({ kind, oldPrimary, newPrimary }: IncidentLine): string {
+  if (kind === "interruption") return `interruption on ${oldPrimary}`;
+  if (newPrimary === oldPrimary) return kind === "switch" ? "switch, rolled back" : `restart of ${oldPrimary}`;
+  return `${kind} from ${oldPrimary}${newPrimary === null ? "" : ` to ${newPrimary}`}`;
+}
+
+/** The parts of a report that have anything to say. */
+export function sectionsOf({
+  cause,
+  evidence,
+  loss,
+  sessions,
+  unknowns,
+  todo,
+}: Incident): [title: string, lines: string[]][] {
+  const all: [string, string[]][] = [
+    ["Cause", [`${cause.text}.`, ...evidence]],
+    ["Data", [loss.text]],
+    ["Sessions", [sessions]],
+    ["Not known", unknowns],
+    ["Left to do", todo.length > 0 ? todo : ["Nothing."]],
+  ];
+  return all.filter(([, lines]) => lines.length > 0);
+}
+
+export function availabilityText({ availability }: Incidents): string {
+  if (!availability) return "Incidents are recorded once Interrex manages a primary.";
+  const { percent, fromWallMs, plannedMs, unplannedMs, unobservedMs } = availability;
+  const blind =
+    unobservedMs > 0 ? ` The coordinator was away, or heard no member, for ${lengthText(unobservedMs)}.` : "";
+  return `Available for writes since ${utcDateAndTime(fromWallMs)} UTC: ${percent} %. Without writes: ${lengthText(unplannedMs)} unplanned, ${lengthText(plannedMs)} planned.${blind}`;
+}

@@ -1,0 +1,38 @@
+/** What the checker of `npm run chaos` makes of reports, on a history without writes from second 10 to 20. */
+import { expect, test } from "vitest";
+import { wrongReports } from "./check-incidents.ts";
+import type { Reported, Span, Write } from "./history.ts";
+
+const WRITES = Array.from({ length: 300 }, (_, id): Write => {
+  const ms = id * 100;
+  return { kind: "write", via: "connector", id, sentMs: ms, atMs: ms, wallMs: ms, server: "db1", life: "" };
+}).filter(({ id }) => id <= 100 || id >= 200);
+
+const span = (from: number, to: number): Span => ({ fromWallMs: from * 1_000, toWallMs: to * 1_000 });
+const told = (from: number, to: number, more: Partial<Reported> = {}): Reported => ({
+  id: 1,
+  fromWallMs: from * 1_000,
+  durationMs: (to - from) * 1_000,
+  isAtMost: false,
+  oldPrimary: "db1",
+  loss: { verdict: "none", window: null },
+  ...more,
+});
+const doubting = (from: number) => told(10, 20, { loss: { verdict: "possible", window: span(from, 20) } });
+const lost = WRITES.slice(85, 86);
+
+test.each<[string, RegExp, Reported[], { unobserved?: Span[]; lost?: Write[] }]>([
+  ["right within 2 s", /^$/, [told(11, 20)], {}],
+  ["missing", /10000 ms are not listed/, [], {}],
+  ["too short", /3000 ms are not listed/, [told(13, 20)], {}],
+  ["too short, beside what is not known", /3000 ms are not listed/, [told(13, 20)], { unobserved: [span(13, 20)] }],
+  ["completed by what is not known", /^$/, [told(16, 20)], { unobserved: [span(5, 17)] }],
+  ["too long", /says 13000 ms, and clients waited 10000/, [told(7, 20)], {}],
+  ["an upper bound", /^$/, [told(7, 20, { isAtMost: true })], {}],
+  ["silent on a loss", /row 85/, [told(10, 20)], { lost }],
+  ["wrong on when rows were lost", /row 85/, [doubting(9)], { lost }],
+  ["right on when rows were lost", /^$/, [doubting(8)], { lost }],
+])("a report that is %s", (_, verdict, incidents, more) => {
+  const report = { kind: "incidents", atMs: 30_000, incidents, unobserved: more.unobserved ?? [] } as const;
+  expect(wrongReports([...WRITES, report], more.lost ?? []).join()).toMatch(verdict);
+});

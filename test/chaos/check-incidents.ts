@@ -1,0 +1,80 @@
+/** Compares `rex incidents` with what the clients have seen. */
+import { clockOf, entriesOf, type Entry, type Reported, type Span, type Write } from "./history.ts";
+
+const TOLERANCE_MS = 2_000;
+
+const lengthOf = ({ fromWallMs, toWallMs }: Span): number => toWallMs - fromWallMs;
+const spanOf = ({ fromWallMs, durationMs }: Reported): Span => ({ fromWallMs, toWallMs: fromWallMs + durationMs });
+const overlapMs = (a: Span, b: Span): number =>
+  Math.max(0, Math.min(a.toWallMs, b.toWallMs) - Math.max(a.fromWallMs, b.fromWallMs));
+const sum = (numbers: number[]): number => numbers.reduce((all, each) => all + each, 0);
+
+export function wrongReports(history: readonly Entry[], lost: readonly Write[]): string[] {
+  const [report] = entriesOf(history, "incidents");
+  if (!report) return [];
+  const errors = lengthErrors(history).filter(({ ms }) => ms > TOLERANCE_MS);
+  return [...errors.map(({ detail }) => detail), ...untoldLoss(report.incidents, lost)];
+}
+
+/** By how much each outage is reported too short, and each incident too long. In an outage no client writes, by any way. */
+export function lengthErrors(history: readonly Entry[]): { ms: number; detail: string }[] {
+  const { incidents = [], unobserved = [], atMs: askedMs = 0 } = entriesOf(history, "incidents")[0] ?? {};
+  const writes = entriesOf(history, "write")
+    .filter(({ atMs }) => atMs < askedMs)
+    .toSorted((a, b) => a.wallMs - b.wallMs);
+  const pauses = writes.map(({ wallMs, atMs }, index) => ({
+    atMs,
+    fromWallMs: wallMs,
+    toWallMs: writes[index + 1]?.wallMs ?? wallMs,
+  }));
+  // That fault takes the clients' own host.
+  const absences = entriesOf(history, "repair").filter(({ fault }) => fault === "power-off-others");
+  const tooShort = pauses
+    .filter((pause) => lengthOf(pause) > TOLERANCE_MS)
+    .filter((pause) => !absences.some(({ atMs }) => pause.atMs < atMs && atMs < pause.atMs + lengthOf(pause)))
+    .map((pause) => {
+      const ms = uncoveredMs(pause, [...incidents.map(spanOf), ...unobserved]);
+      return {
+        ms,
+        detail: `of ${lengthOf(pause)} ms without writes from ${clockOf(pause.atMs)}, ${ms} ms are not listed`,
+      };
+    });
+  const tooLong = incidents
+    .filter(({ isAtMost, fromWallMs }) => !isAtMost && fromWallMs > (writes[0]?.wallMs ?? Infinity))
+    .map((incident) => {
+      const longest = pauses.map((pause) => overlapMs(pause, spanOf(incident))).toSorted((a, b) => b - a);
+      const seenMs = sum(longest.filter((ms, index) => index === 0 || ms > TOLERANCE_MS / 2));
+      const { id, durationMs } = incident;
+      return {
+        ms: durationMs - seenMs,
+        detail: `incident ${id} says ${durationMs} ms, and clients waited ${seenMs} ms`,
+      };
+    });
+  return [...tooShort, ...tooLong];
+}
+
+function uncoveredMs(pause: Span, spans: Span[]): number {
+  let [ms, reached] = [lengthOf(pause), pause.fromWallMs];
+  for (const span of spans.toSorted((a, b) => a.fromWallMs - b.fromWallMs)) {
+    ms -= overlapMs({ ...pause, fromWallMs: reached }, span);
+    reached = Math.max(reached, span.toWallMs);
+  }
+  return ms;
+}
+
+/** A report that says "nothing was lost" has no window. */
+function untoldLoss(incidents: readonly Reported[], lost: readonly Write[]): string[] {
+  const untold = lost.filter(
+    ({ server, wallMs }) =>
+      !incidents.some(
+        ({ oldPrimary, loss: { window } }) =>
+          oldPrimary === server && window !== null && window.fromWallMs <= wallMs && wallMs <= window.toWallMs,
+      ),
+  );
+  return untold
+    .slice(0, 1)
+    .map(
+      ({ id, atMs }) =>
+        `${untold.length} lost rows lie in no stated window; the first is row ${id} at ${clockOf(atMs)}`,
+    );
+}

@@ -1,0 +1,74 @@
+/** `rex incidents` beside what clients have seen. Spec: INCIDENT-1, INCIDENT-2, INCIDENT-3 */
+import { expect, onTestFinished, test } from "vitest";
+import { DATASERVICE } from "../../harness/cluster.ts";
+import { type Database, POSTGRES } from "../../harness/database.ts";
+import { MARIADB } from "../../harness/mariadb.ts";
+import { MYSQL } from "../../harness/mysql.ts";
+import { runScenario } from "../../harness/scenarios/scenario.ts";
+import { Stage } from "../../harness/stage.ts";
+import { administer } from "../../harness/work/servers.ts";
+import { rexAt } from "../support/coordinators.ts";
+import { eventually } from "../support/eventually.ts";
+
+async function start(database: Database) {
+  const stage = await Stage.open(() => {}, database);
+  onTestFinished(async () => expect(await stage.end()).toEqual([]));
+  const cluster = await stage.cluster();
+  await cluster.untilOnline();
+  await cluster.untilSettled();
+  const last = async () =>
+    (await cluster.client.incidents(DATASERVICE)).incidents.find(({ kind }) => kind !== "interruption")!;
+  const printed = async () => (await rexAt(cluster.coordinator, "incidents", String((await last()).id))).stdout;
+  return { cluster, last, printed };
+}
+
+test.each([POSTGRES, MARIADB, MYSQL])(
+  "$title: a killed server has lost nothing, and a switch is planned",
+  async (database) => {
+    const { cluster, last, printed } = await start(database);
+    const { figures } = await runScenario("kill-primary", cluster);
+    expect(figures.lost).toBe(0);
+    expect(await printed()).toMatch(
+      /failover from db1 to db[23] \(unplanned\)[^]*The server of db1 stopped[^]*Nothing was lost[^]*db1 recover/,
+    );
+    await rexAt(cluster.coordinator, "switch");
+    expect(await printed()).toMatch(
+      /switch from db[23] to db[23] \(planned\)[^]*asked for by admin[^]*Nothing was lost/,
+    );
+    expect((await last()).toWallMs).not.toBeNull();
+  },
+);
+
+test("a crash names its signal, and not the statement", async () => {
+  const { cluster, printed } = await start(POSTGRES);
+  const crash = "COPY (SELECT 'a secret') TO PROGRAM 'kill -SEGV $PPID'";
+  await expect(administer(POSTGRES, cluster.member("db1"), crash)).rejects.toThrow(/./);
+  await cluster.untilPrimary({ afterEpoch: 1 });
+  await eventually("the signal", async () => (await printed()).includes("ended by SIGSEGV"));
+  expect(await printed()).not.toContain("secret");
+});
+
+test("a write that is lost with its host lies in the window", async () => {
+  const { cluster, last } = await start(POSTGRES);
+  const ask = (sql: string) => administer(POSTGRES, cluster.member("db1"), sql);
+  for (const { pid } of await ask("SELECT pid FROM pg_stat_replication")) process.kill(Number(pid), "SIGSTOP");
+  await ask("CREATE TABLE lost (n int)");
+  const wallMs = Date.now();
+  await cluster.host("db1").crash();
+  await cluster.untilPrimary({ afterEpoch: 1 });
+  await cluster.host("db1").start();
+  await eventually("the correction", async () => (await last()).loss.verdict === "certain");
+  const { window } = (await last()).loss;
+  expect(window?.fromWallMs).toBeLessThan(wallMs);
+  expect(window?.toWallMs).toBeGreaterThan(wallMs);
+});
+
+test("the report is corrected when the host returns with nothing of its own", async () => {
+  const { cluster, last, printed } = await start(MARIADB);
+  await cluster.host("db1").crash();
+  await cluster.untilPrimary({ afterEpoch: 1 });
+  expect(await printed()).toMatch(/db1 fell silent[^]*are in\s+doubt/);
+  await cluster.host("db1").start();
+  await rexAt(cluster.coordinator, "datasource", "db1", "recover");
+  await eventually("the correction", async () => (await last()).loss.verdict === "none");
+});

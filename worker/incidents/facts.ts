@@ -1,0 +1,163 @@
+/** What each step of the machine adds to an incident, also long after its end. These functions change the record. */
+import type { LogEvent } from "#shared/core/cluster/events.ts";
+import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
+import { eventText } from "../object/events.ts";
+import type { IncidentRecord } from "./record.ts";
+import type { Obstacle } from "./writability.ts";
+
+const MAX_STEPS = 40;
+/** Their sentences hold nothing that a client has sent. */
+const IN_TIMELINE: ReadonlySet<LogEvent["kind"]> = new Set([
+  "operator-command",
+  "sessions-purged",
+  "primary-suspected",
+  "suspicion-over",
+  "primary-fencing",
+  "promise-missing",
+  "promises-outstanding",
+  "failover-held-back",
+  "members-awaited",
+  "read-quorum-awaited",
+  "read-quorum-overridden",
+  "tail-salvaged",
+  "tail-lost",
+  "candidate-chosen",
+  "failover-aborted",
+  "switch-rolled-back",
+  "sync-degraded",
+  "coordinator-took-over",
+  "primary-opened",
+]);
+const PROOFS: Record<string, string> = {
+  released: "its agent confirms that",
+  expired: "its lease has expired",
+  revoked: "too few replicas acknowledge its commits",
+  asserted: "an operator vouches for that",
+};
+
+/** `last`: the latest state in which clients could write, or else the first that this coordinator has. */
+export function beginRecord(
+  id: number,
+  { cause, sinceAt, isAtMost }: Obstacle,
+  last: ClusterState,
+  now: ClusterState,
+): IncidentRecord {
+  const wallOf = (at: number): number => Math.round(now.live.wallMs - (now.live.at - at));
+  const { reigns, settings } = last.durable;
+  const { member = "", epoch = 0, mintedWallMs = 0 } = reigns.findLast(({ opened }) => opened) ?? {};
+  const hosts = Object.values(last.live.hosts);
+  // The position in a poll is of the probe before it.
+  const marginMs = settings.pollMs + settings.pollTimeoutMs;
+  const fresh = hosts.flatMap(({ poll, replay }) =>
+    replay?.epoch === epoch && replay.freshAt !== null ? [[poll.host, wallOf(replay.freshAt) - marginMs] as const] : [],
+  );
+  const served = hosts.flatMap(({ poll }) => poll.connector?.targets ?? []).filter((each) => each.member === member);
+  return {
+    id,
+    fromWallMs: wallOf(sinceAt),
+    toWallMs: null,
+    isAtMost,
+    cause,
+    member,
+    epoch,
+    successor: null,
+    fencedWallMs: null,
+    freshWallMs: Object.fromEntries(fresh),
+    safeWallMs: mintedWallMs,
+    assurance: null,
+    doubts: [],
+    bootId: bootOf(last.durable.identities[member]?.place),
+    sessions: { open: served.reduce((sum, { active }) => sum + active, 0) },
+    timeline: [],
+  };
+}
+
+/** For the incident under way. */
+export function noteEvents(record: IncidentRecord, { state, events }: ClusterStep): void {
+  const { wallMs } = state.live;
+  const add = (text: string): void => {
+    if (record.timeline.at(-1)?.text === text) return;
+    record.timeline.push({ atMs: Math.max(record.timeline.at(-1)?.atMs ?? 0, wallMs - record.fromWallMs), text });
+    if (record.timeline.length > MAX_STEPS)
+      record.timeline.splice(MAX_STEPS / 2, 2, {
+        atMs: record.timeline[MAX_STEPS / 2]?.atMs ?? 0,
+        text: "(More is in the events.)",
+      });
+  };
+  for (const event of events) {
+    if (IN_TIMELINE.has(event.kind)) add(eventText(event));
+    if (event.kind === "primary-opened") record.successor = event.member;
+    if (event.kind === "sessions-purged") record.sessions.terminated = event.count;
+    if (event.kind === "reign-ended") {
+      [record.fencedWallMs, record.successor] = [wallMs, null];
+      add(`${event.member} can no longer write: ${PROOFS[event.proof] ?? event.proof}.`);
+    }
+    // The machine knows the cause better than the first symptom did.
+    const isCause = event.kind === "failover-started" || event.kind === "primary-fencing";
+    if (
+      isCause &&
+      event.epoch === record.epoch &&
+      !["retry", "switch-undone", "operator-asserted"].includes(event.cause)
+    )
+      record.cause = event.cause;
+    if (event.kind === "epoch-minted") noteSuccessor(record, event, { state, events });
+  }
+  if (state.live.hosts[record.member]?.poll.server?.health.noSpaceMs) record.wasDiskFull = true;
+}
+
+/** Only an election or a switch vouches for a successor. Spec: INCIDENT-2 */
+function noteSuccessor(
+  record: IncidentRecord,
+  { epoch }: { epoch: number },
+  { state, events }: Pick<ClusterStep, "state" | "events">,
+): void {
+  const isLossless = state.durable.reigns.find((reign) => reign.epoch === epoch)?.isLossless === true;
+  const isElected = events.some(({ kind }) => kind === "candidate-chosen");
+  const reason = record.cause === "switch" ? "switch" : "synchronous";
+  record.assurance = isLossless ? reason : isElected ? "whole-log" : null;
+}
+
+export function endRecord(record: IncidentRecord, { durable: { reigns }, live: { wallMs } }: ClusterState): void {
+  const { member = record.member, epoch = record.epoch } = reigns.findLast(({ opened }) => opened) ?? {};
+  record.toWallMs = Math.max(record.fromWallMs, wallMs);
+  record.successor = member;
+  if (epoch !== record.epoch) record.fencedWallMs ??= wallMs;
+}
+
+/** What the old primary's agent says, which may be hours later. Spec: INCIDENT-3 */
+export function noteEvidence(record: IncidentRecord, { live }: ClusterState): void {
+  const host = live.hosts[record.member];
+  if (host?.handledAt !== live.at) return;
+  const { serverExit, place } = host.poll;
+  if (serverExit?.epoch === record.epoch && record.fencedWallMs !== null) record.exit = serverExit;
+  if (record.bootId !== null && (bootOf(place) ?? record.bootId) !== record.bootId) record.hasRebooted = true;
+  if (record.toWallMs !== null) record.bootId = null;
+}
+
+/** Follows the machine's own account of what `member` has lost. Spec: INCIDENT-2 */
+export function noteLoss(
+  record: IncidentRecord,
+  member: string,
+  before: ClusterState,
+  { state, events }: ClusterStep,
+): void {
+  const [was, is] = [before.durable.members[member], state.durable.members[member]];
+  const added = is?.lostWrites?.findLast((loss) => loss.of === undefined && !was?.lostWrites?.includes(loss));
+  const isUnprotected = events.some((event) => event.kind === "commits-unprotected" && event.deposed === member);
+  const doubt = record.doubts.find((each) => each.member === member && each.end === undefined);
+  if (added || isUnprotected) {
+    const amount = added?.amount ?? null;
+    // A replica's own writes belong to no incident.
+    if (!doubt && (was?.role === "primary" || record.toWallMs === null)) record.doubts.push({ member, amount });
+    if (doubt && was?.role === "primary") doubt.amount = amount ?? doubt.amount;
+  } else if (doubt && (is?.lostWrites?.length ?? 0) < (was?.lostWrites?.length ?? 0)) {
+    const isByOperator = events.some(({ kind }) =>
+      ["loss-acknowledged", "member-removed", "host-replaced", "coordinator-restated"].includes(kind),
+    );
+    doubt.end = isByOperator || is?.lostWrites ? "closed" : "disproved";
+  }
+}
+
+function bootOf(place: string | null | undefined): string | null {
+  return place?.split("/")[0] ?? null;
+}

@@ -1,0 +1,50 @@
+/** What is stored of an incident. `report.ts` puts it into words. */
+import type { FailoverCause } from "#shared/core/cluster/events.ts";
+import type { LogAmount } from "#shared/domain/position.ts";
+import type { ServerExit } from "#shared/domain/server-exit.ts";
+
+export type Cause = FailoverCause | "commits-wait" | "unresponsive" | "no-primary";
+
+export interface Span {
+  fromWallMs: number;
+  toWallMs: number;
+}
+
+/** A former primary that may have had writes which its successor lacks. */
+export interface Doubt {
+  member: string;
+  amount: LogAmount | null;
+  /** `disproved`: it has returned with nothing of its own. `closed`: it will not be compared any more. */
+  end?: "disproved" | "closed";
+}
+
+export interface IncidentRecord {
+  id: number;
+  fromWallMs: number;
+  toWallMs: number | null;
+  isAtMost: boolean;
+  cause: Cause;
+  /** Who has given the command. */
+  by?: string | undefined;
+  /** The primary before it, and its epoch. */
+  member: string;
+  epoch: number;
+  successor: string | null;
+  /** When the last term as primary ended in it; null if none did. */
+  fencedWallMs: number | null;
+  /** For each replica, a time before which it had all of the primary's commits. */
+  freshWallMs: Record<string, number>;
+  /** For any other member: when the epoch began. */
+  safeWallMs: number;
+  /** Why the successor has every acknowledged commit, unless there are doubts. */
+  assurance: "switch" | "synchronous" | "whole-log" | null;
+  doubts: Doubt[];
+  /** Of the primary's host. Null once its agent has been heard again. */
+  bootId: string | null;
+  hasRebooted?: boolean;
+  exit?: ServerExit;
+  wasDiskFull?: boolean;
+  /** `open`: on the primary, through connectors. */
+  sessions: { open: number; terminated?: number; moved?: number };
+  timeline: { atMs: number; text: string }[];
+}

@@ -1,0 +1,209 @@
+/** Puts the stored incidents into words, for the API and for webhooks. */
+import { DAY_MS } from "#shared/domain/tolerance.ts";
+import { utcDateAndTime } from "#shared/domain/utc.ts";
+import type { ExitSign } from "#shared/domain/server-exit.ts";
+import type { Status } from "#shared/protocol/api.ts";
+import { personOf } from "#shared/protocol/event-filter.ts";
+import { lengthText } from "#shared/protocol/incident-text.ts";
+import type { Incident, IncidentLine, Incidents } from "#shared/protocol/incidents.ts";
+import type { Cause, IncidentRecord, Span } from "./record.ts";
+import { INCIDENTS_KEPT, type IncidentTable } from "./table.ts";
+
+const AVAILABILITY_MS = 30 * DAY_MS;
+
+/** `%` stands for the primary. */
+const CAUSES: Record<Cause, string> = {
+  "server-died": "The server of % stopped",
+  "stopped-by-host": "The host of % stopped its server",
+  "lease-lost": "The lease of % expired, so its agent stopped the server",
+  "agent-silent": "% fell silent",
+  unresponsive: "The server of % did not answer",
+  "commit-stalled": "Commits on % hung",
+  "commits-wait": "Commits on % waited for a synchronous replica",
+  "not-accepting": "% answered no new connection",
+  "cut-off": "No replica could reach %",
+  "disk-full": "The disk of % was full",
+  "log-lost": "The data directory of % was an older copy",
+  "identity-forked": "Two agents reported as %",
+  "operator-failed": "An operator failed %",
+  "operator-shunned": "An operator shunned %",
+  "operator-offline": "An operator took % offline",
+  "operator-restart": "An operator restarted %",
+  "operator-asserted": "An operator declared % dead",
+  switch: "A switch from %",
+  "switch-undone": "A switch from %",
+  "promotion-failed": "The promotion of a successor of % failed",
+  "promotion-timed-out": "The promotion of a successor of % timed out",
+  "release-unexplained": "% stopped being the primary",
+  "no-primary": "% stopped being the primary",
+  retry: "% stopped being the primary",
+};
+const PLANNED: ReadonlySet<Cause> = new Set([
+  "switch",
+  "switch-undone",
+  "operator-restart",
+  "operator-offline",
+  "operator-shunned",
+]);
+
+const SIGNS: Record<ExitSign, string> = {
+  "oom-killer": "The kernel's OOM killer ended a database process on its host.",
+  "no-space": "Its log says that a disk had no space left.",
+  "io-error": "Its log names an I/O error.",
+  "shutdown-request": "Its log says that it was asked to shut down.",
+};
+
+const ASSURANCES = {
+  switch: "the next primary had all that the old one had written",
+  synchronous: "commits were synchronous, and the next primary has all that had waited for a replica",
+  "whole-log": "the next primary has the old one's WAL or binary log to its end",
+};
+
+export function listIncidents(table: IncidentTable, wallMs: number): Incidents {
+  const incidents = table.list().map((record) => lineOf(record, wallMs));
+  const [start, ...gaps] = table.gaps();
+  if (!start) return { availability: null, unobserved: [], incidents };
+  const oldestMs = incidents[INCIDENTS_KEPT - 1]?.fromWallMs ?? 0;
+  const period = { fromWallMs: Math.max(start.toWallMs, wallMs - AVAILABILITY_MS, oldestMs), toWallMs: wallMs };
+  const downMs = (isPlanned: boolean): number =>
+    overlapMs(incidents.filter((each) => each.isPlanned === isPlanned).map(spanOf), period);
+  const [plannedMs, unplannedMs] = [downMs(true), downMs(false)];
+  const share = 1 - (plannedMs + unplannedMs) / Math.max(1, wallMs - period.fromWallMs);
+  // Rounded down, so that any outage shows.
+  const percent = Math.max(0, Math.floor(share * 1e6) / 1e4);
+  return {
+    availability: { ...period, percent, plannedMs, unplannedMs, unobservedMs: overlapMs(gaps, period) },
+    unobserved: gaps.filter(({ toWallMs }) => toWallMs > period.fromWallMs),
+    incidents,
+  };
+}
+
+/** Null if there is no such incident. Without `id` the newest. `problems`: those that stand now. */
+export function reportIncident(
+  table: IncidentTable,
+  { id, wallMs, problems = [] }: { id?: number | undefined; wallMs: number; problems: Status["problems"] },
+): Incident | null {
+  const [record] = table.list(1, id);
+  if (!record || (id !== undefined && record.id !== id)) return null;
+  const line = lineOf(record, wallMs);
+  const isNewest = table.list(1)[0]?.id === record.id;
+  const isInDoubt = (member: string | null) => record.doubts.some((doubt) => doubt.member === member && !doubt.end);
+  const left = problems.filter(({ code, member }) =>
+    code === "writes-lost" ? isInDoubt(member) : isNewest && (member === record.member || record.toWallMs === null),
+  );
+  const first =
+    line.kind === "switch"
+      ? "Connectors hold new clients."
+      : line.isAtMost
+        ? "Writes are last known to be possible."
+        : "Writes stop.";
+  const last = record.toWallMs === null ? [] : [{ atMs: line.durationMs, text: "Clients can write again." }];
+  return {
+    ...line,
+    evidence: evidenceOf(record),
+    sessions: sessionsOf(record),
+    timeline: [{ atMs: 0, text: first }, ...record.timeline, ...last],
+    unknowns: unknownsOf(record, overlapMs(table.gaps().slice(1), spanOf(line))),
+    todo: left.map(({ detail, remedy }) => `${detail} ${remedy}`.trim()),
+  };
+}
+
+function lineOf(record: IncidentRecord, wallMs: number): IncidentLine {
+  const { id, cause, member, fromWallMs, toWallMs, by } = record;
+  const asker = by !== undefined && /^(?:switch|operator)/.test(cause) ? `, asked for by ${personOf(by)}` : "";
+  return {
+    id,
+    kind: cause.startsWith("switch") ? "switch" : record.fencedWallMs === null ? "interruption" : "failover",
+    isPlanned: PLANNED.has(cause),
+    fromWallMs,
+    toWallMs,
+    durationMs: Math.max(0, (toWallMs ?? wallMs) - fromWallMs),
+    isAtMost: record.isAtMost,
+    oldPrimary: member,
+    newPrimary: record.successor,
+    cause: { code: cause, text: CAUSES[cause].replace("%", member) + asker },
+    loss: lossOf(record),
+  };
+}
+
+/** Spec: INCIDENT-2 */
+function lossOf({
+  member,
+  successor,
+  fencedWallMs,
+  safeWallMs,
+  freshWallMs,
+  assurance,
+  doubts,
+}: IncidentRecord): IncidentLine["loss"] {
+  const nothing = (why: string) => ({ verdict: "none", window: null, text: `Nothing was lost: ${why}.` }) as const;
+  if (successor === null)
+    return { verdict: "unknown", window: null, text: "Whether anything is lost is not known yet." };
+  if (fencedWallMs === null) return nothing(`${member} stayed the primary`);
+  const open = doubts.filter(({ end }) => end !== "disproved");
+  if (open.length === 0 && doubts.length > 0)
+    return nothing(`${member} has returned, with nothing that the primary lacks`);
+  if (open.length === 0 && assurance !== null) return nothing(ASSURANCES[assurance]);
+  // Whole seconds, as the text has them.
+  const window = {
+    fromWallMs: Math.floor((freshWallMs[successor] ?? safeWallMs) / 1_000) * 1_000,
+    toWallMs: Math.ceil(fencedWallMs / 1_000) * 1_000,
+  };
+  const when = `from ${utcDateAndTime(window.fromWallMs)} to ${utcDateAndTime(window.toWallMs)} UTC`;
+  const lost = open.find(({ amount }) => amount !== null);
+  if (!lost?.amount) {
+    const outlook = open.some(({ end }) => !end) ? ` This report is corrected when ${member} returns.` : "";
+    return { verdict: "possible", window, text: `Writes that were acknowledged ${when} are in doubt.${outlook}` };
+  }
+  const amount = `${lost.amount.bytes} ${lost.amount.unit ?? "bytes of WAL"}`;
+  return {
+    verdict: "certain",
+    window,
+    text: `${lost.member} had at least ${amount} that ${successor} lacks. Check the writes ${when}.`,
+  };
+}
+
+function evidenceOf({ exit, hasRebooted, wasDiskFull, cause }: IncidentRecord): string[] {
+  const found = [
+    exit?.signal && `It was ended by ${exit.signal}.`,
+    ...(exit?.signs.map((sign) => SIGNS[sign]) ?? []),
+    wasDiskFull && cause !== "disk-full" && "Its disk was full.",
+    hasRebooted && "Its host was booted again before its agent returned.",
+  ];
+  return found.filter((text) => typeof text === "string");
+}
+
+function sessionsOf({ member, fencedWallMs, sessions: { open, terminated, moved } }: IncidentRecord): string {
+  if (terminated !== undefined)
+    return `Terminated on ${member}: ${terminated}.${moved === undefined ? "" : ` Moved by connectors: ${moved}.`}`;
+  if (fencedWallMs === null) return "Interrex has terminated none on the server.";
+  return `All on ${member} were cut: ${open} through connectors at their last report, and any direct ones.`;
+}
+
+function unknownsOf(record: IncidentRecord, unobservedMs: number): string[] {
+  const { member, cause, isAtMost, bootId, fencedWallMs } = record;
+  const isUnexplained = evidenceOf(record).length === 0;
+  const suspects =
+    bootId === null && fencedWallMs !== null
+      ? "a pause, its network or its agent; its host was not rebooted"
+      : "its host, its network or its agent";
+  const found = [
+    isAtMost && `When writes stopped: ${member} may have served clients while it was not heard.`,
+    unobservedMs > 0 &&
+      `What happened for ${lengthText(unobservedMs)}, in which the coordinator was away, or heard no member.`,
+    isUnexplained && cause === "agent-silent" && `Why ${member} fell silent: ${suspects}.`,
+    isUnexplained && cause === "server-died" && "Why the server stopped: see its log, and the kernel's.",
+  ];
+  return found.filter((text) => typeof text === "string");
+}
+
+function spanOf({ fromWallMs, durationMs }: IncidentLine): Span {
+  return { fromWallMs, toWallMs: fromWallMs + durationMs };
+}
+
+function overlapMs(spans: readonly Span[], { fromWallMs, toWallMs }: Span): number {
+  return spans.reduce(
+    (sum, span) => sum + Math.max(0, Math.min(span.toWallMs, toWallMs) - Math.max(span.fromWallMs, fromWallMs)),
+    0,
+  );
+}
