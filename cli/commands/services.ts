@@ -1,5 +1,5 @@
 /** The dataservices of a coordinator: listing them, choosing one, and how its members replicate. */
-import { usageFailure } from "../failure.ts";
+import { Failure, usageFailure } from "../failure.ts";
 import { confirmExpert } from "../order.ts";
 import { withProgress } from "../progress.ts";
 import { renderService, renderTopology, topologyOf } from "../render/replication.ts";
@@ -55,10 +55,17 @@ export const DELETE: CommandSpec = {
     if (typed === undefined || extra !== undefined) throw usageFailure("name one dataservice", usageOf(DELETE));
     const [client, name] = [clientOf(session), parseName(typed, "the dataservice")];
     await confirmExpert(session, `delete ${name}`);
-    await withProgress(session, `deleting ${name}`, client.deleteDataservice(name, options["force"] === true));
+    await withProgress(session, `deleting ${name}`, client.deleteDataservice(name, options["force"] === true)).catch(
+      adviseRemoval,
+    );
     return session.json ? writeJson(session, { deleted: name }) : session.screen.write(`Dataservice ${name} deleted\n`);
   },
 };
+
+function adviseRemoval(error: unknown): never {
+  if (!(error instanceof Failure) || error.parts.code !== "primary-is-live") throw error;
+  throw new Failure({ ...error.parts, remedy: "run `rex agent remove` on each host, then add --force" });
+}
 
 export const USE: CommandSpec = {
   ...ORDINARY,

@@ -7,7 +7,7 @@ import { plain, wrap } from "./text.ts";
 const [WIDTH, LABEL] = [100, 12];
 
 export function renderIncidents(all: Incidents): string {
-  const summary = wrap(availabilityText(all), WIDTH);
+  const summary = availabilityText(all).split(/(?<=\.) /);
   if (all.incidents.length === 0) return textOf(["No incident is recorded.", ...summary]);
   const head = ["N", "BEGAN (UTC)", "NO WRITES", "LOST", "WHAT", "CAUSE"];
   const rows = all.incidents

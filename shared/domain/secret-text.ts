@@ -12,7 +12,7 @@ export const TOKEN_REMEDY = "give the token alone, without spaces, line breaks o
 export function withoutSecrets(text: string): string {
   return (
     text
-      .replaceAll(/\brex_(operator|viewer|agent|join)_[\w.-]*[\w-]/g, "rex_$1_...")
+      .replaceAll(/\brex_(operator|viewer|monitor|agent|join)_[\w.-]*[\w-]/g, "rex_$1_...")
       // The administrator's token, as a coordinator generates it.
       .replaceAll(/\b[0-9a-f]{48}\b/g, "...")
       .replaceAll(/\bwhsec_[\w+/=-]+/g, "whsec_...")

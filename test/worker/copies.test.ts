@@ -265,7 +265,14 @@ describe("a backup", () => {
     await pair();
     const whole = await give();
     const { answered_requests: _answers, deliveries: _deliveries, problems: _problems, ...others } = whole.tables;
-    const { keyring: _keyring, silences: _silences, tokens: _tokens, ...tables } = others;
+    const {
+      keyring: _keyring,
+      silences: _silences,
+      incidents: _incidents,
+      unobserved: _gaps,
+      tokens: _tokens,
+      ...tables
+    } = others;
     await forget();
     expect(await (await take({ ...whole, migration: 4, tables }, "restore")).json()).toMatchObject({
       role: "taking-over",

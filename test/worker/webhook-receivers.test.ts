@@ -146,7 +146,11 @@ describe("Slack", () => {
     expect(await bodies(webhook, 3)).toEqual([
       { text: "Interrex reports failures and switches of alpha here." },
       { text: "db1, the primary of alpha, has failed: its server has stopped." },
-      { text: "alpha accepts writes again: db2 is the primary." },
+      {
+        text: expect.stringMatching(
+          /^alpha accepts writes again: db2 is the primary\. No writes for 0\.1 s\. Nothing was lost/,
+        ),
+      },
     ]);
   });
 });

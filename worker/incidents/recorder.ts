@@ -3,11 +3,9 @@ import { membersHeardAt } from "#shared/core/cluster/datasources.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { beginRecord, endRecord, noteEvents, noteEvidence, noteLoss } from "./facts.ts";
 import type { IncidentRecord } from "./record.ts";
-import type { IncidentTable } from "./table.ts";
+import { FOLLOWED, type IncidentTable } from "./table.ts";
 import { type Obstacle, Writability } from "./writability.ts";
 
-/** So many of the newest are still corrected. */
-const FOLLOWED = 50;
 /** Beyond the time between two polls. */
 const GAP_MS = 4_000;
 /** A replica that connects anew is without its stream for a moment. */

@@ -7,7 +7,7 @@ import { personOf } from "#shared/protocol/event-filter.ts";
 import { lengthText } from "#shared/protocol/incident-text.ts";
 import type { Incident, IncidentLine, Incidents } from "#shared/protocol/incidents.ts";
 import type { Cause, IncidentRecord, Span } from "./record.ts";
-import { INCIDENTS_KEPT, type IncidentTable } from "./table.ts";
+import { FOLLOWED, INCIDENTS_KEPT, type IncidentTable } from "./table.ts";
 
 const AVAILABILITY_MS = 30 * DAY_MS;
 
@@ -86,7 +86,7 @@ export function reportIncident(
   const [record] = table.list(1, id);
   if (!record || (id !== undefined && record.id !== id)) return null;
   const line = lineOf(record, wallMs);
-  const isNewest = table.list(1)[0]?.id === record.id;
+  const isNewest = table.list(FOLLOWED).find(({ member }) => member === record.member)?.id === record.id;
   const isInDoubt = (member: string | null) => record.doubts.some((doubt) => doubt.member === member && !doubt.end);
   const left = problems.filter(({ code, member }) =>
     code === "writes-lost" ? isInDoubt(member) : isNewest && (member === record.member || record.toWallMs === null),
@@ -104,7 +104,9 @@ export function reportIncident(
     sessions: sessionsOf(record),
     timeline: [{ atMs: 0, text: first }, ...record.timeline, ...last],
     unknowns: unknownsOf(record, overlapMs(table.gaps().slice(1), spanOf(line))),
-    todo: left.map(({ detail, remedy }) => `${detail} ${remedy}`.trim()),
+    todo: left.map(({ code, detail, remedy }) =>
+      code === "writes-lost" ? `Check the writes in doubt. ${remedy}` : `${detail} ${remedy}`.trim(),
+    ),
   };
 }
 

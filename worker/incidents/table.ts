@@ -2,6 +2,8 @@
 import type { IncidentRecord, Span } from "./record.ts";
 
 export const INCIDENTS_KEPT = 1_000;
+/** So many of the newest are still corrected. */
+export const FOLLOWED = 50;
 const GAPS_KEPT = 200;
 
 export class IncidentTable {

@@ -653,7 +653,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const { name } = found.value;
     const hadPrimary = "primary" in phase && phase.kind !== "founding" ? phase.primary : null;
     if (hadPrimary !== null && !force && !found.value.referral) {
-      const detail = `'${hadPrimary}' is the primary of '${name}', and its agent would fence it when its lease ends: stop the agents first, or give force=true (--force)`;
+      const detail = `'${hadPrimary}' is the primary of '${name}', and its agent would fence it when its lease ends: stop the agents first, or give force=true`;
       return refuse("primary-is-live", detail);
     }
     const deletion = { name, deletedWallMs: this.#clock.read().wallMs, by: this.#rights.nameOf(caller), hadPrimary };

@@ -178,7 +178,7 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     await visitor.signIn(token);
     await page.getByRole("button", { name: "Move the primary" }).waitFor();
     const link = page.getByRole("link", { name: second.url });
-    const commands = page.locator(".buttons button, .choice button");
+    const commands = page.locator(".buttons button, .commands button");
     expect(await link.count()).toBe(0);
 
     await first.kill();

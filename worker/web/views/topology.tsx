@@ -76,7 +76,7 @@ function Member({ datasource, status, ask }: TopologyProps & { datasource: Datas
   const isSilent = member === status.primary && status.problems?.some(({ code }) => code === "primary-silent");
   const orders = ask ? memberOrders(member, status) : [];
   return (
-    <article class={`card member ${member === status.primary ? "primary" : ""}`} aria-label={member}>
+    <article class={`card member ${member === status.primary && !isSilent ? "primary" : ""}`} aria-label={member}>
       <header>
         <h3>{member + inSite(status, member)}</h3>
         <span class={`state ${isSilent ? "warn" : datasource.status}`}>

@@ -165,7 +165,7 @@ export function lostWritesProblem({ live }: ClusterState, { name: member, lostWr
 
 function lossText({ amount, wallMs, foundBy }: Loss): string {
   const time = utcSecond(wallMs);
-  if (!amount?.bytes) return `an unknown amount at ${time}`;
+  if (!amount?.bytes) return `an unknown amount before ${time}`;
   const unit = (amount.unit ?? "bytes").slice(0, amount.bytes === 1 ? -1 : undefined);
   return `${foundBy === "failover" ? "at least " : ""}${amount.bytes} ${unit} at ${time}`;
 }
