@@ -141,6 +141,7 @@ export class Dataservice extends Installation {
       // Before the tables, so that the first recoveries replay their creation. The clients tell servers apart once in a session.
       await makeFit(this, { standby: "mon2", except: ["alerts", "sessions"] });
       for (const host of this.members) await host.type(backupLines());
+      if (this.mayLose) await this.rex("set durability async");
     }
     this.#hasStandby = true;
     await this.#untilWell();

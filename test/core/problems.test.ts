@@ -70,12 +70,12 @@ test("before the bootstrap it is said whose agents are waited for", () => {
 });
 
 describe("of a primary", () => {
-  test("that is silent it is said when another takes over, and how to hurry it", () => {
+  test("that is silent it is said when another takes over, and no force is advised", () => {
     const cluster = healthy();
     live(cluster, 4_000, { silent: ["db1"] });
     expect(told(cluster)).toEqual(["db1 primary-silent"]);
     expect(first(cluster).detail).toContain("If another member can take over, it does so once the lease has expired.");
-    expect(first(cluster).remedy).toContain("`failover --force`");
+    expect(first(cluster).remedy).toBe("Wait for that.");
     live(cluster, WAIT_MS, { silent: ["db1"] });
     expect(told(cluster)).toEqual(["db1 failed-over-to", "db1 writes-lost"]);
   });

@@ -194,7 +194,9 @@ function unknownsOf(record: IncidentRecord, unobservedMs: number): string[] {
     unobservedMs > 0 &&
       `What happened for ${lengthText(unobservedMs)}, in which the coordinator was away, or heard no member.`,
     isUnexplained && cause === "agent-silent" && `Why ${member} fell silent: ${suspects}.`,
-    isUnexplained && cause === "server-died" && "Why the server stopped: see its log, and the kernel's.",
+    isUnexplained &&
+      cause === "server-died" &&
+      `Why the server stopped: ${record.exit ? "its agent found no trace, as after SIGKILL. See" : "see"} its log, and the kernel's.`,
   ];
   return found.filter((text) => typeof text === "string");
 }
