@@ -2,6 +2,8 @@
 import { clockOf, entriesOf, type Entry, type Reported, type Span, type Write } from "./history.ts";
 
 const TOLERANCE_MS = 2_000;
+/** With these, clients wait for what no coordinator sees: their own host, or their own retransmissions. */
+const OF_CLIENTS = new Set(["power-off-others", "loss"]);
 
 const lengthOf = ({ fromWallMs, toWallMs }: Span): number => toWallMs - fromWallMs;
 const spanOf = ({ fromWallMs, durationMs }: Reported): Span => ({ fromWallMs, toWallMs: fromWallMs + durationMs });
@@ -27,11 +29,15 @@ export function lengthErrors(history: readonly Entry[]): { ms: number; detail: s
     fromWallMs: wallMs,
     toWallMs: writes[index + 1]?.wallMs ?? wallMs,
   }));
-  // That fault takes the clients' own host.
-  const absences = entriesOf(history, "repair").filter(({ fault }) => fault === "power-off-others");
+  const unseen = entriesOf(history, "fault")
+    .filter(({ fault }) => OF_CLIENTS.has(fault))
+    .map(({ fault, atMs }) => ({
+      fromMs: atMs,
+      toMs: entriesOf(history, "repair").find((end) => end.fault === fault && end.atMs >= atMs)?.atMs ?? atMs,
+    }));
   const tooShort = pauses
     .filter((pause) => lengthOf(pause) > TOLERANCE_MS)
-    .filter((pause) => !absences.some(({ atMs }) => pause.atMs < atMs && atMs < pause.atMs + lengthOf(pause)))
+    .filter((pause) => !unseen.some(({ fromMs, toMs }) => pause.atMs < toMs && fromMs < pause.atMs + lengthOf(pause)))
     .map((pause) => {
       const ms = uncoveredMs(pause, [...incidents.map(spanOf), ...unobserved]);
       return {

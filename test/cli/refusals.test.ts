@@ -78,7 +78,7 @@ describe("what is typed wrongly", () => {
     [["token", "revoke", "../policy"], "usage", /its id/],
     [["webhook", "create", "example.com"], "usage", /https:/],
     [["webhook", "create", "https://example.com", "--events", "a,,b"], "usage", /primary-opened/],
-    [["webhook", "create", "https://example.com", "--template", "teams"], "usage", /slack/],
+    [["webhook", "create", "https://example.com", "--template", "pigeon"], "usage", /slack/],
     [["webhook", "retry", "w1", "first"], "usage", /whole number/],
     [["webhook", "frobnicate", "w1"], "usage", /usage: webhook/],
   ])("refuses %j", async (args, code, remedy) => {

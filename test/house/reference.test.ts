@@ -52,6 +52,7 @@ function stateOnScreen(cause: string): string {
 const FOR_SETUP = new Set([
   "create",
   "adopt",
+  "delete",
   "member",
   "token",
   "webhook",

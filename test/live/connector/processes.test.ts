@@ -113,6 +113,8 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
   });
 
   test("a port that is taken is a problem until it is free", async () => {
+    // Without a session to serve, the agent would refuse to start.
+    const client = await clientAt(database, cluster.connectorPort);
     const squatter = createServer().listen(0, "127.0.0.1");
     await once(squatter, "listening");
     const [{ configPath }, { port }] = [router(), squatter.address() as AddressInfo];
@@ -121,6 +123,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     await router().upgradeAgent();
     const isShown = async () => JSON.stringify((await cluster.status()).problems).includes("process-not-listening");
     await eventually("the problem", isShown);
+    await client.end();
     squatter.close();
     await eventually("its end", async () => pids().length === 1 && !(await isShown()));
   });
