@@ -9,16 +9,18 @@ export interface Source {
   eventId: number;
 }
 
+interface Resource<T> {
+  path?: string;
+  value?: T;
+  trouble?: string;
+}
+
 /** Events come in bursts. */
 const SETTLE_MS = 100;
 
 /** `value` is the last answer for this path; `trouble` says why there is no newer one. With a null path nothing is read. */
-export function useResource<T>(
-  { api, service, eventId }: Source,
-  path: string | null,
-  everyMs = 10_000,
-): { value?: T | undefined; trouble?: string } {
-  const [known, setKnown] = useState<{ path?: string; value?: T; trouble?: string }>({});
+export function useResource<T>({ api, service, eventId }: Source, path: string | null, everyMs = 10_000): Resource<T> {
+  const [known, setKnown] = useState<Resource<T>>({});
   useEffect(() => {
     if (path === null) return undefined;
     let isWanted = true;

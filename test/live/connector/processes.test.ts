@@ -121,8 +121,9 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     const text = readFileSync(configPath, "utf8").replace(/^read_only_port.*\n/m, "");
     writeFileSync(configPath, text.replace("[connector]\n", `$&read_only_port = ${port}\n`));
     await router().upgradeAgent();
-    const isShown = async () => JSON.stringify((await cluster.status()).problems).includes("process-not-listening");
+    const isShown = async () => (await problems()).includes("process-not-listening");
     await eventually("the problem", isShown);
+    expect((await client.query("SELECT 1")).rows).toHaveLength(1);
     await client.end();
     squatter.close();
     await eventually("its end", async () => pids().length === 1 && !(await isShown()));
