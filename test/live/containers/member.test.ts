@@ -49,7 +49,7 @@ beforeAll(async () => {
     type(`podman import ${changes.map((change) => `--change '${change}'`).join(" ")} ${archive} base`),
   ]);
   // Unless it is set, the bridge's hardware address changes when a container leaves, and the others lose their gateway.
-  await type(`podman build --layers=false --build-arg BASE=localhost/base -t member -f context/containers/member.Containerfile context
+  await type(`podman build --layers=false --build-arg BASE=localhost/base -t member -f context/packaging/containers/member.Containerfile context
     podman network create members
     podman run -d --network members base sleep infinity
     ip link set podman1 address $(ip -brief link show podman1 | awk '{ print $3 }')
