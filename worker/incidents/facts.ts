@@ -42,14 +42,16 @@ export function beginRecord(
   last: ClusterState,
   now: ClusterState,
 ): IncidentRecord {
-  const wallOf = (at: number): number => Math.round(now.live.wallMs - (now.live.at - at));
+  const wallOf = (at: number, { live } = now): number => Math.round(live.wallMs - (live.at - at));
   const { reigns, settings } = last.durable;
   const { member = "", epoch = 0, mintedWallMs = 0 } = reigns.findLast(({ opened }) => opened) ?? {};
   const hosts = Object.values(last.live.hosts);
   // The position in a poll is of the probe before it.
   const marginMs = settings.pollMs + settings.pollTimeoutMs;
   const fresh = hosts.flatMap(({ poll, replay }) =>
-    replay?.epoch === epoch && replay.freshAt !== null ? [[poll.host, wallOf(replay.freshAt) - marginMs] as const] : [],
+    replay?.epoch === epoch && replay.freshAt !== null
+      ? [[poll.host, wallOf(replay.freshAt, last) - marginMs] as const]
+      : [],
   );
   const served = hosts.flatMap(({ poll }) => poll.connector?.targets ?? []).filter((each) => each.member === member);
   return {

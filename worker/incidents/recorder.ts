@@ -37,6 +37,7 @@ export class IncidentRecorder {
     if (!this.#records)
       [this.#records, this.#isRecording] = [this.#table.list(FOLLOWED), this.#table.gaps().length > 0];
     const records = this.#records;
+    this.#writability.moveOrigin(state.live.originAt - before.live.originAt);
     if (this.#isRecording) this.#noteGap(before, step);
     const verdict = this.#writability.judge(state);
     if (verdict === "writable" && !this.#isRecording) {

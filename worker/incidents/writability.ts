@@ -35,6 +35,12 @@ export class Writability {
   /** Since writes were last seen to be possible. */
   #suspected: Obstacle | null = null;
 
+  /** After a takeover `at` counts from 0 again. */
+  moveOrigin(byMs: number): void {
+    for (const key of ["fromAt", "toAt", "seenAt"] as const) this.#growth[key] -= byMs;
+    if (this.#suspected) this.#suspected.sinceAt -= byMs;
+  }
+
   /** The coordinator has heard nobody since then. */
   noteGap(fromAt: number): void {
     this.#growth.fromAt = Infinity;
