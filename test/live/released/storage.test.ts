@@ -22,18 +22,17 @@ function storedOf(status: Status): object {
   return { dataservice, founded, policy, epoch, primary, durability, operation, members };
 }
 
-/** Transcripts are made from the stored events when they are read, and these phrases have been reworded since. */
+/** Transcripts and sentences are made from the stored events when they are read, and these phrases have been reworded since. */
 const REWORDED = [
   ["LEFT THE MASTER'S LOG", "DIVERGED FROM THE MASTER'S LOG"],
   ["ARE ITS OWN", "ARE NOT ON THE MASTER"],
   ["WHAT IS ITS OWN IS KEPT ASIDE FIRST", "TRANSACTIONS THAT THE MASTER LACKS ARE SAVED FIRST"],
   ["HEARS NO PREVIOUS MASTER", "FINDS NO PREVIOUS MASTER"],
+  ["its server may still accept writes", "it has not reported as a read-only replica"],
 ] as const;
 
-function reworded(operations: object): object {
-  return JSON.parse(
-    REWORDED.reduce((text, [was, is]) => text.replaceAll(was, is), JSON.stringify(operations)),
-  ) as object;
+function reworded(answer: object): object {
+  return JSON.parse(REWORDED.reduce((text, [was, is]) => text.replaceAll(was, is), JSON.stringify(answer))) as object;
 }
 
 describe.each(RELEASED)("the storage of version %s", (version) => {
@@ -80,7 +79,7 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
       expect(await client.tokens(name)).toMatchObject(was.tokens);
       expect(await client.webhooks(name)).toMatchObject(was.webhooks);
       const { events } = await client.events(name, 0);
-      expect(events.slice(0, was.events.length)).toMatchObject(was.events);
+      expect(events.slice(0, was.events.length)).toMatchObject(reworded(was.events));
     },
   );
 
