@@ -73,11 +73,7 @@ const HUNTS: Record<keyof typeof MUTANTS, Hunt> = {
   "the coordinator waits for the lease, not for the fence": { from: 1, by: ["G1"], scenario: AT_THE_END },
   "the holder counts its lease from the receipt of the reply": { from: 1, by: ["G1"], scenario: AT_THE_END },
   "the holder takes the smallest of its clocks": { from: 1, by: ["G1", "L1"] },
-  "a member obeys late replies and lower operations": {
-    from: 1,
-    by: ["G3", "L1", "switch"],
-    scenario: LIVING_SERVERS.upgrades,
-  },
+  "a member obeys late replies and lower operations": { from: 21_900, by: ["G3", "L1", "switch"] },
   "what a member vouched for is not synced": { from: 1, by: ["G3"] },
   "an epoch is called released as soon as its fence begins": { from: 1, by: ["G3"] },
   "a switch elects its target without a look at what the old primary wrote last": { from: 1, by: ["switch"] },
