@@ -4,6 +4,7 @@ import type { EventLine } from "#shared/protocol/api.ts";
 import { type EventFilter, passes, personOf, type Topic } from "#shared/protocol/event-filter.ts";
 import { particularsOf } from "../../../cli/render/events.ts";
 import { exactClock } from "../format.ts";
+import { Sentence } from "./problems.tsx";
 
 /** So many lines are shown at first, and more with each request. */
 const LINES = 30;
@@ -83,7 +84,7 @@ export function Events({ events, members, loadOlder }: EventsProps) {
                 {exactClock(event.wallMs)}
               </time>
               <p>
-                {event.text?.split("`").map((part, index) => (index % 2 === 1 ? <code>{part}</code> : part))}
+                <Sentence text={event.text ?? ""} />
                 {isDetailed || event.text === undefined ? <span>{rawOf(event)}</span> : null}
               </p>
             </li>

@@ -1,5 +1,6 @@
 /** All dataservices, the worst first. */
 import { useEffect, useState } from "hono/jsx/dom";
+import { ENGINES } from "#shared/domain/engines.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { messageOf, type Api } from "../api.ts";
 import { duration } from "../format.ts";
@@ -14,7 +15,6 @@ const DRAW_EVERY_MS = 300;
 /** A burst of requests would delay the agents' polls. */
 const AT_ONCE = 4;
 const URGENCY = { bad: 0, busy: 1, critical: 2, warning: 3, info: 4, good: 5 };
-const ENGINE_NAMES = { postgres: "PostgreSQL", mariadb: "MariaDB", mysql: "MySQL" };
 
 /** The last status, which names the standby when the coordinator no longer answers; and why there is no newer one. */
 interface Answer {
@@ -105,7 +105,7 @@ function figuresOf({ datasources, primary, backups }: Status): string[] {
   const online = datasources.filter(({ state, isUnknown }) => state === "online" && !isUnknown);
   const lags = online.flatMap(({ role, latencyMs }) => (role === "replica" ? (latencyMs ?? []) : []));
   return [
-    engine ? ENGINE_NAMES[engine] : "",
+    engine ? ENGINES[engine].title : "",
     primary ?? "none",
     `${online.length} of ${datasources.length}`,
     lags.length > 0 ? duration(Math.max(...lags)) : "",
