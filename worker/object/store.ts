@@ -126,14 +126,14 @@ export class Store {
       if (effect.kind === "operation") this.#saveOperation(effect.record, asker);
       else this.#appendTranscript(effect.op, effect.entry);
     }
-    for (const event of step.events) this.appendEvent(event, wallMs, incidentOf?.(event));
+    for (const event of step.events) this.appendEvent(event, wallMs, () => incidentOf?.(event));
   }
 
   /** Spec: HOOK-1 */
-  appendEvent(event: LoggedEvent, wallMs: number, incident?: Incident): void {
+  appendEvent(event: LoggedEvent, wallMs: number, incidentOf?: () => Incident | undefined): void {
     const insert = "INSERT INTO events (wall_ms, body) VALUES (?, ?) RETURNING id";
     const { id } = this.#sql.exec<{ id: number }>(insert, wallMs, JSON.stringify(event)).one();
-    this.outbox.enqueue({ id, event, wallMs, incident });
+    this.outbox.enqueue({ id, event, wallMs }, incidentOf);
     if (id % EVENTS_BATCH === 0) this.#write("DELETE FROM events WHERE id <= ?", id - EVENTS_KEPT);
     this.#onEvent();
   }

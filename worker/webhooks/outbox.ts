@@ -86,13 +86,17 @@ export class Outbox {
     return hadChanged;
   }
 
-  /** Adds a delivery for each webhook that receives this event. */
-  enqueue({ id, event, wallMs, incident }: Omit<TimedHappening, "dataservice">): void {
+  /** Adds a delivery for each webhook that receives this event. `incidentOf` is called only if there is a webhook. */
+  enqueue(
+    { id, event, wallMs }: Pick<TimedHappening, "id" | "event" | "wallMs">,
+    incidentOf?: () => TimedHappening["incident"],
+  ): void {
     const webhooks = this.#webhooks.list().filter(({ disabledWallMs }) => disabledWallMs === null);
     if (webhooks.length === 0) return;
     const { dataservice } = this.#sql
       .exec<{ dataservice: string }>("SELECT json_extract(body, '$.dataservice') AS dataservice FROM state")
       .one();
+    const incident = incidentOf?.();
     for (const webhook of webhooks) {
       const { body, outage } = compose(webhook, { id, event, dataservice, wallMs, incident });
       if (outage !== webhook.outage) this.#webhooks.setOutage(webhook.id, outage);
