@@ -1,6 +1,13 @@
 /** Incidents as plain text, to be pasted into a post-mortem. Times are in UTC. */
 import { utcDateAndTime } from "#shared/domain/utc.ts";
-import { availabilityText, LOSS_WORDS, outageText, sectionsOf, titleOf } from "#shared/protocol/incident-text.ts";
+import {
+  availabilityText,
+  LOSS_WORDS,
+  outageText,
+  sectionsOf,
+  stepTime,
+  titleOf,
+} from "#shared/protocol/incident-text.ts";
 import type { Incident, Incidents } from "#shared/protocol/incidents.ts";
 import { plain, wrap } from "./text.ts";
 
@@ -35,7 +42,7 @@ export function renderIncident(incident: Incident, service: string): string {
     ...labelled("No writes", [outage]),
     ...sectionsOf(incident).flatMap(([title, lines]) => labelled(title, lines)),
     "",
-    ...timeline.flatMap(({ atMs, text }) => labelled(new Date(fromWallMs + atMs).toISOString().slice(11, 21), [text])),
+    ...timeline.flatMap(({ atMs, text }) => labelled(stepTime(incident, atMs), [text])),
   ]);
 }
 

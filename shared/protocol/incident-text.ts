@@ -21,6 +21,11 @@ export function outageText({ durationMs, isAtMost, toWallMs }: IncidentLine): st
   return `${isAtMost ? "up to " : ""}${lengthText(durationMs)}${toWallMs === null ? " so far" : ""}`;
 }
 
+/** `06:14:43.9`, in UTC. */
+export function stepTime({ fromWallMs }: IncidentLine, atMs: number): string {
+  return new Date(fromWallMs + atMs).toISOString().slice(11, 21);
+}
+
 export function titleOf({ kind, oldPrimary, newPrimary }: IncidentLine): string {
   if (kind === "interruption") return `interruption on ${oldPrimary}`;
   if (newPrimary === oldPrimary) return kind === "switch" ? "switch, rolled back" : `restart of ${oldPrimary}`;

@@ -125,8 +125,9 @@ export class Live {
   async #askSamples(): Promise<void> {
     try {
       const { samples } = await this.#api.samples(this.#service);
-      const last = samples.at(-1)?.wallMs ?? 0;
-      this.#show({ samples: lately([...samples, ...this.#snapshot.samples.filter(({ wallMs }) => wallMs > last)]) });
+      // Two samples of the same poll would show no writes.
+      const next = (samples.at(-1)?.wallMs ?? 0) + SAMPLE_EVERY_MS;
+      this.#show({ samples: lately([...samples, ...this.#snapshot.samples.filter(({ wallMs }) => wallMs >= next)]) });
     } catch {
       // The charts begin now, then. What is wrong is said when the status cannot be had.
     }

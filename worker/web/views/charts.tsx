@@ -67,10 +67,15 @@ export function Charts({ source, hour, members, unit }: ChartsProps) {
         ))}
         <span class="trouble">{week.trouble}</span>
       </div>
-      <Chart title="Lag of the replicas" lines={latencies} seconds={seconds} marks={marks} format={duration} />
+      <Chart title="Lag of the replicas" lines={latencies} seconds={seconds} marks={marks} format={lagText} />
       <Chart title="Writes" lines={growth} seconds={seconds} marks={marks} format={speedIn(unit)} />
     </div>
   );
+}
+
+/** The marks of the axis are round in seconds only. */
+function lagText(ms: number): string {
+  return ms < 60_000 ? duration(ms) : `${Math.round(ms / 1_000)} s`;
 }
 
 function speedIn(unit: LogUnit): (perSecond: number) => string {

@@ -58,6 +58,7 @@ export function Dataservice({ api, service, place, mayCommand, signOut }: Datase
   const members = status.datasources.map(({ member }) => member).toSorted();
   const engine = status.datasources.find(({ position }) => position !== null)?.position?.engine ?? "postgres";
   const source = { api, service, eventId: events.at(-1)?.id ?? 0 };
+  const critical = status.problems?.filter(({ severity }) => severity === "critical") ?? [];
   const [chosen = "Status", View] = VIEWS.find(([name]) => name.toLowerCase() === place[0]) ?? [];
   return (
     <>
@@ -72,6 +73,7 @@ export function Dataservice({ api, service, place, mayCommand, signOut }: Datase
       </nav>
       {View ? (
         <div key={chosen} class="view">
+          <Problems status={{ ...status, problems: critical }} ask={ask} />
           <View source={source} id={Number(place[1])} />
         </div>
       ) : (

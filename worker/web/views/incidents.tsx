@@ -1,6 +1,13 @@
 /** The times without writes, in the coordinator's words. */
 import { utcDateAndTime } from "#shared/domain/utc.ts";
-import { availabilityText, LOSS_WORDS, outageText, sectionsOf, titleOf } from "#shared/protocol/incident-text.ts";
+import {
+  availabilityText,
+  LOSS_WORDS,
+  outageText,
+  sectionsOf,
+  stepTime,
+  titleOf,
+} from "#shared/protocol/incident-text.ts";
 import type { Incident, Incidents as Listed } from "#shared/protocol/incidents.ts";
 import { type Source, useResource } from "../resource.ts";
 import { Panel, Table } from "./panel.tsx";
@@ -81,7 +88,7 @@ function report(incident: Incident) {
       <ol class="steps">
         {timeline.map(({ atMs, text }, index) => (
           <li key={index}>
-            <span class="at">{(atMs / 1_000).toFixed(2)} s</span>
+            <span class="at">{stepTime(incident, atMs)}</span>
             <span>{text}</span>
             <span class="track" aria-hidden="true">
               <span

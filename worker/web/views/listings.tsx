@@ -7,20 +7,42 @@ import type { Differences } from "#shared/protocol/differences.ts";
 import { renderArchive } from "../../../cli/render/archive.ts";
 import { renderConfig } from "../../../cli/render/config.ts";
 import { renderDifferences } from "../../../cli/render/differences.ts";
-import { renderBackup, renderVerifications } from "../../../cli/render/jobs.ts";
+import { renderVerifications, renderWarnings, sizeOf } from "../../../cli/render/jobs.ts";
 import { renderOperation } from "../../../cli/render/lists.ts";
 import { shellLine } from "../../../cli/render/production.ts";
+import { clock, duration } from "../format.ts";
 import type { Source } from "../resource.ts";
 import { Panel, Table } from "./panel.tsx";
 import { Remedy, Sentence } from "./problems.tsx";
 
 const shown = (text: string, otherwise = "") => (text.trim() ? <pre>{text.trim()}</pre> : <Remedy text={otherwise} />);
 
-const backupList = ({ backups, archive }: BackupList) =>
-  shown(
-    `${archive ? renderArchive(archive) : ""}\n${backups.map(renderBackup).join("")}`,
-    "There is no backup yet: `rex backup` takes one.",
+const backupRow = (backup: Backup) => (
+  <tr key={backup.id}>
+    <td>{clock(backup.startedWallMs)}</td>
+    <td>{backup.member}</td>
+    <td class={backup.state === "failed" ? "trouble" : ""}>{`${backup.state} ${backup.code ?? ""}`}</td>
+    <td>{backup.endedWallMs === null ? "" : duration(backup.endedWallMs - backup.startedWallMs)}</td>
+    <td>{sizeOf(backup)}</td>
+    <td class={backup.verified === "failed" ? "trouble" : ""}>{backup.verified ?? "none"}</td>
+    <td>
+      {backup.label} {shown(`${backup.detail}\n${renderWarnings(backup)}`)}
+    </td>
+  </tr>
+);
+
+function backupList({ backups, archive }: BackupList) {
+  if (backups.length === 0 && !archive) return <Remedy text="There is no backup yet: `rex backup` takes one." />;
+  return (
+    <>
+      {shown(archive ? renderArchive(archive) : "", "No agent reports an archive, so no recoverable time is known.")}
+      <Table heads={["Began", "Member", "State", "Took", "Size", "Verification", "Backup"]}>
+        {backups.map(backupRow)}
+      </Table>
+    </>
   );
+}
+
 const verificationList = ({ verifications }: { verifications: Backup[] }) =>
   shown(renderVerifications(verifications), "No restore has been proved yet: `rex backup verify` does that.");
 
