@@ -40,6 +40,22 @@ it("a silent primary counts from its last poll, and its last writes are in doubt
   expect(JSON.parse(letter!.body).incident).toMatchObject({ id: 1, durationMs: found.durationMs, loss: found.loss });
 });
 
+it("the end of `writes-lost` brings the corrected report", async ({ service }) => {
+  const webhook = await subscribe({ events: ["problem-resolved"] });
+  const wait = async (seconds: number) => {
+    for (let count = 0; count < seconds; count += 1) await round(service, { silent: ["db1"], apartMs: 500 });
+  };
+  killPrimary(service);
+  await wait(55);
+  await ask(`${ALPHA}/commands`, { body: { command: "datasource-acknowledge", member: "db1" } });
+  await wait(8);
+  const [letter] = (await received(webhook, 1)).letters;
+  expect(JSON.parse(letter!.body)).toMatchObject({
+    data: { code: "writes-lost" },
+    incident: { id: 1, loss: { text: expect.stringMatching(/in doubt\. The loss was acknowledged by admin\.$/) } },
+  });
+});
+
 it("an incident outlasts the coordinator's restart", async ({ service }) => {
   await rest(service, 2);
   killPrimary(service);

@@ -55,6 +55,6 @@ function refuseScope(caller: Caller, { method, path }: { method: string; path: s
   const { id, dataservice } = caller.token;
   if (asked === dataservice) return null;
   return asked === null
-    ? `token ${id} belongs to dataservice '${dataservice}': creating, listing and copying them needs the administrator's token`
+    ? `token ${id} belongs to dataservice '${dataservice}': what concerns all dataservices needs the administrator's token`
     : `token ${id} belongs to dataservice '${dataservice}', not to '${asked}'`;
 }

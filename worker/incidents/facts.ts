@@ -35,7 +35,7 @@ const PROOFS: Record<string, string> = {
   asserted: "an operator vouches for that",
 };
 
-/** `last`: the latest state in which clients could write, or else the first that this coordinator has. */
+/** `last`: the state at the primary's last poll while clients could write, or else the first that this coordinator has. */
 export function beginRecord(
   id: number,
   { cause, sinceAt, isAtMost }: Obstacle,
@@ -127,12 +127,13 @@ export function endRecord(record: IncidentRecord, { durable: { reigns }, live: {
 }
 
 /** What the old primary's agent says, which may be hours later. Spec: INCIDENT-3 */
-export function noteEvidence(record: IncidentRecord, { live }: ClusterState): void {
+export function noteEvidence(record: IncidentRecord, { state: { live }, events }: ClusterStep): void {
   const host = live.hosts[record.member];
   if (host?.handledAt !== live.at) return;
   const { serverExit, place } = host.poll;
   if (serverExit?.epoch === record.epoch && record.fencedWallMs !== null) record.exit = serverExit;
   if (record.bootId !== null && (bootOf(place) ?? record.bootId) !== record.bootId) record.hasRebooted = true;
+  if (record.bootId !== null && events.some(({ kind }) => kind === "agent-started")) record.hasAgentRestarted = true;
   if (record.toWallMs !== null) record.bootId = null;
 }
 
@@ -152,11 +153,16 @@ export function noteLoss(
     // A replica's own writes belong to no incident.
     if (!doubt && (was?.role === "primary" || record.toWallMs === null)) record.doubts.push({ member, amount });
     if (doubt && was?.role === "primary") doubt.amount = amount ?? doubt.amount;
+    // A list of errant transactions has the beginnings of their statements.
+    if (doubt && added?.report) doubt.rebuild ??= added.report.replace(/ It had \d+ errant transaction[^]*/, "");
   } else if (doubt && (is?.lostWrites?.length ?? 0) < (was?.lostWrites?.length ?? 0)) {
     const isByOperator = events.some(({ kind }) =>
       ["loss-acknowledged", "member-removed", "host-replaced", "coordinator-restated"].includes(kind),
     );
     doubt.end = isByOperator || is?.lostWrites ? "closed" : "disproved";
+    doubt.endedWallMs = state.live.wallMs;
+    if (events.some(({ kind }) => kind === "loss-acknowledged"))
+      doubt.acknowledgedBy = events.find((event) => event.kind === "operator-command")?.by;
   }
 }
 

@@ -16,6 +16,10 @@ export interface Doubt {
   amount: LogAmount | null;
   /** `disproved`: it has returned with nothing of its own. `closed`: it will not be compared any more. */
   end?: "disproved" | "closed";
+  endedWallMs?: number;
+  acknowledgedBy?: string | undefined;
+  /** How it was rebuilt, and what that has saved. */
+  rebuild?: string;
 }
 
 export interface IncidentRecord {
@@ -42,6 +46,7 @@ export interface IncidentRecord {
   /** Of the primary's host. Null once its agent has been heard again. */
   bootId: string | null;
   hasRebooted?: boolean;
+  hasAgentRestarted?: boolean;
   exit?: ServerExit;
   wasDiskFull?: boolean;
   /** `open`: on the primary, through connectors. */

@@ -46,8 +46,15 @@ export class IncidentRecorder {
     }
     if (!this.#isRecording) return;
     if (typeof verdict === "object" && records[0]?.toWallMs !== null) this.#begin(records, verdict, before, step);
-    if (verdict === "writable") this.#lastWritable = state;
+    if (verdict === "writable") this.#noteWritable(state);
     this.#follow(records, before, step, verdict === "writable");
+  }
+
+  /** A connector can report that its sessions are gone before the primary's poll is late. */
+  #noteWritable(state: ClusterState): void {
+    const { phase, epoch } = state.durable;
+    const isHeard = phase.kind === "reigning" && state.live.hosts[phase.primary]?.handledAt === state.live.at;
+    if (isHeard || this.#lastWritable?.durable.epoch !== epoch) this.#lastWritable = state;
   }
 
   #begin(records: IncidentRecord[], obstacle: Obstacle, before: ClusterState, { state, events }: ClusterStep): void {
@@ -80,7 +87,7 @@ export class IncidentRecorder {
           each.doubts.some((doubt) => doubt.member === member),
       );
       if (fall && (fall.bootId !== null || (!fall.exit && state.live.hosts[member]?.poll.serverExit)))
-        this.#change(fall, (record) => noteEvidence(record, state));
+        this.#change(fall, (record) => noteEvidence(record, step));
       // An election also doubts a successor whose promotion has failed.
       const isElection = events.some(({ kind }) => kind === "candidate-chosen");
       if (state.durable !== before.durable)

@@ -1,4 +1,5 @@
 /** Puts the stored incidents into words, for the API and for webhooks. */
+import { sentence } from "#shared/domain/problems/declare.ts";
 import { DAY_MS } from "#shared/domain/tolerance.ts";
 import { utcDateAndTime } from "#shared/domain/utc.ts";
 import type { ExitSign } from "#shared/domain/server-exit.ts";
@@ -6,10 +7,12 @@ import type { Status } from "#shared/protocol/api.ts";
 import { personOf } from "#shared/protocol/event-filter.ts";
 import { lengthText } from "#shared/protocol/incident-text.ts";
 import type { Incident, IncidentLine, Incidents } from "#shared/protocol/incidents.ts";
-import type { Cause, IncidentRecord, Span } from "./record.ts";
+import type { Cause, Doubt, IncidentRecord, Span } from "./record.ts";
 import { FOLLOWED, INCIDENTS_KEPT, type IncidentTable } from "./table.ts";
 
 const AVAILABILITY_MS = 30 * DAY_MS;
+/** A problem is resolved within this time of its end. Another one needs longer to be raised and resolved. */
+const JUST_NOW_MS = 18_000;
 
 /** `%` stands for the primary. */
 const CAUSES: Record<Cause, string> = {
@@ -46,11 +49,11 @@ const PLANNED: ReadonlySet<Cause> = new Set([
   "operator-shunned",
 ]);
 
-const SIGNS: Record<ExitSign, string> = {
-  "oom-killer": "The kernel's OOM killer ended a database process on its host.",
-  "no-space": "Its log says that a disk had no space left.",
-  "io-error": "Its log names an I/O error.",
-  "shutdown-request": "Its log says that it was asked to shut down.",
+const SIGNS: Record<ExitSign, [brief: string, evidence: string]> = {
+  "oom-killer": ["OOM killer", "The kernel's OOM killer ended a database process on its host."],
+  "no-space": ["disk full", "Its log says that a disk had no space left."],
+  "io-error": ["I/O error", "Its log names an I/O error."],
+  "shutdown-request": ["shutdown request", "Its log says that it was asked to shut down."],
 };
 
 const ASSURANCES = {
@@ -110,8 +113,20 @@ export function reportIncident(
   };
 }
 
+/** The incident in which the doubt about this member's writes has just ended. */
+export function reportSettledLoss(
+  table: IncidentTable,
+  member: string | null,
+  now: { wallMs: number; problems: Status["problems"] },
+): Incident | undefined {
+  const isSettled = (doubt: Doubt) => doubt.member === member && now.wallMs - (doubt.endedWallMs ?? 0) < JUST_NOW_MS;
+  const record = table.list(FOLLOWED).find(({ doubts }) => doubts.some(isSettled));
+  return (record && reportIncident(table, { id: record.id, ...now })) ?? undefined;
+}
+
 function lineOf(record: IncidentRecord, wallMs: number): IncidentLine {
-  const { id, cause, member, fromWallMs, toWallMs, by } = record;
+  const { id, cause, member, fromWallMs, toWallMs, by, exit } = record;
+  const sign = exit?.signs[0] ? SIGNS[exit.signs[0]][0] : exit?.signal;
   const asker = by !== undefined && /^(?:switch|operator)/.test(cause) ? `, asked for by ${personOf(by)}` : "";
   return {
     id,
@@ -123,7 +138,7 @@ function lineOf(record: IncidentRecord, wallMs: number): IncidentLine {
     isAtMost: record.isAtMost,
     oldPrimary: member,
     newPrimary: record.successor,
-    cause: { code: cause, text: CAUSES[cause].replace("%", member) + asker },
+    cause: { code: cause, text: CAUSES[cause].replace("%", member) + (sign ? ` (${sign})` : "") + asker },
     loss: lossOf(record),
   };
 }
@@ -153,22 +168,34 @@ function lossOf({
   };
   const when = `from ${utcDateAndTime(window.fromWallMs)} to ${utcDateAndTime(window.toWallMs)} UTC`;
   const lost = open.find(({ amount }) => amount !== null);
+  const sequel = open.map(sequelOf).join("");
   if (!lost?.amount) {
-    const outlook = open.some(({ end }) => !end) ? ` This report is corrected when ${member} returns.` : "";
-    return { verdict: "possible", window, text: `Writes that were acknowledged ${when} are in doubt.${outlook}` };
+    const outlook = open.some(({ end, rebuild }) => !end && !rebuild)
+      ? ` This report is corrected when ${member} returns.`
+      : "";
+    return {
+      verdict: "possible",
+      window,
+      text: `Writes that were acknowledged ${when} are in doubt.${outlook}${sequel}`,
+    };
   }
   const amount = `${lost.amount.bytes} ${lost.amount.unit ?? "bytes of WAL"}`;
   return {
     verdict: "certain",
     window,
-    text: `${lost.member} had at least ${amount} that ${successor} lacks. Check the writes ${when}.`,
+    text: `${lost.member} had at least ${amount} that ${successor} lacks. Any write that was acknowledged ${when} may be lost.${sequel}`,
   };
+}
+
+function sequelOf({ member, rebuild, acknowledgedBy }: Doubt): string {
+  const rebuilt = rebuild ? ` ${sentence(`${member} was rebuilt by ${rebuild}`)}` : "";
+  return acknowledgedBy ? `${rebuilt} The loss was acknowledged by ${personOf(acknowledgedBy)}.` : rebuilt;
 }
 
 function evidenceOf({ exit, hasRebooted, wasDiskFull, cause }: IncidentRecord): string[] {
   const found = [
     exit?.signal && `It was ended by ${exit.signal}.`,
-    ...(exit?.signs.map((sign) => SIGNS[sign]) ?? []),
+    ...(exit?.signs.map((sign) => SIGNS[sign][1]) ?? []),
     wasDiskFull && cause !== "disk-full" && "Its disk was full.",
     hasRebooted && "Its host was booted again before its agent returned.",
   ];
@@ -183,11 +210,11 @@ function sessionsOf({ member, fencedWallMs, sessions: { open, terminated, moved 
 }
 
 function unknownsOf(record: IncidentRecord, unobservedMs: number): string[] {
-  const { member, cause, isAtMost, bootId, fencedWallMs } = record;
+  const { member, cause, isAtMost, bootId, fencedWallMs, hasAgentRestarted } = record;
   const isUnexplained = evidenceOf(record).length === 0;
   const suspects =
     bootId === null && fencedWallMs !== null
-      ? "a pause, its network or its agent; its host was not rebooted"
+      ? `${hasAgentRestarted ? "its agent was started again, and its log may say why" : "a pause, its network or its agent"}; its host was not rebooted`
       : "its host, its network or its agent";
   const found = [
     isAtMost && `When writes stopped: ${member} may have served clients while it was not heard.`,

@@ -57,7 +57,7 @@ export class Writability {
       return { ...since, cause: "cause" in phase ? phase.cause : "no-primary" };
     if (!members(state).some((host) => isOnTime(state, host))) return "unknown";
     const symptom = primarySymptom(state, phase.primary) ?? replicasSymptom(state, phase.primary);
-    this.#noteGrowth(state, phase.primary, symptom?.cause === "commits-wait");
+    this.#noteGrowth(state, phase.primary, durability !== "sync" || symptom?.cause === "commits-wait");
     const { fromAt, toAt, seenAt } = this.#growth;
     const [wasSteady, isGrowing] = [toAt - fromAt >= STEADY_MS, at - seenAt <= pauseMs(state)];
     if (!symptom) {
@@ -68,14 +68,15 @@ export class Writability {
     const isDated = wasSteady && toAt >= symptom.sinceAt - NOTICE_MS;
     const earliestAt = Math.max(toAt, Math.min(symptom.sinceAt, since.sinceAt));
     // A primary that nobody hears may serve its clients, unless its commits wait for replicas.
-    const isAtMost = cause === "agent-silent" ? !isDated || durability !== "sync" : !isDated && since.isAtMost;
+    const isUnheard = cause === "agent-silent" || cause === "unresponsive";
+    const isAtMost = isUnheard ? !isDated || durability !== "sync" : !isDated && since.isAtMost;
     const isEnded = symptom.isProof && (cause === "server-died" || cause === "commits-wait");
     this.#suspected = { cause, sinceAt: isDated && !(isEnded && isGrowing) ? toAt : earliestAt, isAtMost };
     if (isGrowing && !isEnded) return wasSteady && fromAt >= symptom.sinceAt ? "writable" : "unknown";
     return symptom.isProof || isDated ? this.#suspected : "unknown";
   }
 
-  /** By the replicas, or by the primary while too few of them are heard. */
+  /** By the replicas; also by the primary if its commits need none, or too few of them are heard. */
   #noteGrowth(state: ClusterState, primary: string, trustsPrimary: boolean): void {
     for (const { poll, received } of members(state)) {
       if (!received || received.at <= this.#growth.seenAt || (poll.host === primary && !trustsPrimary)) continue;

@@ -700,7 +700,10 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   /** The dataservice, if the caller has this right. */
   #find(caller: Caller, right: Right): Answer<Dataservice> {
     if (!this.#dataservice) {
-      return refuse("unknown-dataservice", `dataservice '${this.ctx.id.name ?? "?"}' does not exist: create it first`);
+      return refuse(
+        "unknown-dataservice",
+        `dataservice '${this.ctx.id.name ?? "?"}' does not exist: check its name, or create it first`,
+      );
     }
     this.#dataservice.logStart();
     const refused = this.#rights.refuse(caller, right) ?? this.#rate.refuse(caller, this.#clock.read().wallMs);

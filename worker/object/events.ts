@@ -184,7 +184,14 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   ],
   "connectors-holding": ["primary", () => "Connectors hold new clients.", INTERNAL],
   "sessions-purging": ["primary", (e) => `The sessions on ${e.member} are being terminated.`, INTERNAL],
-  "sessions-purged": ["primary", (e) => `${e.count} sessions on ${e.member} were terminated.`, INTERNAL],
+  "sessions-purged": [
+    "primary",
+    (e) =>
+      e.count === 1
+        ? `1 session on ${e.member} was terminated.`
+        : `${e.count} sessions on ${e.member} were terminated.`,
+    INTERNAL,
+  ],
   "sessions-moved": [
     "primary",
     (e) => `Connectors moved ${e.moved} sessions${e.cut.map((each) => `; cut ${cutText(each)}`).join("")}.`,

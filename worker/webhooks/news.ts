@@ -36,7 +36,7 @@ export interface Happening {
   id: number;
   event: { kind: string };
   dataservice: string;
-  /** With an event that gives clients a primary again. */
+  /** With an event that gives clients a primary again, or resolves `writes-lost`. */
   incident?: Incident | undefined;
 }
 
@@ -56,7 +56,7 @@ export function newsOf(
       null,
     ];
   const harm = outageHarm(happened, dataservice);
-  if (harm === null) return [otherNews(happened, dataservice), outage];
+  if (harm === null) return [otherNews(happened, dataservice, incident), outage];
   const isCovered = happened.kind === "problem-raised" && outage?.covers?.includes(happened.code) === true;
   if (isCovered || outage?.lastText === harm.lastText) return [null, outage];
   const since = outage?.since ?? id;
@@ -96,7 +96,7 @@ function outageHarm(event: KnownEvent, dataservice: string): Omit<Outage, "since
   return { lastText, covers: OF_FAILOVER };
 }
 
-function otherNews(event: KnownEvent, dataservice: string): News | null {
+function otherNews(event: KnownEvent, dataservice: string, corrected: Incident | undefined): News | null {
   if (event.kind !== "problem-raised" && event.kind !== "problem-resolved") {
     const text = noteText(event, dataservice);
     return text === null ? null : { text, incident: null };
@@ -106,7 +106,8 @@ function otherNews(event: KnownEvent, dataservice: string): News | null {
   const isSaid = isOver && (event.replacedBy !== undefined || event.isRecovered === true);
   if (event.severity === "info" || isSaid) return null;
   const incident = event.severity === "critical" ? { key: event.cause, isOver } : null;
-  return { text: problemText(event, dataservice), incident };
+  const outcome = corrected && `Resolved in ${dataservice}, incident ${corrected.id}: ${corrected.loss.text}`;
+  return { text: outcome ?? problemText(event, dataservice), incident };
 }
 
 function problemText(event: ProblemEvent, dataservice: string): string {

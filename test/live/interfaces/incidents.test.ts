@@ -1,5 +1,6 @@
 /** `rex incidents` beside what clients have seen. Spec: INCIDENT-1, INCIDENT-2, INCIDENT-3 */
 import { expect, onTestFinished, test } from "vitest";
+import { WritingClients } from "../../harness/clients.ts";
 import { DATASERVICE } from "../../harness/cluster.ts";
 import { type Database, POSTGRES } from "../../harness/database.ts";
 import { MARIADB } from "../../harness/mariadb.ts";
@@ -45,6 +46,7 @@ test("a crash names its signal, and not the statement", async () => {
   await expect(administer(POSTGRES, cluster.member("db1"), crash)).rejects.toThrow(/./);
   await cluster.untilPrimary({ afterEpoch: 1 });
   await eventually("the signal", async () => (await printed()).includes("ended by SIGSEGV"));
+  expect(await printed()).toContain("The server of db1 stopped (SIGSEGV).");
   expect(await printed()).not.toContain("secret");
 });
 
@@ -61,6 +63,29 @@ test("a write that is lost with its host lies in the window", async () => {
   const { window } = (await last()).loss;
   expect(window?.fromWallMs).toBeLessThan(wallMs);
   expect(window?.toWallMs).toBeGreaterThan(wallMs);
+  await rexAt(cluster.coordinator, "datasource", "db1", "recover");
+  await rexAt(cluster.coordinator, "datasource", "db1", "acknowledge", "--yes");
+  expect((await last()).loss.text).toMatch(/db1 was rebuilt by .*1 commit.* is kept in .* acknowledged by admin\.$/);
+});
+
+test("replicas that receive nothing do not prove that asynchronous writes have stopped", async () => {
+  const { cluster, last } = await start(POSTGRES);
+  const clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: 30_000, everyMs: 100 });
+  onTestFinished(() => clients.abandon());
+  const untilWritten = (count: number) => eventually("writes", () => clients.kept.acks.length >= count);
+  await clients.start();
+  await untilWritten(50);
+  // The agent's own session is one of them.
+  const senders = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walsender'";
+  for (const { pid } of await administer(POSTGRES, cluster.member("db1"), senders))
+    process.kill(Number(pid), "SIGSTOP");
+  await untilWritten(95);
+  const wallMs = Date.now();
+  await cluster.host("db1").crash();
+  await cluster.untilPrimary({ afterEpoch: 1 });
+  const { isAtMost, fromWallMs } = await last();
+  expect(isAtMost || fromWallMs > wallMs - 2_000).toBe(true);
+  expect((await rexAt(cluster.coordinator, "incidents", "last")).stdout).toMatch(/cut: [1-9]\d* through connectors/);
 });
 
 test("the report is corrected when the host returns with nothing of its own", async () => {
@@ -71,4 +96,5 @@ test("the report is corrected when the host returns with nothing of its own", as
   await cluster.host("db1").start();
   await rexAt(cluster.coordinator, "datasource", "db1", "recover");
   await eventually("the correction", async () => (await last()).loss.verdict === "none");
+  expect(await printed()).toContain("its agent was started again");
 });
