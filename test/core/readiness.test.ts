@@ -164,11 +164,16 @@ describe("a risk", () => {
     expect(readiness(cluster).findings).toEqual([]);
   });
 
-  test("is a promise that the primary needed, because it did not reach the coordinator", () => {
+  test("is a promise that outlasts a lease; that of one late reply is only a warning", () => {
     const cluster = healthy();
-    say(cluster, "db2", { promises: [{ holder: "db1", epoch: 1, remainingMs: 6_000 }] });
-    live(cluster, 50);
-    expect(readiness(cluster).findings).toMatchObject([{ code: "promises-in-use", member: null }]);
+    const after = (remainingMs: number) => {
+      say(cluster, "db2", { promises: [{ holder: "db1", epoch: 1, remainingMs }] });
+      live(cluster, 50);
+      return readiness(cluster);
+    };
+    const promise = expect.objectContaining({ code: "promises-in-use", member: null });
+    expect(after(5_000)).toMatchObject({ ready: true, warnings: expect.arrayContaining([promise]) });
+    expect(after(60_000).findings).toEqual([promise]);
   });
 
   test("is a replica with much to apply; a paused one is a problem already", () => {

@@ -313,7 +313,7 @@ export const RISKS = {
     remedy: ({ primary, isAfterTakeover }) =>
       isAfterTakeover ? "" : `If this happens again, check the network between ${primary} and the coordinator.`,
     severity: "info",
-    note: "A failover waits until the members' promises have expired (ALONE-4). Just after a takeover it names that as the cause, and needs no action.",
+    note: "A failover waits until the members' promises have expired (ALONE-4). It fails `validate` only if they outlast a lease. After a takeover it needs no action.",
   }),
   "replay-late": rowsWith({ member: "db2", log: "WAL" })({
     detail: ({ member, log }) => `${member} has a large backlog of ${log} to apply, which would delay its promotion.`,

@@ -25,6 +25,13 @@ export function risksOf(state: ClusterState): Problem[] {
   ].filter((risk) => risk !== null);
 }
 
+/** One late reply causes promises that end before a lease of this moment would be taken to have expired. */
+export function isBriefPromise(state: ClusterState, { code }: Problem): boolean {
+  const { durable, lease, live } = state;
+  if (code !== "promises-in-use" || lease === null) return false;
+  return (promisedUntil(state) ?? live.at) - live.at <= expiryWaitMs(lease, durable.settings);
+}
+
 /** A primary needs promises only if its agent does not reach the coordinator. */
 function promisesRisk(state: ClusterState, primary: MemberName): Problem | null {
   const until = promisedUntil(state);
