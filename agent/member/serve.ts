@@ -38,6 +38,7 @@ import { listenToOperator } from "./service/continue.ts";
 import { staySmall } from "../process/memory.ts";
 import { surviveFaults } from "../process/faults.ts";
 import { ServerExitWatch } from "./server-exit.ts";
+import { IN_EFFECT_TIMEOUT_MS, noteInEffect } from "./state/loaded.ts";
 
 /** A guardian starts in a fraction of a second. Without one the agent continues, and logs that. */
 const GUARDIAN_TIMEOUT_MS = 2_000;
@@ -221,6 +222,7 @@ export async function serve(parts: {
     },
     "agent started",
   );
+  void Promise.resolve(connector?.untilStarted(IN_EFFECT_TIMEOUT_MS)).then(() => noteInEffect(config.state_directory));
   const status = await ended;
   ending.abort();
   shell.stop();

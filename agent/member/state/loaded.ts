@@ -5,17 +5,34 @@ import { join } from "node:path";
 import { ConfigError, parseConfig, readText, type AgentConfig } from "../../config/config.ts";
 
 export const LOADED_FILE = "loaded.json";
+/** Setup waits so long for a new connector. */
+export const IN_EFFECT_TIMEOUT_MS = 10_000;
 
 /** The file and the token are kept as digests. */
 interface Loaded {
   pid: number;
   file: string;
   token: string;
+  /** Whether its connector, if it has one, has replaced that of the earlier configuration. */
+  isInEffect?: true;
 }
 
 export function noteLoaded(config: AgentConfig, text: string): void {
-  const path = join(config.state_directory, LOADED_FILE);
-  const loaded: Loaded = { pid: process.pid, file: digestOf(text), token: digestOf(config.token) };
+  writeNote(config.state_directory, { pid: process.pid, file: digestOf(text), token: digestOf(config.token) });
+}
+
+export function noteInEffect(stateDirectory: string): void {
+  const loaded = readNote(stateDirectory);
+  if (loaded) writeNote(stateDirectory, { ...loaded, isInEffect: true });
+}
+
+export function isInEffect(stateDirectory: string, pid: number | null): boolean {
+  const loaded = readNote(stateDirectory);
+  return loaded?.pid === pid && loaded.isInEffect === true;
+}
+
+function writeNote(stateDirectory: string, loaded: Loaded): void {
+  const path = join(stateDirectory, LOADED_FILE);
   try {
     rmSync(path, { force: true });
     writeFileSync(path, JSON.stringify(loaded), { mode: 0o600, flag: "wx" });

@@ -13,7 +13,7 @@ import { socketAddresses, socketChanges } from "./socket-unit.ts";
 import * as units from "./units.ts";
 import { until } from "../../os/wait.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { hasLoaded } from "../../member/state/loaded.ts";
+import { hasLoaded, IN_EFFECT_TIMEOUT_MS, isInEffect } from "../../member/state/loaded.ts";
 import { routerAccount } from "./router-account.ts";
 import { SetupError, writeFile, type Change } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
@@ -117,6 +117,7 @@ async function restartInContainer(host: Host, values: ConfigValues, isChanged: b
     const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(host.patienceMs) };
     if (!(await until(patience, () => ![null, pid].includes(agentPid(stateDirectory)))))
       throw new SetupError(["the agent does not come up: the container's log says why"]);
+    await untilInEffect(host, stateDirectory);
   };
   return [{ what: `restart the agent: ${await effectOfRestart(values)}`, details: [], apply }];
 }
@@ -168,6 +169,13 @@ async function untilUp(host: Host, stateDirectory: string): Promise<void> {
   if (host.patienceMs > 0 && !(await until(patience, () => agentPid(stateDirectory) !== null))) {
     throw new SetupError([`the agent does not come up: journalctl --unit ${units.AGENT_UNIT} says why`]);
   }
+  await untilInEffect(host, stateDirectory);
+}
+
+/** The old connector serves new clients until then. A missing note is no error: the disk may be full. */
+async function untilInEffect({ patienceMs }: Host, stateDirectory: string): Promise<void> {
+  const deadline = new Deadline(Math.min(patienceMs, IN_EFFECT_TIMEOUT_MS));
+  await until({ everyMs: POLL_EVERY_MS, deadline }, () => isInEffect(stateDirectory, agentPid(stateDirectory)));
 }
 
 export function unitFile(host: Host, name: string, content: string): Change[] {
