@@ -48,7 +48,8 @@ onHosts(
       for (const host of [db1, db2, db3]) {
         const [flush, show, ...rest] = textOf("delete-domain", { "(N)": "(7)" }).split("\n");
         const [file = ""] = (await host.type("mariadb -N", `${flush}${show}`)).split("\t");
-        await host.type("mariadb", rest.join("\n").replace("FILE", file));
+        // Repeated, as the page says: MariaDB purges no file before its binlog checkpoint.
+        await company.shows(host, `mariadb -e "${rest.join(" ").replace("FILE", file)}"`, /^/);
       }
       expect((await company.settled()).primary.name).toBe("db1");
     });
