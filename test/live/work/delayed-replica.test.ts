@@ -30,9 +30,11 @@ test.each([
   else await runAsAgent(delayed, ...DELAY[database.engine]);
   await cluster.untilSettled();
   await run("INSERT INTO orders VALUES (1)");
-  await eventually("its lag", async () => {
+  // It reconnects when it leaves the synchronous set, and lags meanwhile too.
+  await eventually("its lag, with the row received", async () => {
     const { datasources } = await cluster.status();
-    return datasources.some(({ member, latencyMs }) => member === "db2" && (latencyMs ?? 0) > 2_000);
+    const hasAll = new Set(datasources.map(({ position }) => position?.lsn)).size === 1;
+    return hasAll && datasources.some(({ member, latencyMs }) => member === "db2" && (latencyMs ?? 0) > 2_000);
   });
 
   const { status, stdout, stderr } = await cluster.rex(command.split(" "));
