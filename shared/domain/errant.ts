@@ -32,3 +32,8 @@ export function errantText({ count, gtids, listed, unread }: Omit<Errant, "isHar
   const all = count > listed.length ? ` (${gtids})` : "";
   return `${count} errant transaction${count === 1 ? "" : "s"}${all}: ${parts.join(", ")}`;
 }
+
+/** Cuts a rebuild's report off where `errantText` begins to list statements. Agents of all versions send the report as text. */
+export function withoutStatements(report: string): string {
+  return report.replace(/(\d errant transactions?)[^]*/, "$1");
+}

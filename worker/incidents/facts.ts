@@ -1,6 +1,7 @@
 /** What each step of the machine adds to an incident, also long after its end. These functions change the record. */
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
+import { withoutStatements } from "#shared/domain/errant.ts";
 import { eventText } from "../object/events.ts";
 import type { IncidentRecord } from "./record.ts";
 import type { Obstacle } from "./writability.ts";
@@ -133,7 +134,8 @@ export function noteEvidence(record: IncidentRecord, { state: { live }, events }
   const { serverExit, place } = host.poll;
   if (serverExit?.epoch === record.epoch && record.fencedWallMs !== null) record.exit = serverExit;
   if (record.bootId !== null && (bootOf(place) ?? record.bootId) !== record.bootId) record.hasRebooted = true;
-  if (record.bootId !== null && events.some(({ kind }) => kind === "agent-started")) record.hasAgentRestarted = true;
+  const isNewAgent = events.some((event) => event.kind === "agent-started" && event.host === record.member);
+  if (record.bootId !== null && isNewAgent) record.hasAgentRestarted = true;
   if (record.toWallMs !== null) record.bootId = null;
 }
 
@@ -153,8 +155,7 @@ export function noteLoss(
     // A replica's own writes belong to no incident.
     if (!doubt && (was?.role === "primary" || record.toWallMs === null)) record.doubts.push({ member, amount });
     if (doubt && was?.role === "primary") doubt.amount = amount ?? doubt.amount;
-    // A list of errant transactions has the beginnings of their statements.
-    if (doubt && added?.report) doubt.rebuild ??= added.report.replace(/ It had \d+ errant transaction[^]*/, "");
+    if (doubt && added?.report) doubt.rebuild ??= withoutStatements(added.report);
   } else if (doubt && (is?.lostWrites?.length ?? 0) < (was?.lostWrites?.length ?? 0)) {
     const isByOperator = events.some(({ kind }) =>
       ["loss-acknowledged", "member-removed", "host-replaced", "coordinator-restated"].includes(kind),

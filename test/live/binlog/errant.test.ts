@@ -5,7 +5,7 @@
 import { existsSync, readdirSync } from "node:fs";
 import { dirname } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import type { Errant } from "#shared/domain/errant.ts";
+import { type Errant, withoutStatements } from "#shared/domain/errant.ts";
 import { coversPosition } from "#shared/domain/position.ts";
 import { UNFOUNDED } from "../../../agent/engine/conditions.ts";
 import { type EngineOutcome, UNWATCHED } from "../../../agent/engine/engine.ts";
@@ -79,6 +79,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
     const outcome = await recover(db2, db1);
     expect(outcome).toMatchObject({ ok: true, detail: expect.stringContaining("without a copy") as string });
+    expect(withoutStatements(outcome.detail ?? "")).toMatch(/no data was changed by its 3 errant transactions$/);
     expect(readdirSync(db2.home).filter((name) => name.startsWith("data."))).toEqual([]);
     expect(readdirSync(/kept in (\S+)$/.exec(outcome.detail ?? "")?.[1] ?? "")).toHaveLength(2);
     await db1.sql("INSERT INTO app.kept VALUES (2, 'afterwards')");
@@ -149,6 +150,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     expect(await valueOn(db1, "SELECT @@event_scheduler")).toBe("OFF");
     const { ok, detail = "" } = await recover(db1, db2);
     expect([ok, detail]).toEqual([true, expect.stringContaining(`${errant.listed[0]?.gtid} (INSERT app.kept)`)]);
+    expect(withoutStatements(detail)).toMatch(/It had 3 errant transactions$/);
     expect(detail).toMatch(/ were written (at|from) 2\d{3}-.* UTC/);
     const [, file = ""] = /binlog -v \S+ (\S+\.diverged-\S+)`$/.exec(detail) ?? [];
     expect([existsSync(file), detail.includes("secret")]).toEqual([true, false]);
