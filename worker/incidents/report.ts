@@ -11,8 +11,6 @@ import type { Cause, Doubt, IncidentRecord, Span } from "./record.ts";
 import { FOLLOWED, INCIDENTS_KEPT, type IncidentTable } from "./table.ts";
 
 const AVAILABILITY_MS = 30 * DAY_MS;
-/** A problem is resolved within this time of its end. Another one needs longer to be raised and resolved. */
-const JUST_NOW_MS = 18_000;
 
 /** `%` stands for the primary. */
 const CAUSES: Record<Cause, string> = {
@@ -111,17 +109,6 @@ export function reportIncident(
       code === "writes-lost" ? `Check the writes in doubt. ${remedy}` : `${detail} ${remedy}`.trim(),
     ),
   };
-}
-
-/** The incident in which the doubt about this member's writes has just ended. */
-export function reportSettledLoss(
-  table: IncidentTable,
-  member: string | null,
-  now: { wallMs: number; problems: Status["problems"] },
-): Incident | undefined {
-  const isSettled = (doubt: Doubt) => doubt.member === member && now.wallMs - (doubt.endedWallMs ?? 0) < JUST_NOW_MS;
-  const record = table.list(FOLLOWED).find(({ doubts }) => doubts.some(isSettled));
-  return (record && reportIncident(table, { id: record.id, ...now })) ?? undefined;
 }
 
 function lineOf(record: IncidentRecord, wallMs: number): IncidentLine {

@@ -17,7 +17,7 @@ import { step } from "#shared/core/cluster/step.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { type Clock, type ClusterRequest, CoordinatorShell } from "#shared/core/cluster/shell.ts";
 import type { Tolerance } from "#shared/domain/tolerance.ts";
-import { refuse, type Answer, type Refused } from "../answer.ts";
+import type { Answer, Refused } from "../answer.ts";
 import { Deliverer } from "../webhooks/deliverer.ts";
 import { disableWebhook } from "../webhooks/manage-webhooks.ts";
 import { Alarm, dueAt, isAtRest } from "./alarm.ts";
@@ -25,12 +25,10 @@ import { refusedEvent } from "./events.ts";
 import { ProblemWatch } from "./problem-watch.ts";
 import { Silences } from "./silences.ts";
 import { StandbyAlerts } from "./standby-alerts.ts";
-import { StaleInstance, type Instance, type Store } from "./store.ts";
+import type { Instance, Store } from "./store.ts";
 import { IncidentRecorder } from "../incidents/recorder.ts";
-import { reportIncident } from "../incidents/report.ts";
-import type { Incident } from "#shared/protocol/incidents.ts";
-import type { LogEvent } from "#shared/core/cluster/events.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { attachedIncident } from "../incidents/attached.ts";
+import { attempt } from "./attempt.ts";
 
 const HEARTBEAT_EVERY_MS = 60_000;
 
@@ -104,7 +102,7 @@ export class Dataservice {
           return next;
         },
         store: (before, next, { wallMs }) =>
-          store.save(before, next, wallMs, (event) => this.#incidentEndedBy(event, next)),
+          store.save(before, next, wallMs, (event) => attachedIncident(store.incidents, event, next.state)),
       },
       { ...store.load(), generation: this.#instance.generation, place, random: Math.random() },
     );
@@ -281,14 +279,6 @@ export class Dataservice {
     return done;
   }
 
-  #incidentEndedBy({ kind }: LogEvent, { state }: ClusterStep): Incident | undefined {
-    if (kind !== "primary-opened" && kind !== "failover-completed" && kind !== "switch-completed") return undefined;
-    const found = attempt("incident", () =>
-      reportIncident(this.#store.incidents, { wallMs: state.live.wallMs, problems: statusOf(state, "").problems }),
-    );
-    return (found.ok && found.value) || undefined;
-  }
-
   #dueMs(): number | null {
     if (this.referral) return null;
     return dueAt(this.state, [this.#deliverer.dueMs(), this.problems.dueMs(this.state, this.#clock.last)]);
@@ -305,17 +295,6 @@ export class Dataservice {
       this.#store.assertCurrent(this.#instance);
       return change();
     });
-  }
-}
-
-/** After a failure nothing has changed: the last stored state stays in force. Spec: ID-11 */
-function attempt<T>(event: string, change: () => T): Answer<T> {
-  try {
-    return { ok: true, value: change() };
-  } catch (error) {
-    if (error instanceof StaleInstance) return refuse("coordinator-unavailable", `${error.message}: try again`);
-    console.error(JSON.stringify({ message: "step failed, nothing persisted", event, error: String(error) }));
-    return refuse("internal", `handling a ${event} failed and changed nothing: the coordinator's log says why`);
   }
 }
 

@@ -1,18 +1,10 @@
 /** Reviews the problems of a dataservice, stores which are raised, and writes their events. */
 import { type Beside, problemListOf } from "#shared/core/cluster/problem-list.ts";
-import {
-  isSilenceRaised,
-  type ProblemEvent,
-  type Raised,
-  REVIEW_EVERY_MS,
-  reviewProblems,
-} from "#shared/core/cluster/problems/raised.ts";
+import { isSilenceRaised, type Raised, REVIEW_EVERY_MS, reviewProblems } from "#shared/core/cluster/problems/raised.ts";
 import type { CoordinatorSite } from "#shared/core/cluster/problems/sites.ts";
 import type { Time } from "#shared/core/cluster/shell.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
-import type { Incident } from "#shared/protocol/incidents.ts";
-import { reportSettledLoss } from "../incidents/report.ts";
+import { attachedIncident } from "../incidents/attached.ts";
 import { failedRecoveries } from "./operations.ts";
 import type { Store } from "./store.ts";
 
@@ -67,15 +59,10 @@ export class ProblemWatch implements Beside {
     if (events.length > 0 || hasChanged)
       this.#transaction(() => {
         this.#store.saveRaised(raised);
-        for (const event of events) this.#store.appendEvent(event, now.wallMs, () => this.#correctedBy(event, state));
+        for (const event of events)
+          this.#store.appendEvent(event, now.wallMs, () => attachedIncident(this.#store.incidents, event, state));
       });
     this.#raised = raised;
-  }
-
-  #correctedBy({ kind, code, member }: ProblemEvent, state: ClusterState): Incident | undefined {
-    if (kind !== "problem-resolved" || code !== "writes-lost") return undefined;
-    const { problems } = statusOf(state, "");
-    return reportSettledLoss(this.#store.incidents, member, { wallMs: state.live.wallMs, problems });
   }
 }
 

@@ -1,0 +1,13 @@
+import { type Answer, refuse } from "../answer.ts";
+import { StaleInstance } from "./store.ts";
+
+/** After a failure nothing has changed: the last stored state stays in force. Spec: ID-11 */
+export function attempt<T>(event: string, change: () => T): Answer<T> {
+  try {
+    return { ok: true, value: change() };
+  } catch (error) {
+    if (error instanceof StaleInstance) return refuse("coordinator-unavailable", `${error.message}: try again`);
+    console.error(JSON.stringify({ message: "step failed, nothing persisted", event, error: String(error) }));
+    return refuse("internal", `handling a ${event} failed and changed nothing: the coordinator's log says why`);
+  }
+}
