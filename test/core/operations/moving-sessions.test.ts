@@ -174,3 +174,15 @@ test("a host that shuts down does not wait for the target's readers beforehand",
   live(cluster, 200);
   expect(routeOf(cluster, "read-write").prepareFor).toEqual({ op: cluster.state.durable.plan!.op, target: "db3" });
 });
+
+// Spec: KEEP-7
+test("a switch waits for the sessions of a connector whose agent restarts, until that counts as silent", () => {
+  const cluster = switchRows["switch-preparing"]();
+  const told = listen(cluster);
+  const forecast = { keepsSessions: true, wouldCut: [] };
+  poll(cluster, ROUTER, { protocol: 5, connector: { ...cluster.polls[ROUTER]!.connector!, active: 0, forecast } });
+  live(cluster, MEDIUM_SETTINGS.silentMs - 1_000, { silent: [ROUTER] });
+  expect(stepOf(cluster)).toBe("preparing");
+  live(cluster, 5_000, { silent: [ROUTER] });
+  expect(endOf(told, "switch")).toBe("succeeded");
+});

@@ -17,6 +17,8 @@ import { until } from "../../harness/until.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 
 const PATIENCE = { deadlineMs: 90_000, everyMs: 100 };
+/** Longer than an agent counts as heard. */
+const SLOW_START_MS = 4_000;
 
 describe.each([POSTGRES, MARIADB])("$title", (database) => {
   let stage: Stage;
@@ -62,8 +64,11 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     expect(readFileSync(`/proc/${first[0]}/status`, "utf8")).not.toMatch(/^[UG]id:.*\b0\b/m);
     for (const isKilled of [false, true]) {
       if (isKilled) router().killAgent();
-      await router().upgradeAgent();
-      await switchOver();
+      else await router().upgradeAgent();
+      const switching = switchOver();
+      // Spec: KEEP-7
+      if (isKilled) await pause(SLOW_START_MS).then(() => router().upgradeAgent());
+      expect((await switching).transcript.join("\n")).toMatch(/MOVED 1[0123] SESSIONS/);
       expect(pids()).toEqual(first);
     }
     await upgrade();

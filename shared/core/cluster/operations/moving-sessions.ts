@@ -4,7 +4,7 @@ import type { Route, SessionPreparation } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
 import type { Epoch } from "../../../domain/reign.ts";
 import { emit, type StepContext } from "../context.ts";
-import { isHeard, isStoppedByHost, streamsFrom } from "../datasources.ts";
+import { isHeard, isSilent, isStoppedByHost, streamsFrom } from "../datasources.ts";
 import type { ClusterState } from "../state.ts";
 
 /** The first protocol version with `prepareFor`. */
@@ -15,12 +15,14 @@ export function isSavingSessions({ durable: { plan } }: ClusterState): boolean {
   return plan?.step.kind === "preparing" && plan.step.stage?.kind === "saving-sessions";
 }
 
-/** The hosts that are heard and keep sessions, and have not prepared them for the switch under way. */
+/** The hosts that keep sessions, and have not prepared them for this switch. A connector serves on while its agent restarts. */
 export function unpreparedHosts(state: ClusterState): HostName[] {
   return Object.entries(state.live.hosts).flatMap(([name, { poll }]) => {
     const { forecast, sessions, active = 0 } = poll.connector ?? {};
-    const isKeeping = poll.protocol >= KNOWS_PREPARATION && forecast?.keepsSessions === true && active > 0;
-    return isKeeping && sessions?.preparedFor !== state.durable.plan?.op && isHeard(state, name) ? [name] : [];
+    // Clients may have connected since that poll.
+    const mayHaveSessions = active > 0 || poll.connector?.state === "online";
+    const isKeeping = poll.protocol >= KNOWS_PREPARATION && forecast?.keepsSessions === true && mayHaveSessions;
+    return isKeeping && sessions?.preparedFor !== state.durable.plan?.op && !isSilent(state, name) ? [name] : [];
   });
 }
 
