@@ -3,7 +3,7 @@ import { judge, limitRow, type Requirement, type EngineCheck } from "../requirem
 import { codeOf, type ConnectionTarget, textOf, withConnection } from "./connection/connection.ts";
 import { type BinlogEngine, settingsOf } from "./settings.ts";
 
-export const ANSWER_MS = 3_000;
+export const ANSWER_MS = 6_000;
 /** ER_WRONG_COMPRESSION_ALGORITHM_CLIENT of MySQL, which lets nobody in who could read the setting. */
 const WRONG_COMPRESSION = 3_922;
 

@@ -26,11 +26,11 @@ import { makeEngine } from "../../engine/registry.ts";
 import { within } from "../../os/deadline.ts";
 
 /** The limit for each part of the checks. Every question in it has a shorter one. */
-const PART_MS = 8_000;
+const PART_MS = 14_000;
 const PROGRESS_EVERY_MS = 1_000;
 
 const OF_HOST = [CONFIGURATION, ...PASSWORD_FILES, ...HOST];
-const FINISHES: Declared = { code: "check-finishes", line: "*", must: "each part of the check ends within 8 s" };
+const FINISHES: Declared = { code: "check-finishes", line: "*", must: "each part of the check ends within 14 s" };
 
 /** What is required of every host, whatever its engine. */
 export const HOST_REQUIREMENTS: Record<string, Declared[]> = {

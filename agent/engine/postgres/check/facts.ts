@@ -10,7 +10,8 @@ import { LACKING_FUNCTIONS_SQL } from "./version.ts";
 
 /** For another member's answer. */
 export const ASK_MS = 2_000;
-const ALL_MS = 3_000;
+/** A new backend on a busy host can need seconds. */
+const ALL_MS = 8_000;
 const SIZE_TIMEOUT_MS = 1_000;
 
 export interface Slot {
