@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { OwnedChild } from "../harness/child.ts";
-import { clientFor, isHealthy } from "../harness/coordinator.ts";
+import { clientFor, lookAtHealth } from "../harness/coordinator.ts";
 import { median } from "../harness/figures.ts";
 import { fixedPorts } from "../harness/ports.ts";
 import { REX, runRex } from "../harness/rex.ts";
@@ -72,8 +72,8 @@ async function start(name: string, at: number, ...words: string[]): Promise<void
     logFile: join(tempdir, `${name}.log`),
   });
   coordinators.push(child);
-  await until(`${name} answers`, { deadlineMs: 60_000, everyMs: 200 }, async () =>
-    (await isHealthy(`http://127.0.0.1:${at}`)) ? { found: true } : { missing: child.logTail() },
+  await until(`${name} answers`, { deadlineMs: 60_000, everyMs: 200 }, () =>
+    lookAtHealth(`http://127.0.0.1:${at}`, child),
   );
 }
 

@@ -7,7 +7,7 @@ import { OwnedChild } from "./child.ts";
 import { median } from "./figures.ts";
 import { fixedPorts } from "./ports.ts";
 import { QUICK_REX } from "./rex.ts";
-import { until } from "./until.ts";
+import { type Look, until } from "./until.ts";
 
 const START_DEADLINE_MS = 30_000;
 const POLL_EVERY_MS = 20;
@@ -108,7 +108,7 @@ export class RealCoordinator {
     await until("the coordinator answers", { deadlineMs: START_DEADLINE_MS, everyMs: POLL_EVERY_MS }, async () => {
       if (!child.isRunning)
         throw new Error(`the coordinator ended while it started (${await child.ended}):\n${child.logTail()}`);
-      return (await isHealthy(this.url)) ? { found: true } : { missing: `no answer at ${this.url}/healthz` };
+      return lookAtHealth(this.url, child);
     });
   }
 
@@ -134,12 +134,14 @@ export function clientFor(url: string, token: string, signal: AbortSignal): Clie
   return createClient(settings, signal);
 }
 
-export async function isHealthy(url: string): Promise<boolean> {
+/** Whether the coordinator that `child` runs answers. If not, says why, with the end of its log. */
+export async function lookAtHealth(url: string, child: OwnedChild): Promise<Look<true>> {
+  const missing = (why: unknown) => ({ missing: `${url}/healthz: ${String(why)}\n${child.logTail()}` });
   try {
     const response = await fetch(`${url}/healthz`, { signal: AbortSignal.timeout(HEALTH_MS) });
     await response.body?.cancel();
-    return response.ok;
-  } catch {
-    return false;
+    return response.ok ? { found: true } : missing(`status ${response.status}`);
+  } catch (error) {
+    return missing((error as Error).cause ?? error);
   }
 }

@@ -7,7 +7,8 @@ import { randomInt } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:net";
 
-const LOWEST = 10_000;
+/** Browsers and `fetch` refuse the "bad ports" of the Fetch standard, of which 10080 is the highest. */
+export const LOWEST = 10_081;
 const TRIES = 200;
 
 /** Free ports on 127.0.0.1. None is given out again while this process lives, by it or by another. */

@@ -7,7 +7,7 @@ import { createClient } from "../../../cli/client.ts";
 import { accessTo } from "../../../cli/copies/client.ts";
 import { OwnedChild } from "../../harness/child.ts";
 import { DATASERVICE } from "../../harness/cluster.ts";
-import { isHealthy } from "../../harness/coordinator.ts";
+import { lookAtHealth } from "../../harness/coordinator.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { runRex } from "../../harness/rex.ts";
 import { until } from "../../harness/until.ts";
@@ -62,7 +62,7 @@ export async function wranglerDev(directory: string, secret: string): Promise<Re
   onTestFinished(() => child.end(5_000));
   await until("wrangler dev answers", { deadlineMs: 180_000, everyMs: 500 }, async () => {
     if (!child.isRunning) throw new Error(child.logTail());
-    return (await isHealthy(url)) ? { found: true } : { missing: child.logTail() };
+    return lookAtHealth(url, child);
   });
   return { url, adminToken };
 }
