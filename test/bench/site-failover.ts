@@ -57,7 +57,7 @@ async function measure(cluster: RealCluster, lost: keyof typeof SITES, next: key
     await writer.stop();
   }
   const backWallMs = Date.now();
-  await Promise.all(hosts.map((host) => host.start()));
+  await Promise.all(hosts.map((host) => host.startAgent()));
   await until("all agents", LOOK, async () => {
     const { datasources } = await cluster.status();
     const areBack = datasources.every(({ observedAfterWallMs }) => (observedAfterWallMs ?? 0) > backWallMs);
