@@ -155,7 +155,8 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "operator-went-first": "the recovery restarts automatically; `rex datasource MEMBER recover` does it now",
   "members-awaited":
     "all members were down at the same time, and the failover waits for those that may have newer writes; to continue without them, `rex failover`",
-  "catch-up-timed-out": "switch again when the write load is lower",
+  "catch-up-timed-out":
+    "end any query that holds up the target's replay, name another target, or switch again when the write load is lower",
   "target-lost": "see `rex ls` for the target, or name another",
   "target-unreachable":
     "no other member can connect to the target's server: check [server] in its agent.toml and its firewall, or name another",

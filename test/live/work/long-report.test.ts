@@ -5,7 +5,7 @@ import { POSTGRES, withClient } from "../../harness/database.ts";
 import { eventually } from "../support/eventually.ts";
 import { clientAt, clusterOf, eventsOf, SYNC_1 } from "./cluster.ts";
 
-async function failOverDuringReport(create: CreateOptions) {
+async function blockReplay(create: CreateOptions) {
   const cluster = await clusterOf(POSTGRES, { create, lines: ["max_standby_streaming_delay = -1"] });
   const write = (sql: string) =>
     withClient(POSTGRES, { port: cluster.connectorPort, deadlineMs: 60_000 }, (client) => client.query(sql));
@@ -18,6 +18,11 @@ async function failOverDuringReport(create: CreateOptions) {
   await write("ALTER TABLE orders ADD COLUMN more int");
   await untilRow("SELECT FROM pg_locks WHERE NOT granted");
   await other.query("BEGIN; SELECT FROM others");
+  return { cluster, write, report, other };
+}
+
+async function failOverDuringReport(create: CreateOptions) {
+  const { cluster, write, report, other } = await blockReplay(create);
   expect(await cluster.rex(["member", "set", "db2", "priority", "200"])).toMatchObject({ status: 0 });
   const { epoch } = await cluster.untilSettled();
   await cluster.host("db1").kill();
@@ -46,4 +51,19 @@ test("with asynchronous commits it runs to its end, and the replica follows then
   expect((await report.query("SELECT * FROM orders")).rows).toEqual([]);
   await report.query("COMMIT");
   await cluster.untilOnline(() => ["db1"]);
+});
+
+test("a switch to its replica is undone if that lags far, with a remedy that works", async () => {
+  const { cluster, write, report, other } = await blockReplay({ durability: "async" });
+  const trySwitch = () => cluster.rex(["switch", "to", "db3", "--yes"]);
+  await other.query("COMMIT");
+  await write("INSERT INTO others SELECT generate_series(1, 100000)");
+  expect(await trySwitch()).toMatchObject({
+    status: 1,
+    stderr: expect.stringMatching(/catch-up-timed-out[^]*end any query/),
+  });
+  await write("INSERT INTO orders VALUES (1)");
+  await report.query("COMMIT");
+  expect(await trySwitch()).toMatchObject({ status: 0 });
+  expect((await write("SELECT n FROM orders")).rows).toEqual([{ n: 1 }]);
 });
