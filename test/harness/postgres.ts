@@ -118,12 +118,16 @@ export function sharedMemoryOf(dataDirectory: string): SharedMemory {
 /** Removes the shared memory that killed servers have left. What is gone already is ignored. */
 export async function removeLeftovers({ files, segments }: SharedMemory): Promise<void> {
   for (const file of files) await unlink(file).catch(ignoreMissing);
-  const present = readOrEmpty("/proc/sysvipc/shm");
-  for (const segment of segments) {
-    if (new RegExp(`^\\s*-?\\d+\\s+${segment}\\s`, "m").test(present)) {
-      await run("ipcrm", ["-m", String(segment)], { timeout: COMMAND_TIMEOUT_MS });
-    }
+  for (const segment of segments.filter(hasSegment)) {
+    await run("ipcrm", ["-m", String(segment)], { timeout: COMMAND_TIMEOUT_MS }).catch((error: unknown) => {
+      // Another run may clear up after the same one.
+      if (hasSegment(segment)) throw error;
+    });
   }
+}
+
+function hasSegment(id: number): boolean {
+  return new RegExp(`^\\s*-?\\d+\\s+${id}\\s`, "m").test(readOrEmpty("/proc/sysvipc/shm"));
 }
 
 /** Removes a cluster's directory. Throws while a server still lives in it. */
