@@ -3,6 +3,7 @@
  * `STOP REPLICA` then waits 60 s for the rest of it. A thread that is killed rolls it back at once.
  */
 import { open } from "node:fs/promises";
+import { basename } from "node:path";
 import type { Row } from "../binlog/connection/connection.ts";
 import { ask, type Control, patienceOf } from "../binlog/control.ts";
 import { CHECKSUM_BYTES, HEADER_BYTES, XID } from "../binlog/log/events.ts";
@@ -44,12 +45,16 @@ export async function mayKeepApplier(control: Control): Promise<boolean> {
 
 /** False where that is not known. The kill does no harm then, but leaves an error in the server's log. */
 async function endsWhole(control: Control, status: Row): Promise<boolean> {
-  const isSameFile = status["Master_Log_File"] === status["Relay_Master_Log_File"];
-  // The server notes what it has applied only a few times a second.
-  if (isSameFile && String(status["Read_Master_Log_Pos"]) === String(status["Exec_Master_Log_Pos"])) return true;
   const index = await findRelayIndex(control, status);
   const path = index === null ? undefined : (await logFiles(index, control.options.dataDirectory)).at(-1);
-  return path !== undefined && endsInCommit(path);
+  if (path === undefined) return false;
+  // After a restart the positions can omit a GTID event at the end of the previous file, at which the applier hangs for ever.
+  const isAtEnd =
+    status["Relay_Log_File"] === basename(path) &&
+    status["Master_Log_File"] === status["Relay_Master_Log_File"] &&
+    String(status["Read_Master_Log_Pos"]) === String(status["Exec_Master_Log_Pos"]);
+  // The server notes what it has applied only a few times a second.
+  return isAtEnd || endsInCommit(path);
 }
 
 async function endsInCommit(path: string): Promise<boolean> {

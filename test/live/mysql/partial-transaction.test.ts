@@ -1,4 +1,7 @@
 /** A replica whose stream has ended in the middle of a transaction does not wait for the rest. Spec: CHOOSE-8 */
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { crc32 } from "node:zlib";
 import { createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
@@ -86,4 +89,40 @@ test("when it is promoted, and then has none of it", async () => {
   expect(await primary.engine.promote(4, SOON_MS)).toEqual(OK);
   expect(await valueOn(primary, COUNT)).toBe(2 * ROWS);
   expect(await valueOn(primary, "SELECT @@global.gtid_owned <> ''")).toBe(0);
+});
+
+/** What a shutdown now and then leaves: a GTID event before the final Stop event, which the receiver's position does not count. */
+function addLoneGtid(dataDirectory: string): void {
+  const GTID = 33;
+  const names = readdirSync(dataDirectory).filter((name) => /^relay\.\d+$/.test(name));
+  const path = join(dataDirectory, names.toSorted().at(-1)!);
+  const log = readFileSync(path);
+  const events: Buffer[] = [];
+  for (let at = 4; at < log.length; at += events.at(-1)!.length)
+    events.push(log.subarray(at, at + log.readUInt32LE(at + 9)));
+  const gtid = Buffer.from(events.findLast((event) => event[4] === GTID)!);
+  // Its number, `last_committed` and `sequence_number`.
+  for (const at of [36, 45, 53]) gtid.writeUInt32LE(gtid.readUInt32LE(at) + 1, at);
+  gtid.writeUInt32LE(crc32(gtid.subarray(0, -4)), gtid.length - 4);
+  writeFileSync(path, Buffer.concat([log.subarray(0, 4), ...events.toSpliced(-1, 0, gtid)]));
+}
+
+test("when it starts with a backlog that ends in the first event of a transaction", async () => {
+  const pair = await watched(MYSQL, { isSync: false, spares: 0 });
+  onTestFinished(() => pair.close());
+  const { primary: source, replica: target } = pair;
+  source.orders = target.orders = null;
+  const insert = () => source.run(`INSERT INTO ${CLIENT}.long_rows (text) VALUES ('x')`);
+  await source.run(`CREATE TABLE ${CLIENT}.long_rows (id SERIAL, text TEXT)`);
+  await untilValue(target, "SELECT COUNT(*) FROM information_schema.tables WHERE table_name = 'long_rows'", 1);
+  await target.run("STOP REPLICA SQL_THREAD");
+  await insert();
+  const hasApplied = `SELECT GTID_SUBSET(received_transaction_set, @@global.gtid_executed)
+    FROM performance_schema.replication_connection_status`;
+  await untilValue(target, hasApplied, 0);
+  expect(await target.engine.fence({ fastMs: STEP_MS, killMs: STEP_MS, deadlineMs: 2 * STEP_MS })).toMatchObject(OK);
+  addLoneGtid(target.member.dataDirectory);
+  expect(await target.engine.start(STEP_MS)).toEqual(OK);
+  await insert();
+  await untilValue(target, COUNT, 2);
 });
