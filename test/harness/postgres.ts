@@ -126,8 +126,8 @@ export async function removeLeftovers({ files, segments }: SharedMemory): Promis
   }
 }
 
-function hasSegment(id: number): boolean {
-  return new RegExp(`^\\s*-?\\d+\\s+${id}\\s`, "m").test(readOrEmpty("/proc/sysvipc/shm"));
+export function hasSegment(id: number): boolean {
+  return new RegExp(`^\\s*-?\\d+\\s+${id}\\s`, "m").test(readFileSync("/proc/sysvipc/shm", "utf8"));
 }
 
 /** Removes a cluster's directory. Throws while a server still lives in it. */

@@ -20,7 +20,7 @@ import { signal } from "../../agent/os/processes.ts";
 import { watchLogsIn } from "./evidence.ts";
 import { isTraversable } from "./fetch/cache.mjs";
 import { firewallTablesOf, removeFirewalls } from "./firewalls.ts";
-import { removeLeftovers, sharedMemoryOf, type SharedMemory } from "./postgres.ts";
+import { hasSegment, removeLeftovers, sharedMemoryOf, type SharedMemory } from "./postgres.ts";
 import { until } from "./until.ts";
 
 const NAME = /^interrex-demo-(\d+)-(\d+)-[A-Za-z0-9]+$/;
@@ -95,14 +95,13 @@ export function processesIn(directory: string): number[] {
 
 function leftoversOf(directory: string, known: { pids: number[]; memories: SharedMemory[] }): string[] {
   const { pids, memories } = known;
-  const segments = readFileSync("/proc/sysvipc/shm", "utf8");
   return [
     ...[...new Set([...pids, ...processesIn(directory)])].map((pid) => `process ${pid}`),
     ...(existsSync(directory) ? [directory] : []),
     ...memories.flatMap(({ files }) => files).filter((path) => existsSync(path)),
     ...memories
       .flatMap((memory) => memory.segments)
-      .filter((id) => new RegExp(`^\\s*-?\\d+\\s+${id}\\s`, "m").test(segments))
+      .filter(hasSegment)
       .map((id) => `System V shared memory segment ${id}`),
   ];
 }
