@@ -1,5 +1,5 @@
 /** Free space on disks, and the progress of a process by what it reads and writes. */
-import { readFileSync } from "node:fs";
+import { readFileSync, statfsSync } from "node:fs";
 import { awakeMs } from "./standstill.ts";
 
 /** With less free space, a disk counts as full. A server that dies of a full disk frees what it was about to use. */
@@ -12,6 +12,12 @@ const LOW_SHARE = 0.05;
 /** With less free space, a disk of this size is reported. */
 export function lowBytesOf(sizeBytes: number): number {
   return Math.max(FULL_BYTES, Math.min(LOW_BYTES, sizeBytes * LOW_SHARE));
+}
+
+/** The free space of a directory's disk. It is infinite on a file system that reports no size at all. */
+export function freeBytes(directory: string): number {
+  const { bavail, blocks, bsize } = statfsSync(directory);
+  return blocks === 0 ? Number.POSITIVE_INFINITY : bavail * bsize;
 }
 
 // Whether a process makes progress, by how much it reads and writes. How long a crash recovery or a shutdown takes depends on the data and

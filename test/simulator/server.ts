@@ -24,6 +24,8 @@ const RECONNECT_MS = 200;
 const RECEIVER_TIMEOUT_MS = 2_500;
 const KEEPALIVE_MS = 500;
 const LONGEST_READ_MS = 5_000;
+/** An agent reports `wasDiskFull` for this long after the disk has room again. */
+const SPACE_RETRY_MS = 70_000;
 
 /** A client's write. `isGuarded`: replicas had to acknowledge it before its client got success. */
 export interface Write {
@@ -127,6 +129,7 @@ export class Server {
   #isDiskStuck = false;
   /** Since when its disk has no space: it writes and receives nothing, and answers as before. */
   #fullSinceMs: number | null = null;
+  #freedAtMs = Number.NEGATIVE_INFINITY;
   /** Since when the network has kept this replica from its upstream. */
   #unreachedSinceMs: number | null = null;
   /** Whether its latest attempt found nothing listening. A machine that is off may be behind a filter that says so. */
@@ -314,6 +317,7 @@ export class Server {
     const { process, log } = this;
     const isPrimary = process.kind === "running" && !process.inRecovery;
     const isWaiting = isPrimary && this.refusal === null && this.#stuckSinceMs !== null;
+    const wasDiskFull = this.#fullSinceMs !== null || this.#ports.world.nowMs - this.#freedAtMs < SPACE_RETRY_MS;
     return {
       troubles: this.#troubles(),
       commitWaitMs: isWaiting ? this.#ports.world.nowMs - (this.#stuckSinceMs ?? 0) : null,
@@ -321,6 +325,7 @@ export class Server {
       paddingBytes: log.end - log.recordsEnd,
       ...(isPrimary && this.#closedSinceMs !== null && { acceptWaitMs: this.#ports.world.nowMs - this.#closedSinceMs }),
       ...(this.#fullSinceMs !== null && { noSpaceMs: this.#ports.world.nowMs - this.#fullSinceMs }),
+      ...(wasDiskFull && { wasDiskFull }),
       ...(this.#wantsStream &&
         this.#unreachedSinceMs !== null && { upstreamWaitMs: this.#ports.world.nowMs - this.#unreachedSinceMs }),
       ...(this.#wantsStream && this.#isRefused && { isUpstreamRefused: true }),
@@ -580,6 +585,7 @@ export class Server {
   }
 
   setDiskFull(isFull: boolean): void {
+    if (!isFull && this.#fullSinceMs !== null) this.#freedAtMs = this.#ports.world.nowMs;
     this.#fullSinceMs = isFull ? (this.#fullSinceMs ?? this.#ports.world.nowMs) : null;
   }
 

@@ -65,6 +65,7 @@ const REPORTED: ReadonlyMap<string, Kind> = new Map([
   ["own-semi-sync", HANGS],
   ["gtid-domain-id", ["fails-as-primary", "would write in a second GTID domain"]],
   ["no-connection-free", ["fails-as-replica", "has no free connection"]],
+  ["offline-mode", ["fails-as-replica", "is in offline_mode"]],
   ["certificate-ends", ["may-fail-later", "has a certificate that expires soon"]],
   ["disk-low", ["may-fail-later", "has a nearly full disk"]],
   ["fsync-off", UNSAFE],
@@ -77,7 +78,6 @@ const CHECKED: ReadonlyMap<string, Kind> = new Map([
   ["streaming-to", NO_STREAMS],
   ["max-wal-senders", NO_STREAMS],
   ["wal-level", NO_STREAMS],
-  ["offline-mode", ["fails-as-replica", "is in offline_mode"]],
   ["server-starts", NO_START],
   ["tls-files", NO_START],
   ["hba-valid", NO_START],
@@ -136,7 +136,7 @@ function inData(state: ClusterState, member: MemberName): Defect[] {
   );
   if (unloggedOf(state, member) === 0) return found;
   const summary = "lacks transactions that the primary has not logged";
-  const advice = `${member} ${summary}. Run \`datasource ${member} provision\`.`;
+  const advice = `${member} ${summary}. \`ls\` says how to clone it.`;
   return [...found, defect("unlogged-transactions", ["wrong-results", summary], advice)];
 }
 

@@ -413,7 +413,7 @@ const CLONING: Case[] = [
   interrupted("clone", "agent-killed", killAgent),
   interrupted("start-after-clone", "host-crashes", crashHost),
   unreadableFile("clone"),
-  lackingRoom("clone", /No space left on device/),
+  lackingRoom("clone", /would fill the disk/),
 ];
 
 const ARCHIVE: Case[] = [

@@ -24,7 +24,8 @@ import type { RebuildOptions } from "../options.ts";
 import { readDefaults } from "../server/defaults.ts";
 import { isWithoutTables, readMetadata } from "../server/metadata.ts";
 import { type Program, startServer } from "../server/start.ts";
-import { withCopyWatch } from "./copy-watch.ts";
+import { withRoomWatch } from "../../copy-watch.ts";
+import { withSourceWatch } from "./source-watch.ts";
 import { carryOwnConfiguration } from "./own-configuration.ts";
 import { putTablesAside, tablesOf } from "./linked-tables.ts";
 import { filesOutside, LogOutside } from "./outside.ts";
@@ -125,7 +126,9 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
     if (control.restore) how = `the backup ${await control.restore({ directory: fresh }, control)}`;
     const { directory, complete } = await (control.restore
       ? takeRestored(control, copier, fresh)
-      : withCopyWatch({ ...control, allowed }, dirname(data), (watched) => copier.copy(watched, fresh)));
+      : withRoomWatch({ ...control, allowed }, dirname(data), (task) =>
+          withSourceWatch(task, (watched) => copier.copy(watched, fresh)),
+        ));
     places.copy = directory;
     assertNotCancelled(control);
     await carryOwnConfiguration(control, directory);

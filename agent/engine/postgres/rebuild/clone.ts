@@ -16,6 +16,7 @@ import { mkdir, rename, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { lockData } from "../../../os/lock.ts";
+import { withRoomWatch } from "../../copy-watch.ts";
 import type { Copying } from "../../engine.ts";
 import { CLONE_COMMAND, cloneVariables, copiedIn } from "./clone-command.ts";
 import { codeOf } from "../connection/connection.ts";
@@ -115,7 +116,7 @@ export async function clone(control: Clone): Promise<string> {
     makeDirectories(directories.parts, data);
     const restored = control.restore && (await restoreBackup(control, control.restore, directories));
     if (restored) how = `the backup ${restored.label}`;
-    else await runCommand(control, directories);
+    else await withRoomWatch(control, directories.parent, (watched) => runCommand(watched, directories));
     mustBeTheSame(directories, restored ? BACKUP : CLONE);
     if (restored) await mustHaveTablespaces(control, directories.fresh, directories.parts);
     await placeParts(control, directories);

@@ -42,6 +42,8 @@ export interface LogToKeep extends Pick<Copying, "saving"> {
   deadline: Deadline;
 }
 
+type LogPlaces = Pick<LogToKeep, "dataDirectory" | "keepDirectory" | "fork">;
+
 interface Chosen {
   segments: (Segment & { path: string })[];
   systemId: string;
@@ -83,9 +85,17 @@ export async function discardLog(directory: string): Promise<void> {
   await rm(directory, { recursive: true, force: true });
 }
 
-/** Whether the data directory still has every file of a kept log. */
-export function isStillInLog(kept: string, dataDirectory: string): boolean {
-  return namesSeenIn(join(kept, "wal")).every((file) => existsSync(join(dataDirectory, "pg_wal", file)));
+/** Whether each file of a kept log is also in the data directory, or in the copy of an earlier attempt. */
+export function isRedundant(kept: string, log: LogPlaces): boolean {
+  const own = join(kept, "wal");
+  const others = walDirectories(log).filter((directory) => directory !== own);
+  return namesSeenIn(own).every((file) => others.some((directory) => existsSync(join(directory, file))));
+}
+
+/** The server's own WAL comes first, and then what attempts for the same fork have kept. */
+function walDirectories({ dataDirectory, keepDirectory, fork }: LogPlaces): string[] {
+  const attempts = namesSeenIn(keepDirectory).filter((name) => name.endsWith(suffixFor(fork)));
+  return [join(dataDirectory, "pg_wal"), ...attempts.map((name) => join(keepDirectory, name, "wal"))];
 }
 
 function suffixFor({ timeline, lsn }: LogPoint): string {
@@ -95,8 +105,7 @@ function suffixFor({ timeline, lsn }: LogPoint): string {
 /** What the server has recycled since an earlier attempt is taken from that attempt's copy. */
 async function choose({ dataDirectory, keepDirectory, fork, end }: LogToKeep): Promise<Chosen> {
   const wal = join(dataDirectory, "pg_wal");
-  const earlier = namesSeenIn(keepDirectory).filter((name) => name.endsWith(suffixFor(fork)));
-  const paths = [wal, ...earlier.map((name) => join(keepDirectory, name, "wal"))].flatMap((directory) =>
+  const paths = walDirectories({ dataDirectory, keepDirectory, fork }).flatMap((directory) =>
     namesSeenIn(directory).flatMap((name) => (parseSegment(name, 1) ? join(directory, name) : [])),
   );
   const written: Chosen["segments"] = [];
@@ -138,7 +147,7 @@ async function copyAll({ dataDirectory, deadline }: LogToKeep, { segments }: Cho
     if (deadline.isOver) {
       throw new Refusal(
         "log-not-kept",
-        `copying WAL to ${directory} took longer than recover_ms, which cannot be changed later: set server.keep_directory to a faster disk, restart the agent, and recover the member again`,
+        `copying WAL to ${directory} took longer than recover_ms: raise that setting, or set server.keep_directory to a faster disk and restart the agent. Then recover the member again`,
       );
     }
     await copyDurably(path, join(directory, "wal", basename(path)));

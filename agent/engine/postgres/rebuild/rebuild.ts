@@ -12,7 +12,7 @@ import { clone, mayClone } from "./clone.ts";
 import { describeCommits } from "./commits.ts";
 import { markEnded, rewindersOf, unfinishedRewind } from "./damage.ts";
 import { carryConfiguration } from "./files.ts";
-import { discardLog, isStillInLog, keepLog } from "./log.ts";
+import { discardLog, isRedundant, keepLog } from "./log.ts";
 import { mayRewind, rewind } from "./rewind.ts";
 import { Refusal } from "../../refusal.ts";
 import { untilAnswering, type Control } from "../connection/control.ts";
@@ -71,7 +71,8 @@ export async function rebuild(control: Rebuilding): Promise<string> {
     return `${how}; ${what} is kept in ${kept}`;
   } catch (error) {
     // The stop before a rewind may have recycled WAL that is now only in the copy.
-    if (unfinished === null && leavesAll(error) && isStillInLog(kept, options.dataDirectory)) await discardLog(kept);
+    const places = { ...options, ...allowed, fork: control.fork };
+    if (unfinished === null && leavesAll(error) && isRedundant(kept, places)) await discardLog(kept);
     throw error;
   }
 }

@@ -1,8 +1,8 @@
 /** What pg_rewind needs of the data directory, and its dry run does not check: that it may write, and has room. Spec: RECOVER-1 */
-import { existsSync, statfsSync, statSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { stat } from "node:fs/promises";
 import { join, relative } from "node:path";
-import { MIB } from "../../../os/disks.ts";
+import { freeBytes, MIB } from "../../../os/disks.ts";
 import { lastOutput } from "../../../os/programs.ts";
 import type { Control } from "../connection/control.ts";
 import { findFiles } from "../host/access.ts";
@@ -50,8 +50,7 @@ export async function mustHaveRoom(dataDirectory: string, { sizes }: SourceFiles
   const parts = [...growth].filter(([part]) => existsSync(part));
   for (const [part] of parts) {
     const onDisk = parts.filter(([other]) => statSync(other).dev === statSync(part).dev);
-    const { bavail, bsize } = statfsSync(part);
-    const lackingBytes = onDisk.reduce((sum, [, bytes]) => sum + bytes, 0) - bavail * bsize;
+    const lackingBytes = onDisk.reduce((sum, [, bytes]) => sum + bytes, 0) - freeBytes(part);
     if (lackingBytes > 0)
       throw new Error(`pg_rewind would fill the disk of ${part}: free ${Math.ceil(lackingBytes / MIB)} MiB there`);
   }
