@@ -107,6 +107,9 @@ function promote(ctx: StepContext, command: CommandOf<"promote">, lease: HeldLea
   if (ctx.phase.kind !== "observing" && ctx.phase.kind !== "closed") return refuseOpening(ctx, command, "wrong-phase");
   const { report } = ctx.live.view;
   if (ctx.durable.isDamaged) return refuseOpening(ctx, command, "damaged");
+  // At the bootstrap nobody waits for a primary yet, so one slow probe must not cost this member its role. The coordinator repeats
+  // a command that gets no result.
+  if (ctx.phase.kind === "observing" && report.state === "unresponsive") return;
   if (report.state !== "running") return refuseOpening(ctx, command, "server-down");
   if (!report.inRecovery) return refuseOpening(ctx, command, "server-writable");
   if (isBound(ctx, command)) return refuseOpening(ctx, command, "promised");

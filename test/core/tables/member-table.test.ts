@@ -1063,6 +1063,17 @@ describe("a command that had to wait", () => {
   });
 });
 
+test("the first promotion waits for a server that has missed a probe", () => {
+  const member = memberPhases.observing();
+  const promote = commandOf(member, "promote");
+  give(member, observed(member, { state: "unresponsive" }));
+  give(member, ordered(member, promote));
+  expect(member.state.live.results).toEqual([]);
+  give(member, observed(member, IN_RECOVERY));
+  give(member, ordered(member, promote));
+  expect(kindOfMember(member.state)).toBe("opening");
+});
+
 describe("a fence that is joined by a command", () => {
   test("answers it when it is done: nobody waits for it for ever", () => {
     const member = memberPhases.open();
