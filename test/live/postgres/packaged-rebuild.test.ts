@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { afterEach, describe, expect, test } from "vitest";
 import { commonPoint, type Position } from "#shared/domain/position.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
+import { killRewindAtWork } from "./kill-rewind.ts";
 import { hasPackages, PackagedServer, STEP_MS } from "./packaged.ts";
 import { mustBeOk } from "./replicated.ts";
 import { until } from "../../harness/until.ts";
@@ -33,7 +34,11 @@ describe.skipIf(!hasPackages)("a former primary of Debian's packages (skipped wi
     });
   }
 
-  test.each(["rewind", "clone"] as const)("is rebuilt by a %s", async (kind) => {
+  test.each([
+    { kind: "rewind", how: "a rewind", isKilled: false },
+    { kind: "clone", how: "a clone", isKilled: false },
+    { kind: "rewind", how: "provision, after its pg_rewind was killed", isKilled: true },
+  ])("is rebuilt by $how", async ({ kind, isKilled }) => {
     const old = await PackagedServer.make(["work_mem = '7MB'", "wal_log_hints = on"]);
     servers.push(old);
     const engineOf = (server: PackagedServer): Engine =>
@@ -58,12 +63,16 @@ describe.skipIf(!hasPackages)("a former primary of Debian's packages (skipped wi
     old.ask("INSERT INTO kept VALUES (100)");
     mustBeOk(await other.promote(6, STEP_MS));
     next.ask("INSERT INTO kept VALUES (2), (3)");
+    if (isKilled) next.ask("CREATE TABLE bulk AS SELECT g, repeat('x', 500) FROM generate_series(1, 100000) g");
 
     const ends = await Promise.all([engine, other].map(async (each) => (await each.observe()).position as Position));
     const fork = commonPoint(ends[0] as Position, ends[1] as Position) ?? { timeline: 0, lsn: "" };
     mustBeOk(await engine.fence(FENCE));
     const upstream = { host: "127.0.0.1", port: next.port };
-    expect(await engine.rebuild(upstream, fork, REBUILD_MS)).toMatchObject({ ok: true });
+    const rebuilt = engine.rebuild(upstream, fork, REBUILD_MS);
+    if (isKilled) await killRewindAtWork(old.dataDirectory);
+    expect(await rebuilt).toMatchObject(isKilled ? { code: "rewind-failed" } : { ok: true });
+    if (isKilled) mustBeOk(await engine.provision(upstream, REBUILD_MS));
     expect(readdirSync(join(old.directory, "kept"))).toHaveLength(1);
     mustBeOk(await engine.start(STEP_MS));
     mustBeOk(await engine.follow(upstream, STEP_MS));

@@ -28,9 +28,8 @@ import type { EngineOutcome, Engine } from "../../../agent/engine/engine.ts";
 import { fenceServer } from "../../../agent/engine/postgres/server/fence.ts";
 import type { RebuildOptions } from "../../../agent/engine/postgres/options.ts";
 import { lockData } from "../../../agent/os/lock.ts";
-import { serverProcesses, titleOf } from "../../../agent/os/processes.ts";
+import { serverProcesses } from "../../../agent/os/processes.ts";
 import { CLONE_COMMAND } from "../../../agent/engine/postgres/rebuild/clone-command.ts";
-import { rewindersOf } from "../../../agent/engine/postgres/rebuild/damage.ts";
 import {
   HEAD_BYTES,
   isWritten,
@@ -57,6 +56,7 @@ import { PROBE_TIMEOUT_MS } from "../../harness/server.ts";
 import { withSession } from "../../harness/session.ts";
 import { until } from "../../harness/until.ts";
 import { giveCertificate, setLogins, untilSeen } from "./members.ts";
+import { killRewindAtWork } from "./kill-rewind.ts";
 import { killServer } from "./kill-server.ts";
 import { Replicated, type Node } from "./replicated.ts";
 import { oldest, server } from "../support/servers.ts";
@@ -281,27 +281,6 @@ function writeUntil({ port }: RealMember, signal: AbortSignal): Promise<number> 
     for (; !signal.aborted; count += 1) await client.query("INSERT INTO load VALUES (repeat('y', 5000))");
     return count;
   });
-}
-
-/** SIGKILL to the real run, not the dry one, once it has written something. */
-async function killRewindAtWork(dataDirectory: string): Promise<void> {
-  await until("pg_rewind at work", { deadlineMs: STEP_MS, everyMs: 1 }, () => {
-    for (const pid of rewindersOf(dataDirectory)) {
-      if (titleOf(pid).includes("--dry-run") || writtenBy(pid) < 1_000_000) continue;
-      process.kill(pid, "SIGKILL");
-      return { found: pid };
-    }
-    return { missing: "not seen" };
-  });
-}
-
-/** In bytes; 0 when the process has ended. */
-function writtenBy(pid: number): number {
-  try {
-    return Number(/^wchar: (\d+)$/m.exec(readFileSync(`/proc/${pid}/io`, "utf8"))?.[1] ?? 0);
-  } catch {
-    return 0;
-  }
 }
 
 async function clearScene(): Promise<void> {

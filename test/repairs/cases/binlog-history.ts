@@ -27,6 +27,15 @@ function waitForProblem(testbed: Testbed, member: string, code: string): Promise
   );
 }
 
+async function ruinRelayLog(testbed: Testbed, replica: string): Promise<void> {
+  const { dataDirectory } = testbed.cluster.member(replica);
+  await testbed.sql(replica, "STOP REPLICA SQL_THREAD");
+  await sleep(2_000);
+  for (const name of readdirSync(dataDirectory).filter((each) => /relay.*\.\d+$/.test(each)))
+    writeFileSync(join(dataDirectory, name), "garbage".repeat(1_000), { flag: "r+" });
+  await testbed.sql(replica, "START REPLICA SQL_THREAD").catch(() => {});
+}
+
 async function expectIncident({ cluster }: Testbed, cause: RegExp): Promise<void> {
   const { incidents } = await cluster.client.incidents(DATASERVICE);
   const incident = JSON.stringify(await cluster.client.incident(DATASERVICE, incidents[0]?.id ?? 0));
@@ -175,13 +184,23 @@ export const CASES: Case[] = [
     needs: { members: 3 },
     inject: async (testbed) => {
       const { replica } = await testbed.roles();
-      const { dataDirectory } = testbed.cluster.member(replica);
-      await testbed.sql(replica, "STOP REPLICA SQL_THREAD");
-      await sleep(2_000);
-      for (const name of readdirSync(dataDirectory).filter((each) => /relay.*\.\d+$/.test(each)))
-        writeFileSync(join(dataDirectory, name), "garbage".repeat(1_000), { flag: "r+" });
-      await testbed.sql(replica, "START REPLICA SQL_THREAD").catch(() => {});
+      await ruinRelayLog(testbed, replica);
       return {};
+    },
+  },
+  {
+    // Spec: CHOOSE-8
+    name: "repair/ladder/acknowledged-relay-log-is-garbage",
+    engines,
+    needs: { members: 2, durability: "sync" },
+    setup: {},
+    inject: async (testbed) => {
+      const { replica } = await testbed.roles();
+      await ruinRelayLog(testbed, replica);
+      await waitForProblem(testbed, replica, "replay-failed");
+      const { status } = await testbed.rex(`datasource ${replica} recover`);
+      if (status === 0) throw new Finding("recover has discarded a relay log with acknowledged commits");
+      return { cause: /replay-failed: .*relay log/i };
     },
   },
   {

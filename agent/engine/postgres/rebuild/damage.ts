@@ -18,17 +18,20 @@ import { configurationOf } from "./log.ts";
 const MARK = "rewind-begun";
 /** Beside the mark once the data directory has the host's configuration again. An operator may change it there from then on. */
 const RESTORED = "configuration-restored";
+/** Versions before 0.6.0 left the mark behind after the clone that repaired the member. This file says that a mark is not one of theirs. */
+const UNREPAIRED = "not-repaired-yet";
 const KILL_TIMEOUT_MS = 5_000;
 const POLL_EVERY_MS = 20;
 
 /** From now on the data directory counts as damaged. Spec: RECOVER-2 */
 export function markBegun(kept: string, dataDirectory: string): void {
+  writeDurably(join(kept, UNREPAIRED), "");
   writeDurably(join(kept, MARK), identityOf(dataDirectory));
 }
 
 /** The data directory is whole again: removes the mark. */
 export function markEnded(kept: string): void {
-  for (const name of [MARK, RESTORED]) rmSync(join(kept, name), { force: true });
+  for (const name of [MARK, RESTORED, UNREPAIRED]) rmSync(join(kept, name), { force: true });
   syncDirectory(kept);
 }
 
@@ -45,8 +48,9 @@ export function unfinishedRewind(keepDirectory: string | undefined, dataDirector
     .filter(isDirectory);
   if (!hasControlFile(dataDirectory)) {
     const newest = kept.findLast((path) => existsSync(configurationOf(path)));
-    // Earlier versions left the mark behind after the clone that repaired the member, and never wrote the second file.
-    return newest !== undefined && [MARK, RESTORED].every((name) => existsSync(join(newest, name))) ? newest : null;
+    if (newest === undefined) return null;
+    const has = (name: string): boolean => existsSync(join(newest, name));
+    return has(MARK) && (has(UNREPAIRED) || has(RESTORED)) ? newest : null;
   }
   const identity = identityOf(dataDirectory);
   return kept.find((path) => readIfThere(join(path, MARK)) === identity) ?? null;
