@@ -203,7 +203,9 @@ export class SessionBlock {
       if (isDrained) block.overdue ??= await openTransactions(this.#options, deadline).list();
       const sql = sessionsSql(own(), { sinceSeconds: block.sinceSeconds, isDrained, ended });
       const sessions = await connection.askWithin(sql, deadline.remainingMs);
-      for (const session of sessions) if (session["ended"] === true) ended.add(Number(session["pid"]));
+      // The backend of a connection that the agent has just closed may still be there. It is no client's session.
+      const ofClients = sessions.filter((session) => session["is_agent"] !== true);
+      for (const session of ofClients) if (session["ended"] === true) ended.add(Number(session["pid"]));
       return { kind: "seen", left: sessions.filter((session) => session["lasts"] === true).length };
     } catch (error) {
       const detail = error instanceof Error ? error.message : String(error);
@@ -243,10 +245,11 @@ function sessionsSql(
   const isOneOpening = own.some(({ isOpening }) => isOpening);
   const { sinceSeconds: since } = at;
   return `
-    SELECT pid, has_grace OR NOT is_new OR age_ms > ${NEW_SESSION_MS} AS lasts,
+    SELECT pid, is_agent, has_grace OR NOT is_new OR age_ms > ${NEW_SESSION_MS} AS lasts,
       CASE WHEN ${at.isDrained} OR NOT has_grace AND (is_new OR is_idle AND turn <= ${MAX_AT_A_LOOK})
         THEN pg_terminate_backend(pid) END AS ended
     FROM (SELECT pid, is_idle, client_port, began > ${since.toFixed(6)} AS is_new, (now - began) * 1000 AS age_ms,
+        client_port = -1 AND application_name LIKE 'interrex-%' AS is_agent,
         row_number() OVER (ORDER BY pid = ANY ('{${[...at.ended].join(",")}}'::int[]), NOT is_idle, changed) AS turn,
         began BETWEEN ${(since - YOUNG_S).toFixed(6)} AND ${since.toFixed(6)}
           AND now < ${since.toFixed(6)} + greatest(${since.toFixed(6)} - began, ${MIN_GRACE_S})

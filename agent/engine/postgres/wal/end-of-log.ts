@@ -79,6 +79,8 @@ export interface Reception {
 
 /** An archive that has answered for this long, and delivered nothing, has no more. */
 const ARCHIVE_EMPTY_MS = 10_000;
+/** On a busy host a pause ends late, and an observation is older than its arrival. */
+const LATENESS_MS = 1_000;
 
 /**
  * Whether a standby may still receive log. If it has an archive, it asks that when its stream has ended, after a pause
@@ -94,7 +96,7 @@ export class ArchiveWatch {
     else if (!hasArchive || (restMs ?? 0) >= ARCHIVE_EMPTY_MS) this.#state = "idle";
     else if (this.#state === "streaming") this.#state = { endedMs: nowMs };
     else if (this.#state !== "idle" && startupWaitsFor === "RecoveryRetrieveRetryInterval") {
-      if (nowMs - this.#state.endedMs > retryMs) this.#state = "idle";
+      if (nowMs - this.#state.endedMs > retryMs + LATENESS_MS) this.#state = "idle";
     }
     return this.#state !== "idle";
   }

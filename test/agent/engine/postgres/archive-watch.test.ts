@@ -18,5 +18,7 @@ test("a standby whose stream ends while its archive is held receives until it ha
   expect(watch.receives({ ...HELD, streams: true }, 100)).toBe(true);
   expect(watch.receives(HELD, 9_000)).toBe(true);
   expect(watch.receives(PAUSING, 10_000)).toBe(true);
-  expect(watch.receives(PAUSING, 10_600)).toBe(false);
+  // This may still be the pause that began before the archive was opened.
+  expect(watch.receives(PAUSING, 10_600)).toBe(true);
+  expect(watch.receives(PAUSING, 11_600)).toBe(false);
 });
