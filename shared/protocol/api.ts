@@ -35,7 +35,15 @@ export const zSettingsInForce = z.strictObject(
 );
 
 /** `PATCH /v1/dataservices/{s}/settings`: what is left out stays as it is. At a creation it takes its default. */
-export const zSettingsChange = zSettingsInForce.partial();
+export const zSettingsChange = zSettingsInForce
+  .partial()
+  .extend({
+    tolerance: z.unknown().optional().describe("ignored, so that the output of `rex --json settings` can be sent back"),
+  })
+  .transform((body) => {
+    const { tolerance: _ignored, ...change } = body;
+    return change;
+  });
 
 export const zMemberSpec = z.strictObject({
   name: zName,

@@ -7,6 +7,7 @@ import { refuseCreation } from "../../object/creation.ts";
 import type { Deletion } from "../../object/registry.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange, registry } from "../objects.ts";
+import { statusFor } from "../older-consoles.ts";
 import { HttpProblem, valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, zPath, zRepeatable } from "./parts.ts";
 
@@ -83,7 +84,7 @@ export function serveDataservices(app: OpenAPIHono<App>): void {
   app.openapi(showDataservice, async (c) => {
     const { s } = c.req.valid("param");
     const status = valueOf(await coordinator(c, s).status(c.var.caller));
-    return c.json(status, 200);
+    return c.json(statusFor(c, status), 200);
   });
 
   app.openapi(deleteDataservice, async (c) => {

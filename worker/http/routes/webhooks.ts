@@ -14,6 +14,7 @@ import { refuseWebhook } from "../../webhooks/manage-webhooks.ts";
 import { allowsInsecureWebhooks } from "../../webhooks/url.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
+import { webhookFor } from "../older-consoles.ts";
 import { HttpProblem, valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, zNumber, zPage, zPath, zPathWithId, zRepeatable } from "./parts.ts";
 
@@ -102,25 +103,25 @@ export function serveWebhooks(app: OpenAPIHono<App>): void {
     const refusal = refuseWebhook(spec, { allowInsecure: allowsInsecureWebhooks(c.env), kinds: EVENT_KINDS });
     if (refusal) throw new HttpProblem(refusal.code, refusal.detail);
     const created = valueOf(await makeChange(c, coordinator(c, s), "createWebhook", c.var.caller, spec));
-    return c.json(created, 201);
+    return c.json(webhookFor(c, created), 201);
   });
 
   app.openapi(listWebhooks, async (c) => {
     const { s } = c.req.valid("param");
     const webhooks = valueOf(await coordinator(c, s).webhooks(c.var.caller));
-    return c.json({ webhooks }, 200);
+    return c.json({ webhooks: webhooks.map((each) => webhookFor(c, each)) }, 200);
   });
 
   app.openapi(deleteWebhook, async (c) => {
     const { s, id } = c.req.valid("param");
     const deleted = valueOf(await makeChange(c, coordinator(c, s), "deleteWebhook", c.var.caller, id));
-    return c.json(deleted, 200);
+    return c.json(webhookFor(c, deleted), 200);
   });
 
   app.openapi(enableWebhook, async (c) => {
     const { s, id } = c.req.valid("param");
     const enabled = valueOf(await makeChange(c, coordinator(c, s), "enableWebhook", c.var.caller, id));
-    return c.json(enabled, 200);
+    return c.json(webhookFor(c, enabled), 200);
   });
 
   app.openapi(listDeliveries, async (c) => {
