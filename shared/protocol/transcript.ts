@@ -11,7 +11,8 @@ import { type TransactionFate, transactionLines, type Transactions } from "../do
 import { warningLines } from "../domain/warnings.ts";
 import type { ConfigEvent } from "../domain/config-change.ts";
 import { CONFIG_LINES } from "./config.ts";
-import { differenceText, type TargetDiffers } from "../domain/differences.ts";
+import { type Difference, differenceText, type TargetDiffers } from "../domain/differences.ts";
+import { NOT_LOWER_ON_STANDBYS } from "../domain/engines.ts";
 import type { AdoptionEvent } from "../domain/watch.ts";
 
 /** The reasons that a transcript shows. Everything else that an operation noted stays in the event log. */
@@ -230,10 +231,7 @@ const LINES: Renderers = {
       ? [`WARNING: THE PRESENT CONFIGURATION OF '${member}@${s}' COULD NOT BE COMPARED WITH THE MASTER'S`]
       : []),
     ...(count > 0 ? [`WARNING: '${member}@${s}' IS NOT CONFIGURED LIKE '${primary}@${s}'`] : []),
-    ...differences.map(
-      (each) =>
-        `  ${differenceText(each, { primary, member })}${each.effect === "logins" ? " (TURNS AWAY LOGINS)" : ""}`,
-    ),
+    ...differences.map((each) => `  ${differenceText(each, { primary, member })}${consequenceOf(each)}`),
     ...(count > differences.length ? [`  AND ${count - differences.length} MORE: config diff LISTS ALL`] : []),
   ],
   "target-has-defects": ({ member, defects }, { dataservice: s }) => [
@@ -476,6 +474,12 @@ function rolledBack(
 /** `96 BYTES` */
 function amountText({ bytes, unit }: LogAmount): string {
   return `${bytes} ${(unit ?? "bytes").toUpperCase()}`;
+}
+
+function consequenceOf({ name, effect, onPrimary, onMember }: Difference): string {
+  if (effect === "logins") return " (TURNS AWAY LOGINS)";
+  const isHigher = NOT_LOWER_ON_STANDBYS.includes(name) && Number(onMember) > Number(onPrimary);
+  return isHigher ? " (ON POSTGRESQL, REPLICAS WITH LESS ARE RESTARTED)" : "";
 }
 
 /** `2025/01/27 13:54:48 UTC` */

@@ -613,6 +613,12 @@ const CASES: Case[] = [
     first: endsWithRestart,
   },
   {
+    code: "was-filtered",
+    typed: ["datasource db3 provision"],
+    provoke: ({ cluster }) => trouble(cluster, "db3", "was-filtered"),
+    first: endsWithRestart,
+  },
+  {
     code: "own-standby-names",
     typed: ["set durability sync 1"],
     provoke: ({ cluster }) => trouble(cluster, "db1", "own-standby-names", "replica1"),

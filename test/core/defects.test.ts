@@ -77,6 +77,7 @@ describe("a failover", () => {
     ["would let commits wait for nobody", { troubles: [trouble("own-standby-names", "stranger")] }],
     ["has indexes that another version of a collation has built", { collations: [MISMATCH] }],
     ["would refuse writes", { troubles: [trouble("read-only-default")] }],
+    ["has replicated with a filter", { troubles: [trouble("was-filtered")] }],
   ])("passes over an equal that %s, as it was forecast", (why, db2) => {
     const cluster = having({ db2 });
     const { successor, members } = readinessOf(cluster.state);

@@ -42,8 +42,13 @@ function parseSentence(sentence: string, { member, commands = [] }: ProblemLine)
     } else if (host && text === "systemctl restart interrex-agent") steps.push({ kind: "restart-agent", member: host });
     else if (host && signal)
       steps.push({ kind: "signal", member: host, signal: `SIG${signal}` as NodeJS.Signals, pid: Number(pid) });
-    else if (host && SQL.test(text) && !PLACEHOLDER.test(text))
-      steps.push({ kind: "sql", member: host, statements: text.split(/; */).filter(Boolean) });
+    else if (host && SQL.test(text) && !PLACEHOLDER.test(text)) {
+      // `psql -c` sends its text whole, and ALTER SYSTEM fails unless it is alone. Statements in a row count as one command.
+      const statements = text.includes("ALTER SYSTEM") ? [text] : text.split(/; */).filter(Boolean);
+      const last = steps.at(-1);
+      if (last?.kind === "sql") last.statements.push(...statements);
+      else steps.push({ kind: "sql", member: host, statements });
+    }
   }
   return steps;
 }

@@ -58,6 +58,7 @@ import { ALREADY_PRIMARY, freeze } from "./replication/receiver.ts";
 import { applySyncSet, wakeCommits } from "./replication/sync.ts";
 import { takeTail } from "./replication/take-tail.ts";
 import { ScheduledEvents, schedulerSetting, stopEvents } from "./server/events.ts";
+import { forgetFilters } from "./replication/past-filters.ts";
 import { updateMetadata, readMetadata, serverDirectories } from "./server/metadata.ts";
 import { Fence } from "./server/fence.ts";
 import { SessionBlock } from "./server/session-block.ts";
@@ -355,6 +356,7 @@ class BinlogDriver implements Driver {
   /** A reign begins with the log as it is, which an operator may have forced. The usual promotion is spared a write. */
   #acceptLog(): void {
     if (!this.#probe.history.isUnbroken) this.#probe.history.forget();
+    forgetFilters(this.#options.dataDirectory);
   }
 
   async follow(task: Task, upstream: Endpoint): Promise<void> {

@@ -27,6 +27,8 @@ interface Consequences {
 const HARMS = {
   "stopped-replay": { grade: "grave", switch: "refused", readers: "avoid" },
   "wrong-results": { grade: "grave", switch: "needs-force", readers: "none" },
+  // A filter may be meant, and may leave out nothing that readers need.
+  "may-lack-rows": { grade: "grave", switch: "needs-force", readers: "avoid" },
   "fails-as-primary": { grade: "grave", switch: "needs-force", readers: "allowed" },
   "refuses-logins": { grade: "noticeable", switch: "needs-force", readers: "avoid" },
   // A promotion ends these: it cuts the readers' sessions, and starts the SQL thread.
@@ -59,6 +61,8 @@ const NO_START: Kind = ["may-fail-later", "may not start again"];
 const REPORTED: ReadonlyMap<string, Kind> = new Map([
   ["replay-failed", ["stopped-replay", "has stopped applying at an error"]],
   ["replay-paused", ["stopped-replay", "does not apply what it receives"]],
+  ["replication-filters", ["may-lack-rows", "has replication filters"]],
+  ["was-filtered", ["may-lack-rows", "has replicated with a filter"]],
   ["disk-full", ["fails-as-primary", "has a full disk"]],
   ["read-only-default", READ_ONLY],
   ["own-standby-names", HANGS],

@@ -20,8 +20,9 @@ export function reportedProblem(state: ClusterState, member: MemberName, trouble
   const server = state.live.hosts[member]?.poll.server;
   const isStuck = server?.report.state !== "running" || server.health.noSpaceMs !== undefined;
   const stuck = (code === "disk-full" || code === "disk-low") && isStuck && { isStuck };
+  const needsClone = code === "was-filtered" || isMemoryTableLost(trouble);
   const needed =
-    code === "replay-failed" && repairFacts(state, member, isMemoryTableLost(trouble) ? "provision" : "recover");
+    (needsClone || code === "replay-failed") && repairFacts(state, member, needsClone ? "provision" : "recover");
   const rows = Object.hasOwn(SERVER_PROBLEMS, code)
     ? SERVER_PROBLEMS
     : { [code]: { ...AS_REPORTED, severity: "warning" as const, note: "", example: {} } };

@@ -34,9 +34,9 @@ function awaitedText(facts: Bootstrap): string {
 function ownDurabilityText(members: string, { setting = STANDBY_NAMES, k = 1 }: Bootstrap): string {
   const off =
     setting === STANDBY_NAMES
-      ? `ALTER SYSTEM SET ${setting} = ''; SELECT pg_reload_conf()`
-      : `SET GLOBAL ${setting} = 0`;
-  return `${setting} of ${members} makes commits wait for replicas, and the dataservice is asynchronous, so they would hang or lose that protection. To keep it, run \`set durability sync ${k}\`. To give it up, run \`${off}\` there`;
+      ? `\`ALTER SYSTEM SET ${setting} = ''\` and \`SELECT pg_reload_conf()\``
+      : `\`SET GLOBAL ${setting} = 0\``;
+  return `${setting} of ${members} makes commits wait for replicas, and the dataservice is asynchronous, so they would hang or lose that protection. To keep it, run \`set durability sync ${k}\`. To give it up, run ${off} there`;
 }
 
 /** `obstacle` is also `founding.detail` of the status. */

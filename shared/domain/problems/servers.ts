@@ -138,7 +138,7 @@ export const SERVER_PROBLEMS = {
     detail: ({ member, isPrimary }) =>
       `default_transaction_read_only is on in the configuration of ${member}, so clients that do not override it ${isPrimary ? "cannot write" : "could not write if it became the primary"}.`,
     remedy: ({ member }) =>
-      `Run \`ALTER SYSTEM SET default_transaction_read_only = off; SELECT pg_reload_conf()\` on ${member}.`,
+      `Run \`ALTER SYSTEM SET default_transaction_read_only = off\` and \`SELECT pg_reload_conf()\` on ${member}.`,
     severity: "warning",
     note: "PostgreSQL. A replica is read-only without this setting. Defaults of roles and databases are not examined.",
   }),
@@ -217,7 +217,7 @@ export const SERVER_PROBLEMS = {
     detail: ({ member, said }) =>
       `Commits on ${member} hang whenever it is the primary: its synchronous_standby_names is ${said}, and no other member has such a name.`,
     remedy: ({ said }) =>
-      say`Run \`ALTER SYSTEM SET synchronous_standby_names = ''; SELECT pg_reload_conf()\` there. For synchronous commits run ${rex(`set durability sync ${standbysAwaited(said) || 1}`)} instead.`,
+      say`Run \`ALTER SYSTEM SET synchronous_standby_names = ''\` and \`SELECT pg_reload_conf()\` there. For synchronous commits run ${rex(`set durability sync ${standbysAwaited(said) || 1}`)} instead.`,
     severity: ofPrimary,
     note: "Writers hang, now or after the next failover.",
   }),
@@ -342,6 +342,16 @@ export const SERVER_PROBLEMS = {
       note: "MariaDB and MySQL. A primary is stopped, and a replica takes over. `recover` clones the member, unless it gets its GTIDs back first.",
     },
     { ...MARIADB, said: "it had 0-1-120, and has none" },
+  ),
+  "was-filtered": server(
+    {
+      detail: ({ member, said }) => `${member} may lack rows, because it has replicated with a filter (${said}).`,
+      remedy: (facts) =>
+        say`Run ${repairOf(facts.member, "provision", facts)}. If you know that the filter has left nothing out, delete interrex.filtered in its data directory instead.`,
+      severity: "warning",
+      note: "MariaDB and MySQL. Positions do not show what a filter has left out. Readers and failovers prefer other replicas.",
+    },
+    { ...MARIADB, said: "replicate_ignore_db = shop" },
   ),
   "offline-mode": server(
     {

@@ -3,13 +3,16 @@ import { timeText } from "../copy-progress.ts";
 import { listed, rex, rowsWith, say, sentence } from "./declare.ts";
 
 export const STREAM_PROBLEMS = {
-  "replica-behind": rowsWith<{ member: string; ageMs: number; neverPrimary: boolean }>({
+  "replica-behind": rowsWith<{ member: string; ageMs: number; neverPrimary: boolean; isDelayed?: boolean }>({
     member: "db2",
     ageMs: 87_000,
     neverPrimary: false,
   })({
     detail: ({ member, ageMs }) => `${member} is ${timeText(ageMs)} behind the primary.`,
-    remedy: () => "Look for a long query there, a configured delay, or a slow disk or network.",
+    remedy: ({ isDelayed }) =>
+      isDelayed
+        ? "It has a configured delay (recovery_min_apply_delay, or MASTER_DELAY or SOURCE_DELAY). Remove that unless it is meant."
+        : "Look for a long query there, a configured delay, or a slow disk or network.",
     severity: ({ neverPrimary }) => (neverPrimary ? "info" : "warning"),
     note: "Its data is more than a minute old. Its readers see old rows, and a failover to it takes longer or loses writes. For a member that is `never-primary` it is only `info`.",
   }),

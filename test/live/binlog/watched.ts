@@ -90,7 +90,7 @@ export class WatchedServer {
 
 /** The statements that a remedy quotes. */
 export function statementsIn(remedy = ""): string[] {
-  const quoted = /`(.+?)`/.exec(remedy)?.[1];
+  const quoted = /`(.+?)`/.exec(remedy.replaceAll("` and `SELECT", "; SELECT"))?.[1];
   if (quoted === undefined) throw new Error(`no statement in "${remedy}"`);
   return quoted.split("; ");
 }

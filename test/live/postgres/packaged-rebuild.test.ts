@@ -38,7 +38,7 @@ describe.skipIf(!hasPackages)("a former primary of Debian's packages (skipped wi
     { kind: "rewind", how: "a rewind", isKilled: false },
     { kind: "clone", how: "a clone", isKilled: false },
     { kind: "rewind", how: "provision, after its pg_rewind was killed", isKilled: true },
-  ])("is rebuilt by $how", async ({ kind, isKilled }) => {
+  ] as const)("is rebuilt by $how", async ({ kind, isKilled }) => {
     const old = await PackagedServer.make(["work_mem = '7MB'", "wal_log_hints = on"]);
     servers.push(old);
     const engineOf = (server: PackagedServer): Engine =>

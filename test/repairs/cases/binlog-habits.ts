@@ -185,9 +185,10 @@ const ONLY_MARIADB: Habit[] = [
   { name: "backup-stages", actions: ["BACKUP STAGE START", "BACKUP STAGE BLOCK_COMMIT", "BACKUP STAGE END"] },
   {
     name: "filter",
-    actions: [STOP, "SET GLOBAL replicate_ignore_db = 'other'", START],
-    undo: [STOP, "SET GLOBAL replicate_ignore_db = ''", START],
-    cause: /replicate_ignore_db/,
+    actions: [STOP, "SET GLOBAL replicate_wild_ignore_table = '%.ledger'", START],
+    undo: [STOP, "SET GLOBAL replicate_wild_ignore_table = ''", START],
+    cause: /replicate_wild_ignore_table/,
+    damages: "replica",
   },
   variable("no-strict-mode", "gtid_strict_mode", ["0", "1"]),
 ];
@@ -214,9 +215,14 @@ const ONLY_MYSQL: Habit[] = [
   { name: "backup-lock", actions: ["LOCK INSTANCE FOR BACKUP", "SELECT sleep(3)", "UNLOCK INSTANCE"] },
   {
     name: "filter",
-    actions: [`${STOP} SQL_THREAD`, "CHANGE REPLICATION FILTER REPLICATE_IGNORE_DB = (other)", `${START} SQL_THREAD`],
-    undo: [`${STOP} SQL_THREAD`, "CHANGE REPLICATION FILTER REPLICATE_IGNORE_DB = ()", `${START} SQL_THREAD`],
-    cause: /replicate.ignore.db|filter/i,
+    actions: [
+      `${STOP} SQL_THREAD`,
+      "CHANGE REPLICATION FILTER REPLICATE_WILD_IGNORE_TABLE = ('%.ledger')",
+      `${START} SQL_THREAD`,
+    ],
+    undo: [`${STOP} SQL_THREAD`, "CHANGE REPLICATION FILTER REPLICATE_WILD_IGNORE_TABLE = ()", `${START} SQL_THREAD`],
+    cause: /replicate_wild_ignore_table/,
+    damages: "replica",
   },
   { name: "super-read-only-off", actions: ["SET GLOBAL super_read_only = 0"] },
   variable("offline-mode", "offline_mode", ["ON", "OFF"]),

@@ -1,10 +1,11 @@
 /** What the conditions of MariaDB and MySQL are judged from, and what restores them. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Condition, ConditionTable } from "../../conditions.ts";
-import { hasValue, type Row, textOf } from "../connection/connection.ts";
+import { hasValue, type Row } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
 import type { BinlogOptions } from "../options.ts";
 import { type BinlogEngine, settingsOf } from "../settings.ts";
+import { filtersIn } from "../replication/past-filters.ts";
 import type { Status, Variables } from "../replication/semi-sync.ts";
 
 /** What each probe reads. */
@@ -93,11 +94,7 @@ export const NO_FILTERS: Seldom = {
   guarantees: ["G2", "G5"],
   must: "No filter leaves anything out of the binary log, or out of what a replica applies.",
   judge: ({ settings, replica, logFilters }) => {
-    const all = Object.entries({ ...logFilters, ...settings, ...replica }).flatMap(([name, value]) =>
-      /^(?:replicate_|binlog_(?:do|ignore)_db)/i.test(name) && !["", "REPLICATE"].includes(textOf(value))
-        ? [`${name.toLowerCase()} = ${textOf(value)}`]
-        : [],
-    );
+    const all = filtersIn({ ...logFilters, ...settings, ...replica });
     if (all.length === 0) return null;
     return {
       found: `a failover loses what its filters leave out (${[...new Set(all)].join(", ")})`,

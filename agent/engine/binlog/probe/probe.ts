@@ -31,6 +31,7 @@ import type { Dialect } from "../dialect.ts";
 import { LogHistory } from "../errant/history.ts";
 import { isLoginRefused, PLUGIN_NOT_LOADED } from "../replication/login.ts";
 import { connectionsOf, isRunning, namedTroubles, outsideTroubles } from "../replication/named-connections.ts";
+import { watchFilters } from "../replication/past-filters.ts";
 import { relayIndexOf, replicaStatus } from "../replication/status.ts";
 import { updateMetadata, readMetadata, isWithoutTables } from "../server/metadata.ts";
 import { CommitWork } from "./commit-work.ts";
@@ -324,6 +325,7 @@ export class Probe {
       const isLasting = tasks.isAtRest && !this.#isOutdated && position !== null && position.own === undefined;
       this.history.note({ gtids: textOf(facts["history"]), life: this.life, isLasting });
       if (!isReadOnly && (!logsAll || this.#hasLogStopped)) this.history.noteUnlogged();
+      if (isReadOnly) missing.push(...watchFilters(dataDirectory, slave));
     }
     missing.push(...this.history.troubles, ...namedTroubles(connections, this.#options.member));
     if (!isReadOnly) missing.push(...outsideTroubles(connections));

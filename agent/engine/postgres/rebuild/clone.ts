@@ -228,11 +228,14 @@ async function runCommand(control: Clone, { fresh, parts }: Directories): Promis
   assertNotCancelled(control);
   await mustBeUndamaged(control, complaints, CLONE.ifDamaged);
   if (ended.ok) return;
-  const isOccupied = /exists but is not empty/.test(ended.output) && parts.length > 0;
-  const remedy = isOccupied
-    ? `: give pg_basebackup $INTERREX_BASEBACKUP_OPTIONS, or leave server.clone_command out`
-    : "";
-  throw new Refusal(FAILED, `clone_command: ${lastOutput(ended)}${remedy}`);
+  throw new Refusal(FAILED, `clone_command: ${lastOutput(ended)}${remedyForOutput(ended.output, parts)}`);
+}
+
+function remedyForOutput(output: string, parts: readonly Part[]): string {
+  if (/could not open \w+ "\.\/.*Permission denied/.test(output))
+    return ": that path is in the data directory of the source: let the server's account read it there, or move it away";
+  const isOccupied = /exists but is not empty/.test(output) && parts.length > 0;
+  return isOccupied ? ": give pg_basebackup $INTERREX_BASEBACKUP_OPTIONS, or leave server.clone_command out" : "";
 }
 
 /**

@@ -23,7 +23,7 @@ export async function inherit(host: Host, found: FoundServer, view: HostView): P
     throw new SetupError([
       `commits wait for the standbys '${names}', and the dataservice is asynchronous. Nothing was changed.`,
       `To keep commits synchronous, run \`rex set durability sync ${standbysAwaited(names)}\`; with \`degrade\` they continue without a replica.`,
-      "Otherwise run `ALTER SYSTEM SET synchronous_standby_names = ''; SELECT pg_reload_conf()`. With Patroni, resume it and turn synchronous_mode off instead.",
+      "Otherwise run `ALTER SYSTEM SET synchronous_standby_names = ''` and `SELECT pg_reload_conf()`. With Patroni, resume it and turn synchronous_mode off instead.",
     ]);
   }
   const role = await inheritRole(host, found, view);

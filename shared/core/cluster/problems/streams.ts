@@ -12,7 +12,8 @@ export function behindProblem(state: ClusterState, { name: member, neverPrimary 
   const isCompared = isPrimaryServing(state) && isHeard(state, member) && state.live.hosts[member]?.replay;
   const ageMs = isCompared ? dataAgeMs(state, member) : null;
   if (ageMs === null || ageMs <= BEHIND_MS) return null;
-  return problemOf(STREAM_PROBLEMS, "replica-behind", { member, ageMs, neverPrimary });
+  const delayed = state.live.hosts[member]?.poll.server?.health.delay && { isDelayed: true };
+  return problemOf(STREAM_PROBLEMS, "replica-behind", { member, ageMs, neverPrimary, ...delayed });
 }
 
 /**

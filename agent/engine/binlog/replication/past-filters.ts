@@ -1,0 +1,41 @@
+/**
+ * Remembers that a replica has run with a replication filter. Its GTIDs do not show what it has left out, so without this it would
+ * look sound as soon as the filter is removed. The mark is a file of its own: a clone ends it, and an operator may delete it.
+ * Spec: DEFECT-1
+ */
+import { rmSync } from "node:fs";
+import { join } from "node:path";
+import type { ProblemReport } from "#shared/domain/messages.ts";
+import { readIfThere, writeDurably } from "../../../os/files.ts";
+import { problemReport } from "../../engine.ts";
+import { type Row, textOf } from "../connection/connection.ts";
+
+const MARK = "interrex.filtered";
+
+/** The filters among a server's variables or status columns, as `name = value`. */
+export function filtersIn(row: Row): string[] {
+  return Object.entries(row).flatMap(([name, value]) =>
+    /^(?:replicate_|binlog_(?:do|ignore)_db)/i.test(name) && !["", "REPLICATE"].includes(textOf(value))
+      ? [`${name.toLowerCase()} = ${textOf(value)}`]
+      : [],
+  );
+}
+
+/** Marks a replica that applies with a filter, and reports one that is marked and has no filter any more. */
+export function watchFilters(dataDirectory: string, replica: Row | undefined): ProblemReport[] {
+  if (replica === undefined) return [];
+  const [path, filters] = [join(dataDirectory, MARK), filtersIn(replica)];
+  try {
+    const past = readIfThere(path);
+    if (filters.length === 0) return past === null ? [] : [problemReport("was-filtered", past)];
+    if (past === null && replica["Slave_SQL_Running"] === "Yes") writeDurably(path, filters.join(", "));
+  } catch {
+    // A full disk must not make the server look unresponsive. The next probe tries again.
+  }
+  return [];
+}
+
+/** The data of a primary is complete by definition. */
+export function forgetFilters(dataDirectory: string): void {
+  rmSync(join(dataDirectory, MARK), { force: true });
+}
