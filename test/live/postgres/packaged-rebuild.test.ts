@@ -50,7 +50,7 @@ describe.skipIf(!hasPackages)("a former primary of Debian's packages (skipped wi
     old.ask("CREATE TABLE kept (n int)");
     mustBeOk(await engine.fence(FENCE));
 
-    const next = await old.copy(["work_mem = '9MB'", "wal_log_hints = on"]);
+    const next = await old.copy(["work_mem = '9MB'", "wal_log_hints = on", "wal_keep_size = '256MB'"]);
     servers.push(next);
     const other = engineOf(next);
     for (const each of [engine, other]) mustBeOk(await each.start(STEP_MS));

@@ -11,8 +11,8 @@ import { checkOutAgent } from "./code.ts";
 
 /** The reading commands that each release has added. */
 const ADDED = [
-  ["ls", "ls db1", "members", "ping", "events", "operations", "operations 2", "token ls", "webhook ls"],
-  ["settings", "why"],
+  ["ls", "members", "ping", "events", "operations", "operations 2", "token ls", "webhook ls"],
+  ["ls db1", "settings", "why"],
   ["services", "show topology", "backups"],
   ["config diff"],
   ["incidents", "incidents last"],
