@@ -229,7 +229,14 @@ const ONLY_MYSQL: Habit[] = [
   variable("gtid-permissive", "gtid_mode", ["ON_PERMISSIVE", "ON"]),
 ];
 
+/** If commits wait for a stopped replica, its agent starts it at once. The next statement would then fail, and the case test nothing. */
+function withSpareReplica(habit: Habit): Habit {
+  const [first, second] = habit.actions;
+  const needsStop = typeof first === "string" && first.startsWith(STOP) && second !== undefined && second !== START;
+  return needsStop ? { needs: { members: 3 }, ...habit } : habit;
+}
+
 export const CASES = [
-  ...casesFor("mariadb", [...commonHabits(MARIADB), ...ONLY_MARIADB]),
-  ...casesFor("mysql", [...commonHabits(MYSQL), ...ONLY_MYSQL]),
+  ...casesFor("mariadb", [...commonHabits(MARIADB), ...ONLY_MARIADB].map(withSpareReplica)),
+  ...casesFor("mysql", [...commonHabits(MYSQL), ...ONLY_MYSQL].map(withSpareReplica)),
 ];
