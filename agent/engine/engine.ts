@@ -158,8 +158,8 @@ export interface Engine {
   readonly config?: ConfigDriver;
   /**
    * Looks at the server. Answers within the probe timeout: a server that does not is `unresponsive`. One probe at a
-   * time. `mayRestart`: whether a standby that does not replay because its settings are too low may be restarted with
-   * higher ones. With `orders` the server is also compared with the engine's conditions (`conditions.ts`).
+   * time. `mayRestart`: whether a standby may be restarted that replays nothing until then, as with settings that are
+   * too low. With `orders` the server is also compared with the engine's conditions (`conditions.ts`).
    */
   observe(rights?: Rights): Promise<Observation>;
   /** Calls `listener` on every hint, until `close`. */

@@ -52,7 +52,8 @@ import { fenceServer, type FenceLimits } from "./server/fence.ts";
 import { isListening } from "../../os/sockets.ts";
 import { LogPages } from "./wal/pages.ts";
 import { assertOptions, serverDirectories, socketPathOf, type PostgresOptions } from "./options.ts";
-import { raiseStandbyLimits } from "./replication/standby-limits.ts";
+import { findTornFork } from "./wal/torn-record.ts";
+import { raiseStandbyLimits, restartStandby } from "./replication/standby-limits.ts";
 import { Probe } from "./probe/probe.ts";
 import { isServerOf } from "../../os/processes.ts";
 import { isReceiver, livingPostmaster } from "./host/postmaster.ts";
@@ -100,6 +101,7 @@ const CHECKPOINT_DEADLINE_MS = 600_000;
 /** A standby whose settings are too low is restarted at most this often. */
 const ROOM_EVERY_MS = 60_000;
 const ROOM_DEADLINE_MS = 60_000;
+const STANDSTILL_MS = 2_000;
 const PASSWORD_TRIAL_MS = 2_000;
 const SLOTS_MS = 5_000;
 /** Most failovers are over by then. Each look at the slots costs the server a process. */
@@ -147,6 +149,8 @@ class PostgresDriver implements Driver {
   readonly #shortConnections = new Set<ServerConnection>();
   /** Until it is over, no standby is restarted for its settings. */
   #roomPause = new Deadline(0);
+  /** What a standby had applied at the last check for a torn record. */
+  #standstill = { applied: 0, pause: new Deadline(0) };
   /** Whether the last reply knew of another member that continues in the log. */
   #wentOn = false;
   #slotsPause = new Deadline(0);
@@ -214,13 +218,19 @@ class PostgresDriver implements Driver {
     });
   }
 
-  *backgroundWork({ health }: Observation, { mayRestart, orders }: Rights): Iterable<BackgroundWork> {
+  *backgroundWork(observation: Observation, { mayRestart, orders }: Rights): Iterable<BackgroundWork> {
+    const { health } = observation;
     if (this.#supervisor.isAtRest && health.troubles.some(({ code }) => code === "server-stopping"))
       yield { start: () => this.#closeIdleSessions(), risk: "the server's shutdown waits for its agent" };
     if (this.#isAtRest && isMember(orders))
       yield { start: () => this.#separateSettings(), risk: "base backups still hold the member's settings" };
     if (mayRestart && health.troubles.some(({ code }) => code === "replay-paused"))
       yield { start: () => this.#raiseLimitsOnce(), risk: "the standby with too low settings was not restarted" };
+    if (mayRestart && this.#isAtRest && observation.receiver.configured)
+      yield {
+        start: () => this.#leaveTornRecord(observation),
+        risk: "the standby may wait for the rest of a torn record",
+      };
     if (this.#isAtRest && this.#options.memberSlots === true)
       yield { start: () => this.#slots.watch(), risk: "replication slots may fill the disk" };
   }
@@ -586,6 +596,21 @@ class PostgresDriver implements Driver {
     if (!this.#supervisor.isAtRest || !this.#roomPause.isOver) return;
     this.#roomPause = new Deadline(ROOM_EVERY_MS);
     const work = (control: Control) => raiseStandbyLimits({ ...control, onExit: this.#onExit });
+    await assertOk(this.#exclusively(ROOM_DEADLINE_MS, work));
+  }
+
+  /** Restarts a standby that waits for the rest of a record which its upstream has discarded. The start removes the cause. */
+  async #leaveTornRecord({ applied }: Observation): Promise<void> {
+    if (applied === null || !this.#standstill.pause.isOver) return;
+    const standsStill = applied === this.#standstill.applied;
+    this.#standstill = { applied, pause: new Deadline(STANDSTILL_MS) };
+    if (!standsStill || findTornFork(this.#options.dataDirectory, applied)?.at !== applied) return;
+    this.#standstill.pause = new Deadline(ROOM_EVERY_MS);
+    this.#options.log.warn(
+      {},
+      "the server is restarted: it waits for the rest of a record that its primary has discarded",
+    );
+    const work = (control: Control) => restartStandby({ ...control, onExit: this.#onExit });
     await assertOk(this.#exclusively(ROOM_DEADLINE_MS, work));
   }
 

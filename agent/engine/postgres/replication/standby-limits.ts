@@ -20,9 +20,14 @@ const STOP_IDLE_MS = 10_000;
 export async function raiseStandbyLimits(control: Control & { onExit: () => void }): Promise<void> {
   const lacking = await standbyLimitsTooLow(control);
   if (lacking === "") return;
+  control.options.log.warn({ lacking }, "the server is restarted with more: it does not replay its primary's WAL");
+  await restartStandby(control);
+}
+
+/** Restarts a standby that replays nothing until then. Throws a Refusal. */
+export async function restartStandby(control: Control & { onExit: () => void }): Promise<void> {
   const { options, deadline } = control;
   assertStartable(options);
-  options.log.warn({ lacking }, "the server is restarted with more: it does not replay its primary's WAL");
   const stopped = await stopInOrder(options.dataDirectory, { idleMs: STOP_IDLE_MS, deadline });
   if (!stopped.ok) throw new Refusal(stopped.code, stopped.detail);
   const started = await startServer(control);

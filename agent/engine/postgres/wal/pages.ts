@@ -163,3 +163,14 @@ function readHead(path: string): (SegmentHead & { magic: number; pageBytes: numb
     closeSync(fd);
   }
 }
+
+/** Returns null, without calling `work`, if the timeline has no segment. */
+export function withPages<T>(dataDirectory: string, timeline: number, work: (pages: LogPages) => T): T | null {
+  const pages = LogPages.open(dataDirectory, timeline);
+  if (!pages) return null;
+  try {
+    return work(pages);
+  } finally {
+    pages.close();
+  }
+}

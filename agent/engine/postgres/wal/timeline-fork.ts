@@ -14,12 +14,13 @@
 import { closeSync, existsSync, fsyncSync, openSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
-import { lsnBytes, lsnOf, type TimelineEnd } from "#shared/domain/position.ts";
+import { lsnBytes, type TimelineEnd } from "#shared/domain/position.ts";
 import { syncDirectory, writeAll } from "../../../os/files.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { historyFile, newestTimeline, TimelineHistories } from "./history.ts";
-import { LogPages, segmentFile } from "./pages.ts";
-import { walkFrom, walkOn } from "./walk.ts";
+import { segmentFile, withPages } from "./pages.ts";
+import { bypassTornRecord } from "./torn-record.ts";
+import { endNear } from "./walk.ts";
 
 /** Hides a history file from the server. The stream brings the file again. */
 const SET_ASIDE = ".unreached";
@@ -68,6 +69,7 @@ export function repairForksAtRest(dataDirectory: string): void {
     renameSync(path, path + SET_ASIDE);
     syncDirectory(directory);
   }
+  bypassTornRecord(dataDirectory, Number(lsnBytes(known.lsn)));
 }
 
 /**
@@ -107,14 +109,6 @@ function leadsThrough(history: readonly TimelineEnd[], known: number, timeline: 
   return known === timeline || history.some((entry) => entry.timeline === known);
 }
 
-/** How far a timeline's files continue without a gap from around `address`, in bytes; null when they have nothing there. */
-function endNear(dataDirectory: string, timeline: number, address: number): number | null {
-  return withPages(dataDirectory, timeline, (pages) => {
-    const start = walkFrom(pages, lsnOf(BigInt(address)));
-    return start && walkOn(pages, start, address - start.end + 1).end;
-  });
-}
-
 /** Copies what is before the fork into the segment of `timeline` that holds the fork, if that segment exists. */
 function complete(dataDirectory: string, { parent, at }: Fork, timeline: number): void {
   withPages(dataDirectory, parent, (pages) => {
@@ -132,14 +126,4 @@ function complete(dataDirectory: string, { parent, at }: Fork, timeline: number)
     }
     return null;
   });
-}
-
-function withPages<T>(dataDirectory: string, timeline: number, work: (pages: LogPages) => T): T | null {
-  const pages = LogPages.open(dataDirectory, timeline);
-  if (!pages) return null;
-  try {
-    return work(pages);
-  } finally {
-    pages.close();
-  }
 }

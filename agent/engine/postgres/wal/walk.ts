@@ -7,7 +7,7 @@
  */
 import { lsnBytes, lsnOf, type Lsn } from "#shared/domain/position.ts";
 import { crc32c } from "../files/crc32c.ts";
-import type { LogPage, LogPages } from "./pages.ts";
+import { type LogPage, type LogPages, withPages } from "./pages.ts";
 
 /** A record's header: total length, transaction, position of the previous record, kind, checksum. */
 const RECORD_HEADER_BYTES = 24;
@@ -93,6 +93,14 @@ export function partialBytesBefore(pages: LogPages, end: number): number {
     at += aligned(length);
   }
   return 0;
+}
+
+/** How far a timeline's files continue without a gap from around `address`, in bytes; null when they have nothing there. */
+export function endNear(dataDirectory: string, timeline: number, address: number): number | null {
+  return withPages(dataDirectory, timeline, (pages) => {
+    const start = walkFrom(pages, lsnOf(BigInt(address)));
+    return start && walkOn(pages, start, address - start.end + 1).end;
+  });
 }
 
 /** The end of a walk as an LSN. */

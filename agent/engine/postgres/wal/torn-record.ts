@@ -1,0 +1,54 @@
+/**
+ * Frees a standby whose WAL ends with the beginning of a record that its new primary has discarded.
+ *
+ * If that record fills the rest of a segment, the standby asks for the next segment of the new timeline. It then applies nothing until
+ * the primary has written that far, which may be never, and a restart changes nothing. So it gets the new timeline's first segment as a
+ * promotion writes it: a copy of the old one up to the fork. After a restart it reads that one, and asks for what follows the fork.
+ * Spec: CHOOSE-9
+ */
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { lsnBytes } from "#shared/domain/position.ts";
+import { writeDurably } from "../../../os/files.ts";
+import { newestTimeline, TimelineHistories } from "./history.ts";
+import { segmentFile, withPages } from "./pages.ts";
+import { endNear } from "./walk.ts";
+
+interface TornFork {
+  /** The timeline that ends with the torn record. */
+  parent: number;
+  /** Where that record and the next timeline begin, in bytes. */
+  at: number;
+  /** The missing segment of the next timeline. */
+  path: string;
+}
+
+/** The first such fork from the position `fromBytes` on; null if there is none. */
+export function findTornFork(dataDirectory: string, fromBytes: number): TornFork | null {
+  const newest = newestTimeline(dataDirectory);
+  const history = new TimelineHistories(dataDirectory).before(newest);
+  for (const [index, { timeline: parent, endLsn }] of history.entries()) {
+    const [at, next] = [Number(lsnBytes(endLsn)), history[index + 1]?.timeline ?? newest];
+    if (at < fromBytes) continue;
+    const found = withPages(dataDirectory, parent, (pages) => {
+      const { segmentBytes, pageBytes } = pages;
+      const number = Math.floor(at / segmentBytes);
+      const path = join(dataDirectory, "pg_wal", segmentFile(next, number, segmentBytes));
+      const isFilled = pages.page((number + 1) * segmentBytes - pageBytes) !== null;
+      return isFilled && !existsSync(path) ? { parent, at, path } : null;
+    });
+    // WAL that continues with a whole record has diverged, and must be saved by a rebuild.
+    if (found && endNear(dataDirectory, parent, at) === at) return found;
+  }
+  return null;
+}
+
+/** For a server that is down. It only adds a file. */
+export function bypassTornRecord(dataDirectory: string, fromBytes: number): void {
+  const fork = findTornFork(dataDirectory, fromBytes);
+  if (fork === null) return;
+  withPages(dataDirectory, fork.parent, (pages) => {
+    const before = pages.raw(fork.at - (fork.at % pages.segmentBytes), fork.at);
+    writeDurably(fork.path, Buffer.concat([before], pages.segmentBytes));
+  });
+}
