@@ -123,9 +123,9 @@ export const OPERATION_FAULTS: readonly Fault[] = [
     id: "loses-writes-silently",
     rule: "REBUILD-4",
     what: "an asynchronous failover counts as lossless",
-    file: "shared/core/cluster/failover/election.ts",
-    search: "isProtected(ctx) && !goesOnUnread(phase)",
-    replace: "!goesOnUnread(phase)",
+    file: "shared/core/cluster/failover/winner.ts",
+    search: "isProtected(ctx) && !mayLoseCommits(phase)",
+    replace: "!mayLoseCommits(phase)",
     tests: ["test/core/operations/auto-rebuild.test.ts"],
   },
   {

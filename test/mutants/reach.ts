@@ -248,7 +248,7 @@ export const REACH_FAULTS: Fault[] = [
     id: "barred-for-ever",
     rule: "TOKEN-5",
     what: "a host stays barred with a new token",
-    file: "shared/core/cluster/step.ts",
+    file: "shared/core/cluster/record-poll.ts",
     search: "liftBar(ctx, name);",
     replace: "",
     tests: OF_BARS,

@@ -2,6 +2,7 @@
  * Tells a candidate that is slow from one that is dead. `collectMs` is short, so that a dead one delays no failover. On a busy
  * host a living one needs longer for its final position, and it may have the most log.
  */
+import { ineligible } from "./candidates.ts";
 import { hasCode } from "../../../domain/task-codes.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { isHeard, isOnline } from "../datasources.ts";
@@ -61,4 +62,21 @@ function pollsSinceTheEnd({ live }: ClusterState, name: MemberName): number {
 function hasFailedToFreeze(state: ClusterState, { op }: Electing, name: MemberName): boolean {
   const result = resultOf(state, name, { kind: "freeze", op });
   return (result?.outcome === "failed" || result?.outcome === "refused") && !hasCode(result, "not-in-time");
+}
+
+/**
+ * How long the election waits for the candidates' positions. During a failover agents poll fast. After a time without a
+ * primary, or before a restarted coordinator has heard them, they poll at their normal interval, and need one more poll.
+ */
+export function collectTimeoutMs(state: ClusterState, phase: Electing): number {
+  const { collectMs, pollMs, pollTimeoutMs } = state.durable.settings;
+  const isPollingSlowly = phase.cause === "retry" || hasUnheardMember(state, phase);
+  return isPollingSlowly ? collectMs + pollMs + pollTimeoutMs : collectMs;
+}
+
+/** Whether a member has not reported since this coordinator started. It may have the most log, unless it is FAILED. */
+export function hasUnheardMember(state: ClusterState, phase: Electing): boolean {
+  return state.durable.electorate.members.some(
+    (name) => ineligible(state, phase, name) === "no-report" && state.durable.members[name]?.state !== "failed",
+  );
 }

@@ -1,28 +1,28 @@
 /**
- * The succession: how a reign begins, ends and is followed by the next.
+ * The succession: how a reign begins, ends and is followed by the next. Each phase has one function, `advance<Phase>`.
  *
  *   founding -> reigning -> (deposing ->) collecting -> reigning ...
  *                                             `-> vacant -> collecting ...
  *
+ *   founding    The dataservice is new, and waits for the first report of every member (bootstrap.ts).
+ *   reigning    One member is the primary, or is being promoted (opening.ts).
+ *   deposing    A primary that is still alive was told to stop, and the coordinator waits for proof that it has.
+ *   collecting  The old primary can no longer write. The replicas report their positions, and one wins (election.ts).
+ *   vacant      The old primary can no longer write, but nobody can or may take over (no-primary.ts).
+ *
  * The start of an epoch is the point of no return of every operation. Before it, the operation can still be given up.
  * After it, the only way on is another epoch, with its own proof that this one is over.
  */
-import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { hasReached, isPageBorder } from "../../../domain/position.ts";
-import { seenOpen } from "../../../domain/reign.ts";
-import { atWorkMs } from "./at-work.ts";
+import { atWorkMs, collectTimeoutMs } from "./at-work.ts";
 import { heldBackMs } from "./budget.ts";
-import { hasToApply } from "./candidates.ts";
-import { collect, patienceMs } from "./election.ts";
+import { advanceCollecting } from "./election.ts";
 import { firewallClosesAt, inquiryMs } from "./inquiry.ts";
-import { hearingForMs, hearsNobody, isHeard, isSilent, isStoppedByHost } from "../datasources.ts";
-import { refusesAgent } from "../replication.ts";
+import { isHeard, isSilent, isStoppedByHost } from "../datasources.ts";
 import { advanceDurability } from "../durability/change.ts";
 import { emitEmptyElectorate, isElectorateHeard, needsPromises, tendElectorate } from "../lease/electorate.ts";
 import { endReign, fencePrimary } from "./end-of-reign.ts";
 import { hasReleased, hasDuplicateAgent } from "../identity/duplicate-agents.ts";
-import { retire } from "./former-primary.ts";
 import { judgeBootstrap } from "./bootstrap.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
 import { expiryAt, hasNoExpiry, hasRebooted, isExpired } from "../lease/lease.ts";
@@ -32,47 +32,46 @@ import type { FailoverCause } from "../events.ts";
 import { advanceRecovery } from "../operations/recovery.ts";
 import { considerRejoin, yieldToOthers } from "../operations/rejoin.ts";
 import { heardAt } from "../silence.ts";
-import type { ClusterState, PhaseOf, SwitchPlan } from "../state.ts";
+import type { ClusterState, PhaseOf } from "../state.ts";
 import { stallCause } from "./stalled-commit.ts";
 import { STOP_TIMEOUT_MS } from "./handover.ts";
-import { isDemoted } from "../operations/demotion.ts";
-import { advanceSwitch, resultOf } from "../operations/switchover.ts";
+import { advanceSwitch } from "../operations/switchover.ts";
 import { advanceSync, dropNeverBegun, isRevoked, suspect, suspicionAt } from "../durability/sync-sets.ts";
 import { watchNoPrimary } from "./no-primary.ts";
-import {
-  type StepContext,
-  emit,
-  emitOnce,
-  beginOperation,
-  endOperation,
-  member,
-  nextOp,
-  setMember,
-  setPhase,
-  setState,
-  setStep,
-} from "../context.ts";
+import { type StepContext, emit, emitOnce, beginOperation, nextOp } from "../context.ts";
+import { advanceOpening } from "./opening.ts";
 
-/** Advances the phase, and the plan that goes with it, as far as what is known allows. */
+/** Advances the phase, and the switch or recovery under way, as far as the current reports and the time allow. */
 export function advance(ctx: StepContext): void {
-  // Each turn starts an epoch, ends a reign or waits. The bound catches rules that would loop.
+  // One poll can end a reign, elect a successor and start its epoch, so this repeats until nothing changes. The limit
+  // turns rules that would loop for ever into an error.
   for (let turn = 0; turn < 16; turn += 1) {
     const { phase, plan, electorate } = ctx.durable;
-    advanceOnce(ctx);
+    advancePhase(ctx);
     advancePlan(ctx);
     tendElectorate(ctx);
     const { durable: now } = ctx;
-    if (now.phase === phase && now.plan === plan && now.electorate === electorate) return advanceAcknowledging(ctx);
+    if (now.phase === phase && now.plan === plan && now.electorate === electorate) return advanceSyncAndDurability(ctx);
   }
   throw new Error(`the phase does not settle: ${ctx.durable.phase.kind}`);
 }
 
-/** Advances the sync sets and a change of durability. The result of that change decides what servers are told. */
-function advanceAcknowledging(ctx: StepContext): void {
-  advanceSync(ctx);
-  const { durabilityChange } = ctx.durable;
-  advanceDurability(ctx);
-  if (ctx.durable.durabilityChange !== durabilityChange) advanceSync(ctx);
+function advancePhase(ctx: StepContext): void {
+  const { phase } = ctx.durable;
+  switch (phase.kind) {
+    case "founding":
+      return advanceFounding(ctx, phase);
+    case "reigning":
+      return advanceReigning(ctx, phase);
+    case "deposing":
+      return advanceDeposing(ctx, phase);
+    case "collecting":
+      dropNeverBegun(ctx, { epoch: phase.epoch, primary: phase.deposed });
+      return advanceCollecting(ctx, phase);
+    case "vacant":
+      dropNeverBegun(ctx, { epoch: phase.epoch, primary: phase.deposed });
+      return watchNoPrimary(ctx, phase);
+  }
 }
 
 function advancePlan(ctx: StepContext): void {
@@ -82,26 +81,16 @@ function advancePlan(ctx: StepContext): void {
   else if (!yieldToOthers(ctx, plan)) advanceRecovery(ctx, plan);
 }
 
-function advanceOnce(ctx: StepContext): void {
-  const { phase } = ctx.durable;
-  switch (phase.kind) {
-    case "founding":
-      return bootstrap(ctx, phase);
-    case "reigning":
-      return reign(ctx, phase);
-    case "deposing":
-      return demote(ctx, phase);
-    case "collecting":
-      dropNeverBegun(ctx, { epoch: phase.epoch, primary: phase.deposed });
-      return collect(ctx, phase);
-    case "vacant":
-      dropNeverBegun(ctx, { epoch: phase.epoch, primary: phase.deposed });
-      return watchNoPrimary(ctx, phase);
-  }
+/** Advances the sync sets and a change of durability. A step of that change can require new sync sets at once. */
+function advanceSyncAndDurability(ctx: StepContext): void {
+  advanceSync(ctx);
+  const { durabilityChange } = ctx.durable;
+  advanceDurability(ctx);
+  if (ctx.durable.durabilityChange !== durabilityChange) advanceSync(ctx);
 }
 
-/** Spec: FOUND-2 */
-function bootstrap(ctx: StepContext, phase: PhaseOf<"founding">): void {
+/** Starts the first epoch once the reports of all members allow it. Spec: FOUND-2 */
+function advanceFounding(ctx: StepContext, phase: PhaseOf<"founding">): void {
   const verdict = judgeBootstrap(ctx, phase);
   if (verdict.kind === "waiting") return;
   if (verdict.kind === "blocked") {
@@ -114,79 +103,61 @@ function bootstrap(ctx: StepContext, phase: PhaseOf<"founding">): void {
   startEpoch(ctx, { member: phase.primary, parent: 0, op, how: verdict.how, proof: "founded" });
 }
 
-/** Spec: OPEN-8, FOUND-3, PROOF-4, PROOF-5 */
-function reign(ctx: StepContext, phase: PhaseOf<"reigning">): void {
-  const host = ctx.live.hosts[phase.primary];
-  if (hasReleased(ctx, phase)) {
-    return endReign(ctx, phase, "released", causeOfRelease(ctx, phase));
-  }
-  // A server that was serving already stays writable until its agent takes it over. No timeout ends that.
-  const mayTimeOut = phase.opened || phase.how === "promote";
-  if (phase.opened && ctx.durable.policy !== "maintenance" && hasNoExpiry(ctx) && isSilent(ctx, phase.primary)) {
-    emitOnce(ctx, { kind: "lease-without-end", member: phase.primary, epoch: phase.epoch });
-  }
-  const mayHaveEnded = mayTimeOut && isExpired(ctx, phase.epoch) && !saysItHolds(ctx, phase);
-  if (mayHaveEnded) emitEmptyElectorate(ctx, phase);
-  const isTimedOut = mayHaveEnded && needsPromises(ctx, phase);
-  if (isTimedOut && !awaitPromises(ctx, phase.epoch) && arePromisesKnown(ctx, phase)) {
-    return endReign(ctx, phase, "expired", causeOfExpiry(ctx, phase));
-  }
+/**
+ * Ends the reign if one of three proofs shows that the primary can no longer commit. Nearly always none does, and the
+ * primary's health is checked. Spec: OPEN-8, FOUND-3, PROOF-4, PROOF-5
+ */
+function advanceReigning(ctx: StepContext, phase: PhaseOf<"reigning">): void {
+  // The primary's agent reports that no process of its server is left. This is how a crash is noticed at once.
+  if (hasReleased(ctx, phase)) return endReign(ctx, phase, "released", causeOfRelease(ctx, phase));
+  // The agent is silent, and its lease has run out. This is how a lost host is noticed.
+  if (hasTimedOut(ctx, phase)) return endReign(ctx, phase, "expired", causeOfExpiry(ctx, phase));
+  // With synchronous replication there is a quicker proof: so many replicas have stopped receiving that the primary can
+  // complete no commit. Promises show that it is alive, and then it is left alone.
   if (isRevoked(ctx, phase) && !awaitPromises(ctx, phase.epoch)) return endReign(ctx, phase, "revoked", "agent-silent");
-  if (phase.opened) {
-    // No primary continues with a log that is shorter than what it may have acknowledged, whoever opened its server.
-    if (hasLostLog(ctx, phase.primary)) return fencePrimary(ctx, phase, "log-lost");
-    const stall = stallCause(ctx, phase);
-    return stall ? fencePrimary(ctx, phase, stall) : suspect(ctx, phase);
-  }
-  const server = host?.poll.server;
-  const isOpen =
-    server?.phase === "open" &&
-    server.report.state === "running" &&
-    server.report.writable &&
-    host?.poll.attempted === phase.epoch;
-  if (isOpen) return opened(ctx, phase);
-  if (hasFallenBack(ctx, phase)) return fencePrimary(ctx, phase, "promotion-failed");
-  // The server was restarted read-only before its agent could take it over: it is promoted like any other.
-  const isReadOnly = isInRecovery(server?.report) && server?.phase === "observing";
-  if (phase.how === "adopt" && isReadOnly) {
-    return promoteInstead(ctx, phase);
-  }
-  if (isApplying(ctx, phase)) {
-    ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
-    return;
-  }
-  if (mayBeOpenUnheard(ctx, phase)) return;
-  // While nobody is heard, the command cannot be handed over.
-  if (ctx.lease?.epoch !== phase.epoch)
-    ctx.live = { ...ctx.live, phaseAt: Math.max(ctx.live.phaseAt, ctx.live.at - hearingForMs(ctx)) };
-  if (mayTimeOut && ctx.live.at - ctx.live.phaseAt >= ctx.durable.settings.promoteMs) {
-    const { epoch, primary, op } = phase;
-    const cause = "promotion-timed-out";
-    emit(ctx, { kind: "primary-fencing", op, epoch, member: primary, cause }, op);
-    setPhase(ctx, { kind: "deposing", epoch, primary, op, cause });
-  }
+  if (phase.opened) checkOpenPrimary(ctx, phase);
+  else advanceOpening(ctx, phase);
 }
 
-/** Whether the member may have opened in time, and could not report it. Only an open primary asks for promises. Spec: OPEN-8 */
-function mayBeOpenUnheard(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): boolean {
-  if (ctx.lease?.epoch !== epoch || isHeard(ctx, primary)) return false;
-  const hasPromised = (name: MemberName): boolean =>
-    isHeard(ctx, name) && ctx.live.hosts[name]?.poll.promises.some((each) => each.epoch === epoch) === true;
-  return hearsNobody(ctx) || ctx.durable.electorate.members.some(hasPromised);
+/** Fences a primary that is alive but unfit, and starts the proof `revoked` if its agent has fallen silent. */
+function checkOpenPrimary(ctx: StepContext, phase: PhaseOf<"reigning">): void {
+  // A primary whose data was replaced by an older copy would write on top of a log that lacks acknowledged commits.
+  if (hasLostLog(ctx, phase.primary)) return fencePrimary(ctx, phase, "log-lost");
+  const stall = stallCause(ctx, phase);
+  return stall ? fencePrimary(ctx, phase, stall) : suspect(ctx, phase);
 }
 
-/** Spec: PROOF-7 */
+/** Whether time alone proves that the primary has stopped. If a timeout cannot end this reign, that is logged once. */
+function hasTimedOut(ctx: StepContext, phase: PhaseOf<"reigning">): boolean {
+  const { primary, epoch } = phase;
+  // A primary that has not confirmed the end of MAINTENANCE may still believe that its lease never ends.
+  if (phase.opened && ctx.durable.policy !== "maintenance" && hasNoExpiry(ctx) && isSilent(ctx, primary))
+    emitOnce(ctx, { kind: "lease-without-end", member: primary, epoch });
+  // A running server that is being adopted was writable without a lease, so the end of one does not stop it.
+  if (!phase.opened && phase.how === "adopt") return false;
+  if (!isExpired(ctx, epoch) || reportsValidLease(ctx, phase)) return false;
+  // A primary that cannot reach the coordinator keeps writing if all other electable members promise not to take over.
+  // If there are none, it needs no promise, and may be writing now.
+  emitEmptyElectorate(ctx, phase);
+  if (!needsPromises(ctx, phase)) return false;
+  // Otherwise it has stopped, provided that no promise is running, and that the members have had a chance to report one.
+  return !awaitPromises(ctx, epoch) && arePromisesKnown(ctx, phase);
+}
+
+/**
+ * Whether a member has reported since the lease ended, so that a promise would be known. Without this, a coordinator that
+ * returns from an outage would end a healthy reign at the first poll of a router. Spec: PROOF-7
+ */
 function arePromisesKnown(ctx: StepContext, { primary }: { primary: MemberName }): boolean {
   const { lease, live } = ctx;
   return !lease || hasRebooted(ctx, lease) || isElectorateHeard(ctx, primary, live.leaseAt + lease.ttlMs);
 }
 
 /**
- * Whether the primary itself reports at this moment that it is open, with a running right to write, as a rule by
- * promises. It has no successor, so the reply to this very poll extends its lease instead of ending its reign.
- * Spec: PROOF-4
+ * Whether the poll being handled is the primary's own, and says that it is open and may still write, usually on promises.
+ * No successor exists yet, so the reply can simply extend its lease. Spec: PROOF-4
  */
-function saysItHolds({ live }: StepContext, { primary, epoch }: PhaseOf<"reigning">): boolean {
+function reportsValidLease({ live }: StepContext, { primary, epoch }: PhaseOf<"reigning">): boolean {
   const host = live.hosts[primary];
   if (host?.handledAt !== live.at || host.poll.server?.phase !== "open") return false;
   const { attempted, released, leaseRemainingMs } = host.poll;
@@ -194,108 +165,8 @@ function saysItHolds({ live }: StepContext, { primary, epoch }: PhaseOf<"reignin
 }
 
 /**
- * Whether the elected member's server has stopped before it was promoted, or lacks log that it was elected with. If its
- * host has crashed, MariaDB and MySQL have dropped what was received and not applied.
- * Spec: OPEN-11
- */
-function hasFallenBack({ durable, live }: StepContext, { how, epoch, primary }: PhaseOf<"reigning">): boolean {
-  const poll = live.hosts[primary]?.poll;
-  if (how !== "promote" || !poll?.server || poll.attempted >= epoch) return false;
-  const { report, position, isWhole } = poll.server;
-  if (report.state === "stopped") return true;
-  const fork = durable.reigns.at(-1)?.fork;
-  return isWhole && position !== null && !!fork && !isPageBorder(fork) && !hasReached(position, fork);
-}
-
-/**
- * Whether the member says at this moment that it still applies what it has received, for `recoverMs` at most. Its time
- * to open begins after that. If it were stopped, it would have to apply the same again.
- * Spec: OPEN-8
- */
-function isApplying({ durable, live }: StepContext, { epoch, primary }: PhaseOf<"reigning">): boolean {
-  const host = live.hosts[primary];
-  const server = host?.poll.server;
-  if (host?.handledAt !== live.at || host.poll.attempted !== epoch || server?.phase !== "opening") return false;
-  const sinceMs = live.wallMs - (durable.reigns.at(-1)?.mintedWallMs ?? 0);
-  // An agent that is not let in knows no position. It watches the replay's process, and gives up if that hangs.
-  const mayHaveMore = isInRecovery(server.report)
-    ? hasToApply(server)
-    : server.report.state === "unresponsive" && refusesAgent(server);
-  return mayHaveMore && sinceMs < durable.settings.recoverMs;
-}
-
-/** Spec: OPEN-8 */
-function opened(ctx: StepContext, phase: PhaseOf<"reigning">): void {
-  const { epoch, primary, op } = phase;
-  const position = ctx.live.hosts[primary]?.poll.server?.position ?? null;
-  const readers = resultOf(ctx, primary, { kind: "promote", op })?.transactions;
-  if (readers) emit(ctx, { kind: "readers-terminated", op, member: primary, ...readers }, op);
-  emit(ctx, { kind: "primary-opened", epoch, member: primary, op }, op);
-  ctx.durable = {
-    ...ctx.durable,
-    reigns: ctx.durable.reigns.map((entry) => (entry.epoch === epoch ? seenOpen(entry, position) : entry)),
-  };
-  const plan = switchInto(ctx, primary);
-  const deposed = Object.values(ctx.durable.members).filter(
-    (other) =>
-      other.name !== primary &&
-      other.name !== plan?.primary &&
-      other.role === "primary" &&
-      other.reason.kind !== "failed-over-to" &&
-      other.reason.kind !== "manually-shunned",
-  );
-  // The member may have been ONLINE before, but as a replica: its time in this state starts again.
-  if (member(ctx, primary).role !== "primary")
-    setMember(ctx, primary, { role: "primary", sinceWallMs: ctx.live.wallMs });
-  setState(ctx, primary, "online", { kind: "none" });
-  for (const other of deposed) retire(ctx, other.name, primary);
-  const parent = ctx.durable.reigns.find((entry) => entry.epoch === epoch)?.parent ?? 0;
-  const previous = ctx.durable.reigns.find((entry) => entry.epoch === parent)?.member;
-  setPhase(ctx, { ...phase, opened: true });
-  if (plan) return bringPriorBack(ctx, plan);
-  if (previous && previous !== primary)
-    emit(ctx, { kind: "failover-completed", op, member: primary, deposed: previous, epoch }, op);
-  tellOfCommand(ctx, primary, op);
-  // An undone switch ends its operation itself.
-  if (!ctx.durable.plan) endOperation(ctx, "");
-}
-
-/** The switch that has just opened its target, if any. */
-function switchInto(ctx: StepContext, primary: MemberName): SwitchPlan | null {
-  const { plan } = ctx.durable;
-  return plan?.kind === "switch" && plan.target === primary && plan.step.kind === "stopping" ? plan : null;
-}
-
-/** The switch has succeeded: the old primary becomes a replica, and its server is started if it was stopped. Spec: SWITCH-7 */
-function bringPriorBack(ctx: StepContext, plan: SwitchPlan): void {
-  const { op, primary } = plan;
-  const stoppedFor = resultOf(ctx, primary, { kind: "fence", op })?.detail;
-  const how = isDemoted(ctx) ? { isDemoted: true as const } : stoppedFor ? { stoppedFor } : {};
-  if (!isStoppedByHost(ctx, primary)) emit(ctx, { kind: "prior-primary-returning", op, member: primary, ...how }, op);
-  setMember(ctx, primary, { role: "replica", sinceWallMs: ctx.live.wallMs });
-  setState(ctx, primary, "offline", { kind: "none" });
-  setStep(ctx, { ...plan, step: { kind: "returning" } });
-}
-
-/** `datasource M online` and `recover` of the last primary are done when it is open again. */
-function tellOfCommand(ctx: StepContext, primary: MemberName, op: number): void {
-  const kind = ctx.durable.operation?.kind;
-  if (kind === "datasource-recover") emit(ctx, { kind: "recovery-completed", op, member: primary }, op);
-  if (kind !== "datasource-online") return;
-  emit(ctx, { kind: "datasource-set", op, member: primary, to: "online" }, op);
-}
-
-/** Promotes the member in the same epoch, on a new timeline: its server leaves the one on which it was found. */
-function promoteInstead(ctx: StepContext, phase: PhaseOf<"reigning">): void {
-  const timeline = phase.timeline + 1;
-  const reigns = ctx.durable.reigns.map((entry) => (entry.epoch === phase.epoch ? { ...entry, timeline } : entry));
-  ctx.durable = { ...ctx.durable, reigns };
-  setPhase(ctx, { ...phase, how: "promote", timeline });
-}
-
-/**
- * Tells an outage of the coordinator from a failed primary. If no member was heard for a whole lease, the coordinator
- * was away: the primary gave up its lease in good order, and will return. If others were heard, it has failed.
+ * Distinguishes an outage of the coordinator from a failed primary. If no member was heard for a whole lease, the
+ * coordinator was unreachable: the primary has stopped itself, and will return. If others were heard, it has failed.
  * Spec: ALONE-3
  */
 function causeOfExpiry(ctx: StepContext, phase: PhaseOf<"reigning">): FailoverCause {
@@ -321,48 +192,47 @@ function causeOfRelease(ctx: StepContext, phase: PhaseOf<"reigning">): FailoverC
     case "log-lost":
       return "log-lost";
     case "commanded":
-      return commandedCause(ctx);
+      // A commanded fence normally ends in `deposing`. Here its operation was given up, or the coordinator has restarted.
+      return ctx.durable.plan?.kind === "switch" ? "switch-undone" : "release-unexplained";
     case "unexpectedly-writable":
     case "none":
       return "release-unexplained";
   }
 }
 
-/** The fence was commanded before this coordinator instance started, or its operation has been given up since. */
-function commandedCause(ctx: StepContext): FailoverCause {
-  return ctx.durable.plan?.kind === "switch" ? "switch-undone" : "release-unexplained";
-}
-
-/** Spec: PROOF-4, PROOF-5 */
-function demote(ctx: StepContext, phase: PhaseOf<"deposing">): void {
+/** Waits until a primary that was told to stop reports that it has, or until its lease has expired. Spec: PROOF-4, PROOF-5 */
+function advanceDeposing(ctx: StepContext, phase: PhaseOf<"deposing">): void {
   if (hasReleased(ctx, phase)) return endReign(ctx, phase, "released", phase.cause);
-  // A promotion always carries its lease. If none was granted in this epoch, no member was told to open in it.
+  // A promotion is always sent with a lease. If none was granted in this epoch, no server can have opened in it.
   const wasGranted = ctx.lease?.epoch === phase.epoch;
   if (wasGranted && isExpired(ctx, phase.epoch)) emitEmptyElectorate(ctx, phase);
   const isTimedOut = !wasGranted || (isExpired(ctx, phase.epoch) && needsPromises(ctx, phase));
-  // The original and its copy may both live on promises. Members stop promising when they are frozen.
+  // The primary may be writing on promises, so those must end first. Two agents that report as the primary are the
+  // exception: both are refused, and would renew their promises for ever. The election's freeze ends those promises.
   const mayEnd =
     hasDuplicateAgent(ctx, phase.primary) || !(awaitPromises(ctx, phase.epoch) || mayHoldPromises(ctx, phase));
   if (isTimedOut && mayEnd) endReign(ctx, phase, "expired", phase.cause);
 }
 
-/** Whether a primary that is being fenced may still write by the promises of members that are not heard. Spec: PROOF-7 */
+/** Whether a primary that is being fenced may be writing on promises that no member has been able to report. Spec: PROOF-7 */
 function mayHoldPromises(ctx: StepContext, phase: PhaseOf<"deposing">): boolean {
   if (ctx.lease?.epoch !== phase.epoch) return false;
   const host = ctx.live.hosts[phase.primary];
-  const saysSo = host !== undefined && host.handledAt + (host.poll.leaseRemainingMs ?? 0) > ctx.live.at;
-  const hasWitness = ctx.durable.electorate.members.some((name) => name !== phase.primary && isHeard(ctx, name));
-  return (saysSo && !hasWitness) || !arePromisesKnown(ctx, phase);
+  const hasReportedLease = host !== undefined && host.handledAt + (host.poll.leaseRemainingMs ?? 0) > ctx.live.at;
+  const isOtherMemberReporting = ctx.durable.electorate.members.some(
+    (name) => name !== phase.primary && isHeard(ctx, name),
+  );
+  return (hasReportedLease && !isOtherMemberReporting) || !arePromisesKnown(ctx, phase);
 }
 
-/** When the phase must be looked at again without an event, in `at`; null when only events can change it. */
+/** When the phase can next change without an event, on the machine's clock. Returns null if only an event can change it. */
 export function phaseDeadline(state: ClusterState): number | null {
-  const due = phaseDue(state);
-  // A reign that waits for promises is looked at again when they end.
+  const due = nextPhaseTimeout(state);
+  // If that timeout has passed without effect, promises may be the reason. Their end is the next chance.
   return due !== null && due <= state.live.at ? (promisedUntil(state) ?? due) : due;
 }
 
-function phaseDue(state: ClusterState): number | null {
+function nextPhaseTimeout(state: ClusterState): number | null {
   const { phase, settings } = state.durable;
   const since = state.live.phaseAt;
   switch (phase.kind) {
@@ -382,7 +252,8 @@ function phaseDue(state: ClusterState): number | null {
         return before.length === 0 ? expiry : Math.min(...before, expiry ?? Infinity);
       }
       const opening = since + settings.promoteMs;
-      // An expiry in the past waits for a witness's poll. It must not hide the deadline of the opening.
+      // An expiry time in the past is only waiting for an agent's clock to confirm it. It must not hide the promotion's
+      // timeout.
       return expiry !== null && expiry > state.live.at ? Math.min(expiry, opening) : opening;
     }
     case "deposing":
@@ -394,7 +265,7 @@ function phaseDue(state: ClusterState): number | null {
         since + atWorkMs(state),
         ...(phase.cause === "switch" ? [since + STOP_TIMEOUT_MS] : []),
         since + heldBackMs(state, phase),
-        since + patienceMs(state, phase),
+        since + collectTimeoutMs(state, phase),
         since + settings.failsafeReturnMs,
         since + settings.failoverMs,
       ].toSorted((a, b) => a - b);

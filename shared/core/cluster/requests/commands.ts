@@ -13,7 +13,7 @@ import {
 } from "../responses.ts";
 import { heldBackMs } from "../failover/budget.ts";
 import { candidatesOf, choose, ineligible, ineligibleText } from "../failover/candidates.ts";
-import { emitPositions } from "../failover/election.ts";
+import { emitPositions } from "../failover/winner.ts";
 import { datasource } from "./datasource-commands.ts";
 import { isHeard, isReignChanging, isStoppedByHost, livingPrimary } from "../datasources.ts";
 import { interruptDurability, setDurability } from "../durability/change.ts";

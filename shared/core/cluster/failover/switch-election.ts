@@ -1,0 +1,56 @@
+/** The election in a planned switch. The target wins if it has the stopped primary's whole log; if not, the switch is undone. */
+import { expiryWaitMs } from "../../../domain/settings.ts";
+import { collectTimeoutMs } from "./at-work.ts";
+import { ineligible, notFinal } from "./candidates.ts";
+import { hearingForMs, isHeard } from "../datasources.ts";
+import { heardAt } from "../silence.ts";
+import { awaitTail, beginSalvage, emitTailOutcome } from "./salvage.ts";
+import type { PhaseOf } from "../state.ts";
+import { judgeHandover, noteSwitchEnd, STOP_TIMEOUT_MS } from "./handover.ts";
+import { type StepContext, emit, setPhase, setStep } from "../context.ts";
+import { beginReign } from "./winner.ts";
+
+/** Elects the switch's target, waits for the rest of its log, or turns the election into one for the old primary. Spec: SWITCH-4 */
+export function advanceHandover(ctx: StepContext, phase: PhaseOf<"collecting">): void {
+  const { plan } = ctx.durable;
+  if (plan?.kind !== "switch") throw new Error("a handover without its plan");
+  noteSwitchEnd(ctx, plan, phase.epoch);
+  const verdict = judgeHandover(ctx, plan);
+  const isFinal = ineligible(ctx, phase, plan.target) === null && notFinal(ctx, phase, plan.target) === null;
+  const waitedMs = ctx.live.at - ctx.live.phaseAt;
+  if (awaitTail(ctx, phase)) return;
+  if (verdict === "complete" && isFinal) {
+    emitTailOutcome(ctx, phase, plan.target);
+    return beginReign(ctx, phase, plan.target);
+  }
+  // If the target's stream has ended before the end of the log, it fetches the rest from the old primary's disk.
+  const mayFetch = verdict === "waiting" && isFinal;
+  if (mayFetch && beginSalvage(ctx, phase, [plan.target])) return;
+  if (mustWaitForStoppedPrimary(ctx)) return;
+  const isLost = !isHeard(ctx, plan.primary);
+  const isBehind = verdict === "waiting" || verdict === "complete";
+  // Undoing the switch means starting the old primary again, which takes longer than waiting for a busy host's report.
+  const mayStillReport = isBehind ? isHeard(ctx, plan.target) : verdict === "unread";
+  if (mayStillReport && !isLost && waitedMs < STOP_TIMEOUT_MS) return;
+  if (isBehind && waitedMs < collectTimeoutMs(ctx, phase)) return;
+
+  const { op } = plan;
+  const found = isBehind ? "target-incomplete" : verdict === "unread" ? "stop-not-clean" : verdict;
+  const code = isLost ? "primary-lost" : found;
+  emit(ctx, { kind: "switch-rolled-back", op, member: plan.primary, step: "stopping", code }, op);
+  setStep(ctx, { ...plan, step: { kind: "undoing", code } });
+  setPhase(ctx, { ...phase, cause: "switch-undone", salvage: { kind: "none" } });
+}
+
+/**
+ * Whether the primary that a switch has stopped is silent, but not for as long as a lease takes to expire. Its host may
+ * only be paused, or the coordinator cut off. The election's timeouts do not run meanwhile. Spec: SWITCH-6
+ */
+export function mustWaitForStoppedPrimary(ctx: StepContext): boolean {
+  const { plan, settings } = ctx.durable;
+  if (plan?.kind !== "switch" || isHeard(ctx, plan.primary)) return false;
+  const silentMs = Math.min(ctx.live.at - heardAt(ctx, plan.primary), hearingForMs(ctx));
+  if (silentMs >= expiryWaitMs(settings, settings)) return false;
+  ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
+  return true;
+}

@@ -1,0 +1,192 @@
+/** The end of an election: the winner is chosen and checked, a possible loss is recorded, and the winner's epoch starts. */
+import { isInRecovery } from "../../../domain/messages.ts";
+import type { MemberName } from "../../../domain/names.ts";
+import { amountOf, coversPosition, wentThrough } from "../../../domain/position.ts";
+import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
+import { abort } from "./abort.ts";
+import { CONSEQUENCES } from "./causes.ts";
+import { type Candidate, candidatesOf, type Choice, choose, notFinal, winnerInSite } from "./candidates.ts";
+import { countFailover } from "./budget.ts";
+import { lacksSpace } from "../disk-space.ts";
+import { markFailed } from "./old-primary.ts";
+import { startEpoch } from "./new-epoch.ts";
+import { hasReleased } from "../identity/duplicate-agents.ts";
+import { whyLogIsIncomplete } from "./incomplete-log.ts";
+import { emitTailOutcome } from "./salvage.ts";
+import { orStandIn } from "./stand-in.ts";
+import { ownEpochOf } from "../voucher.ts";
+import type { PhaseOf } from "../state.ts";
+import { noteHeir } from "./handover.ts";
+import { notePossibleLoss } from "../operations/lost-writes.ts";
+import { emitFailoverSteps, type StepContext, emit, member } from "../context.ts";
+import { emitUnobserved, emitUnprotected } from "../durability/observed.ts";
+import { isProtected, missingIn, missingQuorums } from "../durability/sync-sets.ts";
+import { isInActiveSite } from "../sites.ts";
+import { isBeyondLimit, logLost, possibleLoss } from "./loss.ts";
+import { exceedsConsent } from "./consent.ts";
+
+type Collecting = PhaseOf<"collecting">;
+
+/**
+ * Elects the best of the `ready` members, or aborts the election if none has all the log of the others. `preferred` wins
+ * a tie. Spec: ALONE-3
+ */
+export function electBest(
+  ctx: StepContext,
+  phase: Collecting,
+  { eligible, ready, preferred }: { eligible: MemberName[]; ready: MemberName[]; preferred: MemberName | null },
+): void {
+  const { op } = phase;
+  for (const name of eligible.filter((other) => !ready.includes(other))) {
+    emit(ctx, { kind: "candidate-passed-over", op, member: name, why: notFinal(ctx, phase, name) ?? "no-report" }, op);
+  }
+  const candidates = candidatesOf(ctx, ready, preferred);
+  emitPositions(ctx, op, ready);
+  const choice = chooseCandidate(ctx, candidates);
+  const chosenByForce = phase.isForced ? candidates.find((candidate) => candidate.member === phase.target) : undefined;
+  if (chosenByForce) return electWinner(ctx, phase, chosenByForce, candidates);
+  switch (choice.kind) {
+    case "chosen":
+      return electWinner(ctx, phase, orStandIn(ctx, phase, { best: choice.winner, candidates }), candidates);
+    case "none":
+      return abort(ctx, phase, "no-candidate", []);
+    // Each of these members has writes that the others lack, and only an operator may decide whose are lost.
+    case "diverged":
+      return abort(ctx, phase, "candidates-diverged", choice.members);
+  }
+}
+
+/**
+ * Like `choose`, but resolves one kind of divergence. A successor may crash after its first write and before it is seen
+ * open. If the old primary then returns, each has log that the other lacks. The earlier election has already given up
+ * the old primary's extra log, so with `autoRebuild` the successor's timeline continues. Spec: REBUILD-8
+ */
+export function chooseCandidate({ durable }: StepContext, candidates: Candidate[]): Choice {
+  const choice = choose(candidates);
+  if (choice.kind !== "diverged" || !durable.settings.autoRebuild) return choice;
+  const onTimeline = (timeline: number) => candidates.filter(({ position }) => wentThrough(position, timeline));
+  const newest = durable.reigns.findLast(({ timeline }) => onTimeline(timeline).length > 0);
+  return !newest || newest.opened || newest.proof === "restated" ? choice : choose(onTimeline(newest.timeline));
+}
+
+/** Makes the last checks on the winner, logs what its promotion may lose, and starts its epoch. Spec: CHOOSE-6 */
+function electWinner(ctx: StepContext, phase: Collecting, best: Candidate, candidates: Candidate[]): void {
+  const { op } = phase;
+  const names = candidates.map((candidate) => candidate.member);
+  const winner =
+    phase.target === null
+      ? winnerInSite(ctx, phase, best, candidates)
+      : candidates.find((candidate) => candidate.member === phase.target);
+  if (!winner) return abort(ctx, phase, "target-not-eligible", [phase.target ?? best.member]);
+  // A named target must also have all the log of the best candidate. Otherwise naming it would silently lose commits.
+  if (!coversPosition(winner.position, best.position)) return abort(ctx, phase, "target-behind", [best.member]);
+  emitTailOutcome(ctx, phase, winner.member);
+  // An operator has accepted the loss that was shown. It may be larger now, if a candidate has gone since. Spec: SITE-3
+  if (exceedsConsent(ctx, phase, { best: winner, candidates }))
+    return abort(ctx, phase, "loss-not-accepted", [winner.member]);
+  const missing = missingIn(missingQuorums(ctx, names));
+  if (missing.length > 0) emit(ctx, { kind: "read-quorum-overridden", op, member: winner.member, missing }, op);
+
+  const lost = logLost(ctx, winner, { candidates, deposed: phase.deposed });
+  const loss = {
+    ...amountOf(winner.position, lost),
+    ...(keepsAcknowledgedCommits(ctx, phase) && { isUnacknowledged: true as const }),
+  };
+  if (lost > 0) emit(ctx, { kind: "possible-loss", op, member: winner.member, ...loss }, op);
+  // An automatic failover may lose only so much log. With synchronous replication no limit applies, because no client was
+  // told that the missing log had committed.
+  const isLimited = !phase.byOperator && !isProtected(ctx);
+  if (isBeyondLimit(ctx, winner.position, lost) && isLimited) {
+    return abort(ctx, phase, "loss-exceeds-limit", [winner.member]);
+  }
+
+  emitUnprotected(ctx, op, winner);
+  emitUnobserved(ctx, phase, winner);
+  recordLoss(ctx, phase, winner, candidates);
+  countFailover(ctx, phase);
+  const { lsn, timeline } = winner.position;
+  emit(ctx, { kind: "candidate-chosen", op, member: winner.member, lsn, timeline }, op);
+  if (phase.byOperator && ctx.durable.operation?.kind === "failover")
+    emitFailoverSteps(ctx, phase, { winner: winner.member, candidates: names });
+  beginReign(ctx, phase, winner.member);
+}
+
+/** Marks the old primary as failed, and starts the winner's epoch. The reply to the winner's next poll promotes it. */
+export function beginReign(ctx: StepContext, phase: Collecting, winner: MemberName): void {
+  const { deposed } = phase;
+  if (mayStillWriteUnmanaged(ctx, phase)) return abort(ctx, phase, "upstream-writable", [deposed]);
+  if (winner !== deposed && member(ctx, deposed).state === "online") markFailed(ctx, deposed, phase);
+  if (phase.cause !== "switch" && !isInActiveSite(ctx, winner)) ctx.durable = { ...ctx.durable, isSiteLost: true };
+  startEpoch(ctx, {
+    member: winner,
+    parent: findParentEpoch(ctx, phase, winner),
+    op: phase.op,
+    how: "promote",
+    proof: phase.proof,
+    isLossless: phase.cause === "switch" || keepsAcknowledgedCommits(ctx, phase),
+  });
+  noteHeir(ctx, phase, winner);
+}
+
+/** Records on the old primary that it may hold commits that the winner lacks, until an operator acknowledges it. Spec: LOSS-1 */
+function recordLoss(ctx: StepContext, phase: Collecting, best: Candidate, candidates: Candidate[]): void {
+  const lost = possibleLoss(ctx, phase, { best, candidates });
+  const isInDoubt = lost !== null || ctx.events.some(({ kind }) => kind === "durability-unobserved");
+  // On a full disk, MySQL's reported position includes commits that never reach its log. So the amount is left unknown
+  // here, and is measured later in the stopped server's files.
+  const isAmountUnknown = phase.proof === "released" && best.member !== phase.deposed && lacksSpace(ctx, phase.deposed);
+  // If the old primary itself wins, it has its own log. That log is complete if it was flushed by a planned stop.
+  const isReopened = best.member === phase.deposed;
+  const isFlushed = isReopened && (CONSEQUENCES[phase.cause].isPlanned || phase.cause === "operator-restart");
+  const cause = lost === null || isFlushed ? undefined : whyLogIsIncomplete(ctx, phase);
+  if (cause !== undefined || (isReopened ? (lost ?? 0) > 0 : isInDoubt))
+    notePossibleLoss(ctx, phase.deposed, isAmountUnknown ? null : amountOf(best.position, lost ?? 0), cause);
+}
+
+/**
+ * Whether the first primary may still accept writes although its epoch counts as released. That happens after a restore
+ * of the coordinator, if the command to adopt the running server never reached its agent: nobody has stopped that
+ * server, so a successor would be a second writer. Spec: ID-9
+ */
+function mayStillWriteUnmanaged(ctx: StepContext, { epoch, deposed, proof }: Collecting): boolean {
+  const server = ctx.live.hosts[deposed]?.poll.server;
+  if (proof !== "released" || ctx.durable.reigns.some(({ opened }) => opened)) return false;
+  if (hasReleased(ctx, { epoch, primary: deposed })) return false;
+  return !server || (server.report.state !== "stopped" && !isInRecovery(server.report));
+}
+
+/** Whether an operator has chosen to continue without replicas that may hold acknowledged commits. Spec: SYNC-7 */
+export function mayLoseCommits({ isForced, mayLose }: Collecting): boolean {
+  return isForced || mayLose;
+}
+
+/** Whether synchronous replication guarantees that the winner has every acknowledged commit. */
+function keepsAcknowledgedCommits(ctx: StepContext, phase: Collecting): boolean {
+  return isProtected(ctx) && !mayLoseCommits(phase) && phase.proof !== "asserted";
+}
+
+/** Returns the epoch whose log the winner continues. That is usually the last one that was seen open. Spec: CHOOSE-2 */
+function findParentEpoch(ctx: StepContext, { epoch, isForced }: Collecting, winner: MemberName): number {
+  const { reigns } = ctx.durable;
+  const ownEpoch = ownEpochOf(ctx, winner);
+  // A member that an operator opens by force continues its own log, even if that has diverged.
+  if (isForced && ownEpoch > 0 && !unseenEpochs(reigns, epoch).includes(ownEpoch)) return ownEpoch;
+  // A later primary may have opened without the coordinator seeing it. The winner may be that member, or have
+  // replicated from it. Spec: CHOOSE-12
+  const position = ctx.live.hosts[winner]?.poll.server?.position;
+  const isContinued = (unseen: number): boolean =>
+    unseen === ownEpoch ||
+    reigns.some((reign) => reign.epoch === unseen && reign.fork && position && wentThrough(position, reign.timeline));
+  return unseenEpochs(reigns, epoch).find(isContinued) ?? lastOpenedEpoch(reigns, epoch);
+}
+
+/** Logs the last reported position of each member. */
+export function emitPositions(ctx: StepContext, op: number, names: readonly MemberName[]): void {
+  for (const name of names) {
+    const server = ctx.live.hosts[name]?.poll.server;
+    if (!server?.position) continue;
+    const { lsn, timeline } = server.position;
+    const { applied, latencyMs } = server;
+    emit(ctx, { kind: "candidate-position", op, member: name, lsn, timeline, applied, latencyMs }, op);
+  }
+}

@@ -1,0 +1,168 @@
+/** Stores what an accepted poll reports about its host. The decisions that follow from it are made later in the step. */
+import type { Poll } from "../../domain/messages.ts";
+import type { Voucher } from "../../domain/voucher.ts";
+import { isReadmitted, isRebuilding } from "./identity/admission.ts";
+import { hearsNobody, membersHeardAt } from "./datasources.ts";
+import { isSameStart, returnedAfter } from "./identity/duplicate-agents.ts";
+import { isDeciding } from "./identity/installation.ts";
+import { noteHighestPosition } from "./identity/lost-log.ts";
+import { removeFromElectorate } from "./lease/electorate.ts";
+import { restartExpiryWait, hasNoExpiry, sentAtOf, witnessAfter } from "./lease/lease.ts";
+import { releasedBy } from "./lease/relocated-agents.ts";
+import { noteRepairs, unansweredAfter } from "./durability/observed.ts";
+import { retryWithSpace } from "./disk-space.ts";
+import { emitRefusedLogin } from "./problems/server.ts";
+import { noteVoucher } from "./failover/restored-coordinator.ts";
+import { promisedBefore } from "./lease/promises.ts";
+import { liftBar } from "./identity/barred-hosts.ts";
+import { isFreshCopy, noteLegacy } from "./identity/replaced-hosts.ts";
+import { isBeyond } from "./voucher.ts";
+import { receivedBy } from "./failover/inquiry.ts";
+import { noteLocalOrders } from "./failover/local-reigns.ts";
+import { emit, identity, setIdentity, type StepContext } from "./context.ts";
+import { noteJobs } from "./jobs/jobs.ts";
+import { noteProfile } from "./profiles.ts";
+import { noteLateLoss } from "./operations/lost-writes.ts";
+import { noteIncompleteLog } from "./failover/incomplete-log.ts";
+import { isWatched } from "./watch/observed.ts";
+
+/** Stores the poll as its host's newest report, and updates what is derived from that host's reports. */
+export function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void {
+  const name = poll.host;
+  const known = ctx.live.hosts[name];
+  if (poll.server) noteAbsence(ctx);
+  const witness = witnessAfter(known, poll, ctx.lease?.serial ?? 0);
+  const sameStart = known !== undefined && isSameStart(known.poll, poll);
+  const heard = {
+    poll,
+    handledAt: ctx.live.at,
+    sentAt: sentAtOf(known, poll, ctx.live.at),
+    issued: sameStart ? known.issued : [],
+    witness,
+    returned: returnedAfter(ctx.live, sameStart ? known : undefined, poll),
+    sent: known?.sent ?? null,
+    stalledAt: known?.stalledAt ?? null,
+    replay: known?.replay ?? null,
+    received: receivedBy(sameStart ? known : undefined, poll, ctx.live.at),
+    unanswered: unansweredAfter(known, poll, ctx.live.at),
+    writersRoute: sameStart ? known.writersRoute : null,
+    reply: null,
+    promisedUntil: promisedBefore(ctx, poll),
+    furthest: null,
+  };
+  ctx.live = { ...ctx.live, hosts: { ...ctx.live.hosts, [name]: heard } };
+  // An outdated coordinator learns the epochs from the restoration that this voucher begins.
+  if ((poll.localReigns || poll.waived) && isDeciding(ctx) && !(voucher && isBeyond(ctx.durable, voucher)))
+    noteLocalOrders(ctx, poll);
+  updateIdentity(ctx, poll);
+  liftBar(ctx, name);
+  noteLegacy(ctx, poll);
+  if (identity(ctx, name).streamTag !== poll.streamTag) setIdentity(ctx, name, { streamTag: poll.streamTag });
+  if (identity(ctx, name).protocol !== poll.protocol) setIdentity(ctx, name, { protocol: poll.protocol });
+  // The reply tells it the present poll interval.
+  if (identity(ctx, name).slowPollMs > 0) setIdentity(ctx, name, { slowPollMs: 0 });
+  noteHighestPosition(ctx, poll, known?.poll.incarnation === poll.incarnation ? known.furthest : null);
+  noteVoucher(ctx, poll, voucher);
+  emitRefusedLogin(ctx, poll, known?.poll);
+  retryWithSpace(ctx, poll, known?.poll);
+  noteRepairs(ctx, poll);
+  noteLateLoss(ctx);
+  noteIncompleteLog(ctx, poll);
+  noteProfile(ctx, poll);
+  if (isDeciding(ctx)) noteJobs(ctx, poll);
+}
+
+/** Notes that the coordinator was out of reach: before this poll no member was heard for longer than any lease. */
+function noteAbsence(ctx: StepContext): void {
+  const [{ at }, lastHeardAt] = [ctx.live, membersHeardAt(ctx)];
+  if (hearsNobody(ctx)) ctx.live = { ...ctx.live, unheardUntil: at };
+  if (lastHeardAt === -Infinity || at - lastHeardAt <= ctx.durable.settings.ttlMs) return;
+  ctx.live = { ...ctx.live, awayUntil: at };
+}
+
+/** Spec: PROOF-3 */
+function updateIdentity(ctx: StepContext, poll: Poll): void {
+  const before = identity(ctx, poll.host);
+  if (isOfOtherState(ctx, poll)) readmit(ctx, poll);
+  if (poll.startCount > before.startCount) {
+    emit(ctx, { kind: "agent-started", host: poll.host, startCount: poll.startCount });
+    const { startCount, place } = poll;
+    setIdentity(ctx, poll.host, { startCount, place, startedWallMs: ctx.live.wallMs });
+  }
+  // An upgraded agent reports its location from its next start on, or from this poll.
+  if (identity(ctx, poll.host).place === null && poll.place !== null)
+    setIdentity(ctx, poll.host, { place: poll.place });
+  const systemId = poll.server?.systemId ?? null;
+  // Another manager may make its servers anew.
+  if (before.systemId === null && systemId !== null && !isWatched(ctx)) setIdentity(ctx, poll.host, { systemId });
+  if (poll.incarnation !== identity(ctx, poll.host).incarnation) {
+    // A rebuilt data directory holds no writes of its own. Of a member's first one that is known only if setup has just copied it.
+    const isRebuilt = identity(ctx, poll.host).incarnation !== null || isFreshCopy(poll);
+    setIdentity(ctx, poll.host, {
+      incarnation: poll.incarnation,
+      rebuildOp: 0,
+      isStray: false,
+      ...(isRebuilt && { isUnproven: false, assumedEpoch: 0 }),
+      lost: null,
+    });
+  }
+  followTimeline(ctx, poll);
+  if (poll.policyVersion > before.policyVersion) confirmPolicy(ctx, poll);
+  const released = releasedBy(ctx, poll);
+  if (released > before.released) setIdentity(ctx, poll.host, { released });
+}
+
+/**
+ * Whether an operator readmits an agent whose state differs from the known one, by name or after a duplicate. An agent
+ * that has rebuilt its server in the same recovery has forgotten nothing: only its data is new.
+ * Spec: ID-15, RECOVER-3
+ */
+function isOfOtherState(ctx: StepContext, poll: Poll): boolean {
+  const { startCount, incarnation } = identity(ctx, poll.host);
+  if (startCount > 0) return isReadmitted(ctx, poll) && !isRebuilding(ctx, poll);
+  return incarnation !== null && incarnation !== poll.incarnation && !isRebuilding(ctx, poll);
+}
+
+/**
+ * Follows the timeline of a member's log. If the agent has lost its state, that log may be from a forgotten reign with
+ * the number of a known one. It counts as such if it is on the timeline of another member's reign, on which this member
+ * was never heard. No number tells the two apart, so only a new copy helps (Spec: ID-15).
+ */
+function followTimeline(ctx: StepContext, { host, server }: Poll): void {
+  const timeline = server?.position?.timeline ?? 0;
+  const { timeline: known, isUnproven, isStray } = identity(ctx, host);
+  if (timeline === 0 || (timeline <= known && !isUnproven)) return;
+  const isOfAnother = ctx.durable.reigns.some((reign) => reign.timeline === timeline && reign.member !== host);
+  const isLookalike = isUnproven && timeline > known && isOfAnother;
+  setIdentity(ctx, host, { timeline: Math.max(timeline, known), isUnproven: false, isStray: isStray || isLookalike });
+  if (isLookalike) emit(ctx, { kind: "member-strayed", member: host, epoch: ctx.durable.epoch });
+}
+
+/**
+ * Readmits an agent that has lost its state, when an operator asks for it. What it has forgotten is assumed to be the
+ * worst: that its log may hold writes of every epoch that was ever its own.
+ */
+function readmit(ctx: StepContext, { host, startCount, incarnation, place }: Poll): void {
+  const own = ctx.durable.reigns.filter((reign) => reign.member === host).map((reign) => reign.epoch);
+  const assumedEpoch = Math.max(0, identity(ctx, host).assumedEpoch, ...own);
+  setIdentity(ctx, host, {
+    startCount,
+    incarnation,
+    place,
+    readmitOp: 0,
+    rebuildOp: 0,
+    assumedEpoch,
+    isUnproven: true,
+  });
+  if (host in ctx.durable.members) removeFromElectorate(ctx, host);
+  emit(ctx, { kind: "agent-readmitted", host, startCount, assumedEpoch });
+}
+
+/** A lease without an end gets one when its holder has confirmed the new policy. Only then the whole wait begins. */
+function confirmPolicy(ctx: StepContext, { host, policyVersion, hasLeaseDoor }: Poll): void {
+  const hadNoExpiry = hasNoExpiry(ctx);
+  setIdentity(ctx, host, { policyVersion });
+  if (!ctx.lease || !hadNoExpiry || hasNoExpiry(ctx)) return;
+  // The lease firewall had no end either. This poll says whether it now closes with the lease.
+  restartExpiryWait(ctx, { ...ctx.lease, hasLeaseDoor: ctx.lease.hasLeaseDoor && hasLeaseDoor });
+}
