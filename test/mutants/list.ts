@@ -932,8 +932,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "CHOOSE-7",
     what: "flapping is never slowed down",
     file: "shared/core/cluster/failover/budget.ts",
-    search: "return isBudgeted(phase) && excess >= 0 ?",
-    replace: "return isBudgeted(phase) && excess > 1e9 ?",
+    search: "return isBudgeted(state, phase) && excess >= 0 ?",
+    replace: "return isBudgeted(state, phase) && excess > 1e9 ?",
   },
   {
     id: "repointed-early",

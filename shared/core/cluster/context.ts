@@ -1,6 +1,6 @@
 /**
- * The context of one step. States passed in and out are never mutated. Within a step these few functions replace its
- * parts by new objects, so that a comparison of references shows whether anything durable has changed.
+ * The working state of one step. A step never mutates the state that it is given. The functions here replace parts of
+ * the context by new objects, so comparing references shows whether anything durable has changed.
  */
 import { stateReasonsEqual, type State, type StateReason } from "../../domain/datasource.ts";
 import type { HostName, MemberName } from "../../domain/names.ts";
@@ -45,8 +45,8 @@ export function identity(ctx: StepContext, host: HostName): Identity {
 }
 
 /**
- * Reports an event. With `op` it also goes into the transcript of the operation under way, or of operation `op` if
- * there is none. An operation keeps its first number, while its later attempts carry higher ones.
+ * Logs an event. With `op`, the event also goes into the transcript of the running operation, or of operation `op` if
+ * none runs. (An operation keeps its first number, while its later attempts have higher ones.)
  */
 export function emit(ctx: StepContext, reason: LogEvent, op?: number): void {
   ctx.events.push(reason);
@@ -54,7 +54,7 @@ export function emit(ctx: StepContext, reason: LogEvent, op?: number): void {
   ctx.effects.push({ kind: "transcript", op: ctx.durable.operation?.op ?? op, entry: reason });
 }
 
-/** Reports an event once per coordinator instance: for obstacles that every poll would meet again. */
+/** Logs an event only once until the coordinator restarts. This is for conditions that every poll would find again. */
 export function emitOnce(ctx: StepContext, reason: LogEvent, op?: number): void {
   const key = JSON.stringify(reason);
   if (ctx.live.reported.includes(key)) return;
@@ -89,7 +89,7 @@ export function setHost(ctx: StepContext, host: HostName, patch: Partial<LiveHos
   ctx.live = { ...ctx.live, hosts: { ...ctx.live.hosts, [host]: { ...known, ...patch } } };
 }
 
-/** Sets a member's state, and reports that if anything has changed. */
+/** Sets a member's state and reason, and logs the change if there is one. */
 export function setState(
   ctx: StepContext,
   name: MemberName,
@@ -137,14 +137,14 @@ export function beginOperation(ctx: StepContext, op: number, kind: OperationReco
   ctx.effects.push({ kind: "operation", record });
 }
 
-/** Records an operation that is finished with the command that asked for it. */
+/** Records an operation that has succeeded at once, within the request. Returns its number. */
 export function tellOperation(ctx: StepContext, kind: OperationRecord["kind"]): number {
   const begun = newOperation(ctx, nextOp(ctx), kind, true);
   ctx.effects.push({ kind: "operation", record: { ...begun, state: "succeeded", endedWallMs: ctx.live.wallMs } });
   return begun.op;
 }
 
-/** Notes that what the operation under way declares will not be known to hold for these hosts. Spec: COMMAND-1 */
+/** Records that these hosts were not seen to do their part of the running operation. Spec: COMMAND-1 */
 export function noteUnconfirmed(ctx: StepContext, hosts: HostName[], awaited: "work" | "start"): void {
   const { operation } = ctx.durable;
   if (!operation || hosts.length === 0) return;
@@ -155,21 +155,21 @@ export function noteUnconfirmed(ctx: StepContext, hosts: HostName[], awaited: "w
   };
 }
 
-/** Spec: SWITCH-8 */
+/** Starts a switch or recovery, and the clocks of its timeouts. Spec: SWITCH-8 */
 export function setPlan(ctx: StepContext, plan: Plan): void {
   ctx.durable = { ...ctx.durable, plan };
   ctx.live = { ...ctx.live, planAt: ctx.live.at, stepAt: ctx.live.at, progressMark: 0 };
 }
 
-/** Begins the plan's next step, and its time. */
+/** Moves the plan to its next step, and restarts the step's timeout. */
 export function setStep(ctx: StepContext, plan: Plan): void {
   ctx.durable = { ...ctx.durable, plan };
   ctx.live = { ...ctx.live, stepAt: ctx.live.at, stepNonce: ctx.live.nonceCounter, progressMark: 0 };
 }
 
 /**
- * Ends the plan and its operation. Members have obeyed the plan's number, so later commands of this reign carry at
- * least that number. `serving` is the primary that was seen to serve after a switch had failed.
+ * Ends the plan and its operation. Members refuse commands with a lower operation number than they have seen, so the
+ * phase takes over the plan's number. `serving` is the primary that was seen writable after a failed switch.
  */
 export function endPlan(ctx: StepContext, code: OperationCode, serving: MemberName | null = null): void {
   const { plan, phase } = ctx.durable;
@@ -199,15 +199,15 @@ export function endOperation(ctx: StepContext, code: OperationCode): void {
   ctx.effects.push({ kind: "operation", record });
 }
 
-// Events for steps that do not exist here. The console that operators know shows an operation in more steps than this
-// coordinator takes, and their scripts wait for those lines (`shared/protocol/transcript.ts` words them).
+// The events below describe steps that Interrex does not need. Tungsten's console prints them, and operators' scripts
+// wait for those lines. shared/protocol/transcript.ts has their text.
 
-/** There is no savepoint: an operation undoes its changes by steps of its own. */
+/** Logs Tungsten's savepoint line. No savepoint exists: an operation undoes its changes by steps of its own. */
 export function emitSavepoint(ctx: StepContext, op: number, operation: "switch" | "failover"): void {
   emit(ctx, { kind: "savepoint-created", op, operation, wallMs: ctx.live.wallMs }, op);
 }
 
-/** Reports the steps of a failover that an operator asked for, once its winner is chosen. */
+/** Logs Tungsten's steps of a manual failover, once the winner is chosen. */
 export function emitFailoverSteps(
   ctx: StepContext,
   { op, deposed }: { op: number; deposed: MemberName },

@@ -1,6 +1,6 @@
 /**
- * The states of members that follow from reports and silence, not from commands. No report undoes an operator's
- * decision (Spec: G4).
+ * Derives the members' states (ONLINE, FAILED and so on) from their reports and their silence. No report undoes an
+ * operator's decision (Spec: G4).
  */
 import { isInRecovery, type MemberServerReport } from "../../domain/messages.ts";
 import { isSetByOperator } from "../../domain/datasource.ts";
@@ -15,7 +15,7 @@ import { ownEpochOf } from "./voucher.ts";
 import type { ClusterState, LiveHost, MemberRecord } from "./state.ts";
 import { member, setHost, setMember, setState, type StepContext } from "./context.ts";
 
-/** Brings every member's state in line with what is known now. */
+/** Updates every member's state from the current reports. */
 export function observeDatasources(ctx: StepContext): void {
   recordReports(ctx);
   for (const name of Object.keys(ctx.durable.members)) {
@@ -26,7 +26,7 @@ export function observeDatasources(ctx: StepContext): void {
   }
 }
 
-/** Takes in what members report of themselves, and changes no state. */
+/** Records each member's address and replication progress, without changing any member's state. */
 export function recordReports(ctx: StepContext): void {
   const primary = livingPrimary(ctx);
   for (const name of Object.keys(ctx.durable.members)) {
@@ -36,19 +36,19 @@ export function recordReports(ctx: StepContext): void {
   }
 }
 
-/** The primary that clients can write to now; null if there is none. */
+/** Returns the primary that clients can write to now, or null if there is none. */
 export function livingPrimary(state: ClusterState): MemberName | null {
   const { phase } = state.durable;
   return phase.kind === "reigning" && phase.opened ? phase.primary : null;
 }
 
-/** Whether a reign begins or ends, or its primary is suspected. */
+/** Whether a failover may be under way: a primary is being opened, fenced or elected, or is suspected to be dead. */
 export function isReignChanging({ durable: { phase } }: Pick<ClusterState, "durable">): boolean {
   if (phase.kind === "reigning") return !phase.opened || phase.isSuspected;
   return phase.kind === "deposing" || phase.kind === "collecting";
 }
 
-/** Whether a host's agent was heard within the last few polls. */
+/** Whether the host's agent has polled within the last few poll intervals. */
 export function isHeard(state: ClusterState, name: MemberName): boolean {
   return state.live.hosts[name] !== undefined && state.live.at - heardAt(state, name) <= recentMs(state);
 }
@@ -68,24 +68,27 @@ export function isSilent(state: ClusterState, name: MemberName): boolean {
   return state.live.at - silentSince(state, name) >= state.durable.settings.silentMs;
 }
 
-/** When any member was last heard, in `at`. */
+/** When any member last polled, on the machine's clock. Routers do not count. */
 export function membersHeardAt({ live }: ClusterState): number {
   let at = -Infinity;
   for (const { handledAt, poll } of Object.values(live.hosts)) if (poll.server) at = Math.max(at, handledAt);
   return at;
 }
 
-/** Whether no member was heard for several polls. The coordinator itself may be cut off. */
+/** Whether no member has polled for several poll intervals. The coordinator itself may then be cut off. */
 export function hearsNobody(state: ClusterState): boolean {
   return state.live.at - Math.max(0, membersHeardAt(state)) > recentMs(state);
 }
 
-/** For how long the coordinator has heard members without a break. No longer silence is certainly a member's own. */
+/**
+ * For how long polls of members have been arriving without a break. Only a silence within that time is certainly the
+ * member's own fault.
+ */
 export function hearingForMs(state: ClusterState): number {
   return hearsNobody(state) ? 0 : state.live.at - (state.live.unheardUntil ?? 0);
 }
 
-/** Whether a replica streams from the living primary, belongs to its line, and has lost no log. */
+/** Whether a replica streams from the primary, has not diverged, and has lost no log. */
 export function streamsFrom(state: ClusterState, name: MemberName, primary: MemberName): boolean {
   const host = state.live.hosts[name];
   const server = host?.poll.server;
@@ -98,12 +101,15 @@ export function isOnline({ durable }: Pick<ClusterState, "durable">, name: Membe
   return durable.members[name]?.state === "online";
 }
 
-/** Whether a replica is ONLINE and streams from the primary: it can be copied. */
+/** Whether a replica is ONLINE and streams from the primary, so that it can be the source of a copy. */
 export function isUsableReplica(state: ClusterState, name: MemberName, primary: MemberName): boolean {
   return isOnline(state, name) && streamsFrom(state, name, primary);
 }
 
-/** Whether a replica is ONLINE and may be the primary. Only such a one acknowledges commits, or is switched to. */
+/**
+ * Whether a replica is ONLINE and may become the primary. Only such a replica acknowledges commits, or can be a
+ * switch's target.
+ */
 export function isPossibleSuccessor(state: Pick<ClusterState, "durable">, name: MemberName): boolean {
   if (state.durable.members[name]?.replicator !== undefined) return false;
   return isOnline(state, name) && state.durable.members[name]?.neverPrimary !== true;
@@ -115,8 +121,8 @@ export function staysFrozen({ durable, live }: ClusterState, name: MemberName): 
 }
 
 /**
- * Whether a replica replicates: it streams, and has all that the primary is known to have or comes nearer. A stream
- * alone proves less: a receiver also streams for a moment before it learns that the log it needs is gone.
+ * Whether a replica streams, and is either up to date or catching up. Streaming alone proves less: a receiver also
+ * streams for a moment before it learns that the log that it needs is gone.
  */
 export function isReplicating(state: ClusterState, name: MemberName, primary: MemberName): boolean {
   return streamsFrom(state, name, primary) && isAdvancing(state, name);
@@ -129,7 +135,10 @@ function noteEndpoint(ctx: StepContext, name: MemberName): void {
   setMember(ctx, name, { endpoint });
 }
 
-/** No position of a diverged log can be compared with the primary's. */
+/**
+ * Tracks how far a replica has followed the primary. A diverged log is not tracked, because its positions cannot be
+ * compared.
+ */
 function noteProgress(ctx: StepContext, name: MemberName, primary: MemberName | null): void {
   if (primary !== null) noteReplay(ctx, name, name === primary || hasDiverged(ctx, name) ? null : primary);
 }
@@ -143,7 +152,10 @@ function noteStall(ctx: StepContext, name: MemberName): void {
   setHost(ctx, name, { stalledAt: isStalled ? ctx.live.at : null });
 }
 
-/** Ends an operator's order to start replication once it is obeyed or cannot be, and any order to a primary. Spec: REPLICATOR-2 */
+/**
+ * Clears an operator's `replicator online` once it is carried out or has become impossible. A primary has no such
+ * setting at all. Spec: REPLICATOR-2
+ */
 function observeReplicator(ctx: StepContext, name: MemberName): void {
   const { replicator, role } = member(ctx, name);
   if (replicator === undefined || (replicator === "offline" && role === "replica")) return;
@@ -154,23 +166,25 @@ function observeReplicator(ctx: StepContext, name: MemberName): void {
     setMember(ctx, name, { replicator: undefined });
 }
 
-/** Spec: STATE-1, STATE-2 */
+/**
+ * Updates one member's state, unless an operator, the policy or the phase is responsible for it. Spec: STATE-1, STATE-2
+ */
 function observeOne(ctx: StepContext, name: MemberName): void {
   const record = member(ctx, name);
   const { phase, policy } = ctx.durable;
   if (phase.kind === "founding" || isSetByOperator(record.reason)) return;
-  // Only an operator settles that.
+  // Only an operator can resolve two agents that report as one member.
   if (hasDuplicateAgent(ctx, name)) return;
   // In MAINTENANCE reports change no state: the operator is at work.
   if (policy === "maintenance") return;
-  // Only the succession changes the state of the present or last primary.
+  // The state of the current or old primary is set by the phases (failover/phases.ts).
   const concerned = phase.kind === "reigning" || phase.kind === "deposing" ? phase.primary : phase.deposed;
   if (name === concerned) return;
   if (isRebuiltSince(ctx, record)) return becomeReplica(ctx, name);
   if (record.role === "primary") return;
-  // Only `welcome` or `recover` ends a shun, not a silence in between.
+  // A SHUNNED member stays so until `welcome` or `recover`. If silence made it FAILED, it could come back by itself.
   if (record.state === "shunned") return;
-  // A member that was just added has nothing to say yet.
+  // A member that was just added has not failed merely because its agent has not started yet.
   if (!hasReported(ctx, name)) return;
   if (isSilent(ctx, name)) return markSilent(ctx, record);
   const host = ctx.live.hosts[name];
@@ -178,7 +192,10 @@ function observeOne(ctx: StepContext, name: MemberName): void {
   observeReplica(ctx, name, host);
 }
 
-/** Spec: READ-1 */
+/**
+ * Marks a silent member as FAILED. If the coordinator itself was just cut off, that is noted, so that readers can stay
+ * on it. Spec: READ-1
+ */
 function markSilent(ctx: StepContext, { name, state }: MemberRecord): void {
   setState(ctx, name, "failed", { kind: "manager-stopped" });
   if (state === "online" && isOutageRecent(ctx)) setMember(ctx, name, { isMissedInOutage: true });
@@ -195,13 +212,13 @@ function isRebuiltSince(ctx: StepContext, { name, reason }: MemberRecord): boole
   return reason.kind === "needs-provision" && isIntact && isHeard(ctx, name) && !isPlannedWith(ctx, name);
 }
 
-/** The member is a copy of the primary, and its server was not started yet. */
+/** Marks a rebuilt member as a replica. It is FAILED until its server is started. */
 function becomeReplica(ctx: StepContext, name: MemberName): void {
   setMember(ctx, name, { role: "replica" });
   setState(ctx, name, "failed", { kind: "dataserver-stopped" });
 }
 
-/** Spec: STATE-3 */
+/** Sets a replica's state from its report. The most serious fault is checked first. Spec: STATE-3 */
 function observeReplica(ctx: StepContext, name: MemberName, host: LiveHost): void {
   const record = member(ctx, name);
   if (host.poll.server?.report.state === "stopped") {
@@ -209,7 +226,7 @@ function observeReplica(ctx: StepContext, name: MemberName, host: LiveHost): voi
     const { plan } = ctx.durable;
     if (plan?.kind === "switch" && plan.primary === name) return;
     if (isReplacedByPlan(ctx, name)) return;
-    // After a failed rebuild the server is not started.
+    // A server whose rebuild has failed cannot be started, and needs a new copy.
     const isDamaged = host.poll.server.isDamaged && !isPlannedWith(ctx, name);
     return setState(ctx, name, "failed", { kind: isDamaged ? "needs-provision" : "dataserver-stopped" });
   }
@@ -221,7 +238,8 @@ function observeReplica(ctx: StepContext, name: MemberName, host: LiveHost): voi
   if (primary === null) return;
   if (host.poll.server?.isDamaged === true || isPlannedWith(ctx, name)) return;
   if (record.replicator === "offline") return;
-  // It was opened by hand, and its agent has found no write of its own since. Spec: FENCE-7
+  // Someone had made this server writable by hand, but its agent has since found no write in its binary log. So it has
+  // not diverged. Spec: FENCE-7
   if (record.reason.kind === "diverged" && host.poll.server?.position && host.poll.server.engine !== "postgres")
     return setState(ctx, name, "failed", { kind: "dataserver-stopped" });
   if (lacksRemovedLog(ctx, name)) return setState(ctx, name, "failed", { kind: "log-removed" });
@@ -234,8 +252,8 @@ function observeReplica(ctx: StepContext, name: MemberName, host: LiveHost): voi
 }
 
 /**
- * Whether a replica that receives nothing is marked as such. An OFFLINE one first gets time to follow. The reason of a
- * FAILED one may already say more.
+ * Whether a stalled replication should change this member's state. An OFFLINE member first gets time to follow, and a
+ * FAILED one may already have a more specific reason.
  */
 function isAskedToReplicate(
   { durable, live }: StepContext,
@@ -246,7 +264,10 @@ function isAskedToReplicate(
   return state === "online" || (reason.kind !== "log-removed" && poll.server?.report.state === "running");
 }
 
-/** Whether the plan under way is about this member: it has its own timeouts, and reports its own result. */
+/**
+ * Whether the running switch or recovery involves this member. That plan has its own timeouts, and reports its own
+ * result.
+ */
 function isPlannedWith({ durable: { plan } }: StepContext, name: MemberName): boolean {
   if (plan === null) return false;
   return plan.kind === "recover" ? plan.member === name : plan.primary === name || plan.target === name;
@@ -261,9 +282,8 @@ function isReplacedByPlan({ durable: { operation, plan } }: StepContext, name: M
 }
 
 /**
- * Only AUTOMATIC brings a member back by itself. One that was taken offline first stays visibly OFFLINE for a moment, and until
- * the connectors know it.
- * Spec: STATE-3
+ * Only AUTOMATIC brings a member back ONLINE by itself. One that an operator has taken offline first stays OFFLINE for
+ * a poll interval, and until the connectors know it. Spec: STATE-3
  */
 function mayReturnByItself({ durable, live }: StepContext, { state, sinceWallMs }: MemberRecord): boolean {
   if (durable.policy !== "automatic") return false;
@@ -273,7 +293,7 @@ function mayReturnByItself({ durable, live }: StepContext, { state, sinceWallMs 
 }
 
 /**
- * Whether a replica's log certainly has left the present reign's line: it would stream and never catch up.
+ * Whether a replica's log certainly has left the current reign's history. It could stream, but would never catch up.
  * Spec: ID-15, CHOOSE-9
  */
 export function hasDiverged(state: ClusterState, name: MemberName): boolean {
@@ -284,8 +304,8 @@ export function hasDiverged(state: ClusterState, name: MemberName): boolean {
 }
 
 /**
- * A member is told to follow the primary only when its whole log was found to belong to the reign. Until its replay has passed the
- * fork it cannot say again where its log ends, and that is no news. Spec: CHOOSE-2
+ * A member is told to follow only after its complete log was found to belong to the reign. Until its replay has passed
+ * the fork it cannot report the end of its log again, and that must not make it look diverged. Spec: CHOOSE-2
  */
 function isToldToFollow(state: ClusterState, name: MemberName): boolean {
   const { commands, epoch } = state.durable;
@@ -293,7 +313,10 @@ function isToldToFollow(state: ClusterState, name: MemberName): boolean {
   return command?.kind === "follow" && command.epoch === epoch && command.upstream.member === livingPrimary(state);
 }
 
-/** Whether a member counts as diverged only until its whole log is read: it has attempted an epoch, perhaps in vain. */
+/**
+ * Whether the member only looks diverged because its log is not completely read yet. It attempted an epoch, but may
+ * have written nothing in it.
+ */
 function isDivergenceOpen(state: ClusterState, name: MemberName): boolean {
   const { identities, epoch } = state.durable;
   if (identities[name]?.isStray === true || isOnLineage(state, name, epoch)) return false;
@@ -301,9 +324,8 @@ function isDivergenceOpen(state: ClusterState, name: MemberName): boolean {
 }
 
 /**
- * A promotion forks at the end of the last whole record. So a position on an earlier timeline is compared without the
- * partial record at its end, which the server discards when it follows.
- * Spec: CHOOSE-9
+ * Returns a position without the partial WAL record at its end, if a later timeline exists. A promotion forks after the
+ * last complete record, and a server discards the partial one when it follows. Spec: CHOOSE-9
  */
 export function comparablePosition(
   { durable }: ClusterState,
@@ -315,7 +337,7 @@ export function comparablePosition(
   return end < 0n ? position : { ...position, lsn: lsnOf(end) };
 }
 
-/** Whether a member's log belongs to the line that ends in `epoch`, as far as is known. Spec: CHOOSE-2, FENCE-7 */
+/** Whether a member's log is part of the history that leads to `epoch`, as far as is known. Spec: CHOOSE-2, FENCE-7 */
 export function isOnLineage(state: ClusterState, name: MemberName, epoch: Epoch, { asIfWhole = false } = {}): boolean {
   const server = state.live.hosts[name]?.poll.server;
   if (!server?.position) return true;
@@ -327,7 +349,8 @@ export function isOnLineage(state: ClusterState, name: MemberName, epoch: Epoch,
   const position = comparablePosition(state, server.position, server);
   const isWhole = server.isWhole || asIfWhole;
   const ownEpoch = ownEpochOf(state, name);
-  // What it wrote outside a reign may have the same positions as the line. The last primary's log always is the line.
+  // Writes made outside any reign can have the same positions as that history, so positions prove nothing then. The
+  // primary of `epoch` is the exception, because its log defines the history.
   if (wroteOutsideReign && ownEpoch !== epoch) return false;
   return onLineage(reigns, epoch, { ownEpoch, position, isWhole }, primary);
 }

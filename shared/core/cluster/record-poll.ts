@@ -51,7 +51,7 @@ export function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null
     furthest: null,
   };
   ctx.live = { ...ctx.live, hosts: { ...ctx.live.hosts, [name]: heard } };
-  // An outdated coordinator learns the epochs from the restoration that this voucher begins.
+  // If the voucher shows that this coordinator's storage is outdated, the restoration rebuilds these epochs instead.
   if ((poll.localReigns || poll.waived) && isDeciding(ctx) && !(voucher && isBeyond(ctx.durable, voucher)))
     noteLocalOrders(ctx, poll);
   updateIdentity(ctx, poll);
@@ -59,7 +59,7 @@ export function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null
   noteLegacy(ctx, poll);
   if (identity(ctx, name).streamTag !== poll.streamTag) setIdentity(ctx, name, { streamTag: poll.streamTag });
   if (identity(ctx, name).protocol !== poll.protocol) setIdentity(ctx, name, { protocol: poll.protocol });
-  // The reply tells it the present poll interval.
+  // The reply to this poll carries the current poll interval, so the agent stops using an older, slower one.
   if (identity(ctx, name).slowPollMs > 0) setIdentity(ctx, name, { slowPollMs: 0 });
   noteHighestPosition(ctx, poll, known?.poll.incarnation === poll.incarnation ? known.furthest : null);
   noteVoucher(ctx, poll, voucher);
@@ -72,7 +72,9 @@ export function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null
   if (isDeciding(ctx)) noteJobs(ctx, poll);
 }
 
-/** Notes that the coordinator was out of reach: before this poll no member was heard for longer than any lease. */
+/**
+ * If no member has polled for a while, the coordinator itself was probably unreachable. This records when that ended.
+ */
 function noteAbsence(ctx: StepContext): void {
   const [{ at }, lastHeardAt] = [ctx.live, membersHeardAt(ctx)];
   if (hearsNobody(ctx)) ctx.live = { ...ctx.live, unheardUntil: at };
@@ -80,7 +82,10 @@ function noteAbsence(ctx: StepContext): void {
   ctx.live = { ...ctx.live, awayUntil: at };
 }
 
-/** Spec: PROOF-3 */
+/**
+ * Updates the stored identity of the host's agent: its start, location, data directory and released epoch.
+ * Spec: PROOF-3
+ */
 function updateIdentity(ctx: StepContext, poll: Poll): void {
   const before = identity(ctx, poll.host);
   if (isOfOtherState(ctx, poll)) readmit(ctx, poll);
@@ -89,14 +94,16 @@ function updateIdentity(ctx: StepContext, poll: Poll): void {
     const { startCount, place } = poll;
     setIdentity(ctx, poll.host, { startCount, place, startedWallMs: ctx.live.wallMs });
   }
-  // An upgraded agent reports its location from its next start on, or from this poll.
+  // Older agents report no location. After an upgrade it is taken from the first poll that has one.
   if (identity(ctx, poll.host).place === null && poll.place !== null)
     setIdentity(ctx, poll.host, { place: poll.place });
   const systemId = poll.server?.systemId ?? null;
-  // Another manager may make its servers anew.
+  // While the dataservice is only watched, its manager may initialize the servers again, so no system identifier is
+  // stored.
   if (before.systemId === null && systemId !== null && !isWatched(ctx)) setIdentity(ctx, poll.host, { systemId });
   if (poll.incarnation !== identity(ctx, poll.host).incarnation) {
-    // A rebuilt data directory holds no writes of its own. Of a member's first one that is known only if setup has just copied it.
+    // A rebuilt data directory has no writes of its own. For a member's first one that is known only if setup has just
+    // cloned it.
     const isRebuilt = identity(ctx, poll.host).incarnation !== null || isFreshCopy(poll);
     setIdentity(ctx, poll.host, {
       incarnation: poll.incarnation,
@@ -113,9 +120,9 @@ function updateIdentity(ctx: StepContext, poll: Poll): void {
 }
 
 /**
- * Whether an operator readmits an agent whose state differs from the known one, by name or after a duplicate. An agent
- * that has rebuilt its server in the same recovery has forgotten nothing: only its data is new.
- * Spec: ID-15, RECOVER-3
+ * Whether this poll is from an agent whose state differs from the stored one, and that an operator has allowed back in.
+ * An agent that has only rebuilt its server in the same recovery does not count: its data is new, but it has forgotten
+ * nothing. Spec: ID-15, RECOVER-3
  */
 function isOfOtherState(ctx: StepContext, poll: Poll): boolean {
   const { startCount, incarnation } = identity(ctx, poll.host);
@@ -124,9 +131,9 @@ function isOfOtherState(ctx: StepContext, poll: Poll): boolean {
 }
 
 /**
- * Follows the timeline of a member's log. If the agent has lost its state, that log may be from a forgotten reign with
- * the number of a known one. It counts as such if it is on the timeline of another member's reign, on which this member
- * was never heard. No number tells the two apart, so only a new copy helps (Spec: ID-15).
+ * Records the timeline of a member's log. If its agent has lost its state, the log may be from a forgotten reign whose
+ * timeline number was reused. That is assumed if the timeline belongs to another member's reign, and this member was
+ * never seen on it. Positions cannot tell the two apart, so the member must be cloned again. Spec: ID-15
  */
 function followTimeline(ctx: StepContext, { host, server }: Poll): void {
   const timeline = server?.position?.timeline ?? 0;
@@ -139,8 +146,8 @@ function followTimeline(ctx: StepContext, { host, server }: Poll): void {
 }
 
 /**
- * Readmits an agent that has lost its state, when an operator asks for it. What it has forgotten is assumed to be the
- * worst: that its log may hold writes of every epoch that was ever its own.
+ * Accepts an agent that has lost its state, at an operator's request. The worst is assumed of what it has forgotten:
+ * its log may have writes of every epoch that it was ever given.
  */
 function readmit(ctx: StepContext, { host, startCount, incarnation, place }: Poll): void {
   const own = ctx.durable.reigns.filter((reign) => reign.member === host).map((reign) => reign.epoch);
@@ -158,11 +165,15 @@ function readmit(ctx: StepContext, { host, startCount, incarnation, place }: Pol
   emit(ctx, { kind: "agent-readmitted", host, startCount, assumedEpoch });
 }
 
-/** A lease without an end gets one when its holder has confirmed the new policy. Only then the whole wait begins. */
+/**
+ * Records that the agent knows the current policy. After MAINTENANCE, only that lets its lease expire again, so the
+ * wait starts now.
+ */
 function confirmPolicy(ctx: StepContext, { host, policyVersion, hasLeaseDoor }: Poll): void {
   const hadNoExpiry = hasNoExpiry(ctx);
   setIdentity(ctx, host, { policyVersion });
   if (!ctx.lease || !hadNoExpiry || hasNoExpiry(ctx)) return;
-  // The lease firewall had no end either. This poll says whether it now closes with the lease.
+  // In MAINTENANCE the lease firewall stayed open too. It counts again only if this poll says that it closes with the
+  // lease.
   restartExpiryWait(ctx, { ...ctx.lease, hasLeaseDoor: ctx.lease.hasLeaseDoor && hasLeaseDoor });
 }

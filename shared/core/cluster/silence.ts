@@ -1,12 +1,11 @@
-/** When hosts were last heard, as far as that says whether they are silent. */
+/** Measures for how long a host has been silent. */
 import type { HostName } from "../../domain/names.ts";
 import type { ClusterState } from "./state.ts";
 
 /**
- * When a host was last heard, in `at`; for one that this coordinator instance has not heard, when the instance began.
- * After the poll interval was shortened, a host may still wait for as long as it was told. Until it polls again, it
- * counts as heard that much later.
- * Spec: SETTING-3
+ * When a host last polled, on the machine's clock. That is 0 for a host that has not polled since the coordinator
+ * started. After the poll interval was shortened, a host may still sleep for the old interval, so the difference is
+ * added. Spec: SETTING-3
  */
 export function heardAt({ durable, live }: Pick<ClusterState, "durable" | "live">, host: HostName): number {
   const slowPollMs = durable.identities[host]?.slowPollMs ?? 0;
@@ -14,9 +13,8 @@ export function heardAt({ durable, live }: Pick<ClusterState, "durable" | "live"
 }
 
 /**
- * Since when a host has been silent, in `at`. After a time without any event the coordinator itself has hung, or its
- * clock was set. Then the silence begins again of everybody who was not known to be silent.
- * Spec: STATE-8
+ * Since when a host has been silent, on the machine's clock. After a gap without any event, the coordinator itself has
+ * hung or its clock was set. The count then starts again for every host that was not already silent. Spec: STATE-8
  */
 export function silentSince(state: Pick<ClusterState, "durable" | "live">, host: HostName): number {
   const isKnown =

@@ -1,9 +1,12 @@
 /**
- * What the coordinator's state machine knows of one dataservice.
+ * What the coordinator's state machine knows about one dataservice.
  *
- * It has three parts. `durable` is written whenever it changes, before any answer. `lease` has a row of its own,
- * because it is the only thing that is written at rest. `live` is what this coordinator instance has seen and heard. A
- * new instance begins without it, and waits accordingly.
+ * The state has three parts. `durable` is written whenever it changes, before any response. `lease` has a row of its
+ * own, because it is the only thing that is written at rest. `live` is kept in memory: a coordinator that restarts
+ * begins without it, and so starts all its waits again.
+ *
+ * Names that end in `At` or `Until` are times on the machine's clock, `live.at`. Those that end in `WallMs` are wall
+ * times, on which no right to write depends. The keys of `durable` and `lease` are stored, and must not be renamed.
  */
 import type { ArchiveWatch } from "../../domain/archive.ts";
 import type { AutomaticRebuild } from "../../domain/auto-rebuild.ts";
@@ -34,36 +37,42 @@ import { NEW_WATCH, type Watch } from "../../domain/watch.ts";
 /** The proofs that can end a reign. */
 export type EndProof = Exclude<ProofKind, "founded">;
 
-/** The question to the last primary's server whether it still accepts writes, before any freeze (Spec: UPSTREAM-1). */
+/**
+ * The check, before any replica is frozen, whether the old primary's server still accepts writes (failover/inquiry.ts).
+ * Spec: UPSTREAM-1
+ */
 export type Inquiry =
-  /** Not needed, or over without the answer `writable`. */
+  /** No check is needed, or it has ended without the result `writable`. */
   | { kind: "clear" }
   /** The replicas are asking that server. */
   | { kind: "asking" };
 
-/** What is done about the end of the dead primary's log that its successor lacks. */
+/** The fetch of the old primary's last log, which its successor has not received (failover/salvage.ts). */
 export type Salvage =
-  /** Nothing yet, or there is nothing to fetch. */
+  /** No fetch has begun, or there is nothing to fetch. */
   | { kind: "none" }
-  /** `winner` fetches this much, up to `until`, from the dead server's agent. */
+  /** `winner` is fetching this amount of log, up to `until`, from the old primary's agent. */
   | ({ kind: "fetching"; winner: MemberName; from: Peer; until: LogPoint } & LogAmount);
 
-/** An operator's failover to a site. `acceptedLoss`: how much log the winner may be known to lack; null if no commit may be lost. */
+/**
+ * An operator's failover to another site. `acceptedLoss` is how much log the winner may lack, or null if no commit may
+ * be lost.
+ */
 export interface SiteOrder {
   site: SiteName;
   acceptedLoss: number | null;
-  /** The candidate on which the operator's consent has counted. */
+  /** The candidate for which that loss was computed. */
   acceptedWith?: MemberName;
 }
 
-/** The phase of the dataservice. Each one carries only its own fields. */
+/** The phase of the dataservice (failover/phases.ts). In all of them `deposed` is the old primary. */
 export type Phase =
   /**
-   * Every named member must report; nothing is commanded. `isForced`: an operator has named the first primary although
-   * another member holds log that it lacks.
+   * The bootstrap: every member must report, and none gets a command. `isForced` means that an operator has named the
+   * first primary although another member has more log.
    */
   | { kind: "founding"; primary: MemberName; isForced: boolean }
-  /** `primary` holds the lease of `epoch`, or is getting it. `opened` once it was seen writable. */
+  /** `primary` holds the lease of `epoch`, or is about to get it. `opened` is true once it was seen writable. */
   | {
       kind: "reigning";
       epoch: Epoch;
@@ -73,12 +82,16 @@ export type Phase =
       proof: ProofKind;
       timeline: number;
       opened: boolean;
-      /** Its agent is silent: the replicas are told to stop acknowledging to it. */
+      /** The primary's agent is silent, and the replicas are told to stop acknowledging its commits. */
       isSuspected: boolean;
     }
-  /** The primary is told to fence and gets no extension. The end of its reign must be proved. */
+  /**
+   * The primary is told to fence itself, and its lease is not extended. A proof that it has stopped is still missing.
+   */
   | { kind: "deposing"; epoch: Epoch; primary: MemberName; op: number; cause: FailoverCause }
-  /** The reign of `epoch` is over by `proof`. Positions are collected and a successor is elected. */
+  /**
+   * `proof` shows that the reign of `epoch` is over. The replicas' positions are collected, and a successor is elected.
+   */
   | {
       kind: "collecting";
       epoch: Epoch;
@@ -90,15 +103,18 @@ export type Phase =
       salvage: Salvage;
       target: MemberName | null;
       byOperator: boolean;
-      /** The operator takes the target as it is. What it lacks is lost, and reported. */
+      /** An operator has forced the target's election. Log that it lacks is lost, and that is reported. */
       isForced: boolean;
-      /** The operator continues without some members that may have acknowledged. What only they hold is lost. */
+      /**
+       * An operator continues without replicas that may have acknowledged commits. Commits that only they have are
+       * lost.
+       */
       mayLose: boolean;
       toSite?: SiteOrder;
-      /** While it is asking, only the answer `read-only` lets it continue. */
+      /** If this is set, the inquiry is a repetition, and only the result `read-only` lets the election continue. */
       unanswered?: Unanswered;
     }
-  /** The reign of `epoch` is over by `proof`, but no member can or may take over. */
+  /** `proof` shows that the reign of `epoch` is over, but no member can or may take over. `code` says why. */
   | {
       kind: "vacant";
       epoch: Epoch;
@@ -112,16 +128,19 @@ export type Phase =
       unanswered?: Unanswered;
     };
 
-/** The old primary's server counts as writable only because it was slow to answer, or refused the question. Spec: UPSTREAM-1 */
+/**
+ * The old primary's server counts as writable only because it was too slow to respond, or refused the login.
+ * Spec: UPSTREAM-1
+ */
 export interface Unanswered {
-  /** Where it was asked, and how often. */
+  /** The address at which it was asked. `times` counts the attempts. */
   at: Endpoint;
   times: number;
 }
 
 /**
- * An operation of several steps. Each step is a goal that any coordinator instance can continue with. Until an epoch is
- * started, all of it can be undone.
+ * An operation of several steps. Each step is stored as a goal, so that a restarted coordinator can continue it. Until
+ * an epoch is started, all of it can be undone.
  */
 export type Plan = SwitchPlan | RecoverPlan;
 
@@ -131,21 +150,26 @@ export interface SwitchPlan {
   primary: MemberName;
   target: MemberName;
   step: SwitchStep;
-  /** The switch is undone where it would terminate a transaction. */
+  /** The switch is undone if it would have to terminate a transaction. */
   noKill?: true;
-  /** It continues although the target would turn away logins. */
+  /** The switch continues although the target would reject some logins. */
   isForced?: true;
-  /** Nobody has named the target, so one that is more like the primary may take its place while the switch prepares. */
+  /**
+   * No target was named. So while the switch prepares, a replica that is more like the primary may become the target.
+   */
   isAnyTarget?: true;
   /** Connectors were told to save their idle sessions. */
   savesIdleSessions?: true;
-  /** Its purpose is not to restart the primary's server. */
+  /** The switch was not requested in order to restart the primary's server, so that server may keep running. */
   needsNoRestart?: true;
   /** The primary's logical replication slots that the target lacks. */
   missingSlots?: string[];
 }
 
-/** Long transactions are waited for, or terminated, or the target applies what they have written. Then idle sessions are saved. */
+/**
+ * The stages of a switch's preparation. Long transactions are waited for or terminated, and the target applies what
+ * they wrote. Then connectors save their idle sessions.
+ */
 export type PreparingStage =
   | { kind: "waiting" | "rolling-back"; forMs: number }
   | { kind: "terminating" }
@@ -157,23 +181,29 @@ export type SwitchStep =
   | { kind: "preparing"; stage?: PreparingStage }
   /** Every connector is told to hold new connections. */
   | { kind: "holding" }
-  /** They do. Connections that were let in just before get time for their first words. */
+  /** The connectors hold new connections. Those that were accepted just before get time to send their first request. */
   | { kind: "settling" }
-  /** New sessions on the primary are blocked, and the old ones are ended. `usedMs` of `drainMs` were spent on kept sessions. */
+  /**
+   * New sessions on the primary are blocked, and existing ones are terminated. `usedMs` of `drainMs` were already spent
+   * on kept sessions.
+   */
   | { kind: "draining"; usedMs?: number }
   /** No session is left. The target must have all log up to `until`. */
   | { kind: "flushing"; until: Position }
   /** The primary is being stopped, which ends its reign. */
   | { kind: "stopping" }
-  /** The target reigns. The old primary comes back as a replica. */
+  /** The target is the primary now. The old primary comes back as a replica. */
   | { kind: "returning" }
-  /** The switch has failed: the primary's session block is being lifted. `isOpen`: there was none, so no client waits. */
+  /**
+   * The switch has failed, and the primary is told to accept sessions again. With `isOpen` it never blocked them, so no
+   * client waits.
+   */
   | { kind: "undoing"; code: SwitchFailure; isOpen?: true };
 
 export interface RecoverPlan {
   kind: "recover";
   op: number;
-  /** The member under recovery; those in `waiting` come next. */
+  /** The member that is being recovered. Those in `waiting` come next. */
   member: MemberName;
   step: RecoverStep;
   /** Whether the whole dataservice is to be recovered, or only this member. */
@@ -183,41 +213,49 @@ export interface RecoverPlan {
   failed: MemberName[];
   /** The member that was last cloned or restored in this recovery. */
   cloned?: MemberName | undefined;
-  /** Set if servers are only restarted. With `thenSwitch` the primary's follows, by a switch. */
+  /** Set if the servers are only restarted. With `thenSwitch` the primary is restarted last, by a switch. */
   restart?: { thenSwitch: boolean } | undefined;
 }
 
 export type RecoverStep =
-  /** Its server must run read-only and report how far its log reaches. If it is stopped, it is started. */
+  /** The member's server must run read-only and report its position. If it is stopped, it is started. */
   | { kind: "verifying"; isRebuilt: boolean }
-  /** Its log cannot follow the primary's: the data directory is rebuilt. */
+  /** The member's log has diverged from the primary's, so its data directory is rebuilt. */
   | { kind: "rebuilding"; fork: LogPoint; automatic?: AutomaticRebuild }
-  /** It follows, and must apply what the primary had at the start. `until` is null in plans of an earlier version. */
+  /**
+   * The member replicates, and must catch up to the primary's position at the start of this step. `until` is null in
+   * plans of earlier versions.
+   */
   | { kind: "following"; until: Position | null; isRebuilt: boolean }
-  /** Its data directory is rebuilt, as a copy of `source` or from a backup. */
+  /** The member's data directory is replaced by a copy of `source`, or from a backup. */
   | { kind: "provisioning"; source: MemberName; fromBackup?: true; automatic?: AutomaticRebuild }
-  /** Its server is stopped in good order, and started again. */
+  /** The member's server is stopped cleanly, and started again. */
   | { kind: "restarting" }
   /** An operator has cancelled the copy that the member is making. */
   | { kind: "cancelling" };
 
 export type PhaseOf<K extends Phase["kind"]> = Extract<Phase, { kind: K }>;
 
-/** What is known of a host's agent. Binds the host's token to one agent and one server. */
+/** What is stored about a host's agent. It binds the host's token to one agent and one server. */
 export interface Identity {
-  /** The highest start count seen; 0 before the first poll. */
+  /** The agent counts its own starts. This is the highest count seen, or 0 before the first poll. */
   startCount: number;
   incarnation: string | null;
-  /** The location of the agent with the highest start count; null if it was not reported. */
+  /**
+   * The machine, boot and state directory of the agent with the highest start count; null if it did not report them.
+   */
   place: string | null;
   systemId: string | null;
   /** The highest epoch that the member has released. It never writes in it again. */
   released: Epoch;
   /** The highest policy version that the host's agent has confirmed. */
   policyVersion: number;
-  /** The operation whose rebuild may have given the host a new data incarnation; 0 when none is expected. */
+  /** The operation whose rebuild may give the host a new data directory (`incarnation`); 0 if none is expected. */
   rebuildOp: number;
-  /** Its log is from a lost past, in which an epoch had the number of a known one: only a new copy helps. */
+  /**
+   * The member's log is from a reign that this coordinator has forgotten, whose epoch number was reused. It must be
+   * cloned again.
+   */
   isStray: boolean;
   /** The highest timeline that its server has reported; 0 before the first report. */
   timeline: number;
@@ -227,34 +265,42 @@ export interface Identity {
   readmitOp: number;
   /** The last epoch in which its log may hold writes of its own, if its agent has lost its state; otherwise 0. */
   assumedEpoch: Epoch;
-  /** Two agents were seen to speak for it. Both are refused until an operator has settled it (Spec: ID-10). */
+  /** Two agents have reported as this host. Both are refused until an operator has resolved that (Spec: ID-10). */
   isForked: boolean;
-  /** How often that has happened. Earlier acknowledgements do not count. */
+  /**
+   * How often two agents were seen. Commits that the member acknowledged before the last time are not assumed to be
+   * there.
+   */
   forks: number;
-  /** The last epoch in which that happened; 0 if it never did. */
+  /** The last epoch in which two agents were seen; 0 if never. */
   forkedEpoch: Epoch;
-  /** How far its log once reached, if it was found shorter; null when it reaches that far again (Spec: ID-14). */
+  /**
+   * The position that the member's log had reached before it was found shorter; null once it is that long again (Spec:
+   * ID-14).
+   */
   lost: Position | null;
-  /** How often its log was found shorter than before. Earlier acknowledgements do not count. */
+  /**
+   * How often its log was found shorter. Commits that it acknowledged before the last time are not assumed to be there.
+   */
   losses: number;
-  /** The last epoch in which that happened; 0 if it never did. */
+  /** The last epoch in which its log was found shorter; 0 if never. */
   lostEpoch: Epoch;
-  /** When the newest start of its agent was first heard, in wall time; 0 if none was. */
+  /** When the agent first polled after its newest start; 0 if it never has. */
   startedWallMs: number;
-  /** The poll interval that its agent may still use since a shorter one was set; 0 if it has polled since. */
+  /** The old poll interval, which the agent may still use after it was shortened; 0 once it has polled again. */
   slowPollMs: number;
   /** What operators have ordered for its connector. */
   connectorOrder: ConnectorOrder;
   /** The protocol version of its agent; 0 before its first poll. */
   protocol: number;
-  /** The last repair of its agent that was logged; absent before the first. */
+  /** The last automatic repair by its agent that was logged, so that none is logged twice. Absent before the first. */
   repaired?: { startCount: number; seq: number };
   site?: SiteName | undefined;
-  /** What a host that replaces this one takes over; absent with agents of earlier versions. */
+  /** The configuration that a replacement for this host takes over. Agents of earlier versions do not report it. */
   legacy?: Legacy;
   /** The data incarnation of the host that had this name before. */
   replaced?: string;
-  /** The tag in the name of its server's stream, as its agent reports it. */
+  /** The tag in the name under which its server replicates, as its agent reports it. */
   streamTag?: string | undefined;
 }
 
@@ -280,14 +326,14 @@ export interface OpenSyncSet {
   k: number;
   /** An acknowledgement counts only from the data directory that gave it. */
   members: { name: MemberName; incarnation: string }[];
-  /** Where the primary's log ended when its whole server was seen to use the set; null before. */
+  /** The primary's position when all its sessions were seen to use the set; null until then. */
   from: Position | null;
 }
 
-/** A time in which the primary `member` acknowledged commits without waiting as promised (Spec: WATCH-4). */
+/** A period in which the primary `member` acknowledged commits without waiting for replicas (Spec: WATCH-4). */
 export interface SyncGap {
   member: MemberName;
-  /** The reign in which `until` was read, or is awaited. */
+  /** The reign in which `until` was read, or will be. */
   epoch: Epoch;
   /** Where the log ended when commits were seen to wait again; null before. */
   until: Position | null;
@@ -300,11 +346,14 @@ export interface DurabilityChange {
 }
 
 export type DurabilityStep =
-  /** Every replica's server gets the sync set that it would be opened with. */
+  /** Each replica is given the sync set that it would use if it were promoted. */
   | { kind: "preparing" }
-  /** The primary was told `set`. It is not promised yet, and failover ignores it. */
+  /** The primary was sent `set`. No guarantee is given yet, and an election ignores the set. */
   | { kind: "arming"; set: OpenSyncSet }
-  /** The primary uses the set from `set.from` on. Enough of its members must hold what was written before. */
+  /**
+   * The primary has used the set since `set.from`. Enough of its members must first receive what was written before
+   * that.
+   */
   | { kind: "covering"; set: OpenSyncSet }
   /** Durability is synchronous already; only `k` or `onLoss` changes. */
   | { kind: "adjusting" }
@@ -314,21 +363,33 @@ export type DurabilityStep =
 export interface MemberRecord {
   name: MemberName;
   priority: number;
-  /** It replicates and can be read from, and no failover or switch makes it the primary. */
+  /** The member replicates and serves readers, but no failover or switch makes it the primary. */
   neverPrimary: boolean;
-  /** Until when the sessions of a SHUNNED replica may continue, in wall time; null in it: without an end. */
+  /**
+   * Set while the sessions of a SHUNNED replica may continue. If `untilWallMs` is null, they may do so indefinitely.
+   */
   drain: { untilWallMs: number | null } | null;
   /** An operator has stopped its replication, or has started it and its agent has not obeyed yet. Spec: REPLICATOR-1 */
   replicator?: "offline" | "starting" | undefined;
-  /** An operator has failed it as the primary, which its present reason no longer says. Ends with that reason. */
+  /**
+   * An operator has failed this member as the primary, although its reason now says something else. The mark ends with
+   * that reason.
+   */
   isKeptOut?: true;
-  /** It is FAILED for a silence in which no other member was heard either, and may have served all along. */
+  /**
+   * The member is FAILED for a silence in which no other member reported either, so it may have been healthy all along.
+   */
   isMissedInOutage?: true | undefined;
-  /** Its writes that the primary lacks, until an operator acknowledges them. Spec: LOSS-1 */
+  /**
+   * Writes of this member that the primary lacks. They are listed until an operator acknowledges the loss. Spec: LOSS-1
+   */
   lostWrites?: Loss[];
-  /** The epoch in which a certain loss of its present data directory was acknowledged. */
+  /** The epoch in which an operator acknowledged a definite loss of writes in its current data directory. */
   lossAcknowledgedIn?: Epoch;
-  /** The incarnations of the last losses that were acknowledged. Its host reports them until its next automatic rebuild. */
+  /**
+   * The data directories whose losses were acknowledged last. The host keeps reporting those until its next automatic
+   * rebuild.
+   */
   acknowledgedLosses?: string[];
   role: Role;
   state: State;
@@ -345,16 +406,16 @@ export interface OperationRecord {
   code: string;
   startedWallMs: number;
   endedWallMs: number | null;
-  /** The hosts that were not seen to have done their part when it ended. Absent if there is none. */
+  /** The hosts that had not confirmed their part when the operation ended. Absent if all had. */
   unconfirmed?: HostName[];
 }
 
-/** A request that is stored, and that waits for the hosts (confirmations.ts). */
+/** A request that is stored, and that the hosts have yet to confirm (confirmations.ts). */
 export interface Confirmation {
   awaited: Awaited;
   /** The first version of the state that has the request. */
   version: number;
-  /** When the wait began, in the time of that instance of the coordinator. */
+  /** When the wait began, on the clock of the coordinator instance `generation`. */
   since: { generation: number; at: number };
   /** Null for a request that is no operation. */
   operation: OperationRecord | null;
@@ -362,7 +423,7 @@ export interface Confirmation {
 
 export interface DurableState {
   dataservice: DataserviceName;
-  /** What is promised now. `durabilityChange` says what that is changing to. */
+  /** The durability that is guaranteed now. `durabilityChange` describes a change that is under way. */
   durability: Durability;
   durabilityChange: DurabilityChange | null;
   settings: Settings;
@@ -382,9 +443,12 @@ export interface DurableState {
   syncVersion: number;
   /** The sync set that each member's server was last told to use. Empty if durability was always asynchronous. */
   syncTold: Record<MemberName, AssignedSet>;
-  /** The sync sets under which commits may have been acknowledged and that no newer one covers, oldest first. */
+  /**
+   * The sync sets under which commits may have been acknowledged, oldest first. A set is dropped when a newer one's
+   * members have those commits.
+   */
   syncSets: OpenSyncSet[];
-  /** Set until enough replicas hold what was acknowledged during such a gap. */
+  /** Set until enough replicas have the commits that the primary acknowledged without waiting for them. */
   syncGap?: SyncGap | undefined;
   /** Set while the log of this epoch's primary may lack commits that it has acknowledged. */
   incompleteLog?: { epoch: Epoch; cause: string } | undefined;
@@ -402,19 +466,25 @@ export interface DurableState {
   /** The steps of the operation under way, if it has any. */
   plan: Plan | null;
   /**
-   * The policy version from which on leases expire. A member that has confirmed only a lower one may not know yet that the
-   * last MAINTENANCE is over, so its lease does not expire. 0 if there never was a MAINTENANCE.
+   * The policy version that ended the last MAINTENANCE, or 0. A member that has confirmed only a lower one may believe
+   * that its lease never ends, so that lease does not expire.
    */
   endlessBelow: number;
-  /** Wall times of the automatic failovers within the budget's window. They limit flapping, and guarantee nothing. */
+  /**
+   * When the automatic failovers within `budgetWindowMs` happened. They only limit flapping, so wall times are good
+   * enough.
+   */
   failoversWallMs: number[];
-  /** The last epoch that has ended on purpose or in good order. The search for its successor is not budgeted. */
+  /**
+   * The last epoch that ended on purpose or by a clean stop. Elections for its successor do not count against the
+   * budget.
+   */
   orderlyEndOf?: Epoch;
   failoverTimes: FailoverTimes;
   /** Set while this state is, or may be, outdated: the storage was restored or lost. Null if no such thing is known. */
   restoration: Restoration | null;
   installation: Installation;
-  /** Absent if it never had a standby, and was never moved. */
+  /** The active and the standby coordinator. Absent if the dataservice never had a standby, and was never moved. */
   pair?: Pair;
   /** When an operator last changed the dataservice while it had a standby. Spec: STANDBY-5 */
   operatedWallMs?: number;
@@ -422,21 +492,32 @@ export interface DurableState {
   backups?: Backups;
   /** The servers' common configuration (config/); absent until it is first changed. */
   config?: ConfigState;
-  /** From a failover that has left a site, until replicas outside the new one stream again. Spec: SITE-4 */
+  /** Set from a failover to another site until replicas outside that site stream again. Spec: SITE-4 */
   isSiteLost?: true;
-  /** The hosts that are shut out, oldest first (identity/barred-hosts.ts); absent while there are none. */
+  /** The hosts whose tokens were revoked, oldest first (identity/barred-hosts.ts). Absent if there are none. */
   barred?: HostName[];
-  /** While the dataservice is only watched (watch/). The primary of the phase `founding` is then the one that was observed last. */
+  /**
+   * Set while the dataservice is only watched (watch/). The phase is then `founding`, and names the primary that was
+   * observed last.
+   */
   watch?: Watch;
 }
 
-/** This coordinator among its copies (identity/installation.ts). */
+/**
+ * Identifies this coordinator among copies of it, such as a standby or a restored backup (identity/installation.ts).
+ */
 export interface Installation {
-  /** 0 until it takes over for the first time. */
+  /** Each takeover gives a higher number, and agents obey the highest. It is 0 before the first. */
   number: number;
-  /** Where it was started last; null on a platform that makes no copies, and before that was recorded. */
+  /**
+   * The machine and directory where it was last started. Null on Cloudflare, which makes no copies, and in older
+   * states.
+   */
   place: string | null;
-  /** `forced`: an operator has vouched that no other coordinator runs, and members have not confirmed it yet. */
+  /**
+   * Whether the members have confirmed the takeover. `forced` means not yet, but an operator asserts that no other
+   * coordinator runs.
+   */
   standing: "unconfirmed" | "forced" | "confirmed";
   /** The number of the installation that has taken over, or that this is a copy of; null while there is none. */
   supersededBy: number | null;
@@ -447,7 +528,7 @@ export interface Installation {
 export interface PastInstallation {
   number: number;
   version: number;
-  /** Those of the state at that version; absent if the version was learnt from a voucher. */
+  /** The counters of the state at that version. Absent if the version is only known from a voucher. */
   orders?: { epoch: Epoch; op: number; syncVersion: number };
 }
 
@@ -461,26 +542,32 @@ export const FIRST_INSTALLATION: Installation = {
 
 export type Restoration =
   /**
-   * Members remember more than this coordinator. It promotes and commands nothing until each has reported. `known`
-   * combines all vouchers so far. One above `ownVersion` is from the time that was lost.
+   * Members know of a later state than the stored one. The coordinator commands nothing until each has reported.
+   * `known` combines all vouchers so far. A voucher above `ownVersion` is from the time that the restore has lost.
    */
   | { kind: "reporting"; ownVersion: number; known: Voucher }
-  /** What could be known was rebuilt. An operator must check it, and set the policy. */
+  /** The state was rebuilt from the reports. An operator must check it, and set the policy. */
   | { kind: "unconfirmed" };
 
 /** The newest grant. `serial` grows with every grant and extension. */
 export interface LeaseRecord {
   member: MemberName;
   epoch: Epoch;
-  /** How long the holder may write from then on. After `ttlMs` was lowered, an earlier lease may end later than this. */
+  /**
+   * How long the holder may write after this grant. If `ttlMs` was lowered, this includes the rest of an earlier,
+   * longer lease.
+   */
   ttlMs: number;
-  /** The margin that was set when this right to write began. */
+  /** The safety margin that applied at the grant. */
   marginMs: number;
   /** How long a fence may take after the lease ends: the larger of the holder's own bound and the setting. */
   fenceMs: number;
-  /** Whether a lease firewall ends the holder's right to write with the lease. */
+  /** Whether a lease firewall closes the server's port when the lease ends. The wait then needs no time for a fence. */
   hasLeaseDoor: boolean;
-  /** The location of the agent that was granted this epoch. No other may open in it. Null if it was not reported. */
+  /**
+   * The location of the agent that was granted this epoch. An agent at another location may not open in it. Null if it
+   * was not reported.
+   */
   place: string | null;
   /** Its machine, if that was reported. */
   machine?: string | undefined;
@@ -494,7 +581,10 @@ export interface LeaseRecord {
   grantedWallMs: number;
 }
 
-/** A witness counts the wait for `expired` on its own clock, since it received a nonce issued after the last grant. */
+/**
+ * A witness is an agent that confirms a lease's expiry by its own clocks. `base` is their reading when it received its
+ * first reply after grant `serial`.
+ */
 export interface Witness {
   startCount: number;
   serial: number;
@@ -504,74 +594,89 @@ export interface Witness {
 export interface LiveHost {
   poll: Poll;
   handledAt: number;
-  /** When that poll was sent at the earliest, in `at`. It may have waited for a coordinator that hung. */
+  /**
+   * The earliest time at which that poll can have been sent. It may have waited in a socket while the coordinator hung.
+   */
   sentAt: number;
   /** The newest nonces sent to this host, each with its time and the lease's serial at that time. */
   issued: { nonce: string; serial: number; at: number; wallMs: number }[];
   witness: Witness | null;
-  /** The newest nonce of this coordinator instance that this start has returned; null before the first. */
+  /** The newest nonce of this coordinator instance that the running agent has returned; null before the first. */
   returned: string | null;
   /** The last command that was sent, so that it is not repeated with every poll. */
   sent: { id: string; at: number } | null;
   /** Since when a replica has had no stream; null while it streams. */
   stalledAt: number | null;
-  /** How far this replica has followed the living primary; null if there is nothing to follow yet. */
+  /** How far this replica has followed the primary; null if there is no primary to follow yet. */
   replay: Replay | null;
-  /** Between the handling of which two polls its log has grown last, in `at`; null if it has not. */
+  /** The times of the two polls between which its log last grew; null if it has not grown. */
   received: { after: number; at: number } | null;
-  /** The first and the last of the polls in a row by which its open server did not answer, in `at`; null once it answers. */
+  /**
+   * The times of the first and the last consecutive poll that reported its open server as unresponsive; null once that
+   * responds.
+   */
   unanswered: { from: number; to: number } | null;
   /** The furthest position that its present data directory was seen to reach; null if none is known. */
   furthest: Position | null;
   /** The route for writers that its connector was last told; null if it has none, or was told nothing. */
   writersRoute: WritersRoute | null;
-  /** When the last promise of its earlier starts ends, in `at`; 0 if there is none. */
+  /** When the last promise ends that its agent gave before a restart; 0 if there is none. */
   promisedUntil: number;
   /** The reply to `poll`; null if it was refused. */
   reply: ReplyBody | null;
 }
 
-/** A position in the primary's log, as a display number, and when the primary was heard to have reached it, in `at`. */
+/** A position in the primary's log, as the number that `ls` shows, and when the primary reported it. */
 export interface Mark {
   lsn: number;
   at: number;
 }
 
-/** How far a replica has followed a reign (replication.ts). Times are in `at`, positions are display numbers. */
+/** How far a replica has followed the primary (replication.ts). Positions are the numbers that `ls` shows. */
 export interface Replay {
   /** The reign that is followed. */
   epoch: Epoch;
   /** When the replica polled last. */
   at: number;
-  /** Since when the replica has been watched while the primary serves. */
+  /** Since when the replica has been tracked, with a primary that is open. */
   since: number;
-  /** Everything that the primary had at this time is applied here; null if nothing of this reign is. */
+  /**
+   * The replica has applied everything that the primary had at this time. Null if it has applied nothing of this reign.
+   */
   freshAt: number | null;
-  /** Positions that are not applied yet, oldest first. Once one is, so is everything from its time. */
+  /**
+   * Positions of the primary that the replica has not applied yet, oldest first. Applying one moves `freshAt` to its
+   * time.
+   */
   marks: readonly Mark[];
-  /** How far its log reached at its last poll, and whether the primary's reached no further. */
+  /** The replica's position at its last poll. `hasAll` says whether the primary had no more. */
   received: number;
   hasAll: boolean;
-  /** The highest `streamOffset` since `received` has changed. A stream that breaks off and begins again makes no progress. */
+  /**
+   * The highest `streamOffset` since `received` last changed, so that a stream that keeps restarting does not count as
+   * progress.
+   */
   streamOffset: number;
-  /** How far it had applied its log then, and when it was last seen to apply more. */
+  /** The replica's applied position at its last poll. `appliedAt` is when that last advanced. */
   applied: number;
   appliedAt: number;
-  /** When it was last seen to receive or apply more, or to lack nothing. */
+  /** When it last received or applied more log, or was up to date. */
   movedAt: number;
-  /** For how long it has made no progress since then, and for how long it had no stream, while the primary served. */
+  /**
+   * For how long it has made no progress while the primary was open. `streamlessMs` is for how long it had no stream.
+   */
   stillMs: number;
   streamlessMs: number;
 }
 
-/** An agent's start that a later one has replaced, and its clocks at the first poll after that. */
+/** An agent process that has polled although a later one had replaced it, and its clocks at that poll. */
 export interface ReplacedStart {
   startCount: number;
   place: string | null;
   clocks: Clocks;
 }
 
-/** Whether new writers must wait, and the primary that the others reach. */
+/** What a connector does with writers: whether new ones must wait, and which primary it leads to. */
 export interface WritersRoute {
   hold: boolean;
   target: MemberName | null;
@@ -579,54 +684,65 @@ export interface WritersRoute {
 
 export interface LiveState {
   generation: number;
-  /** Drawn at the start of this instance, at least 0 and less than 1. It tells its takeovers from those of its copies. */
+  /**
+   * A number from 0 to less than 1, drawn at the start. It keeps two copies of a coordinator from taking over with the
+   * same number.
+   */
   random: number;
-  /** The time of this coordinator instance, in milliseconds: the sum of positive clock differences. */
+  /** The machine's clock, in milliseconds since this coordinator instance started. It never goes back. */
   at: number;
-  /** The time of the events at which `at` was 0. It starts again when a takeover ends. */
+  /** The events' time at which `at` was 0. It is moved when a takeover ends. */
   originAt: number;
-  /** Display only. */
+  /** The wall time of the current event. No right to write depends on it. */
   wallMs: number;
   /** When the newest grant or extension was handled; for an inherited lease, the start of this instance. */
   leaseAt: number;
-  /** When this instance first saw the present phase. */
+  /** When the current phase began, or when its timeout was last restarted. */
   phaseAt: number;
-  /** When this instance first saw the present plan, and its present step. */
+  /** When this instance first saw the current plan. `stepAt` is the same for its current step. */
   planAt: number;
   stepAt: number;
-  /** Grows with the progress of the copy under way, or of the sessions that a switch saves. While it does, its step is in time. */
+  /** Grows while a copy makes progress, or while a switch saves sessions. The step does not time out meanwhile. */
   progressMark: number;
   nonceCounter: number;
-  /** The newest nonce when the last reign ended. What was observed after a later nonce was observed after that end. */
+  /**
+   * The newest nonce when the last reign ended. A probe made after the agent received a later nonce was made after that
+   * end.
+   */
   endNonce: number;
-  /** The same for the beginning of the plan's present step. */
+  /** The newest nonce when the plan's current step began. */
   stepNonce: number;
   /** The nonce of the last reply that left a connector's route for readers as it was. */
   routelessNonce: number;
   hosts: Record<HostName, LiveHost>;
   /** Commands to start a stopped server: how many in a row, and when the next may be given. */
   restarts: Record<MemberName, { attempts: number; notBefore: number }>;
-  /** Replaced starts that have polled again, the newest last. */
+  /** Agent processes that have polled after they were replaced, the newest last. */
   replacedStarts: Record<HostName, readonly ReplacedStart[]>;
   /** The highest timeline that any agent has reported, even a refused one. No number up to it is given out. */
   timelineSeen: number;
-  /** When a member was heard again after none had been for a whole lease; null if that never happened. */
+  /** When a member polled again after none had for a whole lease; null if that never happened. */
   awayUntil: number | null;
-  /** The same after several polls. */
+  /** When a member polled again after none had for several poll intervals. */
   unheardUntil?: number;
-  /** The end of the last time without any event, though agents should have polled, in `at`. */
+  /** The end of the last gap without any event, in which the coordinator itself must have been paused or cut off. */
   quietUntil: number;
-  /** The hosts that were silent already when that time began. */
+  /** The hosts that were already silent when that gap began. */
   silentBeforeQuiet: readonly HostName[];
-  /** Agents that are refused, as long as they continue polling. Only `datasource M upgraded` decides by that. */
+  /**
+   * The agents whose polls are being refused. This is shown by `ls`; only `datasource M upgraded` bases a decision on
+   * it.
+   */
   refused: Record<HostName, RefusedAgent>;
   /** Recoveries that began without an operator: how many in a row in `epoch`, and when the next may begin. */
   rejoins: Record<MemberName, { attempts: number; epoch: Epoch; notBefore: number; isCancelled?: true }>;
   /** How many switches were begun for a host that is stopping its server. */
   switchesBeforeStop: Record<MemberName, number>;
-  /** The start of the primary's agent whose restart was announced, and until when that counts, in `at`. */
+  /** The agent process whose restart was announced, and until when its silence is expected. */
   agentRestart: { host: HostName; startCount: number; until: number } | null;
-  /** The epochs between which the latest switch has handed over everything; null if this instance has seen none. */
+  /**
+   * The last switch handed the complete log of epoch `from` to epoch `to`. Null if this instance has seen no switch.
+   */
   handedOver: { from: Epoch; to: Epoch } | null;
   /** Where the log of the latest switch's primary has ended; null if this instance has not seen that. */
   switchEnd: { op: number; epoch: Epoch; position: Position } | null;
@@ -634,18 +750,20 @@ export interface LiveState {
   archive: ArchiveWatch;
   checks: HostChecks;
   profiles: Profiles;
-  /** Obstacles that were already reported, so that each is reported once. */
+  /** The events that `emitOnce` has already logged. */
   reported: string[];
 }
 
-/** What each coordinator of a pair has seen (identity/standby.ts). Times are in `at`. */
+/** What the active and the standby coordinator know of each other (identity/standby.ts). */
 export interface StandbyWatch {
-  /** At the one that decides: when the standby was last seen to hold the present state; null if it never was. */
+  /** On the active coordinator: when the standby was last seen to have the current state; null if never. */
   currentAt: number | null;
   isMissed: boolean;
-  /** When polls arrived again after an absence in which the standby may have begun to take over; null if there was none. */
+  /**
+   * When polls arrived again after an outage in which the standby may have begun to take over; null if there was none.
+   */
   returnedAt: number | null;
-  /** At the standby: since when it is one, and the newest poll of each host that has turned to it. */
+  /** On the standby: since when it is the standby. `polls` has the newest poll of each host that has turned to it. */
   since: number;
   polls: Record<HostName, { poll: Poll; at: number }>;
 }
@@ -656,13 +774,18 @@ export interface ClusterState {
   live: LiveState;
 }
 
-/** Events carry `at` (the time of this coordinator instance, which never goes back) and `wallMs` (display only). */
+/** Every event carries `at`, a time that never goes back within one coordinator instance, and the wall time. */
 export type ClusterEvent =
-  /** `voucher` and `installation` are those that the poll returns, if their signatures are good; otherwise absent. */
+  /** `voucher` and `installation` come from the poll, and are present only if their signatures are valid. */
   | { kind: "poll"; at: number; wallMs: number; poll: Poll; voucher?: Voucher | null; installation?: number }
-  /** The first event of each instance. `random` is at least 0 and less than 1. */
+  /**
+   * The first event after each start of the coordinator. `place` says where it runs, and `random` is from 0 to less
+   * than 1.
+   */
   | { kind: "placed"; at: number; wallMs: number; place: string | null; random: number }
-  /** News of the other coordinator. `other` is null if that lacks this dataservice, or was not asked. */
+  /**
+   * A report on the other coordinator of a pair. `other` is null if that one lacks this dataservice, or was not asked.
+   */
   | { kind: "paired"; at: number; wallMs: number; pair: Pair; other: Standing | null }
   | { kind: "tick"; at: number; wallMs: number }
   /** A host is about to restart its agent. */
@@ -670,7 +793,7 @@ export type ClusterEvent =
   | SettingsEvent
   | HostsEvent
   | JobEvent
-  /** `by` names who asked, for the event log. `force` overrides those guards that say so. */
+  /** An operator's command. `by` names the operator for the event log. `force` overrides the checks that allow it. */
   | { kind: "command"; at: number; wallMs: number; command: OperatorRequest; by: string; force: boolean };
 
 export type OperatorRequest =
@@ -686,12 +809,14 @@ export type OperatorRequest =
   | { kind: "adopt" }
   /** The operator says that the storage was restored, or ends the wait for members that have not reported. */
   | { kind: "coordinator-restored" }
-  /** This coordinator is to decide in place of its copies. `random` is at least 0 and less than 1. */
+  /** Makes this coordinator take over from its copies. `random` is from 0 to less than 1. */
   | { kind: "coordinator-takeover"; random: number }
   | { kind: "set-policy"; policy: Policy }
   /** `sync` says how many members must acknowledge; null asks for asynchronous durability. */
   | { kind: "set-durability"; sync: SyncPolicy | null }
-  /** `drainMs`: how long open sessions may continue, null for without an end; absent: they are ended at once. */
+  /**
+   * `drainMs` is how long open sessions may continue, or null for indefinitely. Without it they are terminated at once.
+   */
   | { kind: DatasourceRequest; member: MemberName; drainMs?: number | null | undefined }
   /** Rebuilds a member's data directory, as a copy of `from`; null for the least busy replica. */
   | { kind: "datasource-provision"; member: MemberName; from: MemberName | null }
@@ -714,7 +839,7 @@ export interface RefusedAgent {
   startCount: number;
   systemId: string | null;
   server: Poll["server"];
-  /** The engine that its server should be of; missing if it is. */
+  /** Set if the agent runs another engine than the dataservice: the one that it should run. */
   needed?: EngineName;
 }
 
@@ -749,9 +874,9 @@ export interface RequestRefusal {
     | "agent-too-old"
     | "wrong-state";
   detail: string;
-  /** With `loss-not-accepted`: what `acceptLoss` can accept. */
+  /** With `loss-not-accepted`, this is the loss to pass as `acceptLoss`. */
   loss?: ShownLoss;
-  /** The refused agent is to stop its server. */
+  /** The refused agent must stop its server. */
   mustFence?: true;
 }
 
@@ -769,14 +894,17 @@ export type ClusterEffect =
   | { kind: "transcript"; op: number; entry: LogEvent };
 
 /**
- * The result of one step. In one transaction the shell stores `durable` if it is a new object, the lease row if `lease`
- * is a new object or `confirm` is set, the effects and the reasons. Only then it answers.
+ * The result of one step. Before it responds, the shell stores these in one transaction: `durable` if it is a new
+ * object, `lease` if it is a new object or `confirm` is set, the effects and the events.
  */
 export interface ClusterStep {
   state: ClusterState;
   effects: ClusterEffect[];
   events: LogEvent[];
-  /** The reply carries authority: it may leave only after a real write for this very event. */
+  /**
+   * The reply grants a right or gives a command. It may be sent only after a write to storage for this event has
+   * succeeded, which shows that this instance is still the current one.
+   */
   confirm: boolean;
   answer:
     | { kind: "none" }
@@ -795,7 +923,10 @@ export interface Founding {
   durability: Durability;
   syncPolicy: SyncPolicy;
   wallMs: number;
-  /** Its members were bootstrapped by a coordinator whose storage is lost: they report first. */
+  /**
+   * The members were bootstrapped by a coordinator whose storage is lost, so they must report before anything is
+   * decided.
+   */
   isRestored?: boolean;
   /** There is no bootstrap until an operator adopts it. */
   isWatched?: boolean;
@@ -892,7 +1023,7 @@ const NOTHING_KNOWN: Voucher = {
 };
 
 /**
- * What a new coordinator instance knows besides the stored state. It has seen no grant, so its waits begin now.
+ * The in-memory state of a coordinator that has just started. It has seen no grant, so all its waits begin now.
  * Spec: LEASE-5, SWITCH-8
  */
 export function freshLive(generation: number, wallMs: number, random = 0): LiveState {
@@ -907,7 +1038,8 @@ export function freshLive(generation: number, wallMs: number, random = 0): LiveS
     planAt: 0,
     stepAt: 0,
     progressMark: 0,
-    // Counted from the wall clock: restored storage has had this generation, and its nonces, before.
+    // The counter starts at the wall time, because after a restore the same generation is used again, and its nonces
+    // must differ.
     nonceCounter: Math.floor(wallMs),
     endNonce: Math.floor(wallMs),
     stepNonce: Math.floor(wallMs),
@@ -933,5 +1065,7 @@ export function freshLive(generation: number, wallMs: number, random = 0): LiveS
   };
 }
 
-/** How long a server may take to answer whether it is writable. A frozen one does not answer at all. */
+/**
+ * How long the old primary's server may take to say whether it is writable. A paused server does not respond at all.
+ */
 export const ASK_UPSTREAM_MS = 200;

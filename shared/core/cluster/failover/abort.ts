@@ -5,10 +5,11 @@ import type { AbortCode } from "../events.ts";
 import type { PhaseOf } from "../state.ts";
 import { type StepContext, emit, endOperation, endPlan, member, setPhase, setState } from "../context.ts";
 
-/** Spec: STATE-5 */
+/** Gives the election up, and moves to the phase `vacant` with the reason. Spec: STATE-5 */
 export function abort(ctx: StepContext, phase: PhaseOf<"collecting">, why: AbortCode, members: MemberName[]): void {
   const { op, epoch, deposed, proof, cause } = phase;
-  // Whatever else ends a second question, the first answer stands.
+  // If the old primary's server counted as writable and is being asked again, that earlier result stays the reason,
+  // whatever has ended this attempt.
   const unanswered = phase.inquiry.kind === "asking" ? phase.unanswered : undefined;
   const code = unanswered ? "upstream-writable" : why;
   emit(ctx, { kind: "failover-aborted", op, deposed, code, members }, op);
@@ -29,12 +30,15 @@ export function abort(ctx: StepContext, phase: PhaseOf<"collecting">, why: Abort
   });
 }
 
-/** An operator's decision stands. Outside AUTOMATIC the return of a primary that lost its lease is still awaited. */
+/**
+ * Whether the old primary becomes SHUNNED. A state that an operator has set is kept. Outside AUTOMATIC, a primary that
+ * has only lost its lease keeps its reason too, so that it can still be reopened.
+ */
 function isMarkedByAbort(ctx: StepContext, deposed: MemberName): boolean {
   const { reason } = member(ctx, deposed);
   const { policy } = ctx.durable;
   if (isSetByOperator(reason) || policy === "maintenance") return false;
-  // `log-lost` says more about the remedy.
+  // The reason `log-lost` tells the operator more about the fix than `failover-aborted` would.
   if (reason.kind === "log-lost") return false;
   return policy === "automatic" || reason.kind !== "failsafe-shun";
 }

@@ -1,6 +1,6 @@
 /**
- * Tells a candidate that is slow from one that is dead. `collectMs` is short, so that a dead one delays no failover. On a busy
- * host a living one needs longer for its final position, and it may have the most log.
+ * Distinguishes a slow candidate from a dead one. `collectMs` is short, so that a dead candidate does not delay the
+ * failover. But on a busy host a live one needs longer to report its final position, and it may have the most log.
  */
 import { ineligible } from "./candidates.ts";
 import { hasCode } from "../../../domain/task-codes.ts";
@@ -14,21 +14,25 @@ import type { ClusterState, PhaseOf } from "../state.ts";
 
 type Electing = PhaseOf<"collecting">;
 
-/** A silence proves nothing until another member has got this many polls through: the coordinator itself may be slow. */
+/**
+ * A candidate's silence means nothing until another one has polled this many times, because the coordinator itself may
+ * be slow.
+ */
 const MIN_POLLS = 3;
 
-/** How long an election waits for candidates that are at work. */
+/** The longest time for which an election waits for slow candidates. */
 export function atWorkMs(state: ClusterState): number {
   return Math.min(recentMs(state), state.durable.settings.failoverMs);
 }
 
-/** Whether a member without a final position is about to report one. Spec: CHOOSE-3 */
+/** Whether a member has no final position yet, but is alive and about to report one. Spec: CHOOSE-3 */
 export function isCandidateAtWork(
   state: ClusterState,
   phase: Electing,
   { eligible, ready }: { eligible: readonly MemberName[]; ready: readonly MemberName[] },
 ): boolean {
-  // The candidates were waited for before the tail was fetched.
+  // Once the winner fetches the old primary's log, the wait for candidates is over, although the phase's clock has
+  // restarted.
   if (phase.salvage.kind !== "none" || state.live.at - state.live.phaseAt >= atWorkMs(state)) return false;
   const isSilenceProof = ready.some((name) => pollsSinceTheEnd(state, name) >= MIN_POLLS);
   return state.durable.electorate.members.some((name) => {
@@ -40,7 +44,7 @@ export function isCandidateAtWork(
 }
 
 /**
- * The last primary, if an operator has asked to open it again and the start of its server makes progress; otherwise null.
+ * Returns the old primary if an operator has asked to reopen it and its server is still starting; otherwise null.
  * Spec: RECOVER-4
  */
 export function startingHolder(state: ClusterState): MemberName | null {
@@ -50,7 +54,7 @@ export function startingHolder(state: ClusterState): MemberName | null {
   return isStarting ? phase.deposed : null;
 }
 
-/** Counts the poll that is being handled, too. */
+/** How often the member has polled since the old reign ended, including the poll that is being handled. */
 function pollsSinceTheEnd({ live }: ClusterState, name: MemberName): number {
   const host = live.hosts[name];
   if (!host) return 0;
@@ -58,7 +62,7 @@ function pollsSinceTheEnd({ live }: ClusterState, name: MemberName): number {
   return answered + Number(host.reply === null && host.handledAt === live.at);
 }
 
-/** A freeze that has only run out of time is ordered again. */
+/** A freeze that has only timed out does not count as failed, because it is sent again. */
 function hasFailedToFreeze(state: ClusterState, { op }: Electing, name: MemberName): boolean {
   const result = resultOf(state, name, { kind: "freeze", op });
   return (result?.outcome === "failed" || result?.outcome === "refused") && !hasCode(result, "not-in-time");

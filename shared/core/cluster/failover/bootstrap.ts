@@ -1,7 +1,8 @@
 /**
- * Founding: the start of epoch 1. Every named member must have reported, with the same system identifier and without an
- * epoch (one would mean a restore). Only the named primary may be writable. If it does not serve yet, it must hold
- * everything that the others hold. Until then agents only observe.
+ * The bootstrap, which starts a dataservice's first epoch (the phase `founding`). Every member must have reported, with
+ * the same system identifier. None may know an epoch, because that would mean that the coordinator's storage was
+ * restored. Only the named primary may be writable. If it is still read-only, it must have all the log that the others
+ * have. Until then agents only observe.
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition } from "../../../domain/position.ts";
@@ -14,11 +15,11 @@ import type { ClusterState, PhaseOf } from "../state.ts";
 export type BootstrapVerdict =
   | { kind: "waiting"; missing: MemberName[] }
   | { kind: "blocked"; why: BootstrapObstacle; members: MemberName[] }
-  /** `adopt` a primary that serves already; `promote` one that is read-only. */
+  /** A primary that is already writable is adopted. A read-only one is promoted. */
   | { kind: "ready"; how: "adopt" | "promote" };
 
 /**
- * Judges by the members' reports whether the dataservice can be bootstrapped with the named primary.
+ * Decides from the members' reports whether the dataservice can be bootstrapped with the named primary.
  * Spec: FOUND-2, FOUND-10
  */
 export function judgeBootstrap(state: ClusterState, { primary, isForced }: PhaseOf<"founding">): BootstrapVerdict {
@@ -37,7 +38,7 @@ export function judgeBootstrap(state: ClusterState, { primary, isForced }: Phase
   if (foreign.length > 0) return { kind: "blocked", why: "host-only-watches", members: foreign };
   const systems = new Set(servers.map(({ server }) => server?.systemId));
   if (systems.size > 1) return { kind: "blocked", why: "several-systems", members: names };
-  // An adoption that was withdrawn has used an epoch, which nobody has attempted.
+  // A withdrawn adoption has used up an epoch that no member attempted, so the coordinator's epoch need not be 0 here.
   const { epoch } = state.durable;
   const op = epoch === 0 ? 0 : state.durable.op;
   const reigned = namesOf(({ poll }) => !!poll && (poll.epochSeen > epoch || poll.attempted > 0 || poll.opSeen > op));
@@ -51,8 +52,9 @@ export function judgeBootstrap(state: ClusterState, { primary, isForced }: Phase
     ({ name, server }) => name !== primary && server?.report.state !== "running" && server?.report.state !== "stopped",
   );
   if (unclear.length > 0) return { kind: "blocked", why: "another-member-is-unclear", members: unclear };
-  // Commits would hang, or lose their protection. Synchronous durability takes the place of these settings.
-  // No agent moves the names with the primary, as a former manager would have. They last only if every successor has some.
+  // Check for a synchronous replication setting that the operator made by hand. Under Interrex, commits would hang or
+  // lose that protection, so `durability sync` must replace it. No agent rewrites such a setting at a failover, as a
+  // former manager would have, so it only survives if every possible successor has one too.
   const endsWithPrimary =
     !!state.durable.watch ||
     names.some((name) => !state.durable.members[name]?.neverPrimary && !ownDurabilityOf(state, name));
@@ -65,10 +67,12 @@ export function judgeBootstrap(state: ClusterState, { primary, isForced }: Phase
   if (unable.length > 0) return { kind: "blocked", why: "not-synchronous", members: unable };
   const first = servers.find(({ name }) => name === primary)?.server;
   if (first?.report.state !== "running") return { kind: "blocked", why: "primary-not-running", members: [primary] };
-  // Its own writes would be taken for a replica's, and each of its replicas for diverged. A promotion gives it another id.
+  // With a reset server_id, the primary's writes would look like a replica's, and every replica would look diverged. A
+  // read-only server is not affected, because its promotion sets a new id.
   if (first.report.writable && first.health.troubles.some(({ code }) => code === "server-id-reset"))
     return { kind: "blocked", why: "server-id-reset", members: [primary] };
-  // A primary that serves has clients: extra log elsewhere does not count, and its own report may be the older one.
+  // A writable primary already has clients, so it is adopted even if another member seems to have more log. The
+  // primary's report may simply be the older one.
   if (first.report.writable) return { kind: "ready", how: "adopt" };
   const own = first.position;
   const ahead = namesOf(({ server }) => !!own && !!server?.position && !coversPosition(own, server.position));
@@ -76,7 +80,7 @@ export function judgeBootstrap(state: ClusterState, { primary, isForced }: Phase
   return { kind: "ready", how: "promote" };
 }
 
-/** What the sentences about a verdict are made of. */
+/** Collects the values that the messages about a blocked bootstrap need. */
 export function bootstrapFacts(state: ClusterState, primary: MemberName, members: readonly MemberName[]): Bootstrap {
   const own = members.flatMap((name) => ownDurabilityOf(state, name) ?? []);
   const unplaced = members.flatMap((member) => {
@@ -97,7 +101,7 @@ export function bootstrapFacts(state: ClusterState, primary: MemberName, members
   };
 }
 
-/** With these troubles an agent reports, and its server has no position. */
+/** With these problems an agent reports, but cannot give its server's position. */
 const WITHOUT_POSITION: ReadonlySet<string> = new Set([
   "several-domains",
   "log-incomplete",

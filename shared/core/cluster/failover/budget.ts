@@ -1,6 +1,7 @@
 /**
- * The budget slows down repeated failovers. Each one beyond it is held back, longer every time. Meanwhile the last
- * primary's server is started, and opened again if it comes up. The budget delays failovers, and prevents none.
+ * The failover budget slows down repeated failovers. Each failover beyond the budget is delayed, twice as long as the
+ * one before. Meanwhile the old primary's server is started, and is reopened if it comes up. The budget prevents no
+ * failover.
  */
 import type { MemberName } from "../../../domain/names.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
@@ -16,26 +17,25 @@ const LAST_PAUSE_MS = 60_000;
 type Electing = Pick<PhaseOf<"collecting">, "cause" | "byOperator"> & { epoch?: number };
 
 /**
- * How long this failover waits before any member but the last primary can be elected; 0 within the budget.
+ * How long this failover is delayed before any member but the old primary can be elected. Returns 0 within the budget.
  * Spec: CHOOSE-7
  */
 export function heldBackMs(state: ClusterState, phase: Electing): number {
-  if (hasEndedInOrder(state, phase)) return 0;
   const excess = recentFailovers(state).length - state.durable.settings.budget;
-  return isBudgeted(phase) && excess >= 0 ? Math.min(LAST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** excess) : 0;
+  return isBudgeted(state, phase) && excess >= 0 ? Math.min(LAST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** excess) : 0;
 }
 
-/** Counts a failover whose winner is chosen. Spec: CHOOSE-7 */
+/** Counts a failover against the budget, once its winner is chosen. Spec: CHOOSE-7 */
 export function countFailover(ctx: StepContext, phase: PhaseOf<"collecting">): void {
-  // If the last primary is back after all members were away, nobody has had to take over.
-  if (!isBudgeted(phase) || hasEndedInOrder(ctx, phase) || isLastAwaited(ctx, phase)) return;
+  // If the old primary has returned after all members were down, no other member has taken over, so nothing is counted.
+  if (!isBudgeted(ctx, phase) || isLastAwaited(ctx, phase)) return;
   ctx.durable = { ...ctx.durable, failoversWallMs: [...recentFailovers(ctx), ctx.live.wallMs] };
 }
 
 /**
- * Remembers a reign that has not ended by a failure. If all members are stopped, the first search for a successor finds none, and
- * the cause of the later ones is only `retry`.
- * Spec: CHOOSE-7
+ * Records that a reign has ended on purpose, so that no later election for it counts against the budget. The cause
+ * alone would not do: if all members are stopped, the first election finds nobody, and later ones have the cause
+ * `retry`. Spec: CHOOSE-7
  */
 export function noteOrderlyEnd(
   ctx: StepContext,
@@ -46,15 +46,12 @@ export function noteOrderlyEnd(
     ctx.durable = { ...ctx.durable, orderlyEndOf: epoch };
 }
 
-function hasEndedInOrder({ durable }: ClusterState, { epoch }: Electing): boolean {
-  return epoch !== undefined && epoch === durable.orderlyEndOf;
-}
-
-/** The automatic failovers inside the budget's window. */
+/** Returns the wall times of the automatic failovers within `budgetWindowMs`. */
 function recentFailovers({ durable, live }: ClusterState): number[] {
   return durable.failoversWallMs.filter((then) => live.wallMs - then < durable.settings.budgetWindowMs);
 }
 
-function isBudgeted({ cause, byOperator }: Electing): boolean {
-  return !byOperator && CONSEQUENCES[cause].isBudgeted;
+function isBudgeted({ durable }: ClusterState, { cause, byOperator, epoch }: Electing): boolean {
+  const wasOrderly = epoch !== undefined && epoch === durable.orderlyEndOf;
+  return !wasOrderly && !byOperator && CONSEQUENCES[cause].isBudgeted;
 }

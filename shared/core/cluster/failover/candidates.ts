@@ -1,7 +1,7 @@
 /**
- * Chooses a successor: by lineage first (the reign table), then by coverage (the partial order of positions), then by
- * preference, priority and name. If no candidate covers all others, the failover stops: some member's writes would be
- * discarded, and an operator must decide that.
+ * Who can be elected, and who wins. A candidate's log must continue the last reign. The winner must have all the log of
+ * every other candidate, and `PREFERENCES` break a tie. If no candidate has all the log, the failover stops: some
+ * member's writes would be discarded, and only an operator may decide that.
  */
 import { isOnTrial } from "../../../domain/config-change.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
@@ -38,34 +38,37 @@ export interface Candidate {
   member: MemberName;
   position: Position;
   priority: number;
-  /** The election waits for this member's return, and prefers it among equals. */
+  /** This is the old primary that the election has waited for. It wins a tie. */
   preferred: boolean;
-  /** It was given an epoch since the last one that opened: among equals another member is tried first. */
+  /** It was already elected in this failover, and did not open. In a tie another member is tried first. */
   hasFailed: boolean;
-  /** It may hold a configuration with which it was not seen to work. */
+  /** It may be running with a changed configuration that has not yet been seen to work. */
   isOnTrial?: boolean;
-  /** Its replay is paused or far behind, so that it would need long to open. */
+  /** Its replay is paused or far behind, so its promotion would take long. */
   isLate: boolean;
   /** It is outside the active site. */
   isRemote?: boolean;
-  /** No other member can connect to its server, or too few of those that its commits would wait for. */
+  /**
+   * No other member can connect to its server, or too few of the replicas that would have to acknowledge its commits
+   * can.
+   */
   isUnreached?: boolean;
-  /** What its clients are known to suffer from. */
+  /** Known differences from the primary that would hurt its clients, such as a missing account. */
   defects?: readonly Defect[];
 }
 
 /**
- * After `released` a replica has no primary left to receive from: a stream that has ended is final. After other proofs,
- * and for a replica that streams again, an explicit freeze is needed.
- * Spec: FREEZE-1
+ * Says how a replica's position becomes final. After the proof `released` the old primary is dead, so a stream that has
+ * ended cannot resume (`natural`). After any other proof the replica could reconnect, and must be told to stop
+ * receiving (`explicit`). Spec: FREEZE-1
  */
 export function freezeMode(phase: Electing): "natural" | "explicit" {
   return phase.proof === "released" ? "natural" : "explicit";
 }
 
 /**
- * Why a member cannot be elected; null if it can. `notFinal` says whether its position can be compared yet.
- * Spec: ID-10, ID-14, CHOOSE-1
+ * Returns why a member cannot be elected, or null if it can. `whyNotFinal` then says whether its position can be
+ * compared yet. Spec: ID-10, ID-14, CHOOSE-1
  */
 export function ineligible(
   state: ClusterState,
@@ -77,18 +80,21 @@ export function ineligible(
   const isAsserted = phase.proof === "asserted";
   if (record?.neverPrimary && phase.isForced !== true) return "never-primary";
   if (record?.replicator === "offline" && phase.isForced !== true) return "replicator-offline";
+  // The old primary has asked only the electorate for promises. It may still be writing without this member's.
   if (!record || (!isElectable(state, name) && !isAsserted)) return "not-in-electorate";
-  // In AUTOMATIC an OFFLINE member returns by itself. In other policies it stays out, unless it is the named target or
-  // the primary that a switch has stopped.
+  // In AUTOMATIC an OFFLINE member comes back by itself, so it may be elected. Under other policies it stays out,
+  // unless it is the named target or the primary that a switch has stopped.
   if (record.state === "offline" && durable.policy !== "automatic" && !isWanted(state, phase, name)) return "offline";
   if (isSetByOperator(record.reason)) return record.state === "shunned" ? "shunned" : "failed-by-operator";
   const lastOpened = lastOpenedEpoch(durable.reigns, phase.epoch);
   const isLastHolder = durable.reigns.some(
     (reign) => (reign.epoch === phase.epoch || reign.epoch === lastOpened) && reign.member === name,
   );
+  // The old primary may be SHUNNED only because its reign has ended. It has the most log, so it can be reopened.
   if (record.state === "shunned" && !isLastHolder) return "shunned";
   if (hasDuplicateAgent(state, name)) return "identity-forked";
   const host = live.hosts[name];
+  // An agent that has seen higher epochs or operations than this coordinator knows would refuse the promotion.
   if (host && hasSeenNewerNumbers(durable, host.poll)) return "of-another-life";
   const server = host?.poll.server;
   if (!host || !server || isBarred(state, name)) return "no-report";
@@ -101,37 +107,40 @@ export function ineligible(
   const isForcedTarget = phase.isForced === true && phase.target === name;
   const trouble = logTrouble(state, name);
   if (trouble !== null && !isForcedTarget) return trouble;
+  // Without its sync set, the new primary would acknowledge commits that no replica has.
   if (durable.durability === "sync" && !isSettled(state, name) && !isForcedTarget) return "sync-unsettled";
   const ownEpoch = ownEpochOf(state, name);
   if (durable.identities[name]?.isStray) return "not-on-lineage";
-  // The member may have been writable in an epoch without the coordinator noticing. Its log is then a valid continuation.
+  // The member may have been writable in an epoch that the coordinator never saw open. Its own writes then continue the
+  // last reign, and are no divergence.
   if (unseenEpochs(durable.reigns, phase.epoch).includes(ownEpoch)) return null;
-  // An operator opens this member by force, whatever its log holds.
+  // An operator can force the election of a member whose log has diverged.
   if (isForcedTarget) return null;
   return isOnLineage(state, name, lastOpened) ? null : "not-on-lineage";
 }
 
-/** The members that can be elected, and whose positions the election therefore waits for. */
+/** Returns the members that can be elected. The election waits for their final positions. */
 export function eligibleMembers(
   state: ClusterState,
   phase: Parameters<typeof ineligible>[1] & Partial<Pick<Electing, "inquiry" | "toSite">>,
 ): MemberName[] {
   const eligible = state.durable.electorate.members.filter((name) => ineligible(state, phase, name) === null);
-  // The inquiry needs every replica that may have heard the old primary, and a read quorum every position.
+  // A lagging replica is normally left out below. But every replica is needed to ask the old primary's server, and with
+  // synchronous replication every position is needed to find the acknowledged commits.
   if (phase.inquiry?.kind === "asking" || mustBeRead(state)) return eligible;
   const rivals = phase.toSite ? eligible.filter((name) => mayWin(state, name, phase)) : eligible;
   return eligible.filter((name) => name === phase.target || !isOutdone(state, name, rivals));
 }
 
-/** The eligible members whose agents were heard a moment ago. */
+/** Returns the eligible members whose agents have polled recently. */
 export function presentCandidates(state: ClusterState, phase: Parameters<typeof eligibleMembers>[1]): MemberName[] {
   return eligibleMembers(state, phase).filter((name) => isHeard(state, name));
 }
 
 /**
- * Whether a replica had stopped replicating, and another candidate has more log. Its position is final before that of
- * any healthy replica. If it were elected for that, log would be lost, or the loss limit would stop the failover.
- * Spec: CHOOSE-3
+ * Whether a replica had stopped replicating before the failover, and another candidate has more log. Such a replica
+ * reports a final position before any healthy one. If it won for that reason, log would be lost, or the loss limit
+ * would stop the failover. Spec: CHOOSE-3
  */
 function isOutdone({ durable, live }: ClusterState, name: MemberName, eligible: readonly MemberName[]): boolean {
   const reason = durable.members[name]?.reason.kind;
@@ -152,12 +161,14 @@ function isWanted(
   return target === name || (plan?.kind === "switch" && plan.primary === name);
 }
 
-/** Why an eligible member's position is not final yet; null when it is. Spec: FREEZE-1, CHOOSE-3 */
+/**
+ * Returns why an eligible member may still receive more log, or null if its position is final. Spec: FREEZE-1, CHOOSE-3
+ */
 export function notFinal(state: ClusterState, phase: Electing, name: MemberName): Ineligible | null {
   const host = state.live.hosts[name];
   const receiver = host?.poll.server?.receiver;
   if (!host || !receiver) return "no-report";
-  // A host may have died since a report that is older than two polls.
+  // A host that has missed two polls may have died since, and would be elected in vain.
   if (state.live.at - heardAt(state, name) > 2 * state.durable.settings.pollMs) return "silent";
   if (freezeMode(phase) === "explicit") {
     return receiver.state === "frozen" && receiver.op === phase.op ? null : "not-frozen";
@@ -168,23 +179,29 @@ export function notFinal(state: ClusterState, phase: Electing, name: MemberName)
   return isSeen || isWholeLogElectable(state, phase) ? null : "not-seen-since";
 }
 
-/** Whether a candidate has the dead primary's whole log, so that the winner must have it too. Spec: FREEZE-4 */
+/**
+ * Whether some candidate has the dead primary's complete log. The winner must then have it too, so the other positions
+ * need no second check. Spec: FREEZE-4
+ */
 function isWholeLogElectable(state: ClusterState, phase: Electing): boolean {
   const holders = eligibleMembers(state, phase).filter(
     (name) => hasWholeLog(state, phase, name) && notFinal(state, phase, name) === null,
   );
-  // One that nobody reaches may be passed over. Spec: REACH-2
+  // A candidate that no other member can connect to does not count, because the election may pass it over.
+  // Spec: REACH-2
   return reachedAmong(candidatesOf(state, holders, null)).length > 0;
 }
 
-/** Whether the election relies on final positions to find acknowledged commits. */
+/**
+ * Whether commits may have been acknowledged synchronously. The election then relies on exact positions to find them.
+ */
 function mustBeRead({ durable }: ClusterState): boolean {
   return durable.durability === "sync" || durable.syncSets.length > 0;
 }
 
 /**
- * Whether the agent looked at the server after the end of the reign. An earlier look may have found the stream down for
- * a moment. It came back, and the replica may have acknowledged what it then received (Spec: FREEZE-1).
+ * Whether the agent has probed its server since the reign ended. An earlier probe may have found the stream down for
+ * only a moment, and the replica may have received and acknowledged more commits afterwards. Spec: FREEZE-1
  */
 function wasSeenSinceTheEnd({ live }: ClusterState, name: MemberName): boolean {
   const counter = counterOf(live, live.hosts[name]?.poll.server?.lookedAfter ?? null);
@@ -192,9 +209,9 @@ function wasSeenSinceTheEnd({ live }: ClusterState, name: MemberName): boolean {
 }
 
 /**
- * The member from which a successor must first fetch log: the most advanced of the others, if that has more and may not
- * win itself, because of a named target or of its site. Null if nothing is missing, or nothing may be waited for.
- * Spec: CHOOSE-5, SITE-2
+ * Returns the member from which `name` must replicate before it can win. That is the most advanced other candidate, if
+ * it has more log but may not win itself, because of a named target or because of its site. Returns null if `name`
+ * lacks nothing, or is not waited for. Spec: CHOOSE-5, SITE-2
  */
 export function catchUpFrom(state: ClusterState, phase: Electing, name: MemberName): MemberName | null {
   const server = state.live.hosts[name]?.poll.server;
@@ -205,18 +222,23 @@ export function catchUpFrom(state: ClusterState, phase: Electing, name: MemberNa
   if (choice.kind !== "chosen" || comparePositions(server.position, choice.winner.position) !== "behind") return null;
   const source = choice.winner.member;
   if (phase.target !== null) return source;
-  // One that still receives from the old primary may yet have everything.
+  // A member that still receives from the old primary may yet get everything from there, so it is not redirected.
   const hasBegun = "upstream" in server.receiver && server.receiver.upstream === source;
   return (hasBegun || ready.includes(name)) && !winnerInSite(state, phase, choice.winner, others) ? source : null;
 }
 
-/** Whether a member may win while others may not, whatever their log. */
+/**
+ * Whether this member is the named target, or is in a site that may have the primary while some other member is not.
+ */
 function isFavoured(state: ClusterState, phase: Electing, name: MemberName): boolean {
   if (phase.target !== null) return phase.target === name && !phase.isForced && ineligible(state, phase, name) === null;
   return mayWin(state, name, phase) && state.durable.electorate.members.some((other) => !mayWin(state, other, phase));
 }
 
-/** `best` itself, or the candidate that has all its log and whose site lets it win; null if there is none. Spec: SITE-2 */
+/**
+ * Returns `best` if its site may have the primary. Otherwise returns a candidate in such a site that has all the log of
+ * `best`, or null. Spec: SITE-2
+ */
 export function winnerInSite(
   state: ClusterState,
   wish: Wish,
@@ -230,7 +252,7 @@ export function winnerInSite(
   return choice.kind === "chosen" ? choice.winner : null;
 }
 
-/** The members with the positions that they report. `preferred` is favoured among equals. */
+/** Builds a candidate from the last report of each member that has a position. `preferred` wins a tie. */
 export function candidatesOf(
   state: ClusterState,
   names: readonly MemberName[],
@@ -253,14 +275,14 @@ export function candidatesOf(
   });
 }
 
-/** Whether a replica has received more than it has applied. */
+/** Whether a replica has received log that it has not applied yet. */
 export function hasToApply({ position, applied, latencyMs }: MemberServerReport): boolean {
   return position !== null && applied !== null && applied < recordsEnd(position) && latencyMs !== 0;
 }
 
 /**
- * The age of the oldest change that a replica has not applied; null if it is unknown. MariaDB measures none once its primary is gone,
- * so then the coordinator's own marks count.
+ * The age of the oldest change that a replica has not applied, or null if that is unknown. MariaDB reports no lag once
+ * its primary is gone, so the coordinator's own record of the primary's positions is used then.
  */
 export function backlogAgeMs({ live }: ClusterState, name: MemberName): number | null {
   const { poll, replay } = live.hosts[name] ?? {};
@@ -268,12 +290,18 @@ export function backlogAgeMs({ live }: ClusterState, name: MemberName): number |
   return poll?.server?.latencyMs ?? (oldest ? Math.round(live.at - oldest.at) : null);
 }
 
-/** A replica needs more than a moment to apply more than this. */
+/** A replica with more unapplied log than this would delay its promotion noticeably. */
 const A_MOMENTS_LOG: Record<LogUnit, number> = { bytes: 16 * 1_048_576, transactions: 10_000 };
-/** Nor more than a moment's age: MariaDB applies one long transaction for as long as it took on the primary. */
+/**
+ * So would older unapplied log, however small: MariaDB needs as long to apply a transaction as the primary took to run
+ * it.
+ */
 const A_MOMENT_MS = 2_000;
 
-/** A promotion cannot finish while replay is paused, however little is left to apply. Spec: CHOOSE-4 */
+/**
+ * Whether the promotion would be slow. It cannot finish at all while replay is paused, however little is left.
+ * Spec: CHOOSE-4
+ */
 function isReplayLate(server: MemberServerReport, ageMs: number | null): boolean {
   const { position, applied, health } = server;
   const isPaused = health.troubles.some(({ code }) => code === "replay-paused");
@@ -291,7 +319,7 @@ export function reachedAmong(candidates: readonly Candidate[]): Candidate[] {
   return candidates.filter((candidate) => candidate.isUnreached !== true);
 }
 
-/** What decides between candidates of which none has more log than the others, in this order. */
+/** The rules that break a tie between candidates with the same log. `PREFERENCES` has their order. */
 export type Preference =
   | "unreached"
   | "has-failed"
@@ -303,7 +331,7 @@ export type Preference =
   | "priority"
   | "name";
 
-/** Spec: DEFECT-2 */
+/** Prefers the candidate whose defects of this grade weigh less. Spec: DEFECT-2 */
 function byDefects(by: Defect["grade"]): (typeof PREFERENCES)[number] {
   const weight = ({ defects = [] }: Candidate): number => weigh(defects.filter(({ grade }) => grade === by));
   return { by, compare: (a, b) => weight(a) - weight(b) };
@@ -324,8 +352,8 @@ const PREFERENCES: readonly { by: Preference; compare: (a: Candidate, b: Candida
 ];
 
 /**
- * The candidate that covers all others. `PREFERENCES` decide ties, so the same reports always give the same winner.
- * Spec: CHOOSE-4
+ * Chooses the candidate that has all the log of all others. `PREFERENCES` break a tie, so the same reports always give
+ * the same winner. Spec: CHOOSE-4
  */
 export function choose(candidates: readonly Candidate[]): Choice {
   if (candidates.length === 0) return { kind: "none" };
@@ -350,7 +378,7 @@ export function choose(candidates: readonly Candidate[]): Choice {
   return winner ? { kind: "chosen", winner } : { kind: "none" };
 }
 
-/** Why `choose` puts the winner before another candidate. */
+/** Returns the rule by which `choose` puts the winner before another candidate. */
 export function advantageOf(winner: Candidate, other: Candidate): Preference | "log" {
   if (!coversPosition(other.position, winner.position)) return "log";
   return PREFERENCES.find(({ compare }) => compare(winner, other) !== 0)?.by ?? "name";

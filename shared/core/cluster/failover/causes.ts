@@ -1,4 +1,4 @@
-/** The consequences of a reign's end: one row for each cause. */
+/** What follows from the end of a reign, as a table with one row for each cause. */
 import type { FailoverCause } from "../events.ts";
 import type { MemberRecord } from "../state.ts";
 
@@ -6,35 +6,38 @@ type Standing = Pick<MemberRecord, "state" | "reason">;
 
 interface Consequence {
   /**
-   * When the search for a successor begins: always; in every policy but MAINTENANCE; in AUTOMATIC, or after an operator
-   * has asked for another primary; in AUTOMATIC only; or not before an operator's next request.
+   * When an election follows: always; under every policy but MAINTENANCE; in AUTOMATIC or if an operator has asked for
+   * another primary; only in AUTOMATIC; or only at an operator's next request.
    */
   search: "always" | "outside-maintenance" | "automatic-or-asked" | "automatic" | "on-request";
-  /** Whether the failover counts in the budget. The end of a reign on purpose or in good order does not. */
+  /** Whether the failover counts against the failover budget. An intended or orderly stop does not. */
   isBudgeted: boolean;
-  /** Whether an operator planned the end or vouches for it: then the failover does not wait for absent members. */
+  /** Whether an operator planned the end, or asserts it. The election then does not wait for members that are down. */
   isPlanned: boolean;
-  /** Whether outside AUTOMATIC only the last primary can be opened. */
+  /** Whether, outside AUTOMATIC, only the old primary may be reopened. */
   isForHolder: boolean;
-  /** Whether the failover counts as automatic even while an operator's own is under way. */
+  /** Whether the failover counts as automatic even if an operator's failover was already under way. */
   overtakesOperator: boolean;
-  /** The operation in which the next primary is opened. Without a switch under way, `switch` is a failover. */
+  /** The kind of operation that opens the next primary. If no switch is under way, `switch` means a failover. */
   operation: "failover" | "reopening" | "switch";
   /**
-   * When the election waits for the last primary, besides after a loss of all power: never; always; while only its lost
-   * lease keeps it out; while the budget holds the failover back; or for the one that a switch has stopped.
+   * When the election waits for the old primary to come back: never; always; if it has only lost its lease
+   * (`while-failsafe`); during the budget's delay (`while-held-back`); or if a switch has stopped it (`of-switch`).
+   * After a power loss it is waited for in any case.
    */
   awaitsHolder: "never" | "always" | "while-failsafe" | "while-held-back" | "of-switch";
-  /** The old primary's state in every policy; null if it has failed by itself. */
+  /** The state that the old primary gets under every policy. Null if it has failed: `failsAs` then applies. */
   leaves: Standing | null;
-  /** Its state if it has failed by itself, outside MAINTENANCE or once another member is elected. */
+  /**
+   * The state of an old primary that has failed. In MAINTENANCE it gets that state only when another member is elected.
+   */
   failsAs: Standing;
 }
 
 export const AGENT_GONE: Standing = { state: "failed", reason: { kind: "manager-stopped" } };
 const OFFLINE: Standing = { state: "offline", reason: { kind: "none" } };
 
-/** The states that operators ask for, of replicas too. */
+/** The states that an operator's `fail`, `shun` and `offline` give a member, whether primary or replica. */
 export const EXCLUSIONS = {
   "operator-failed": { state: "failed", reason: { kind: "manually-failed" } },
   "operator-shunned": { state: "shunned", reason: { kind: "manually-shunned" } },

@@ -1,9 +1,15 @@
-/** What an operator has accepted for a failover to a site. */
+/**
+ * An operator who fails over to another site is shown the possible loss, and accepts it. The election must not lose
+ * more.
+ */
 import type { ClusterState, PhaseOf } from "../state.ts";
 import type { Candidate } from "./candidates.ts";
 import { possibleLoss } from "./loss.ts";
 
-/** Whether a failover to a site may lose more than its operator has accepted. Spec: SITE-3, COMMAND-3 */
+/**
+ * Whether the loss is larger than the operator has accepted, or the candidate that it was computed for is gone.
+ * Spec: SITE-3, COMMAND-3
+ */
 export function exceedsConsent(
   state: ClusterState,
   phase: PhaseOf<"collecting">,

@@ -1,4 +1,7 @@
-/** A synchronous primary acknowledges nothing before a replica streams from it. So its replicas connect while it is promoted. */
+/**
+ * A synchronous primary acknowledges no commit until a replica streams from it. To shorten the outage, its replicas
+ * connect while it is still being promoted.
+ */
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { isPossibleSuccessor } from "../datasources.ts";
@@ -7,7 +10,7 @@ import { isDemoted } from "../operations/demotion.ts";
 import type { ClusterState } from "../state.ts";
 import { hasToApply } from "./candidates.ts";
 
-/** Whether this replica is to follow the successor, which is not open yet. Spec: CHOOSE-12 */
+/** Whether this replica should already follow the successor, which is not open yet. Spec: CHOOSE-12 */
 export function isFollowedEarly(state: ClusterState, name: MemberName): boolean {
   const { phase, plan, durability, syncTold } = state.durable;
   if (durability !== "sync" || phase.kind !== "reigning" || phase.opened || phase.how !== "promote") return false;
@@ -15,8 +18,8 @@ export function isFollowedEarly(state: ClusterState, name: MemberName): boolean 
   if (!successor || !isInRecovery(own?.report)) return false;
   const isPredecessor = plan?.kind === "switch" && plan.primary === name && isDemoted(state);
   if (!isPossibleSuccessor(state, name) && !isPredecessor) return false;
-  // On MariaDB and MySQL the set brings the account with which a replica acknowledges.
+  // On MariaDB and MySQL, applying the sync set creates the account that an acknowledging replica logs in with.
   if (!isSettled(state, phase.primary)) return false;
-  // MariaDB refuses a replica that has applied more than it has itself.
+  // MariaDB refuses a replica that has applied more transactions than it has applied itself.
   return syncTold[phase.primary]?.members.includes(name) === true && !hasToApply(successor);
 }

@@ -28,7 +28,10 @@ import {
   setStep,
 } from "../context.ts";
 
-/** Has the living primary fenced, and grants it no more. The end of its reign must then be proved. Spec: FENCE-2 */
+/**
+ * Tells a running primary to fence itself, and stops extending its lease. The phase `deposing` then waits for the
+ * proof. Spec: FENCE-2
+ */
 export function fencePrimary(
   ctx: StepContext,
   { epoch, primary }: { epoch: number; primary: MemberName },
@@ -39,7 +42,10 @@ export function fencePrimary(
   setPhase(ctx, { kind: "deposing", epoch, primary, op, cause });
 }
 
-/** Ends a reign whose end is proved. The search for a successor begins, or waits for an operator. Spec: PROOF-1 */
+/**
+ * Ends a reign for which there is a proof. An election begins, unless the policy or missing members make it wait.
+ * Spec: PROOF-1
+ */
 export function endReign(
   ctx: StepContext,
   reigned: { epoch: number; primary: MemberName; op: number },
@@ -50,7 +56,8 @@ export function endReign(
   const inquiry = { kind: mustAsk(ctx, reigned, proof) ? "asking" : "clear" } as const;
   interruptDurability(ctx, "primary-lost");
   const cause = causeWithin(ctx, primary, given);
-  // After `revoked` the replicas are already frozen, under this operation's number.
+  // For the proof `revoked` the replicas were already frozen under an operation number. A new number would freeze them
+  // again.
   const op = proof === "revoked" ? Math.max(reigned.op, ctx.durable.plan?.op ?? 0) : nextOp(ctx);
   dropUnopened(ctx, { epoch, primary });
   const host = ctx.live.hosts[primary];
@@ -70,7 +77,8 @@ export function endReign(
   const refusal = whyNobodySucceeds(ctx, cause) ?? whyWait(ctx, { epoch, deposed: primary, cause, byOperator });
   if (refusal !== null) {
     if (ctx.durable.plan?.kind === "recover") abandonRecovery(ctx, ctx.durable.plan);
-    // Only an operation that was to end this reign has succeeded.
+    // An operator's `fail`, `shun` or `offline` was meant to end this reign, and has succeeded. Any other operation has
+    // failed.
     else endOperation(ctx, cause in EXCLUSIONS ? "" : "promotion-failed");
     return setPhase(ctx, {
       kind: "vacant",
@@ -95,7 +103,7 @@ export function endReign(
     cause,
     salvage: { kind: "none" },
     inquiry,
-    // Outside AUTOMATIC only the primary that lost its lease can be opened again.
+    // Outside AUTOMATIC, a primary that has lost its lease may be reopened, but no other member may be promoted.
     target: CONSEQUENCES[cause].operation === "reopening" && policy !== "automatic" ? primary : null,
     byOperator,
     isForced: false,
@@ -104,7 +112,10 @@ export function endReign(
   emitCandidates(ctx);
 }
 
-/** Stores the old primary's last position with its lease, to measure a successor's loss even after restarts. */
+/**
+ * Stores the old primary's last position with its lease, so that the loss can be measured even after the coordinator
+ * restarts.
+ */
 function keepLastPosition(ctx: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
   const server = ctx.live.hosts[primary]?.poll.server;
   const { lease } = ctx;
@@ -114,7 +125,7 @@ function keepLastPosition(ctx: StepContext, { epoch, primary }: { epoch: number;
   ctx.lease = { ...granted, position: server.position, ...paddingOf(server.health) };
 }
 
-/** Spec: ALONE-7 */
+/** If the primary stopped because a member gave it no promise, this logs which member. Spec: ALONE-7 */
 function tellMissingPromise(ctx: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
   const troubles = ctx.live.hosts[primary]?.poll.server?.health.troubles ?? [];
   const missing = troubles.find(({ code }) => code === "promise-missing");
@@ -122,8 +133,8 @@ function tellMissingPromise(ctx: StepContext, { epoch, primary }: { epoch: numbe
 }
 
 /**
- * After all members were down, the failover waits for those that may have more log, unless an operator asked for it.
- * Spec: CHOOSE-11
+ * After all members were down, the election waits for those that may have more log. An operator's failover does not
+ * wait. Returns null if there is nobody to wait for. Spec: CHOOSE-11
  */
 function whyWait(
   ctx: StepContext,
@@ -136,22 +147,23 @@ function whyWait(
   return "members-awaited";
 }
 
-/** Whether an operator asked for this very failover: then neither the budget nor the loss limit applies. */
+/** Whether an operator has asked for this failover. Then neither the failover budget nor the loss limit applies. */
 function isOperatorsFailover({ durable: { operation } }: StepContext, cause: FailoverCause): boolean {
   if (operation?.requestedBy !== "operator" || CONSEQUENCES[cause].overtakesOperator) return false;
   return operation.kind === "failover" || operation.kind === "datasource-fail";
 }
 
 /**
- * Returns the cause to continue with. A switch under way continues, is undone, or is overtaken by a failover.
- * Spec: SWITCH-6
+ * Handles a switch that is under way when a reign ends: it continues, is undone, or gives way to a failover. Returns
+ * the cause for the election. Spec: SWITCH-6
  */
 function causeWithin(ctx: StepContext, primary: MemberName, cause: FailoverCause): FailoverCause {
   const { plan } = ctx.durable;
   if (plan?.kind !== "switch" || cause === "switch") return cause;
   const { op } = plan;
   if (plan.step.kind === "stopping") {
-    // The target's reign ended before it was seen open: the old primary has the whole log.
+    // The switch was stopping the old primary, or opening its target, and that has failed. The old primary still has
+    // all the log, so it is reopened.
     const code = primary === plan.target ? "target-lost" : "stop-not-clean";
     emit(ctx, { kind: "switch-rolled-back", op, member: plan.primary, step: "stopping", code }, op);
     setStep(ctx, { ...plan, step: { kind: "undoing", code } });
@@ -164,16 +176,16 @@ function causeWithin(ctx: StepContext, primary: MemberName, cause: FailoverCause
     emit(ctx, { kind: "switch-rolled-back", op, member: plan.primary, step: step.kind, code: "primary-lost" }, op);
   const isCancelled = step.kind === "undoing" && step.code === "cancelled";
   if (isCancelled && mayBeAtWork(ctx, plan)) noteUnconfirmed(ctx, [plan.primary], "work");
-  // What has undone a switch before the stop may have been the first sign of this.
+  // A switch that was being undone keeps its own failure code, unless it failed before it blocked any session. That
+  // failure was probably the first sign of the primary's end.
   const isExplained = step.kind === "undoing" && (isCancelled || step.isOpen !== true);
   endPlan(ctx, isExplained ? step.code : "primary-lost");
   return cause;
 }
 
 /**
- * Ends the operation under way and begins a later one, unless both are the same failover or switch. The higher number
- * invalidates earlier commands.
- * Spec: POLICY-7, SWITCH-6
+ * Ends the operation under way and begins a new one, unless the election is part of the same failover or switch. Agents
+ * refuse commands of the older operation from then on. Spec: POLICY-7, SWITCH-6
  */
 function carryOperationOn(ctx: StepContext, op: number, by: { cause: FailoverCause; byOperator: boolean }): void {
   const { operation, plan } = ctx.durable;

@@ -1,6 +1,6 @@
 /**
- * The end of a dead or demoted primary's log. A replica that has received it has every commit, and can receive no other. So no further look at that
- * replica or any other can change the election.
+ * A shortcut for the common crash. If the end of the dead or demoted primary's log is known, a replica that has
+ * received it has every commit. No further report of any replica can change the election.
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions, coversPosition, type Position } from "../../../domain/position.ts";
@@ -11,17 +11,21 @@ import type { ClusterState, PhaseOf } from "../state.ts";
 
 type Electing = PhaseOf<"collecting">;
 
-/** Spec: FREEZE-4 */
+/** Whether this member has received the old primary's log up to its end. Spec: FREEZE-4 */
 export function hasWholeLog(state: ClusterState, phase: Electing, name: MemberName): boolean {
   const [end, host] = [finalPosition(state, phase), state.live.hosts[name]];
   const server = host?.poll.server;
   if (end === null || !host || !server?.position) return false;
-  // A host that died before the primary has last reported a stream.
+  // A host that died before the primary still shows as streaming. So a streaming replica must have polled since the
+  // reign ended.
   const isAlive = server.receiver.state !== "streaming" || host.handledAt >= state.live.phaseAt;
   return isAlive && coversPosition(server.position, end);
 }
 
-/** Null unless the agent that saw the primary end has read its log, and nothing suggests that this was once longer. */
+/**
+ * Returns the end of the old primary's log. Returns null unless its agent saw the server stop and has read that log,
+ * and nothing suggests that the log was once longer.
+ */
 function finalPosition(state: ClusterState, { proof, epoch, deposed }: Electing): Position | null {
   const { durable, live } = state;
   const poll = live.hosts[deposed]?.poll;
@@ -29,7 +33,7 @@ function finalPosition(state: ClusterState, { proof, epoch, deposed }: Electing)
   const end = report?.state === "stopped" ? position && tail && { ...position, lsn: tail.lsn } : demotedPosition(state);
   if (proof !== "released" || !end) return null;
   const wasWatched = poll?.releaseCause === "server-died" || poll?.releaseCause === "commanded";
-  // The binary log of a member that never opened lacks what was only in its relay log.
+  // If the member never opened, its binary log lacks the transactions that were only in its relay log.
   const wasOpen = poll?.ownEpoch === epoch && durable.reigns.some((reign) => reign.epoch === epoch && reign.opened);
   const isExceeded = Object.values(live.hosts).some(
     ({ poll: { server } }) => server?.position && comparePositions(server.position, end) === "covers",

@@ -1,7 +1,7 @@
 /**
- * What becomes of a former primary when another member has taken over. One that crashed stays out until an operator
- * recovers it. One that was stopped in good order, or only restarted, becomes a replica in AUTOMATIC, if the new
- * primary has everything that it holds.
+ * What happens to the old primary once another member has taken over. If it crashed, it stays out until an operator
+ * recovers it. If it was cleanly stopped or only restarted, and the new primary has all its log, AUTOMATIC makes it a
+ * replica.
  */
 import { isInRecovery } from "../../../domain/messages.ts";
 import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
@@ -12,14 +12,14 @@ import { hasLostLog } from "../identity/lost-log.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { type StepContext, member, setMember, setState } from "../context.ts";
 
-/** These say only that the member was gone; every other reason says what is wrong with it. */
+/** These reasons only say that the member was unavailable. Every other reason names a fault that needs a fix. */
 const MERELY_GONE: ReadonlySet<StateReason["kind"]> = new Set([
   "dataserver-stopped",
   "manager-stopped",
   "failsafe-shun",
 ]);
 
-/** `successor` was just seen open. Spec: STATE-4 */
+/** Sets the old primary's role and state. This is called when `successor` is first seen open. Spec: STATE-4 */
 export function retire(ctx: StepContext, name: MemberName, successor: MemberName): void {
   if (!mayReturnByItself(ctx, name)) {
     const isKeptOut = isSetByOperator(member(ctx, name).reason);
@@ -37,7 +37,8 @@ function mayReturnByItself(ctx: StepContext, name: MemberName): boolean {
   const server = host?.poll.server;
   if (policy !== "automatic" || !MERELY_GONE.has(member(ctx, name).reason.kind) || !isHeard(ctx, name)) return false;
   if (!server?.position || server.isDamaged || hasDuplicateAgent(ctx, name) || hasLostLog(ctx, name)) return false;
-  // The shutdown record begins at this position: only a log that continues beyond it has that record, too.
+  // The reported position is the start of the shutdown checkpoint. Only a successor whose log goes beyond it has that
+  // record too.
   const fork = reigns.at(-1)?.fork ?? null;
   if (server.shutdownLsn !== null) return fork !== null && comparePositions(fork, server.position) === "covers";
   return isInRecovery(server.report) && host?.poll.releaseCause === "found-in-recovery" && !hasDiverged(ctx, name);

@@ -1,4 +1,4 @@
-/** Whether the target of a switch may take over from the stopped primary. */
+/** Checks whether the target of a switch has the stopped primary's complete log, and so may take over. */
 import type { MemberServerReport } from "../../../domain/messages.ts";
 import { comparePositions, coversPosition, type Position } from "../../../domain/position.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -10,14 +10,14 @@ import type { ClusterState, PhaseOf, SwitchPlan } from "../state.ts";
 import { hasWholeLog } from "./final-log.ts";
 
 /**
- * How long an orderly stop may take beyond the flush. After that the stop is hurried, and the switch undone. Finding out
- * how it has ended may take as long again.
+ * How long the primary's clean shutdown may take, once the target has its log. After that the agent stops it by force,
+ * and the switch is undone. Finding out how the shutdown has ended may take as long again.
  */
 export const STOP_TIMEOUT_MS = 3_000;
 
 /**
- * Whether the target has everything that the stopped primary wrote, its last checkpoint included. Only after an orderly
- * stop is it known where that ends: `unread` while the agent still reads that in the log.
+ * Checks whether the target has everything that the stopped primary wrote, including its shutdown checkpoint. The end
+ * of the log is known only after a clean shutdown. Returns `unread` while the agent is still looking for it in the log.
  * Spec: SWITCH-4
  */
 export function judgeHandover(
@@ -26,7 +26,7 @@ export function judgeHandover(
 ): "complete" | "waiting" | "unread" | SwitchFailure {
   const stopped = state.live.hosts[primary]?.poll.server;
   const successor = state.live.hosts[target]?.poll.server;
-  // A new instance of the coordinator has not heard the old primary yet.
+  // The coordinator has restarted, and the old primary has not reported to it yet.
   if (!state.live.hosts[primary]) return "waiting";
   if (!stopped) return "stop-not-clean";
   if (isDemoted(state)) return successor && hasAllOfDemoted(state, successor) ? "complete" : "waiting";
@@ -40,14 +40,17 @@ export function judgeHandover(
   return isFinal && comparePositions(successor.position, end) === "covers" ? "complete" : "waiting";
 }
 
-/** Remembers where the old primary's log has ended in good order, in case the switch is undone. */
+/** Records where the old primary's log ended at its clean stop. That is needed if the switch is undone. */
 export function noteSwitchEnd(ctx: StepContext, { op, primary }: SwitchPlan, epoch: Epoch): void {
   const stopped = ctx.live.hosts[primary]?.poll.server;
   const position = stopped?.shutdownLsn ? stopped.position : demotedPosition(ctx);
   if (position) ctx.live = { ...ctx.live, switchEnd: { op, epoch, position } };
 }
 
-/** Saved sessions continue with the winner of the new epoch, if it has all of that log. Spec: KEEP-4 */
+/**
+ * Records that the new epoch's primary has all the log of the switch's old primary. Only then may connectors move their
+ * saved sessions to it. Spec: KEEP-4
+ */
 export function noteHeir(ctx: StepContext, { cause, epoch }: PhaseOf<"collecting">, winner: MemberName): void {
   const [{ switchEnd }, position] = [ctx.live, ctx.live.hosts[winner]?.poll.server?.position];
   const end = switchEnd?.op === ctx.durable.plan?.op ? switchEnd : null;
@@ -55,7 +58,10 @@ export function noteHeir(ctx: StepContext, { cause, epoch }: PhaseOf<"collecting
   if (from && ctx.durable.epoch > epoch) ctx.live = { ...ctx.live, handedOver: { from, to: ctx.durable.epoch } };
 }
 
-/** A demoted primary still sends its log. So a replica is not frozen before it has all of that. Spec: SWITCH-4 */
+/**
+ * Whether a replica still lacks log of a demoted primary. That server keeps running and sending, so the replica must
+ * not be frozen yet. Spec: SWITCH-4
+ */
 export function isReceivingRest(
   state: ClusterState,
   { proof }: PhaseOf<"collecting">,
@@ -69,7 +75,9 @@ function hasAllOfDemoted(state: ClusterState, { position }: MemberServerReport):
   return end !== null && position !== null && coversPosition(position, end);
 }
 
-/** Without a shutdown checkpoint, the agent must first read the log to its end. */
+/**
+ * Whether the agent is still reading its stopped server's log. Without a shutdown checkpoint, only that finds the end.
+ */
 export function isStillRead({ report, isWhole }: MemberServerReport): boolean {
   return report.state === "stopped" && !isWhole;
 }

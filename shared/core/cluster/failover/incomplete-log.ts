@@ -1,6 +1,6 @@
 /**
- * A successor that has the old primary's whole log has lost nothing only if that log holds every acknowledged commit.
- * Spec: LOSS-3
+ * With some settings, a primary acknowledges commits that are not yet in its log on disk. A successor with the complete
+ * log may then still have lost commits. Spec: LOSS-3
  */
 import type { Poll, ProblemReport } from "../../../domain/messages.ts";
 import type { StepContext } from "../context.ts";
@@ -18,7 +18,7 @@ const UNFLUSHED: Record<string, string> = {
 };
 const LOG_STOPPED = "it had stopped writing its binary log";
 
-/** Stores what the open primary reports, because a dead server reports nothing. */
+/** Stores such a setting while the primary runs, because it can no longer be asked once it has died. */
 export function noteIncompleteLog(ctx: StepContext, { host, server, attempted: epoch }: Poll): void {
   const { phase, incompleteLog: known } = ctx.durable;
   if (!server || phase.kind === "founding" || epoch !== phase.epoch) return;

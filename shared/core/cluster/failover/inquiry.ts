@@ -1,8 +1,8 @@
 /**
- * Only time says that the old primary cannot write. Before a freeze erases the evidence, the replicas ask its server
- * whether it still accepts writes, and the coordinator looks whether they still receive its log. This also holds behind a
- * lease firewall: a copy of this coordinator may be extending the lease.
- * Spec: UPSTREAM-1
+ * After the proof `expired`, only clocks say that the old primary has stopped. The inquiry is a second check: the
+ * replicas ask its server whether it accepts writes, and the coordinator checks whether they still receive its log.
+ * That must happen before they are frozen. It is also done with a lease firewall, because a copy of this coordinator
+ * may be extending the lease. Spec: UPSTREAM-1
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -23,20 +23,23 @@ import {
 import { abort } from "./abort.ts";
 import { eligibleMembers } from "./candidates.ts";
 
-/** A stream that has brought nothing for so long has dried up. What was on its way has arrived. */
+/** A stream that has delivered nothing for this long has ended. Log that was still in transit has arrived by then. */
 const DRY_MS = 1_000;
-/** How soon, and how often in all, a server is asked that gives no proper answer. */
+/** A server that gave no clear response is asked again after `afterMs`, and `times` times in all. */
 const AGAIN = { afterMs: 5_000, times: 6 };
 
 /**
- * Whether a reign that has ended by `proof` calls for the question. If the old primary has a duplicate agent, both may
- * still live on promises: the freeze ends those.
+ * Whether this proof needs an inquiry. It is skipped if two agents report as the old primary: both may be writing on
+ * promises, and only the replicas' freeze ends those.
  */
 export function needsInquiry(ctx: StepContext, primary: MemberName, proof: EndProof): boolean {
   return proof === "expired" && !hasDuplicateAgent(ctx, primary);
 }
 
-/** Whether the replicas must be asked when a reign ends. Not if they have answered while the margin ran. */
+/**
+ * Whether the election must begin with an inquiry. It need not if every replica has just made one, during the lease's
+ * safety margin.
+ */
 export function mustAsk(ctx: StepContext, ended: { epoch: number; primary: MemberName }, proof: EndProof): boolean {
   const { epoch, primary } = ended;
   if (!needsInquiry(ctx, primary, proof)) return false;
@@ -52,7 +55,10 @@ export function mustAsk(ctx: StepContext, ended: { epoch: number; primary: Membe
   return asked.length === 0 || !asked.every(isClear);
 }
 
-/** When a lease firewall closes the primary's port at the latest, in `at`; null if none does. Spec: KERNEL-4 */
+/**
+ * When the lease firewall closes the primary's port at the latest, on the machine's clock. Returns null without a
+ * firewall. Spec: KERNEL-4
+ */
 export function firewallClosesAt(state: ClusterState): number | null {
   const { durable, lease, live } = state;
   const { phase } = durable;
@@ -60,14 +66,17 @@ export function firewallClosesAt(state: ClusterState): number | null {
   return isHeld && lease.hasLeaseDoor && !hasNoExpiry(state) ? live.leaseAt + lease.ttlMs : null;
 }
 
-/** Whether a replica is to ask now. Behind a firewall only the margin is left, and the question costs no time in it. */
+/**
+ * Whether a replica should ask the old primary's server now, before the reign has ended. Once the firewall has closed,
+ * only the safety margin is left to wait, and asking during it costs no time.
+ */
 export function mustAskEarly(state: ClusterState, name: MemberName): boolean {
   const closesAt = firewallClosesAt(state);
   if (closesAt === null || state.live.at < closesAt || promisedUntil(state) !== null) return false;
   return isElectable(state, name) && earlyAnswer(state, name) === null;
 }
 
-/** What a replica has heard of the primary's server since its firewall closed; null if it has not asked. */
+/** Returns the result of a replica's early inquiry, or null if it has made none since the firewall closed. */
 function earlyAnswer(state: ClusterState, name: MemberName): { value: string; askedAt: number } | null {
   const closesAt = firewallClosesAt(state);
   const command = state.durable.commands[name];
@@ -78,13 +87,17 @@ function earlyAnswer(state: ClusterState, name: MemberName): { value: string; as
   return isAnswered ? { value: result.value, askedAt: host.sent.at } : null;
 }
 
-/** One `writable` stops the failover. So does log that is still arriving after `failoverMs`; until then it is waited for. */
+/**
+ * Evaluates the replicas' results. One `writable` aborts the failover. Log that still arrives delays it, and aborts it
+ * after `failoverMs`.
+ */
 export function inquire(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   const { op, deposed } = phase;
   const asked = eligibleMembers(ctx, phase).filter((name) => name !== deposed);
   const answers = asked.map((name) => ({ name, result: resultOf(ctx, name, { kind: "ask-upstream", op }) }));
   const waited = ctx.live.at - ctx.live.phaseAt;
-  // What a read-only server still sends, it has written in time.
+  // If the server has said that it is read-only, log that it still sends was written before its lease ended, and is
+  // harmless.
   const unsure = answers.filter(({ result }) => result?.value !== "read-only").map(({ name }) => name);
   const receiving = unsure.filter((name) => receivesStill(ctx, name, deposed));
   const writable = answers.filter(({ result }) => result?.outcome === "done" && result.value === "writable");
@@ -92,14 +105,15 @@ export function inquire(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   const alarmed = isFlowing ? receiving : writable.map(({ name }) => name);
   if (alarmed.length > 0) {
     for (const name of alarmed) emit(ctx, { kind: "upstream-asked", op, member: name, answer: "writable" }, op);
-    // An agent adds a detail where the server has not said so itself.
+    // An agent also reports `writable` if the server refused its login or was too slow, and then says so in `detail`.
+    // Such a server is asked again later.
     const isSeen = isFlowing || writable.some(({ result }) => result?.detail === "");
     const { unanswered: before, ...rest } = phase;
     const at = before?.at ?? ctx.durable.members[deposed]?.endpoint;
     const unanswered = isSeen || !at ? undefined : { at, times: before?.times ?? 1 };
     return abort(ctx, { ...rest, ...(unanswered && { unanswered }) }, "upstream-writable", alarmed);
   }
-  // A replica that refuses the question has not asked.
+  // A replica that refused the command has not asked the server, so it is still waited for.
   const isAnswered = answers.every(({ result }) => isOver(result) && result.outcome !== "refused");
   if (receiving.length > 0 || (waited < inquiryMs(ctx) && (asked.length === 0 || !isAnswered))) return;
   for (const { name, result } of answers) {
@@ -112,8 +126,8 @@ export function inquire(ctx: StepContext, phase: PhaseOf<"collecting">): void {
 }
 
 /**
- * Whether a server that gave no proper answer is asked again, because its agent calls it read-only. After a boot that agent's
- * release is not believed (ID-13), and a host that has just booted is slow.
+ * Whether to ask a server again that gave no clear response, because its agent reports it as read-only. A host that has
+ * just booted is slow, and its agent's release is not believed then (ID-13).
  */
 export function mayAskAgain(ctx: StepContext, { unanswered, deposed, proof }: PhaseOf<"vacant">): boolean {
   const { live } = ctx;
@@ -123,19 +137,25 @@ export function mayAskAgain(ctx: StepContext, { unanswered, deposed, proof }: Ph
   return isReadOnly && needsInquiry(ctx, deposed, proof) && isStillAt(ctx, deposed, unanswered);
 }
 
-/** A copy of the member at another address says nothing about the server that was asked. */
+/**
+ * Whether the member still has the address that was asked. A copy of it at another address says nothing about that
+ * server.
+ */
 function isStillAt({ durable }: ClusterState, name: MemberName, { at }: Unanswered): boolean {
   const endpoint = durable.members[name]?.endpoint;
   return endpoint?.host === at.host && endpoint.port === at.port;
 }
 
-/** How long the question may take: each replica polls for it, asks, and polls again with the answer. */
+/**
+ * The inquiry's timeout. Each replica needs one poll to get the command, the time to ask, and another poll for the
+ * result.
+ */
 export function inquiryMs({ durable }: ClusterState): number {
   const { pollMs, pollTimeoutMs } = durable.settings;
   return ASK_UPSTREAM_MS + 2 * pollMs + pollTimeoutMs;
 }
 
-/** Whether a replica has just received log of the old primary, and after that server had to be closed. */
+/** Whether a replica has just received log from the old primary, although that server should have stopped by then. */
 function receivesStill({ lease, live }: ClusterState, name: MemberName, primary: MemberName): boolean {
   const host = live.hosts[name];
   const receiver = host?.poll.server?.receiver;
@@ -144,7 +164,10 @@ function receivesStill({ lease, live }: ClusterState, name: MemberName, primary:
   return host.received.after >= closedAt && live.at - host.received.at < DRY_MS;
 }
 
-/** Between which two polls of one start a host's log has grown last. `poll` follows that of `known`, at `at`. */
+/**
+ * Returns the two polls between which the host's log last grew. `poll` arrives at `at`, and `known` has the poll before
+ * it.
+ */
 export function receivedBy(known: LiveHost | undefined, poll: Poll, at: number): LiveHost["received"] {
   const [had, has] = [known?.poll.server?.position, poll.server?.position];
   return known && had && has && had.lsn !== has.lsn ? { after: known.handledAt, at } : (known?.received ?? null);

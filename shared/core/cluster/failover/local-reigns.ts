@@ -1,6 +1,6 @@
 /**
- * What an operator has ordered on the primary's host while the coordinator was away (shared/core/member/continuing.ts).
- * Spec: ALONE-9
+ * While the coordinator is unreachable, an operator can keep or reopen the primary with `rex agent continue`
+ * (shared/core/member/continuing.ts). This brings the coordinator up to date afterwards. Spec: ALONE-9
  */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { LocalReign, Poll } from "../../../domain/messages.ts";
@@ -25,7 +25,10 @@ import { abandonRecovery } from "../operations/recovery.ts";
 import { isRestoring, leaseReportedBy, voucherOf } from "../voucher.ts";
 import { markForReclone } from "./restored-coordinator.ts";
 
-/** Enters the epochs that a poll reports into the table of reigns. No member is elected whose promise the primary does not need. */
+/**
+ * Adds the epochs that the agent started by itself to the table of reigns. A member whose promise the operator has
+ * waived is removed from the electorate, because the primary writes without it.
+ */
 export function noteLocalOrders(ctx: StepContext, poll: Poll): void {
   const { host, localReigns, waived = [] } = poll;
   if (poll.server === null) return;
@@ -42,14 +45,16 @@ function noteReigns(ctx: StepContext, poll: Poll, reported: LocalReign[]): void 
   const unknown = reported.filter((reign) => !isKnown(reign));
   const newest = unknown.at(-1);
   if (!newest) return;
-  // Its writes since then are those of any diverged member: named, saved, and not replicated.
+  // If another member was given an epoch meanwhile, this member has diverged. Its writes are then reported and saved
+  // like those of any diverged member, and it must be cloned again.
   if (!mayContinue(ctx, poll, unknown)) return markForReclone(ctx, poll.host, newest.epoch);
   endWork(ctx);
   const op = nextOp(ctx);
   beginOperation(ctx, op, "reopening", true);
   for (const reign of unknown) enter(ctx, poll, reign, op);
   const { epoch, timeline } = newest;
-  // One that is still open is seen to open like any other.
+  // An epoch that is not released yet starts as not opened, so that the usual code sees it open and completes the
+  // operation.
   const opened = poll.released >= epoch && ctx.durable.reigns.at(-1)?.opened === true;
   setPhase(ctx, {
     kind: "reigning",
@@ -88,7 +93,7 @@ function mayContinue(ctx: StepContext, { host, attempted }: Poll, reigns: LocalR
     return false;
   if (last < 1 || last > durable.epoch || attempted < durable.epoch || durable.watch) return false;
   if (identity(ctx, host).isStray || isSetByOperator(member(ctx, host).reason)) return false;
-  // The coordinator may have begun to open the same member again, in a reply that was lost.
+  // An unopened epoch of the same member is no conflict: the coordinator tried to reopen it, and that reply was lost.
   return durable.reigns
     .slice(last - 1)
     .every((reign) => reign.member === host && (reign.epoch === last || !reign.opened));
@@ -107,7 +112,8 @@ function enter(ctx: StepContext, { host, server }: Poll, local: LocalReign, op: 
   const { reigns } = ctx.durable;
   const minted = { epoch, member: host, parent: epoch - 1, proof: "released" } as const;
   const opened = !!server?.position && wentThrough(server.position, local.timeline);
-  // Vouchers may name the time at which the coordinator started an epoch with this number.
+  // If the coordinator had already started an epoch with this number, its start time is kept, because members' vouchers
+  // contain it.
   const mintedWallMs = reigns[epoch - 1]?.mintedWallMs ?? ctx.live.wallMs;
   const reign: Reign = { ...local, ...minted, opened, isLocal: true, isLossless: true, mintedWallMs };
   ctx.durable = { ...ctx.durable, epoch, reigns: reigns.toSpliced(epoch - 1, 1, reign) };

@@ -1,4 +1,4 @@
-/** How much of the last primary's log a successor lacks. */
+/** Measures how much of the old primary's log a successor lacks. */
 import { type Padding, paddingOf } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { commonPoint, comparePositions, logBeyond, lsnDistance, type Position } from "../../../domain/position.ts";
@@ -9,15 +9,17 @@ import { isLackingUnlogged, unloggedOf } from "../unlogged.ts";
 import type { Candidate } from "./candidates.ts";
 import { whyLogIsIncomplete } from "./incomplete-log.ts";
 
-/** After a forced takeover: the lost coordinator may have changed electorate and sync sets, and told only members that are lost too. */
+/**
+ * Whether this coordinator took over by force. The lost one may have changed the electorate or the sync sets, and told
+ * only members that are lost too.
+ */
 export function mayBeOutdated({ durable }: ClusterState): boolean {
   return durable.installation.standing === "forced";
 }
 
 /**
- * Null if the best of the candidates is known to hold every acknowledged commit. Otherwise how much log it is known to lack, which is
- * a lower bound: the primary may have written more after its last report.
- * Spec: SITE-3
+ * Returns null if the best candidate is known to have every acknowledged commit. Otherwise returns how much log it is
+ * known to lack. That is a lower bound, because the primary may have written more after its last report. Spec: SITE-3
  */
 export function possibleLoss(
   state: ClusterState,
@@ -35,10 +37,11 @@ export function possibleLoss(
 }
 
 /**
- * The most log that the winner lacks of any of these: the old primary's log, as last heard or as stored
- * with its lease; log that a member lost to an older copy of its data directory; another candidate's log. Only a winner
- * by force can have diverged from another candidate.
- * Spec: CHOOSE-6
+ * Returns the largest amount of log that the winner lacks, compared with:
+ * - the old primary's position, as last reported or as stored with its lease;
+ * - the position that a member had before its data directory was replaced by an older copy;
+ * - each other candidate. Only a forced winner can lack log of one of those.
+ * Spec: CHOOSE-6 Spec: CHOOSE-6
  */
 export function logLost(
   ctx: ClusterState,
@@ -59,12 +62,15 @@ export function logLost(
   );
 }
 
-/** Whether a successor would lack more log than may be lost, or data of unknown size. */
+/**
+ * Whether the loss exceeds the configured limit. If the successor also lacks data that was never logged, whose size is
+ * unknown, any loss does.
+ */
 export function isBeyondLimit(state: ClusterState, position: Position, lost: number): boolean {
   return lost > (isLackingUnlogged(state, position) ? 0 : lossLimitOf(state.durable.settings, position.engine).bytes);
 }
 
-/** Where a log ends, and which bytes before that hold no records. */
+/** The end of a log, and the padding before it that holds no records and so cannot be lost. */
 interface LogEnd extends Padding {
   position: Position | null;
 }
@@ -75,7 +81,7 @@ function recordsLacking(own: Position, { position, paddingBytes, paddingEnd }: L
   return lackingUpTo(position.lsn) - Math.min(paddingBytes, lackingUpTo(paddingEnd ?? position.lsn));
 }
 
-/** How much of `other` is beyond what both logs have in common. */
+/** Returns how far `other` goes beyond the last point that both logs share. */
 function logLacking(own: Position, other: Position): number {
   const common = commonPoint(own, other);
   return common === null ? 0 : logBeyond(other, common);

@@ -19,7 +19,10 @@ function timelineSeen({ durable, live }: StepContext): number {
   return Math.max(live.timelineSeen, ...Object.values(durable.identities).map(({ timeline }) => timeline));
 }
 
-/** Spec: OPEN-1, OPEN-9, PROOF-1 */
+/**
+ * Adds the reign to the table, and moves to the phase `reigning`. The member's next poll gets the lease and the command
+ * to open. Spec: OPEN-1, OPEN-9, PROOF-1
+ */
 export function startEpoch(ctx: StepContext, next: NewEpoch): void {
   const epoch = ctx.durable.epoch + 1;
   const { op, how, proof, parent } = next;
@@ -31,7 +34,7 @@ export function startEpoch(ctx: StepContext, next: NewEpoch): void {
     member: next.member,
     parent,
     proof,
-    // What somebody wrote on this replica is part of the new reign, and the fork is before it.
+    // Writes that someone made directly on this replica become part of the new reign, so the fork point is before them.
     fork: how === "adopt" ? null : withoutOwn(position),
     timeline,
     opened: false,

@@ -1,4 +1,4 @@
-/** A dataservice without a primary: why, which member may come back, and what restarts the search. */
+/** The phase `vacant`: the dataservice has no primary. This decides when another election is tried. */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { candidatesOf, choose, eligibleMembers, ineligible, presentCandidates } from "./candidates.ts";
@@ -15,12 +15,10 @@ import { type StepContext, emit, beginOperation, member, nextOp, setPhase } from
 import { isBeyondLimit, logLost } from "./loss.ts";
 import { mayWin } from "../sites.ts";
 
-/**
- * Restarts the search for a successor as soon as a member can be elected and no operator has to decide first.
- * Spec: STATE-5
- */
+/** Starts another election as soon as a member can be elected, unless an operator has to decide first. Spec: STATE-5 */
 export function watchNoPrimary(ctx: StepContext, phase: PhaseOf<"vacant">): void {
-  // MAINTENANCE changes no state. The old primary gets its state when that policy is over.
+  // MAINTENANCE changes no member's state, so the old primary may still be ONLINE. It is marked once that policy has
+  // ended.
   if (member(ctx, phase.deposed).state === "online") markFailedUnlessMaintenance(ctx, phase.deposed, phase);
   const next = nextAttempt(ctx, phase);
   if (next) retrySuccession(ctx, phase, { kind: "failover", byOperator: false, isForced: false, ...next });
@@ -35,7 +33,7 @@ interface Attempt {
   mayLose?: boolean;
 }
 
-/** Spec: UPSTREAM-1, POLICY-4 */
+/** Returns the election to start now, or null to keep waiting. Spec: UPSTREAM-1, POLICY-4 */
 function nextAttempt(
   ctx: StepContext,
   phase: PhaseOf<"vacant">,
@@ -55,9 +53,8 @@ function nextAttempt(
 }
 
 /**
- * Outside AUTOMATIC only the last primary itself is opened again: in MAINTENANCE when its operator has started its
- * server, in MANUAL when it had given up its lease in good order.
- * Spec: POLICY-5, ALONE-3
+ * Outside AUTOMATIC only the old primary is reopened: in MAINTENANCE once an operator has started its server, and in
+ * MANUAL if it had stopped itself at the end of its lease. Spec: POLICY-5, ALONE-3
  */
 function holdersReturn(ctx: StepContext, phase: PhaseOf<"vacant">): Pick<Attempt, "target" | "cause" | "kind"> | null {
   const { deposed, code } = phase;
@@ -65,15 +62,16 @@ function holdersReturn(ctx: StepContext, phase: PhaseOf<"vacant">): Pick<Attempt
   const isRestart = ctx.durable.policy === "maintenance" && state === "online" && code !== "operators-word";
   const isReturn = ctx.durable.policy === "manual" && reason.kind === "failsafe-shun";
   if (!isRestart && !isReturn) return null;
-  // Any other obstacle would stop it again. This code may only mean that it was not back in time.
+  // `target-not-eligible` may only mean that the old primary was not back in time, so it is tried again. Any other
+  // reason that needs an operator would stop the next attempt too.
   if (code !== "target-not-eligible" && needsPerson(ctx, phase)) return null;
   if (ineligible(ctx, { ...phase, target: deposed }, deposed) !== null) return null;
   return { kind: "reopening", target: deposed, cause: isRestart ? "operator-restart" : "lease-lost" };
 }
 
 /**
- * Whether an operator must decide first, or members are awaited. The return of a member with everything ends the wait.
- * Spec: CHOOSE-11, STATE-5
+ * Whether the reason for which the last election was given up still holds. Some reasons end when a member returns, and
+ * others need an operator. Spec: CHOOSE-11, STATE-5
  */
 function needsPerson(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
   switch (phase.code) {
@@ -81,7 +79,7 @@ function needsPerson(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
       return isAwaiting(ctx, phase);
     case "loss-exceeds-limit":
       return isLossBeyondLimit(ctx, phase);
-    // Only earlier versions have stored this code: a spent budget merely delays failovers.
+    // Only earlier versions have stored this code. Today an exhausted budget only delays a failover.
     case "failover-budget-spent":
     case "no-candidate":
     case "not-automatic":
@@ -91,7 +89,8 @@ function needsPerson(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
       return !presentCandidates(ctx, phase).some((name) => mayWin(ctx, name));
     case "read-quorum-missing":
       return missingQuorums(ctx, eligibleMembers(ctx, phase)).length > 0;
-    // After `lease-lost` outside AUTOMATIC the last primary was the only target, and no operator had named it.
+    // After `lease-lost` the target was the old primary, chosen by the policy. A target that an operator named needs a
+    // new decision.
     case "target-not-eligible":
       return phase.cause !== "lease-lost";
     case "candidates-diverged":
@@ -118,7 +117,7 @@ export function isLossBeyondLimit(ctx: StepContext, phase: Pick<PhaseOf<"vacant"
   return isBeyondLimit(ctx, choice.winner.position, lost);
 }
 
-/** Searches again for the successor of a reign whose end is already proved. Spec: STATE-5 */
+/** Starts another election for a reign whose end is already proved. Returns its operation number. Spec: STATE-5 */
 export function retrySuccession(ctx: StepContext, phase: PhaseOf<"vacant">, attempt: Attempt): number {
   const op = nextOp(ctx);
   const { epoch, deposed, unanswered } = phase;
@@ -147,8 +146,9 @@ export function retrySuccession(ctx: StepContext, phase: PhaseOf<"vacant">, atte
 }
 
 /**
- * A later release by the old primary replaces the stored proof. One exception: if its epoch never opened, the release
- * says nothing about the reign before, and an operator's assertion that this one is over stands.
+ * Returns the proof for the next election. If the old primary has released its epoch since, that replaces the stored
+ * proof. But the release of an epoch that never opened says nothing about the primary before it, so an operator's
+ * assertion is kept then.
  */
 function bestProof(ctx: StepContext, { epoch, deposed, proof }: PhaseOf<"vacant">): EndProof {
   if (!hasReleased(ctx, { epoch, primary: deposed })) return proof;
@@ -157,9 +157,8 @@ function bestProof(ctx: StepContext, { epoch, deposed, proof }: PhaseOf<"vacant"
 }
 
 /**
- * If no release has ended the reign, an operator who opens another member by force vouches that it is over. No promise
- * stands against that.
- * Spec: SYNC-7, POLICY-3
+ * An operator who forces the election of another member asserts that the old reign is over. That replaces a proof by
+ * timeout, so that promises no longer block the election. Spec: SYNC-7, POLICY-3
  */
 export function assertOver(ctx: StepContext, { epoch, deposed, proof }: PhaseOf<"vacant">): EndProof {
   if (!isOfTime(proof)) return proof;

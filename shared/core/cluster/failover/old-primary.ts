@@ -6,7 +6,7 @@ import type { FailoverCause } from "../events.ts";
 import type { EndProof } from "../state.ts";
 import { type StepContext, member, setState } from "../context.ts";
 
-/** Spec: STATE-1 */
+/** Gives the old primary the state that follows from the cause, unless an operator has set its state. Spec: STATE-1 */
 export function markOldPrimary(ctx: StepContext, primary: MemberName, cause: FailoverCause, proof: EndProof): void {
   const { reason } = member(ctx, primary);
   if (isSetByOperator(reason)) return;
@@ -21,7 +21,7 @@ export function excludeMember(ctx: StepContext, name: MemberName, cause: keyof t
   setState(ctx, name, state, reason);
 }
 
-/** Marks a primary that failed by itself. In MAINTENANCE that changes no state. Spec: POLICY-1 */
+/** Marks a primary that has failed. In MAINTENANCE no state changes, because an operator is at work. Spec: POLICY-1 */
 export function markFailedUnlessMaintenance(
   ctx: StepContext,
   primary: MemberName,
@@ -32,7 +32,7 @@ export function markFailedUnlessMaintenance(
 
 export function markFailed(ctx: StepContext, primary: MemberName, by: { cause: FailoverCause; proof: EndProof }): void {
   const { failsAs } = CONSEQUENCES[by.cause];
-  // Its server reported nothing: it is the agent that is gone.
+  // After `expired` nothing is known about the server, so the reason names the silent agent.
   const { state, reason } = by.proof === "expired" && failsAs.state === "failed" ? AGENT_GONE : failsAs;
   const isLeaseLost =
     reason.kind === "dataserver-stopped" &&

@@ -1,7 +1,7 @@
 /**
- * After all members were down at once, as when their rack has lost its power, the first one that is back may lack
- * acknowledged commits. They may be on the disk of a host that still boots. So the failover waits for members that may
- * have more log, as long as a boot takes (`bootWaitMs`). An operator's `failover` ends the wait.
+ * After all members were down at once, as in a power loss, the first one that is back may lack acknowledged commits.
+ * They may be on the disk of a host that is still booting. So the election waits up to `bootWaitMs` for members that
+ * may have more log. An operator's `failover` ends the wait.
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { ineligible, presentCandidates } from "./candidates.ts";
@@ -12,10 +12,10 @@ import type { AbortCode, Ineligible } from "../events.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 
-/** `code`: why there is no primary, once that is known. */
+/** The reign that has ended. `code` says why there is no primary, once that is known. */
 type Ended = Pick<PhaseOf<"vacant">, "epoch" | "deposed"> & { code?: AbortCode };
 
-/** These say that a member is not back yet, not that it cannot be elected. */
+/** These reasons only mean that a member is not back yet. It may become eligible soon. */
 const NOT_BACK: ReadonlySet<Ineligible> = new Set([
   "no-report",
   "silent",
@@ -26,14 +26,13 @@ const NOT_BACK: ReadonlySet<Ineligible> = new Set([
 ]);
 
 /**
- * The members to wait for before an election; none if not all were down, or enough are back.
- * Spec: CHOOSE-11
+ * Returns the members to wait for. That is none unless all were down, and none once enough are back. Spec: CHOOSE-11
  */
 export function membersAwaited(state: ClusterState, ended: Ended): MemberName[] {
   if (!wereAllAway(state, ended)) return [];
-  // A report from before the outage does not show that a member is back.
+  // Only members that poll now count, because a report from before the outage does not show that a member is back.
   const eligible = presentCandidates(state, ended);
-  // The last primary holds everything that it has acknowledged.
+  // The old primary has every commit that it acknowledged, so nobody else is needed.
   if (eligible.includes(ended.deposed)) return [];
   if (isProtected(state) && eligible.length > 0 && missingQuorums(state, eligible).length === 0) return [];
   return state.durable.electorate.members.filter((name) => {
@@ -44,15 +43,15 @@ export function membersAwaited(state: ClusterState, ended: Ended): MemberName[] 
 }
 
 /**
- * Gives up an election that began before the outage was known, to wait for the members. That happens when another host
- * has witnessed the end of the lease, or the old primary's agent was back first. True if it was given up.
+ * Gives up an election that began before the outage was noticed, to wait for the members in the phase `vacant`. That
+ * happens if a router saw the lease expire, or the old primary's agent was back first. Returns true if it gave up.
  * Spec: CHOOSE-11
  */
 export function awaitMembers(ctx: StepContext, phase: PhaseOf<"collecting">): boolean {
   const { epoch, deposed, op, proof, cause } = phase;
   const isAsked = phase.byOperator || phase.target !== null || CONSEQUENCES[cause].isPlanned;
   if (isAsked || phase.salvage.kind !== "none" || ctx.durable.plan !== null) return false;
-  // The wait would forget that the old primary's server counts as writable.
+  // The phase `vacant` would lose the record that the old primary's server counts as writable.
   if (phase.unanswered && phase.inquiry.kind === "asking") return false;
   const ended = { epoch, deposed, proof };
   const members = membersAwaited(ctx, ended);
@@ -72,8 +71,8 @@ function isBooting(state: ClusterState): boolean {
 }
 
 /**
- * Whether the election waits for the last primary after such an outage, or has it back: its position counts even if it
- * comes last. A new coordinator instance gives it as long as a failover may take to be heard again.
+ * Whether the old primary is back after such an outage, or is still expected. The election then waits for its position.
+ * A restarted coordinator gives it `failoverMs` to report.
  */
 export function isLastAwaited(state: ClusterState, ended: Ended): boolean {
   const why = ineligible(state, ended, ended.deposed);
@@ -82,8 +81,8 @@ export function isLastAwaited(state: ClusterState, ended: Ended): boolean {
 }
 
 /**
- * Whether every agent that is heard now has started since the last primary's lease was last granted or extended. An outage
- * that was noticed continues while nobody is heard.
+ * Whether every agent that reports now has started since the old primary's lease was last extended. If none reports, an
+ * outage that was already noticed continues.
  */
 function wereAllAway(state: ClusterState, { epoch, code }: Ended): boolean {
   const { durable, lease } = state;

@@ -3,14 +3,17 @@ import type { AbortCode, FailoverCause } from "../events.ts";
 import type { ClusterState, OperationRecord } from "../state.ts";
 import { CONSEQUENCES } from "./causes.ts";
 
-/** Whether an operator asked for another primary. That is carried through, whichever member it is in the end. */
+/**
+ * Whether an operator has asked for another primary. If the first choice then fails, another is elected under any
+ * policy.
+ */
 function isOperatorsSuccession(operation: OperationRecord | null): boolean {
   return operation?.requestedBy === "operator" && (operation.kind === "failover" || operation.kind === "switch");
 }
 
 /**
- * Why no successor may be elected now; null if one may. Every policy finishes what an operator has begun.
- * Spec: POLICY-1
+ * Returns why the policy allows no election now, or null if it allows one. Every policy finishes what an operator has
+ * begun. Spec: POLICY-1
  */
 export function whyNobodySucceeds({ durable }: Pick<ClusterState, "durable">, cause: FailoverCause): AbortCode | null {
   const { policy, operation } = durable;

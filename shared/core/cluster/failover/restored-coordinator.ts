@@ -1,13 +1,14 @@
 /**
- * A coordinator whose storage was restored to an earlier state, and how it recovers.
+ * How a coordinator recovers after its storage was restored to an earlier state. It notices that from a voucher: a
+ * signed summary of its own later state, which members keep and send back.
  *
- *   (a voucher is ahead) -> reporting -> unconfirmed -> (an operator sets the policy)
+ *   (a voucher is newer) -> reporting -> unconfirmed -> (an operator sets the policy)
  *
- * While members report, the coordinator decides nothing, but extends the lease of the primary that is proved to be the
- * newest. Then it rebuilds its state from their reports: numbers above all vouchers, the current reign or no primary
- * after the last one, and the members that operators had excluded. MAINTENANCE stays; any other policy becomes MANUAL,
- * because an operator's last decision may be lost, and nothing automatic may undo it (Spec: G4). AUTOMATIC stays only
- * at one of a pair whose copy has every request that the vouchers know.
+ * While members report, the coordinator decides nothing, but keeps extending the lease of the newest primary. Then it
+ * rebuilds its state from their reports: counters above those of all vouchers, the current or last reign, and the
+ * members that operators had excluded. AUTOMATIC becomes MANUAL, because an operator's last decision may be lost, and
+ * nothing automatic may undo it (Spec: G4). Only a coordinator with a standby stays in AUTOMATIC, if its copy has every
+ * request that the vouchers know of.
  */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { Poll } from "../../../domain/messages.ts";
@@ -49,20 +50,22 @@ import {
   setState,
 } from "../context.ts";
 
-/** Takes in a poll's voucher, and rebuilds the reign of a primary whose lease must continue. */
+/**
+ * Compares a poll's voucher with the stored state. If the sender is the newest primary, its reign is rebuilt at once,
+ * so that its lease continues.
+ */
 export function noteVoucher(ctx: StepContext, poll: Poll, voucher: Voucher | null): void {
   if (voucher && isOfLateRouter(ctx, poll, voucher)) return;
   if (voucher && isOfLateMember(ctx, voucher)) return passVersion(ctx, voucher);
   if (voucher && isBeyond(ctx.durable, voucher)) learn(ctx, poll, voucher);
   if (!isRestoring(ctx) || !isHolder(ctx, poll) || isOpenedByAnother(ctx, poll)) return;
-  // The agent's claim alone is not enough: a voucher or this coordinator's own table must know the epoch.
+  // The agent's claim alone is not enough. A signed voucher or this coordinator's own table must confirm the epoch.
   if (poll.attempted <= (voucher?.epoch ?? 0) || isOwnReign(ctx, poll)) rebuildReign(ctx, poll);
 }
 
 /**
- * Rebuilds the state when every member has reported and none is between two epochs. Returns whether it did, so that the
- * coordinator may decide again.
- * Spec: ID-9
+ * Rebuilds the state once every member has reported, and none is being opened or fenced. Returns true if it did, and
+ * the coordinator may then decide again. Spec: ID-9
  */
 export function restoreFromMembers(ctx: StepContext): boolean {
   recordReports(ctx);
@@ -73,7 +76,10 @@ export function restoreFromMembers(ctx: StepContext): boolean {
   return haveAll;
 }
 
-/** Members that others replicate from, and that this storage does not know: they were added after the copy was made. */
+/**
+ * Returns the upstreams that members replicate from, but that the stored state does not know. They were added after the
+ * backup.
+ */
 function strangers({ durable, live }: StepContext): MemberName[] {
   const upstreams = Object.values(live.hosts).flatMap(({ poll }) => {
     const receiver = poll.server?.receiver;
@@ -82,7 +88,10 @@ function strangers({ durable, live }: StepContext): MemberName[] {
   return [...new Set(upstreams)].filter((name) => !Object.hasOwn(durable.members, name));
 }
 
-/** An operator says that this storage is old, or, while the coordinator waits for reports, that no more will come. */
+/**
+ * Handles `coordinator restored`. An operator says that the storage is old, or, by force, that the missing members will
+ * not report.
+ */
 export function coordinatorRestored(ctx: StepContext, { force, tell }: { force: boolean; tell: () => void }): Answer {
   const { durable, live } = ctx;
   if (!isRestoring(ctx)) {
@@ -110,7 +119,10 @@ export function coordinatorRestored(ctx: StepContext, { force, tell }: { force: 
   });
 }
 
-/** What the old coordinator has told a router after a confirmed takeover, or during a standby's, concerns nobody. Spec: ONE-5 */
+/**
+ * Whether a router brings a voucher of the coordinator that this one has replaced, or is replacing as its standby.
+ * Routers get no leases or commands, so it is ignored. Spec: ONE-5
+ */
 function isOfLateRouter({ durable: { installation, pair } }: StepContext, { server }: Poll, voucher: Voucher): boolean {
   const isAwaitingMembers = installation.standing === "unconfirmed" && isInForce(pair);
   return (
@@ -121,8 +133,8 @@ function isOfLateRouter({ durable: { installation, pair } }: StepContext, { serv
 }
 
 /**
- * Whether the old coordinator has answered a member after the takeover, without any new order. That happens when both return
- * from an outage, and meet each other first. Spec: ONE-5
+ * Whether the replaced coordinator has replied to a member after the takeover, without starting an epoch, operation or
+ * sync set. That happens if both return from an outage and reach each other first, and needs no recovery. Spec: ONE-5
  */
 function isOfLateMember({ durable }: StepContext, { installation, version, epoch, op, syncVersion }: Voucher): boolean {
   const left = durable.installation.past.find(({ number }) => number === installation);
@@ -135,7 +147,7 @@ function isOfLateMember({ durable }: StepContext, { installation, version, epoch
   );
 }
 
-/** A host takes the policy and a new voucher only from a higher version than it has. */
+/** Raises the state's version, because a host accepts a policy and a voucher only with a higher version than it has. */
 function passVersion(ctx: StepContext, { version }: Voucher): void {
   const { durable } = ctx;
   if (version >= durable.version) ctx.durable = { ...durable, version };
@@ -157,7 +169,9 @@ export function markForReclone(ctx: StepContext, name: MemberName, epoch: Epoch)
   emit(ctx, { kind: "member-strayed", member: name, epoch });
 }
 
-/** Drops the operation under way: the members have continued without this coordinator. */
+/**
+ * Starts to collect the members' reports. The operation under way is dropped, because the members are already past it.
+ */
 function beginReporting(ctx: StepContext): void {
   const known = lastVouchedFor(ctx.durable);
   endOperation(ctx, "coordinator-restored");
@@ -168,7 +182,8 @@ function beginReporting(ctx: StepContext): void {
     commands: {},
     restoration: { kind: "reporting", ownVersion: known.version, known },
   };
-  // A report counts only if its member has heard this coordinator since. Until then an earlier reply may reach it.
+  // Until a member has received a reply of this coordinator, an older reply with a command may still reach it.
+  // Forgetting the issued nonces makes only later reports count.
   const hosts = Object.entries(ctx.live.hosts).map(([name, host]): [string, LiveHost] => [
     name,
     { ...host, issued: [] },
@@ -188,13 +203,13 @@ function raise(ctx: StepContext, voucher: Voucher): void {
   };
 }
 
-/** No dataservice gets further than this between a backup and its restore. Each epoch adds a row to the reign table. */
+/** A claim of more forgotten epochs than this is not believed. Each one would add a row to the table of reigns. */
 const MAX_EPOCHS_FORGOTTEN = 10_000;
 const MAX_FORGOTTEN = 2 ** 32;
 
 /**
- * Accepts the numbers that a member claims without a voucher, within reason. Only an operator's force makes them count.
- * Spec: ID-12
+ * Accepts the counters that a member claims without a voucher, if they are plausible. This is done only when an
+ * operator forces it. Spec: ID-12
  */
 function believe(ctx: StepContext, name: MemberName): void {
   const poll = ctx.live.hosts[name]?.poll;
@@ -212,8 +227,8 @@ function believe(ctx: StepContext, name: MemberName): void {
 }
 
 /**
- * Whether two histories have used the number of this epoch twice, and both opened it. The table names one of the two
- * members, and only that one gets a lease.
+ * Whether this epoch number was given out twice, before and after the restore, and opened both times. Only the member
+ * in the table gets a lease.
  */
 function isOpenedByAnother({ durable }: StepContext, { attempted, host }: Poll): boolean {
   return durable.reigns.some(({ epoch, member: name, opened }) => epoch === attempted && opened && name !== host);
@@ -223,13 +238,15 @@ function isOwnReign({ durable }: StepContext, { attempted, host }: Poll): boolea
   return durable.reigns.some((reign) => reign.epoch === attempted && reign.member === host);
 }
 
-/** Whether a member has polled since it heard this coordinator, so that no earlier reply can still reach it. */
+/**
+ * Whether the member has returned a nonce of this coordinator, so that no older reply can still change what it reports.
+ */
 function hasReported({ live }: StepContext, name: MemberName): boolean {
   const host = live.hosts[name];
   return host !== undefined && host.issued.some(({ nonce }) => nonce === host.poll.nonce);
 }
 
-/** Whether a member is settled, and claims no number above those that are known. */
+/** Whether the member is not being opened or fenced, and has seen no epoch or operation above the known ones. */
 function isAtRest(ctx: StepContext, name: MemberName): boolean {
   const poll = ctx.live.hosts[name]?.poll;
   const known = voucherOf(ctx.durable);
@@ -246,7 +263,7 @@ function isSettled(ctx: StepContext, name: MemberName): boolean {
   return isShut && poll.released >= poll.attempted;
 }
 
-/** Rebuilds a reign from its primary's own report, so that its lease continues, whatever was forgotten. */
+/** Rebuilds a reign from its primary's own report, so that a healthy primary keeps its lease. */
 function rebuildReign(ctx: StepContext, poll: Poll): void {
   const { attempted: epoch, host: primary, server } = poll;
   const { phase, settings, op } = ctx.durable;
@@ -297,8 +314,8 @@ function fillReigns(ctx: StepContext, epoch: Epoch): void {
 }
 
 /**
- * Marks a reign as opened. If its row was lost, or is of another history that had given the epoch to another member,
- * the history of its member's log shows the fork and the parent.
+ * Marks a reign as opened. If its row is a placeholder or names another member, the fork and the parent are taken from
+ * the timeline history of the member's log.
  */
 function noteOpened(ctx: StepContext, seen: { epoch: Epoch; member: MemberName; position: Position | null }): void {
   const { epoch, member: name, position } = seen;
@@ -306,7 +323,8 @@ function noteOpened(ctx: StepContext, seen: { epoch: Epoch; member: MemberName; 
   const restated = (reign: Reign): Reign => {
     if (reign.epoch !== epoch) return reign;
     if (reign.proof !== "restated" && reign.member === name) {
-      // A copy from before the opening has only the position that the member was elected with.
+      // A backup from before the promotion has only the position at the election, so the exact fork is taken from the
+      // report.
       const isPromoted = !reign.opened && position !== null && position.timeline >= reign.timeline;
       return seenOpen(reign, isPromoted ? position : null);
     }
@@ -324,7 +342,7 @@ function noteOpened(ctx: StepContext, seen: { epoch: Epoch; member: MemberName; 
   ctx.durable = { ...ctx.durable, reigns: before.map(restated) };
 }
 
-/** Rebuilds everything that can be known. Spec: ID-9, STANDBY-5 */
+/** Rebuilds the phase, the members' states, the policy and the counters from the reports. Spec: ID-9, STANDBY-5 */
 function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; mayStayAutomatic: boolean }): void {
   const { waived, mayStayAutomatic } = how;
   const known = voucherOf(ctx.durable);
@@ -351,7 +369,8 @@ function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; maySt
     restoration: policy === "automatic" ? null : { kind: "unconfirmed" },
     policy,
     policyVersion,
-    // The lost policy may be MAINTENANCE: until a member confirms the new one, its lease has no end.
+    // The forgotten policy may have been MAINTENANCE. So a member's lease does not expire until it has confirmed the
+    // new policy.
     endlessBelow: policyVersion,
     electorate: { ...electorate, version: Math.max(electorate.version, known.electorateVersion) + 1 },
     syncVersion: Math.max(syncVersion, known.syncVersion),
@@ -360,7 +379,7 @@ function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; maySt
   raisePhaseOp(ctx);
   const { epoch, op, phase } = ctx.durable;
   if (phase.kind === "reigning" || phase.kind === "deposing") forgetSets(ctx, phase);
-  // If the newest writer was given up, no older log answers for what it acknowledged.
+  // If an operator has given up the newest primary, an older primary's log cannot prove that its commits are safe.
   if (phase.kind === "vacant") {
     const isNewest = lastWritten(ctx, phase.deposed) >= known.epoch;
     forgetSets(ctx, { epoch: isNewest ? lastWritten(ctx, phase.deposed) : known.epoch, primary: phase.deposed });
@@ -370,7 +389,7 @@ function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; maySt
 }
 
 /**
- * Members have obeyed the number of an operation that is forgotten. No command may carry a lower one.
+ * Members refuse commands with a lower operation number than they have seen, so the phase takes the highest.
  * Spec: POLICY-7
  */
 function raisePhaseOp(ctx: StepContext): void {
@@ -378,7 +397,9 @@ function raisePhaseOp(ctx: StepContext): void {
   if (phase.kind === "reigning" || phase.kind === "deposing") ctx.durable = { ...ctx.durable, phase: { ...phase, op } };
 }
 
-/** The durability that was promised last. Which sync sets were in force is not known (`forgetSets`). Spec: SYNC-9 */
+/**
+ * Restores the durability from the newest voucher. The sync sets themselves are lost (see `forgetSets`). Spec: SYNC-9
+ */
 function durabilityFromMembers(
   { durable: { durability, syncPolicy } }: StepContext,
   { sync }: Voucher,
@@ -387,7 +408,10 @@ function durabilityFromMembers(
   return sync === null ? { durability: "async", syncPolicy } : { durability: "sync", syncPolicy: sync };
 }
 
-/** The primary of the newest epoch, by its own report; null if there is none, or an operator has given it up. */
+/**
+ * Returns the member that reports itself as the newest epoch's primary. Returns null if none does, or an operator has
+ * given it up.
+ */
 function holderFromMembers(ctx: StepContext, waived: readonly MemberName[]): MemberName | null {
   const primary = livingPrimary(ctx);
   if (primary !== null && waived.includes(primary)) return null;
@@ -395,7 +419,10 @@ function holderFromMembers(ctx: StepContext, waived: readonly MemberName[]): Mem
   return poll && isHolder(ctx, poll) ? primary : null;
 }
 
-/** Whether no agent has taken a server over, although an adoption may have used an epoch. Spec: TRIAL-5 */
+/**
+ * Whether the dataservice is still only watched: no agent manages its server, even if an adoption has used up an epoch.
+ * Spec: TRIAL-5
+ */
 function isStillWatched({ durable, live }: StepContext): boolean {
   const isUntouched = (name: MemberName) => (live.hosts[name]?.poll.server?.phase ?? "observing") === "observing";
   return (
@@ -411,7 +438,7 @@ function resumeWatch(ctx: StepContext, epoch: Epoch): void {
   setPhase(ctx, { kind: "founding", primary: subjectOf(ctx), isForced: false });
 }
 
-/** Records that no member reigns. The member that wrote last counts as the last primary. */
+/** Moves to the phase `vacant`. The member that was writable last counts as the old primary. */
 function vacate(ctx: StepContext, epoch: Epoch, waived: MemberName[]): void {
   fillReigns(ctx, epoch);
   const polls = Object.keys(ctx.durable.members).flatMap((name) => ctx.live.hosts[name]?.poll ?? []);
@@ -420,8 +447,9 @@ function vacate(ctx: StepContext, epoch: Epoch, waived: MemberName[]): void {
     .toSorted((a, b) => b.ownEpoch - a.ownEpoch || (a.host < b.host ? -1 : 1))[0];
   if (last) noteOpened(ctx, { epoch: last.ownEpoch, member: last.host, position: last.server?.position ?? null });
   const deposed = last?.host ?? subjectOf(ctx);
-  // An operator decides who comes next if a member was not heard (it may have more log), if a log has strayed, if no
-  // member remembers the newest epoch, or if none has ever written: a server may then still belong to its owner.
+  // An operator must choose the next primary if a member has not reported (it may have more log), if a log has
+  // diverged, or if no member was writable in the newest epoch. The same holds if none ever was, because a server may
+  // then still be running unmanaged.
   const isOlder = !last || last.ownEpoch < epoch;
   const mustAsk = waived.length > 0 || isOlder || polls.some(({ host }) => identity(ctx, host).isStray);
   const code = mustAsk ? "coordinator-restored" : "not-automatic";
@@ -434,12 +462,15 @@ function lastWritten({ live }: StepContext, name: MemberName): Epoch {
   return live.hosts[name]?.poll.ownEpoch ?? 0;
 }
 
-/** The member that the phase is about. */
+/** Returns the current or the old primary, whichever the phase names. */
 function subjectOf({ durable: { phase } }: StepContext): MemberName {
   return phase.kind === "collecting" || phase.kind === "vacant" ? phase.deposed : phase.primary;
 }
 
-/** A primary that an operator has failed is in no voucher once it is replaced. No request has taken it in since. Spec: REBUILD-1 */
+/**
+ * Keeps an old primary out that an operator had failed. Vouchers no longer list it once it is replaced, but no request
+ * has brought it back since. Spec: REBUILD-1
+ */
 function keepOut(ctx: StepContext, name: MemberName): void {
   const to = subjectOf(ctx);
   if (name === to || isSetByOperator(member(ctx, name).reason)) return;
@@ -447,7 +478,7 @@ function keepOut(ctx: StepContext, name: MemberName): void {
   setMember(ctx, name, { isKeptOut: true });
 }
 
-/** Deposes a primary that an operator had failed or shunned before the storage was restored. */
+/** Fences the primary if an operator had failed or shunned it in the time that the restore has lost. */
 function demoteByOperator(ctx: StepContext, primary: MemberName): void {
   const { reason } = member(ctx, primary);
   const { epoch } = ctx.durable;
@@ -470,7 +501,7 @@ function restoreMember(
   if (isFirst && role !== "primary") setMember(ctx, name, { role: "primary" });
   if (word) return setState(ctx, name, word === "manually-failed" ? "failed" : "shunned", { kind: word });
   if (phase.kind === "founding") return;
-  // The newest voucher does not exclude this member: an operator has lifted that since.
+  // The newest voucher does not exclude this member, so an operator has lifted the exclusion since the backup.
   if (isSetByOperator(reason)) setState(ctx, name, "offline", { kind: "none" });
   if (name === holder) return setState(ctx, name, "online", { kind: "none" });
   if (isFirst) return setState(ctx, name, "shunned", { kind: "failsafe-shun" });

@@ -1,7 +1,7 @@
 /**
- * The tail of a dead primary's log: acknowledged commits that were sent to no replica. They are on its disk, and its
- * agent lives. The likely winner fetches them before it is promoted. No client can write meanwhile, so it is
- * given up after `salvageMs` without a sign of life.
+ * A dead primary's log can have a tail: acknowledged commits that no replica has received. If its host is still up, the
+ * likely winner fetches the tail from the old primary's agent before it is promoted. Clients cannot write meanwhile, so
+ * the fetch is given up after `salvageMs` without progress.
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { amountOf, comparePositions, lsnDistance } from "../../../domain/position.ts";
@@ -18,7 +18,10 @@ import { type StepContext, emit, setPhase } from "../context.ts";
 type Electing = PhaseOf<"collecting">;
 type Fetching = Extract<Salvage, { kind: "fetching" }>;
 
-/** Begins to fetch the tail, if the likely winner lacks some of it and it is available. Spec: CHOOSE-10 */
+/**
+ * Starts to fetch the tail, if the likely winner lacks part of it and it can be read. Returns true if it started.
+ * Spec: CHOOSE-10
+ */
 export function beginSalvage(ctx: StepContext, phase: Electing, ready: readonly MemberName[]): boolean {
   const salvage = tailFor(ctx, phase, ready);
   if (!salvage) return false;
@@ -29,20 +32,19 @@ export function beginSalvage(ctx: StepContext, phase: Electing, ready: readonly 
   return true;
 }
 
-/** Whether the election waits for the tail: the member that fetches it has not answered, and has time left. */
+/** Whether the fetch has no result yet, and has not timed out. */
 export function awaitTail(ctx: StepContext, phase: Electing): boolean {
   if (!isUnanswered(ctx, phase) || hasLostFetcher(ctx, phase)) return false;
   const isAtWork = isFetcherAtWork(ctx, phase);
-  // In a switch the old primary has the tail too, and can be opened again: so progress does not renew the time.
+  // Progress restarts the timeout, except in a switch: there the old primary has the tail, and can simply be reopened.
   if (isAtWork && phase.cause !== "switch") ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
   return ctx.live.at - ctx.live.phaseAt < (isAtWork ? BUSY_TIMES : 1) * ctx.durable.settings.salvageMs;
 }
 
 /**
- * Whether the member that fetches the tail has last said that it is still at it, for `recoverMs` at most. It goes
- * on while its server applies log, and gives up by itself without that. One that polls, and has not taken the command
- * yet, is given it again.
- * Spec: CHOOSE-10
+ * Whether the fetching member last reported that it is still working, which counts for `recoverMs` at most. Its agent
+ * continues while the server applies log, and gives up by itself otherwise. A member that polls but has not accepted
+ * the command yet counts too, and is sent it again. Spec: CHOOSE-10
  */
 function isFetcherAtWork(state: ClusterState, phase: Electing): boolean {
   const { salvage, op } = phase;
@@ -56,9 +58,8 @@ function isFetcherAtWork(state: ClusterState, phase: Electing): boolean {
 }
 
 /**
- * Whether the old primary's agent still reads the dead server's binary log, to find its end. PostgreSQL's agent reports
- * nothing before it has read the WAL.
- * Spec: CHOOSE-10
+ * Whether the old primary's agent is still reading the dead server's binary log to find its end. This is not needed for
+ * PostgreSQL, whose agent reports the server's death only after it has read the WAL. Spec: CHOOSE-10
  */
 export function isTailBeingRead(state: ClusterState, phase: Electing): boolean {
   const { peer, server } = state.live.hosts[phase.deposed]?.poll ?? {};
@@ -83,7 +84,7 @@ function isUnanswered(state: ClusterState, { salvage, op }: Electing): boolean {
   return salvage.kind === "fetching" && !isOver(resultOf(state, salvage.winner, { kind: "fetch-tail", op }));
 }
 
-/** Reports what became of the tail when a winner is chosen. */
+/** Logs whether the winner has got the tail, or how much of it is lost. */
 export function emitTailOutcome(ctx: StepContext, { salvage, op }: Electing, winner: MemberName): void {
   if (salvage.kind !== "fetching") return;
   const { from, until, bytes, unit } = salvage;
@@ -97,16 +98,16 @@ export function emitTailOutcome(ctx: StepContext, { salvage, op }: Electing, win
 }
 
 /**
- * What the likely winner lacks of the dead primary's log. The end of that log is final only if the agent reports the
- * server dead. A winner that has everything does not wait.
+ * Returns what the likely winner must fetch, or null if it lacks nothing. The end of the log is final only if the agent
+ * reports the server as stopped.
  */
 function tailFor(state: ClusterState, phase: Electing, ready: readonly MemberName[]): Fetching | null {
   const { deposed } = phase;
   if (!maySalvage(state, phase)) return null;
   const dead = state.live.hosts[deposed]?.poll;
   const { tail, position: reported, report } = dead?.server ?? {};
-  // After a clean stop the reported position is where the shutdown checkpoint begins. Without that record in its
-  // successor's log, the old primary could follow only after a rebuild.
+  // After a clean stop the reported position is the start of the shutdown checkpoint, so the tail's end is used
+  // instead. If the successor lacked that record, the old primary could follow it only after a rebuild.
   const position = reported && tail && { ...reported, lsn: tail.lsn };
   if (!dead?.peer || !tail || !position || report?.state !== "stopped") return null;
   const winner = likelyWinner(state, phase, ready);
@@ -122,7 +123,7 @@ function likelyWinner(state: ClusterState, phase: Electing, ready: readonly Memb
   const candidates = candidatesOf(state, ready, null);
   if (target !== null) return candidates.find(({ member }) => member === target);
   const choice = choose(candidates);
-  // With the tail, a candidate that is reached has as much as one that is not. Spec: REACH-2
+  // If the best candidate is unreachable, a reachable one fetches the tail, and then has as much log. Spec: REACH-2
   const isUnreached = choice.kind === "chosen" && choice.winner.isUnreached === true;
   const standIn = isUnreached ? bestReached(state, phase, candidates) : null;
   if (standIn) return standIn;

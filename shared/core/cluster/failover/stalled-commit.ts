@@ -1,7 +1,7 @@
 /**
- * A primary that lives, and whose clients cannot write: its disk hangs or is full, it answers no new connection, or no replica can reach
- * it to acknowledge a commit. After `stallMs` the reign is ended, provided that another member can take over and do better, or
- * that only a restart can let its replicas in.
+ * A primary can be running while its clients cannot write: its disk hangs or is full, it accepts no connections, or no
+ * replica can reach it to acknowledge a commit. After `stallMs` it is fenced, but only if another member can take over
+ * and do better, or if only a restart can let its replicas connect.
  */
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -18,32 +18,35 @@ import { acknowledgersFor, awaitedBy } from "../durability/placement.ts";
 import { reachOf } from "../reach.ts";
 import { mayWin } from "../sites.ts";
 
-/** Why the living primary is to be replaced; null if it stays. */
+/** Returns why the running primary must be fenced, or null if it stays. */
 export function stallCause(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): FailoverCause | null {
   const { policy, plan } = ctx.durable;
-  // An older report says nothing about the disk now. A switch ends, or is undone, by itself.
+  // Only the poll being handled says how the disk is now. During a switch nothing is done, because that has its own
+  // timeouts.
   if (policy !== "automatic" || plan?.kind === "switch" || ctx.live.hosts[primary]?.handledAt !== ctx.live.at)
     return null;
   const symptom = symptomOf(ctx, primary);
   if (symptom === null) return null;
-  // A server that waits for disk space still serves readers and continues by itself. After a stop it may not start again.
+  // A server that waits for disk space still serves readers, and continues once there is space. If it were stopped, it
+  // might not start again.
   const isWaitingForSpace = (symptom === "commit-stalled" || symptom === "not-accepting") && lacksSpace(ctx, primary);
   const cause = isWaitingForSpace ? "disk-full" : symptom;
   const others = eligibleMembers(ctx, { epoch }).filter((name) => name !== primary && isHeard(ctx, name));
   if (others.length === 0 || missingQuorums(ctx, others).length > 0)
     return (cause === "commit-stalled" || cause === "not-accepting") && mayRestartHelp(ctx, primary) ? cause : null;
   if (!others.some((name) => mayWin(ctx, name))) return null;
-  // This primary still serves readers, so its successor must be able to commit.
+  // This primary still serves readers, so it is only worth replacing if the successor could commit.
   if ((symptom === "cut-off" || symptom === "disk-full") && !couldCommit(ctx, others)) return null;
   if (cause === "disk-full" && !hasSuccessorWithSpace(ctx, others)) return null;
-  // If only an operator could allow the successor, the disk is waited for.
+  // If the loss limit would block the successor, fencing would leave no primary at all. It is better to wait for the
+  // disk.
   return isProtected(ctx) || !isLossBeyondLimit(ctx, { epoch, deposed: primary }) ? cause : null;
 }
 
 /**
- * Whether a primary that nobody can replace keeps out the replicas that its commits wait for. It acknowledges nothing, and they cannot
- * fetch what a successor needs. After a restart its own log answers for all sync sets.
- * Spec: FENCE-2
+ * Whether a restart may help a primary that nobody can replace, because the replicas that its commits wait for cannot
+ * connect. It acknowledges nothing, and the replicas cannot get the log that a successor would need. After a restart it
+ * can be elected itself, because its own log has every acknowledged commit. Spec: FENCE-2
  */
 function mayRestartHelp(ctx: StepContext, primary: MemberName): boolean {
   const k = awaitedReplicas(ctx);
@@ -55,7 +58,10 @@ function mayRestartHelp(ctx: StepContext, primary: MemberName): boolean {
   return isPossibleSuccessor(ctx, primary) && mayWin(ctx, primary) && missingQuorums(ctx, [primary]).length === 0;
 }
 
-/** A disk that hangs may cause the first two. Spec: FENCE-2, FENCE-8, FENCE-9, FENCE-10 */
+/**
+ * Returns the symptom that has lasted for `stallMs`, if any. A hanging disk can cause either of the first two.
+ * Spec: FENCE-2, FENCE-8, FENCE-9, FENCE-10
+ */
 function symptomOf(ctx: StepContext, primary: MemberName): FailoverCause | null {
   const hasLasted = (ms: number | null | undefined): boolean => (ms ?? 0) >= ctx.durable.settings.stallMs;
   const { commitWaitMs, acceptWaitMs, noSpaceMs } = healthOf(ctx, primary) ?? {};
@@ -70,9 +76,9 @@ function symptomOf(ctx: StepContext, primary: MemberName): FailoverCause | null 
 }
 
 /**
- * Whether too few of the replicas that may acknowledge reach the primary, while enough have reached one of its other replicas for
- * `stallMs`. A link that is down, or has only just come back, shows no such difference.
- * Spec: FENCE-9
+ * Whether too few acknowledging replicas can reach the primary, while enough of them have been able to reach another
+ * replica for `stallMs`. That replica would be a better primary. A link that is down or has only just come back shows
+ * no such difference. Spec: FENCE-9
  */
 function isNeighbourBetter(ctx: StepContext, primary: MemberName, isCutOff: (name: MemberName) => boolean): boolean {
   const k = awaitedReplicas(ctx);
@@ -84,7 +90,7 @@ function isNeighbourBetter(ctx: StepContext, primary: MemberName, isCutOff: (nam
   const isFed = (name: MemberName): boolean => isHeard(ctx, name) && isReplicating(ctx, name, primary);
   const awaited = awaitedBy(ctx, primary).filter((name) => isHeard(ctx, name));
   if (awaited.filter((name) => isFed(name)).length >= k) return false;
-  // One that reaches the primary and does not replicate would do no better with another.
+  // A replica that can reach the primary and still does not replicate would do no better with another primary.
   const usable = new Set(awaited.filter((name) => isFed(name) || isCutOff(name) || hasFound(false, name, primary)));
   return electorate.members
     .filter((name) => name !== primary && mayWin(ctx, name) && isPossibleSuccessor(ctx, name) && isFed(name))
@@ -94,12 +100,15 @@ function isNeighbourBetter(ctx: StepContext, primary: MemberName, isCutOff: (nam
     );
 }
 
-/** A network that is dead for less may be a disturbance. Spec: CALM-1 */
+/** A shorter network outage is within the tolerance, and must not cause a failover. Spec: CALM-1 */
 function cutOffMs({ durable: { settings } }: StepContext): number {
   return Math.max(settings.stallMs, toleranceMs(settings, "sync"));
 }
 
-/** What has filled one disk may be about to fill the others. */
+/**
+ * Whether enough members are left to commit. None may be low on disk space, because the same data may fill their disks
+ * too.
+ */
 function couldCommit(ctx: StepContext, names: MemberName[]): boolean {
   const troubles = names.flatMap((name) => healthOf(ctx, name)?.troubles ?? []);
   return (
@@ -119,7 +128,7 @@ function hasSuccessorWithSpace(ctx: StepContext, names: MemberName[]): boolean {
   return isWinnerFit && withSpace.length > awaitedReplicas(ctx);
 }
 
-/** How many replicas a commit cannot do without. */
+/** How many replicas must acknowledge before a commit can complete. That is 0 if commits continue without them. */
 function awaitedReplicas({ durable: { durability, syncPolicy } }: StepContext): number {
   return durability === "sync" && syncPolicy.onLoss === "block" ? syncPolicy.k : 0;
 }

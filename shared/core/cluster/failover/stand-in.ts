@@ -1,11 +1,14 @@
-/** A member that nobody reaches would be a primary without clients. Another is elected in its place, if that is safe. */
+/**
+ * A candidate that no other member can connect to would be a primary without clients. If it is safe, another is elected
+ * instead.
+ */
 import { coversPosition } from "../../../domain/position.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { type Candidate, choose, reachedAmong, winnerInSite } from "./candidates.ts";
 import { isBeyondLimit, logLost } from "./loss.ts";
 
-/** The best of the candidates that are reached; null if none of them may win. */
+/** Returns the best of the reachable candidates, or null if none of them may win. */
 export function bestReached(
   state: ClusterState,
   phase: PhaseOf<"collecting">,
@@ -17,8 +20,8 @@ export function bestReached(
 }
 
 /**
- * `best`, unless nobody reaches it and the election could do without it, as if its host were down. Nobody can fetch what only it
- * holds, so that is lost. It is never a commit that a replica had to acknowledge.
+ * Returns `best`, unless it is unreachable and the election could do without it, as if its host were down. Log that
+ * only `best` has is then lost, because nobody can fetch it. That never includes a synchronously acknowledged commit.
  * Spec: REACH-2
  */
 export function orStandIn(

@@ -1,10 +1,13 @@
 /**
- * The electorate: the members that may be elected, as the primary knows them. The list comes with the primary's lease.
+ * The electorate is the list of members that may be elected. The primary gets that list with its lease.
  *
- * Without the coordinator a primary writes only while every member on its list promises (Spec: ALONE-4). So while the
- * coordinator hears the primary, it removes members that cannot promise or would not be elected. A removal counts at
- * once: a primary with the older, longer list only asks for more promises. An added member can be elected only after
- * the primary has confirmed the new list. Until then the primary may not know the member, and not ask for its promise.
+ * Without the coordinator, a primary keeps writing only while every member on its list promises not to take over (Spec:
+ * ALONE-4). One dead member would then stop it. So while the primary polls, the coordinator removes members that could
+ * not promise or would not be elected.
+ *
+ * A removal takes effect at once, because a primary with the older, longer list only asks for more promises. An added
+ * member can be elected only after the primary has confirmed the new list. Until then the primary may be writing
+ * without that member's promise.
  */
 import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -14,7 +17,7 @@ import { isOfTime } from "./promises.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { type StepContext, emitOnce, member } from "../context.ts";
 
-/** Updates the electorate from what is known at this step. Spec: ALONE-6 */
+/** Adds and removes members, as far as the phase allows. Spec: ALONE-6 */
 export function tendElectorate(ctx: StepContext): void {
   adoptNewerVersion(ctx);
   const { phase, members } = ctx.durable;
@@ -25,12 +28,14 @@ export function tendElectorate(ctx: StepContext): void {
     case "reigning":
       if (!phase.opened) return;
       noteConfirmation(ctx, phase);
-      // Change the list only if the primary can learn of it: otherwise a change would only remove possible successors.
+      // The list changes only while the primary can learn of it. Otherwise a change could only remove possible
+      // successors.
       if (isHeard(ctx, phase.primary)) setElectorate(ctx, namesFit(ctx, phase.primary), "to-be-confirmed");
       return;
     case "collecting":
     case "vacant":
-      // After `released` or `asserted` no primary writes under the old list any more.
+      // After a proof by timeout the old primary may still be using the old list. After `released` or `asserted` nobody
+      // is, so members can be added without a confirmation.
       if (isOfTime(phase.proof)) return;
       return setElectorate(
         ctx,
@@ -42,10 +47,16 @@ export function tendElectorate(ctx: StepContext): void {
   }
 }
 
-/** How far a reported version may be ahead of ours. A false report beyond it could use up the version numbers. */
+/**
+ * A reported version that is further ahead than this is ignored. Otherwise one false report could use up all version
+ * numbers.
+ */
 const MAX_FORGOTTEN = 1_000_000;
 
-/** A list newer than ours was sent before this coordinator was restored. Its members are unknown: none is confirmed. */
+/**
+ * Moves past a newer version that a member reports, which means that this coordinator was restored. The members of that
+ * list are unknown, so the primary must confirm all members again.
+ */
 export function adoptNewerVersion(ctx: StepContext): void {
   const { electorate } = ctx.durable;
   // Only members receive the electorate.
@@ -59,7 +70,9 @@ export function adoptNewerVersion(ctx: StepContext): void {
   };
 }
 
-/** Whether a member may be elected: it is on every list that the last primary may use. Spec: ALONE-6 */
+/**
+ * Whether the member is on every list that the primary may be using, so that it can be elected safely. Spec: ALONE-6
+ */
 export function isElectable({ durable: { electorate } }: Pick<ClusterState, "durable">, name: MemberName): boolean {
   return electorate.members.includes(name) && !electorate.unconfirmed.includes(name);
 }
@@ -71,17 +84,16 @@ export function isKnownToBeOut({ durable, live }: ClusterState, name: MemberName
 }
 
 /**
- * Whether the primary needs a promise from any other member. If not, it may write on without the coordinator, and time
- * does not end its reign.
+ * Whether the primary needs any other member's promise. If not, it keeps writing without the coordinator, and a timeout
+ * proves nothing.
  */
 export function needsPromises(state: Pick<ClusterState, "durable">, { primary }: { primary: MemberName }): boolean {
   return state.durable.electorate.members.some((name) => name !== primary && isElectable(state, name));
 }
 
 /**
- * Whether a member that must promise, or the primary itself, has sent a poll since `at`. Until then the primary may live on
- * promises of which the coordinator has not heard.
- * Spec: PROOF-7
+ * Whether the primary, or a member that must promise, has sent a poll since `at`. Until then the primary may be writing
+ * on promises that the coordinator does not know of. Spec: PROOF-7
  */
 export function isElectorateHeard(
   state: Pick<ClusterState, "durable" | "live">,
@@ -93,7 +105,7 @@ export function isElectorateHeard(
   );
 }
 
-/** To be called when a lease has expired. Reports once if that does not end the reign. */
+/** Logs once that an expired lease does not end the reign, if the primary needs no promises. */
 export function emitEmptyElectorate(
   ctx: StepContext,
   { epoch, primary }: { epoch: number; primary: MemberName },
@@ -102,8 +114,8 @@ export function emitEmptyElectorate(
 }
 
 /**
- * Removes a member whose agent has lost its state: it may have given a promise that it has forgotten. It can be elected
- * only after the primary has confirmed a list with it again.
+ * Removes a member whose agent has lost its state, because it may have forgotten a promise. It can be elected again
+ * once the primary has confirmed a list that includes it.
  */
 export function removeFromElectorate(ctx: StepContext, name: MemberName): void {
   const { version, members, unconfirmed } = ctx.durable.electorate;
@@ -117,14 +129,15 @@ function isListed({ durable }: StepContext, name: MemberName): boolean {
   return durable.electorate.members.includes(name);
 }
 
-/** Reads from the primary's poll which version of the list it has stored on disk. */
+/** Confirms the added members once the primary reports that it has stored the current list on disk. */
 function noteConfirmation(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): void {
   const { electorate } = ctx.durable;
   const poll = ctx.live.hosts[primary]?.poll;
   if (electorate.unconfirmed.length === 0 || poll?.attempted !== epoch || poll.server?.phase !== "open") return;
   if (poll.electorateVersion < electorate.version) return;
   ctx.durable = { ...ctx.durable, electorate: { ...electorate, unconfirmed: [] } };
-  // Until this confirmation the primary may have lived on promises under the shorter list. So the wait starts again.
+  // Until now the primary may have been writing on the promises of the shorter list. So the wait for its lease's end
+  // starts again.
   if (ctx.lease?.epoch === epoch) restartExpiryWait(ctx, ctx.lease);
 }
 

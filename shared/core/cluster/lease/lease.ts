@@ -2,10 +2,10 @@
  * Leases, as the coordinator counts them.
  *
  * A lease has expired only when two clocks have counted the whole wait: the coordinator's, and that of one agent, the
- * witness. The witness starts to count when it gets the first reply after the last grant, and must not restart meanwhile.
- * So one clock that jumps or sleeps can at worst delay a failover, never hurry it.
+ * witness. The witness starts counting when it gets its first reply after the last grant, and must not restart
+ * meanwhile. So one clock that jumps or sleeps can delay a failover, but never hurry it.
  *
- * The holder's agent counts the same lease by itself (shared/core/member/lease.ts), and ends it earlier on purpose.
+ * The primary's agent counts the same lease by itself (shared/core/member/lease.ts), and deliberately ends it earlier.
  */
 import { smallestElapsedMs } from "../../../domain/clocks.ts";
 import type { Poll } from "../../../domain/messages.ts";
@@ -18,16 +18,18 @@ import type { LeaseRecord, LiveHost, LiveState, Witness } from "../state.ts";
 import type { StepContext } from "../context.ts";
 import { isAboutToRestart } from "./agent-restart.ts";
 
-/** How many nonces are remembered per host: after a lost reply an agent returns an older one, and can be a witness. */
+/**
+ * Each reply has a nonce, which the agent returns. Several are remembered per host, so that an agent that has missed a
+ * reply can still be a witness.
+ */
 const NONCES_KEPT = 8;
 
 /** The first protocol version whose agents keep their firewall under a short lease. */
 const KNOWS_SHORT_LEASES = 3;
 
 /**
- * How long the next lease for the sender of `poll` runs. A short one would not last for the orderly stop of a switch, and
- * an older agent would not open behind its firewall with it.
- * Spec: SETTING-5
+ * The duration of the next lease for the sender of `poll`. A short lease is lengthened in two cases: it would not
+ * outlast the clean shutdown of a switch, and an older agent cannot use it with a lease firewall. Spec: SETTING-5
  */
 export function grantedMs(ctx: StepContext, poll: Poll): number {
   const { settings, plan } = ctx.durable;
@@ -38,15 +40,17 @@ export function grantedMs(ctx: StepContext, poll: Poll): number {
   return poll.hasLeaseDoor && poll.protocol < KNOWS_SHORT_LEASES ? MIN_LONG_LEASE_MS : settings.ttlMs;
 }
 
-/** The whole wait for the end of the current lease; null when there is none. */
+/**
+ * How long after its last extension the lease counts as expired: its duration, the time to fence, and a margin. Returns
+ * null without a lease.
+ */
 export function waitMs(ctx: Pick<StepContext, "durable" | "lease">): number | null {
   return ctx.lease ? expiryWaitMs(ctx.lease, ctx.durable.settings) : null;
 }
 
 /**
- * Whether time cannot end the current lease: in MAINTENANCE, and after it until the holder has confirmed the new
- * policy. Only an operator sets MAINTENANCE, and only `asserted` ends the reign of a holder that is never heard again.
- * Spec: POLICY-2
+ * Whether the current lease never expires. That is so in MAINTENANCE, and afterwards until the holder has confirmed the
+ * new policy. If such a holder never reports again, only an operator's assertion ends its reign. Spec: POLICY-2
  */
 export function hasNoExpiry({ durable, lease }: Pick<StepContext, "durable" | "lease">): boolean {
   if (!lease) return false;
@@ -55,7 +59,7 @@ export function hasNoExpiry({ durable, lease }: Pick<StepContext, "durable" | "l
   return (durable.identities[lease.member]?.policyVersion ?? 0) < expiresFromPolicyVersion;
 }
 
-/** When the current lease can expire at the earliest, on the coordinator's clock (`live.at`); null without an expiry. */
+/** The earliest time at which the current lease can expire, on the machine's clock. Returns null if it never does. */
 export function expiryAt(ctx: Pick<StepContext, "durable" | "lease" | "live">): number | null {
   const wait = waitMs(ctx);
   return wait === null || hasNoExpiry(ctx) ? null : ctx.live.leaseAt + wait;
@@ -68,8 +72,11 @@ export function expiryAt(ctx: Pick<StepContext, "durable" | "lease" | "live">): 
 export function isExpired(ctx: StepContext, epoch: Epoch): boolean {
   const { lease, live } = ctx;
   const wait = waitMs(ctx);
+  // No server process survives a reboot, so there is nothing to wait for.
   if (lease?.epoch === epoch && !hasNoExpiry(ctx) && hasRebooted(ctx, lease)) return true;
   if (lease?.epoch !== epoch || wait === null || hasNoExpiry(ctx) || live.at - live.leaseAt < wait) return false;
+  // The coordinator's clock may have jumped, so an agent's clock must have counted the same wait since the last
+  // extension.
   return Object.values(live.hosts).some((host) => {
     const witness = host.witness;
     return (
@@ -81,7 +88,7 @@ export function isExpired(ctx: StepContext, epoch: Epoch): boolean {
   });
 }
 
-/** Whether the holder's machine reports from another boot that it has released the epoch. Spec: ID-16 */
+/** Whether the holder's machine has rebooted, and reports that it has released the epoch. Spec: ID-16 */
 export function hasRebooted(
   { live }: Pick<StepContext, "live">,
   { member, epoch, place, machine }: LeaseRecord,
@@ -91,39 +98,40 @@ export function hasRebooted(
   return isElsewhere(place, poll.place) && poll.released >= epoch;
 }
 
-/** When a poll that is handled at `at` was sent at the earliest: its sender has counted the time since a reply. */
+/**
+ * The earliest time at which this poll can have been sent. The agent reports how long after a known reply it sent it,
+ * which exposes a poll that has waited in a socket.
+ */
 export function sentAtOf(host: LiveHost | undefined, poll: Poll, at: number): number {
   const issued = issuedFor(host, poll);
   const countedAt = issued && poll.nonceClocks ? issued.at + smallestElapsedMs(poll.nonceClocks, poll.clocks) : 0;
   return Math.min(at, Math.max(countedAt, host?.sentAt ?? 0));
 }
 
-/** Records a grant or an extension that the reply to `poll` carries. */
+/** Records the grant or extension that the reply to `poll` carries, and restarts the wait for the lease's end. */
 export function grant(ctx: StepContext, poll: Poll, lease: Omit<LeaseRecord, "serial" | "grantedWallMs">): void {
   const grantedWallMs = lastAliveWallMs(ctx, poll, lease.epoch);
   restartExpiryWait(ctx, { ...lease, serial: ctx.lease?.serial ?? 0, grantedWallMs });
 }
 
 /**
- * When the holder was certainly alive. A poll can arrive long after its sender has died, so that is when the nonce which
- * it returns was issued.
- * Spec: CHOOSE-11
+ * Returns the last wall time at which the holder was certainly alive. A poll can arrive long after its sender has died,
+ * so this is the time of the reply whose nonce it returns. Spec: CHOOSE-11
  */
 function lastAliveWallMs({ lease, live }: StepContext, poll: Poll, epoch: Epoch): number {
   if (lease?.epoch !== epoch) return live.wallMs;
   return issuedFor(live.hosts[poll.host], poll)?.wallMs ?? lease.grantedWallMs;
 }
 
-/** The nonce that a poll returns, if this coordinator instance remembers it. */
+/** Finds the reply whose nonce the poll returns, if the coordinator still remembers it. */
 function issuedFor(host: LiveHost | undefined, poll: Poll): LiveHost["issued"][number] | undefined {
   return host?.issued.find(({ nonce }) => nonce === poll.nonce);
 }
 
 /**
- * For how long a holder may write from now on if it gets a new lease, and the margin for that time. A shorter lease does
- * not replace an earlier one that ends later. Until the holder's poll shows that it has the newest reply, a reply with an
- * earlier lease may still reach it.
- * Spec: SETTING-2
+ * Returns the longest time for which the holder may write after this grant, and the margin for it. After `ttlMs` was
+ * lowered, an earlier lease can outlast the new one. Such a lease may even still be on its way, until a poll shows that
+ * the holder has the newest reply. Spec: SETTING-2
  */
 export function longestRight(ctx: StepContext, poll: Poll): Pick<LeaseRecord, "ttlMs" | "marginMs"> {
   const { durable, lease, live } = ctx;
@@ -136,7 +144,9 @@ export function longestRight(ctx: StepContext, poll: Poll): Pick<LeaseRecord, "t
   return { ttlMs: Math.min(Math.ceil(heldMs), lease.ttlMs), marginMs: Math.max(marginMs, lease.marginMs) };
 }
 
-/** Starts the wait for the lease's end again, on every clock. Nonces issued earlier make no witness of it. */
+/**
+ * Restarts the wait for the lease's end on every clock. The new serial number makes all witnesses start counting again.
+ */
 export function restartExpiryWait(ctx: StepContext, lease: LeaseRecord): void {
   ctx.lease = { ...lease, serial: lease.serial + 1 };
   ctx.live = { ...ctx.live, leaseAt: ctx.live.at };
@@ -144,19 +154,21 @@ export function restartExpiryWait(ctx: StepContext, lease: LeaseRecord): void {
 }
 
 /**
- * Whether to extend the holder's lease: a third is used, or less of a short or a tolerant one, by the coordinator's count or by the holder's.
- * The holder's count shows whether the reply with the last extension was lost.
- * Spec: LEASE-7
+ * Whether the lease should be extended now, because a third of it is used (less for very short and very long leases).
+ * The holder's own count is checked too, because it shows if the reply with the last extension was lost. Spec: LEASE-7
  */
 export function isThirdUsed(ctx: StepContext, poll: Poll): boolean {
   if (!ctx.lease) return false;
-  // If leases are longer by now, this one must be replaced at once: agents may poll less often.
+  // If `ttlMs` was raised, the old lease is replaced at once, because agents may now poll less often.
   const ttl = Math.max(ctx.lease.ttlMs, grantedMs(ctx, poll));
   const left = Math.min(ctx.live.leaseAt + ttl - ctx.live.at, poll.leaseRemainingMs ?? 0);
   return left <= leftWhenDueMs(ttl);
 }
 
-/** The witness record of a host after a poll that returned `poll.nonce`. Spec: LEASE-4 */
+/**
+ * Returns the host's witness record after this poll. It starts counting at the first reply after the grant with this
+ * `serial`, and again if it restarts. Spec: LEASE-4
+ */
 export function witnessAfter(host: LiveHost | undefined, poll: Poll, serial: number): Witness | null {
   const known = host?.witness ?? null;
   const current = known !== null && known.startCount === poll.startCount && known.serial === serial;
@@ -166,7 +178,9 @@ export function witnessAfter(host: LiveHost | undefined, poll: Poll, serial: num
   return { startCount: poll.startCount, serial, base: poll.nonceClocks };
 }
 
-/** Creates the nonce of a reply. It must be unique, not secret: it shows which coordinator instance was heard. */
+/**
+ * Creates the nonce for a reply. It must be unique, but not secret: it only shows which reply an agent has received.
+ */
 export function issueNonce(live: LiveState, host: string, serial: number): { live: LiveState; nonce: string } {
   const nonceCounter = live.nonceCounter + 1;
   const nonce = `${live.generation}.${nonceCounter}`;

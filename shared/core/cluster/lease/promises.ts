@@ -1,7 +1,9 @@
 /**
- * How the coordinator treats the promises that members report. While one runs, time does not end the reign that it was
- * given for. Safety does not depend on this, because a member that has promised refuses the promotion itself. But a
- * healthy primary is left alone, and no epoch is started in which no member would open.
+ * A primary that cannot reach the coordinator keeps writing if every electable member promises not to take over.
+ * Members report their promises, and while one runs, the coordinator ends no reign by timeout.
+ *
+ * Safety does not depend on that, because a member that has promised refuses its promotion itself. But it leaves a
+ * healthy primary alone, and starts no epoch in which no member would open.
  */
 import type { Poll, PromiseReport, Reply } from "../../../domain/messages.ts";
 import type { Epoch, Reign } from "../../../domain/reign.ts";
@@ -10,14 +12,17 @@ import { hasReleased, isSameStart } from "../identity/duplicate-agents.ts";
 import type { ClusterState, EndProof } from "../state.ts";
 import { type StepContext, emitOnce } from "../context.ts";
 
-/** When the last promise that the electorate has reported ends, in `at`; null when none runs. */
+/** When the last reported promise of the electorate ends, on the machine's clock. Returns null if none is running. */
 export function promisedUntil({ durable, live }: Pick<ClusterState, "durable" | "live">): number | null {
   let until = live.at;
   for (const name of durable.electorate.members) until = Math.max(until, promisedBy({ durable, live }, name));
   return until > live.at ? until : null;
 }
 
-/** Whether a running promise forbids to rely on a reign's end by time. Reports that once. Spec: ALONE-4 */
+/**
+ * Whether a member's promise is still running, so that the old primary may be writing on it. Logs that once.
+ * Spec: ALONE-4
+ */
 export function awaitPromises(ctx: StepContext, epoch: Epoch): boolean {
   if (promisedUntil(ctx) === null) return false;
   const members = ctx.durable.electorate.members.filter((name) => promised(ctx, name));
@@ -26,9 +31,9 @@ export function awaitPromises(ctx: StepContext, epoch: Epoch): boolean {
 }
 
 /**
- * Whether a member keeps a promise to a holder that, as far as the coordinator knows, never reigned in that epoch. A
- * restored coordinator may have forgotten that reign, whose holder writes on such promises. No successor is elected
- * meanwhile: the holder's own report, when it is heard, is the proof. Reports that once.
+ * Whether a member has promised a primary of which this coordinator knows no reign in that epoch. A restored
+ * coordinator may have forgotten that reign, and its primary may be writing on such promises. Nobody is elected until
+ * they end, or that primary reports. Logs that once.
  */
 export function awaitForgottenReign(ctx: StepContext, epoch: Epoch): boolean {
   const members = Object.keys(ctx.durable.members).filter((name) => keepsForgotten(ctx, name));
@@ -52,9 +57,8 @@ function promised(ctx: StepContext, name: string): boolean {
 }
 
 /**
- * Until when a member's promises run, by its own report. A report counts no longer than the longest wait for a lease.
- * So a member that claims more, and is never heard again, cannot block every failover.
- * Spec: TOKEN-3
+ * When a member's promises end, by its own report. The reported time is capped at the longest wait for a lease.
+ * Otherwise a member that claims more and then disappears could block every failover. Spec: TOKEN-3
  */
 function promisedBy({ durable, live }: Pick<ClusterState, "durable" | "live">, name: string): number {
   const { settings } = durable;
@@ -65,8 +69,8 @@ function promisedBy({ durable, live }: Pick<ClusterState, "durable" | "live">, n
 }
 
 /**
- * Until when earlier starts of this agent have promised. A start at another location may be a copy made before the
- * promise; the promise binds all the same.
+ * When the promises that this host's agent gave before its last restart end. They still count, because the new agent
+ * may run on a copy of the state from before the promise.
  */
 export function promisedBefore(ctx: StepContext, poll: Poll): number {
   const known = ctx.live.hosts[poll.host];
@@ -74,7 +78,10 @@ export function promisedBefore(ctx: StepContext, poll: Poll): number {
   return isSameStart(known.poll, poll) ? known.promisedUntil : promisedBy(ctx, poll.host);
 }
 
-/** Asks the sender of a poll for the long promises that it holds, and tells it when its own was returned. Spec: ALONE-8 */
+/**
+ * Builds the reply's part about long promises, which members give during an outage of the coordinator. The primary is
+ * asked to return those that it holds, and a member is told when its own was returned. Spec: ALONE-8
+ */
 export function longPromisesFor({ live }: ClusterState, poll: Poll): Pick<Reply, "returnPromises" | "promiseReturned"> {
   if (poll.protocol < KNOWS_LONG_PROMISES || poll.server === null) return {};
   const returnPromises = Object.values(live.hosts).flatMap(
@@ -96,14 +103,18 @@ export function longPromisesFor({ live }: ClusterState, poll: Poll): Pick<Reply,
 
 const KNOWS_LONG_PROMISES = 5;
 
-/** A copy of the holder cannot return what the original counts on. */
+/**
+ * Whether this poll comes from the very machine that was given the promise. A copy must not return a promise that the
+ * original relies on.
+ */
 function isHeldBy({ host, machine, place }: Poll, { holder, long }: PromiseReport): boolean {
   return host === holder && (machine ?? place) === long?.asker;
 }
 
 /**
- * The proof that `released` amounts to. If epoch e never opened, its release says nothing about the primary of e-1.
- * Unless that one has released its epoch too, the proof that started e still counts, and promises stand against it.
+ * Returns the proof that really applies. If epoch e never opened, its release says nothing about the primary of epoch
+ * e-1, which may still be writing on promises. Unless that primary has released its epoch too, the weaker proof that
+ * started e is returned.
  */
 export function provenBy({ durable }: Pick<ClusterState, "durable">, epoch: Epoch, proof: EndProof): EndProof {
   if (proof !== "released") return proof;
@@ -117,7 +128,10 @@ export function provenBy({ durable }: Pick<ClusterState, "durable">, epoch: Epoc
   return "released";
 }
 
-/** Whether a proof needs no report of the old holder, so that promises stand against it. `restated` may replace one. */
+/**
+ * Whether the proof was made without a report of the old primary, which may therefore be writing on promises.
+ * `restated` counts, because it stands for a proof that a restore has lost.
+ */
 export function isOfTime(proof: Reign["proof"]): proof is "expired" | "revoked" | "restated" {
   return proof === "expired" || proof === "revoked" || proof === "restated";
 }

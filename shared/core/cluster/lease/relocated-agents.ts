@@ -1,10 +1,10 @@
 /**
- * Copies of a state directory that are started at another location. A copy counts its start and continues, and looks like
- * the same host after a restart (Spec: ID-13).
+ * An agent may be started on a copy of its state directory, on another machine or in another boot. The poll's `place`
+ * names that location. Such a copy looks like the same host after a restart (Spec: ID-13).
  *
- * Neither the copy nor the coordinator can tell whether the original is gone. While the original is heard, the copy is
- * refused. An epoch is opened at one location only. A relocated agent cannot release the original's lease; it must
- * expire.
+ * Neither the copy nor the coordinator can tell whether the original is gone. So the copy is refused while the original
+ * polls, and an epoch is opened at one location only. A relocated agent cannot release the original's lease, which must
+ * expire instead.
  */
 import { smallestElapsedMs } from "../../../domain/clocks.ts";
 import type { Poll } from "../../../domain/messages.ts";
@@ -16,30 +16,32 @@ import { hasNoExpiry } from "./lease.ts";
 import type { ClusterState, LeaseRecord, ReplacedStart } from "../state.ts";
 import type { StepContext } from "../context.ts";
 
-/** How many replaced starts of a host are remembered. */
+/** How many earlier agent processes of a host are remembered. */
 const MAX_REPLACED = 8;
 
-/** Whether a refused poll comes from an earlier start of the same state, which a later start has replaced. */
+/** Whether a refused poll comes from an earlier start of the host's agent, after a later start has already reported. */
 export function isReplacedStart({ durable }: Pick<ClusterState, "durable">, poll: Poll): boolean {
   const known = durable.identities[poll.host];
   if (!known || known.isForked || poll.incarnation !== known.incarnation) return false;
-  // Two agents may speak for a router host, because it decides nothing.
+  // Two agents for a router host are harmless, because it has no server.
   if (!Object.hasOwn(durable.members, poll.host)) return false;
   return poll.startCount < known.startCount;
 }
 
 /**
- * Records such a poll. Returns true if that start is still alive: by the clocks of their common boot it has polled
- * after its successor, or it has been heard for longer than a packet can be under way.
+ * Records such a poll. Returns true if the earlier agent is still running: it has polled after its successor in the
+ * same boot, or has kept polling for longer than a packet can be delayed.
  */
 export function recordReplacedStart(ctx: StepContext, poll: Poll): boolean {
   const { host, startCount, place, clocks } = poll;
   if (isSentAfter(ctx.live.hosts[host]?.poll, poll)) return true;
   const known = ctx.live.replacedStarts[host] ?? [];
-  // Copies at several locations have the same start count, and clocks that cannot be compared.
+  // Copies at different locations have the same start count, but their clocks cannot be compared, so each is tracked by
+  // itself.
   const isThis = (start: ReplacedStart): boolean => start.startCount === startCount && start.place === place;
   const before = known.find(isThis);
-  // A wall clock that was set back would hide for as long that this start lives on.
+  // If its wall clock was set back, the count starts again. Otherwise the agent would stay unnoticed until that clock
+  // caught up.
   const isSetBack = before && clocks.wallMs < before.clocks.wallMs && clocks.monoMs > before.clocks.monoMs;
   if (before && !isSetBack) return smallestElapsedMs(before.clocks, clocks) >= ctx.durable.settings.silentMs;
   const starts = [...known.filter((start) => !isThis(start)), { startCount, place, clocks }].slice(-MAX_REPLACED);
@@ -47,15 +49,18 @@ export function recordReplacedStart(ctx: StepContext, poll: Poll): boolean {
   return false;
 }
 
-/** Whether a replaced start has polled after its successor. At one location only one agent may run (Spec: ID-7). */
+/**
+ * Whether the earlier agent sent this poll after its successor's newest one, at the same location, where only one may
+ * run. Spec: ID-7
+ */
 function isSentAfter(newest: Poll | undefined, { place, clocks }: Poll): boolean {
   if (!newest || place === null || newest.place !== place) return false;
   return clocks.monoMs > newest.clocks.monoMs && clocks.bootMs > newest.clocks.bootMs;
 }
 
 /**
- * Up to which epoch a poll's release is believed. A copy releases what it has copied, and the original may still write.
- * Spec: ID-13
+ * Returns the highest epoch whose release is believed. A copy reports the copied epoch as released, while the original
+ * may still be writing. Spec: ID-13
  */
 export function releasedBy(ctx: StepContext, { host, place, released: said }: Poll): Epoch {
   const { lease } = ctx;
@@ -65,15 +70,16 @@ export function releasedBy(ctx: StepContext, { host, place, released: said }: Po
   return mayStillHold(ctx, lease) ? Math.min(released, lease.epoch - 1) : released;
 }
 
-/** Whether `epoch` was granted to the same host at another location: only one may open in it. Spec: ID-13 */
+/** Whether this host was granted `epoch` at another location. Only one location may open in an epoch. Spec: ID-13 */
 export function isGrantedElsewhere(ctx: StepContext, epoch: Epoch, place: string | null): boolean {
   const { lease } = ctx;
   return lease?.epoch === epoch && isElsewhere(lease.place, place) && mayStillHold(ctx, lease);
 }
 
 /**
- * Whether the original may still hold the lease, whatever the relocated agent reports. If time can end the reign, only
- * time counts. If not, the release counts after the whole wait: a restart of the host by its operator looks the same.
+ * Whether the original may still hold the lease, whatever the relocated agent reports. If the reign can end by timeout,
+ * only the timeout counts. If it cannot, the release is believed after the lease's whole wait, because an ordinary
+ * reboot looks the same.
  */
 function mayStillHold(ctx: StepContext, lease: LeaseRecord): boolean {
   const { durable, live } = ctx;
