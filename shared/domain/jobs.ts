@@ -5,9 +5,6 @@
 import type { CheckResult } from "./host-check.ts";
 import type { HostName, MemberName } from "./names.ts";
 
-/** The first protocol version in which polls and replies have `jobs`. */
-export const KNOWS_JOBS = 4;
-
 /** The kinds of which the dataservice runs one at a time, and keeps a list. */
 export const LISTED_KINDS = ["backup", "verify"] as const;
 export const JOB_KINDS = ["check", ...LISTED_KINDS] as const;

@@ -1,8 +1,5 @@
 /** The secrets that a dataservice's hosts hold, and what coordinator and agents tell each other to replace them. */
 
-/** The first protocol version with `Reply.secrets`. */
-export const KNOWS_SECRETS = 4;
-
 export const DATASERVICE_SECRETS = ["tokens", "peer-key", "replication", "connector-ca"] as const;
 export type DataserviceSecret = (typeof DATASERVICE_SECRETS)[number];
 

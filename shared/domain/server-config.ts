@@ -3,9 +3,6 @@
  * to apply a document, and every poll says which one the host holds.
  */
 
-/** The first protocol version in which polls and replies have `config`. */
-export const KNOWS_CONFIG = 4;
-
 /** The limits of a document and of a report, in entries and characters. `json` is that of a whole document. */
 export const MAX_CONFIG = {
   settings: 200,

@@ -1,6 +1,6 @@
 /** Agents of protocol version 3 have a field for each kind of job. The coordinator translates, so its machine knows only `jobs`. */
 import type { Poll, Reply } from "../domain/messages.ts";
-import { KNOWS_JOBS } from "../domain/jobs.ts";
+import { KNOWS_JOBS } from "../domain/protocol-history.ts";
 
 export function withJobs(poll: Poll): Poll {
   const run = poll.backup?.run;

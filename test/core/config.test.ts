@@ -6,13 +6,8 @@ import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { OperationRecord, OperatorRequest } from "#shared/core/cluster/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { ConfigEdit } from "#shared/domain/config-rules.ts";
-import {
-  type ConfigDocument,
-  type ConfigOrder,
-  type ConfigOutcome,
-  KNOWS_CONFIG,
-  NO_CONFIG,
-} from "#shared/domain/server-config.ts";
+import { KNOWS_CONFIG } from "#shared/domain/protocol-history.ts";
+import { type ConfigDocument, type ConfigOrder, type ConfigOutcome, NO_CONFIG } from "#shared/domain/server-config.ts";
 import { transcriptOf } from "#shared/protocol/transcript.ts";
 import { ask, healthyPoll, MEMBERS, poll, runningCluster, setDurable } from "./builders.ts";
 import { type Fault, killServer, live, restartCoordinator, say } from "./living.ts";

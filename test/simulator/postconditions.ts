@@ -2,11 +2,11 @@
 import { streamNameOf } from "#shared/domain/successor.ts";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
-import { KNOWS_INSTALLATIONS } from "#shared/core/cluster/identity/installation.ts";
 import type { DurableState, OperatorRequest } from "#shared/core/cluster/state.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { Postcondition } from "#shared/domain/commands.ts";
 import { JOB_NOUNS, type JobRecord, type ListedKind } from "#shared/domain/jobs.ts";
+import { KNOWS_INSTALLATIONS } from "#shared/domain/protocol-history.ts";
 import { isSameVersion, NO_CONFIG } from "#shared/domain/server-config.ts";
 import { READ_AT_START } from "./server-config.ts";
 import type { Host } from "./host.ts";

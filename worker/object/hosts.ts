@@ -8,6 +8,7 @@ import type { TokenLine } from "#shared/protocol/api.ts";
 import type { Hosts, HostView } from "#shared/protocol/hosts.ts";
 import type { Clock } from "#shared/core/cluster/shell.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
+import { KNOWS_OWN_BAR } from "#shared/domain/protocol-history.ts";
 import { type Answer, type Change, refuse, type Refused } from "../answer.ts";
 import { type Macs, equalInConstantTime } from "../auth/mac.ts";
 import { revokeToken, tokenLine } from "../auth/manage-tokens.ts";
@@ -48,9 +49,6 @@ export function changeHosts(
   });
   return done.ok ? { ok: true, value: token } : done;
 }
-
-/** The first protocol version whose agents are refused with `host-barred`. */
-const KNOWS_OWN_BAR = 5;
 
 /**
  * Tells an agent why its token is dead. It then turns readers away, and on a replaced host it ends its replication.

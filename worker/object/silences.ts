@@ -9,6 +9,7 @@ import type { ClusterRequest } from "#shared/core/cluster/shell.ts";
 import type { ClusterState, ClusterStep, LiveHost } from "#shared/core/cluster/state.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import type { HostName } from "#shared/domain/names.ts";
+import { KNOWS_UNANSWERED } from "#shared/domain/protocol-history.ts";
 import { toleranceMs } from "#shared/domain/timing.ts";
 import {
   DAY_MS,
@@ -22,8 +23,6 @@ import type { Store, StoredSilences } from "./store.ts";
 
 /** One lost poll can be anybody's fault. The next one follows within this time. */
 const LOST_POLL_MS = 2_000;
-/** The first protocol version whose polls have `unansweredMs`. */
-const KNOWS_UNANSWERED = 3;
 
 export class Silences {
   readonly #store: Store;

@@ -4,18 +4,16 @@ import type { EngineName } from "../../domain/position.ts";
 import type { ClusterState } from "./state.ts";
 import { type EngineFacts, ENGINES } from "../../domain/engines.ts";
 import type { ProblemReport } from "../../domain/messages.ts";
+import { KNOWS_MYSQL_WAITS } from "../../domain/protocol-history.ts";
 
 export function factsOfEngine(state: Pick<ClusterState, "live">, member: MemberName): EngineFacts {
   return ENGINES[engineOf(state, member)];
 }
 
-/** The first protocol version whose agents let commits of MySQL wait. */
-const MYSQL_WAITS_SINCE = 3;
-
 /** For how many replicas a commit on this member can wait. */
 export function maxAcknowledgementsOf(state: Pick<ClusterState, "live">, member: MemberName): number {
-  const protocol = state.live.hosts[member]?.poll.protocol ?? MYSQL_WAITS_SINCE;
-  const isTooOld = engineOf(state, member) === "mysql" && protocol < MYSQL_WAITS_SINCE;
+  const protocol = state.live.hosts[member]?.poll.protocol ?? KNOWS_MYSQL_WAITS;
+  const isTooOld = engineOf(state, member) === "mysql" && protocol < KNOWS_MYSQL_WAITS;
   return isTooOld ? 0 : factsOfEngine(state, member).maxAcknowledgements;
 }
 

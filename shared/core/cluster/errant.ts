@@ -3,14 +3,10 @@ import type { Errant } from "../../domain/errant.ts";
 import type { Divergence, Poll } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { lsnBytes } from "../../domain/position.ts";
+import { KNOWS_ERRANT, KNOWS_OWN_WRITES } from "../../domain/protocol-history.ts";
 import { hasDiverged, livingPrimary } from "./datasources.ts";
 import { isLogReset } from "./identity/lost-log.ts";
 import type { ClusterState } from "./state.ts";
-
-/** The first protocol version with `Reply.diverged`. */
-const KNOWS_ERRANT = 3;
-/** The first one whose agents find out whether a server that was opened by hand has written. */
-const KNOWS_OWN_WRITES = 6;
 
 /** The field of the reply; none unless the member has diverged from a living primary. Spec: RECOVER-1 */
 export function divergenceOf(

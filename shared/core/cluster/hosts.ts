@@ -14,13 +14,13 @@ import { bar } from "./identity/barred-hosts.ts";
 import { forgetReports, hasReleased } from "./identity/duplicate-agents.ts";
 import { successorOf } from "./identity/replaced-hosts.ts";
 import { giveWay } from "./operations/rejoin.ts";
-import { KNOWS_ORDERS } from "./reply/orders.ts";
 import { passLossesOn } from "./operations/lost-writes.ts";
 import { removeFromElectorate } from "./lease/electorate.ts";
 import { type Answer, refused, restoring, underWay, unknownMember } from "./responses.ts";
 import { type Identity, type MemberRecord, NEW_IDENTITY } from "./state.ts";
 import { isRestoring } from "./voucher.ts";
 import type { HostChange, HostsEvent } from "../../domain/host-change.ts";
+import { KNOWS_ORDERS } from "../../domain/protocol-history.ts";
 
 /** So many members a dataservice may have, and so many hosts that carry only a connector. */
 export const MAX_MEMBERS = 15;

@@ -8,6 +8,7 @@
  * `reconcile` decide what follows, and builds the reply. Failovers are decided in failover/phases.ts.
  */
 import type { Poll } from "../../domain/messages.ts";
+import { KNOWS_INSTALLATIONS } from "../../domain/protocol-history.ts";
 import { refusalOfDuplicate, refusePoll } from "./identity/admission.ts";
 import { handleRequest } from "./requests/commands.ts";
 import { switchBeforeStop } from "./requests/host-order.ts";
@@ -18,7 +19,6 @@ import {
   confirmTakeover,
   isDeciding,
   isStandby,
-  KNOWS_INSTALLATIONS,
   notDeciding,
   noteHigherNumber,
   notePlace,

@@ -2,13 +2,13 @@
 import type { ConfigChange, ConfigState } from "../../../domain/config-change.ts";
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
+import { KNOWS_CONFIG } from "../../../domain/protocol-history.ts";
 import {
   type ConfigDocument,
   type ConfigOrder,
   type ConfigOutcome,
   type ConfigReport,
   isSameVersion,
-  KNOWS_CONFIG,
   NO_CONFIG,
 } from "../../../domain/server-config.ts";
 import { emit, type StepContext } from "../context.ts";

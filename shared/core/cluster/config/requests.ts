@@ -3,7 +3,7 @@ import type { ConfigChange } from "../../../domain/config-change.ts";
 import { differingNames, edited, plainName } from "../../../domain/config-rules.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { listed } from "../../../domain/problems/declare.ts";
-import { KNOWS_CONFIG } from "../../../domain/server-config.ts";
+import { KNOWS_CONFIG } from "../../../domain/protocol-history.ts";
 import { nextOp, type StepContext } from "../context.ts";
 import { isHeard, isStoppedByHost, livingPrimary } from "../datasources.ts";
 import { engineOf } from "../engines.ts";

@@ -5,6 +5,7 @@
 import type { Poll, ProblemReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
+import { KNOWS_DURABILITY_CONDITIONS } from "../../../domain/protocol-history.ts";
 import type { Reign } from "../../../domain/reign.ts";
 import { emit, identity, setIdentity, type StepContext } from "../context.ts";
 import { isHeard, livingPrimary } from "../datasources.ts";
@@ -13,8 +14,6 @@ import { ownEpochOf } from "../voucher.ts";
 import { membersLackingUnlogged } from "../unlogged.ts";
 import { holdersOf } from "./sync-sets.ts";
 
-/** The first protocol version whose agents compare their servers with the conditions. */
-const COMPARES_SINCE = 3;
 /** A server that dies is unresponsive for a moment, too. */
 const MIN_UNOBSERVED_MS = 1_000;
 
@@ -66,7 +65,8 @@ function whyUnseen(state: ClusterState, primary: MemberName): string | null {
   const poll = state.live.hosts[primary]?.poll;
   if (!poll?.server || !isHeard(state, primary)) return `the agent of ${primary} is not reporting`;
   if (poll.server.report.state !== "running") return `the server of ${primary} does not answer its agent`;
-  if (poll.protocol < COMPARES_SINCE) return `the agent of ${primary} is too old to read its settings back`;
+  if (poll.protocol < KNOWS_DURABILITY_CONDITIONS)
+    return `the agent of ${primary} is too old to read its settings back`;
   const sets = state.durable.syncSets.filter(({ epoch }) => epoch === state.durable.epoch);
   // While the server changes from one set to the next, it uses one of the two.
   const isChanging = sets.at(-1)?.from === null && sets.some(({ from, k }) => from !== null && k > 0);

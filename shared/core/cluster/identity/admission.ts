@@ -4,6 +4,7 @@
  */
 import type { Poll } from "../../../domain/messages.ts";
 import { isKnownToFirstAgents, type HostName } from "../../../domain/names.ts";
+import { KNOWS_FENCE_ORDER } from "../../../domain/protocol-history.ts";
 import type { Voucher } from "../../../domain/voucher.ts";
 import { TIMELINE_LEEWAY } from "../../../domain/reign.ts";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION } from "../../../domain/version.ts";
@@ -12,9 +13,6 @@ import { isElsewhere, isSameStart } from "./duplicate-agents.ts";
 import { refuseOtherEngine } from "./other-engine.ts";
 import { heardAt } from "../silence.ts";
 import type { ClusterState, RequestRefusal } from "../state.ts";
-
-/** The first protocol version whose agents obey `mustFence`. */
-const KNOWS_FENCE_ORDER = 6;
 
 /** A name that agents of protocol version 1 refuse, with the whole reply; null if there is none. Spec: HOSTS-2 */
 function nameUnknownToFirstAgents({ dataservice, identities }: ClusterState["durable"]): string | null {

@@ -4,13 +4,12 @@
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
+import { KNOWS_BARS } from "../../../domain/protocol-history.ts";
 import type { StepContext } from "../context.ts";
 import type { ClusterState } from "../state.ts";
 
 /** More than a dataservice has hosts. Of more, the removed hosts that were barred first are forgotten. */
 const MAX_BARRED = 128;
-/** The first protocol version with `Reply.barred`. */
-export const KNOWS_BARS = 4;
 
 export function isBarred({ durable }: Pick<ClusterState, "durable">, host: HostName): boolean {
   return durable.barred?.includes(host) === true;

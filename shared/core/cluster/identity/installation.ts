@@ -10,6 +10,7 @@
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
+import { KNOWS_INSTALLATIONS } from "../../../domain/protocol-history.ts";
 import { isInForce } from "../../../domain/standby.ts";
 import { emit, type StepContext } from "../context.ts";
 import type { TakeoverCause } from "../events.ts";
@@ -17,9 +18,6 @@ import { type Answer, refused, setAtOnce, underWay } from "../responses.ts";
 import { type ClusterEvent, type ClusterState, type DurableState, freshLive, type Installation } from "../state.ts";
 import { isHolder, isRestoring, leaseReportedBy } from "../voucher.ts";
 import { setAndConfirm } from "../confirmations.ts";
-
-/** The protocol version from which on agents store the number of an installation. */
-export const KNOWS_INSTALLATIONS = 3;
 
 /** A number is a time in seconds, followed by so many random values. The newer of two copies then has the higher one. */
 const NUMBERS_A_SECOND = 2 ** 20;

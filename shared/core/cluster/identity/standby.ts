@@ -6,18 +6,12 @@
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
+import { KNOWS_INSTALLATIONS } from "../../../domain/protocol-history.ts";
 import { type Coordinators, isInForce, mirrored, type Standing } from "../../../domain/standby.ts";
 import { emit, type StepContext } from "../context.ts";
 import type { ClusterEvent, ClusterState, DurableState, StandbyWatch } from "../state.ts";
 import { lastVouchedFor } from "../voucher.ts";
-import {
-  asCopy,
-  beginTakeover,
-  electableElsewhere,
-  isDeciding,
-  KNOWS_INSTALLATIONS,
-  noteHigherNumber,
-} from "./installation.ts";
+import { asCopy, beginTakeover, electableElsewhere, isDeciding, noteHigherNumber } from "./installation.ts";
 
 /** A standby compares its copy every few seconds. */
 const MISSING_AFTER_MS = 10_000;

@@ -5,6 +5,7 @@
 import { CHECK_TIMEOUT_MS, type CheckResult, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
 import type { JobRun } from "../../../domain/jobs.ts";
 import type { HostName } from "../../../domain/names.ts";
+import { KNOWS_CHECKS } from "../../../domain/protocol-history.ts";
 import type { StepContext } from "../context.ts";
 import { isHeard, isReignChanging, livingPrimary } from "../datasources.ts";
 import { isDeciding } from "../identity/installation.ts";
@@ -18,7 +19,6 @@ export const CHECK_SETTLE_MS = 60_000;
 const RETRY_MS = 600_000;
 /** A failure that two checks have found is a problem, and only another check can end it. */
 export const RECHECK_EVERY_MS = 300_000;
-const FIRST_PROTOCOL_WITH_CHECKS = 3;
 
 export const CHECKS: Kind = {
   take: (ctx, { host, jobs }) => jobs?.check && recordCheck(ctx, host, jobs.check),
@@ -109,7 +109,7 @@ export function recordCheck(ctx: StepContext, host: HostName, { id, results }: J
 
 /** Whether the host's agent is of a version that checks. */
 export function canCheck({ live }: ClusterState, host: HostName): boolean {
-  return (live.hosts[host]?.poll.protocol ?? 0) >= FIRST_PROTOCOL_WITH_CHECKS;
+  return (live.hosts[host]?.poll.protocol ?? 0) >= KNOWS_CHECKS;
 }
 
 /** Whether a takeover, a failover or a switch is under way or may begin, or this host's server is being worked on. */

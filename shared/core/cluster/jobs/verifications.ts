@@ -2,8 +2,9 @@
  * When and where the newest backup is proved by restoring it, and what follows for that backup.
  * Spec: VERIFY-1, VERIFY-2
  */
-import { type JobRecord, KNOWS_JOBS } from "../../../domain/jobs.ts";
+import type { JobRecord } from "../../../domain/jobs.ts";
 import type { MemberName } from "../../../domain/names.ts";
+import { KNOWS_JOBS } from "../../../domain/protocol-history.ts";
 import type { RecoveryCode } from "../../../domain/recovery.ts";
 import type { StepContext } from "../context.ts";
 import type { ClusterState } from "../state.ts";

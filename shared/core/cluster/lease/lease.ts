@@ -9,6 +9,7 @@
  */
 import { smallestElapsedMs } from "../../../domain/clocks.ts";
 import type { Poll } from "../../../domain/messages.ts";
+import { KNOWS_SHORT_LEASES } from "../../../domain/protocol-history.ts";
 import type { Epoch } from "../../../domain/reign.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
 import { isShortLease, leftWhenDueMs, MIN_LONG_LEASE_MS, RESTART_LEASE_MS } from "../../../domain/short-lease.ts";
@@ -23,9 +24,6 @@ import { isAboutToRestart } from "./agent-restart.ts";
  * reply can still be a witness.
  */
 const NONCES_KEPT = 8;
-
-/** The first protocol version whose agents keep their firewall under a short lease. */
-const KNOWS_SHORT_LEASES = 3;
 
 /**
  * The duration of the next lease for the sender of `poll`. A short lease is lengthened in two cases: it would not

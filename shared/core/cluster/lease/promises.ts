@@ -6,6 +6,7 @@
  * healthy primary alone, and starts no epoch in which no member would open.
  */
 import type { Poll, PromiseReport, Reply } from "../../../domain/messages.ts";
+import { KNOWS_LONG_PROMISES } from "../../../domain/protocol-history.ts";
 import type { Epoch, Reign } from "../../../domain/reign.ts";
 import { expiryWaitMs, MAX_FENCE_MS } from "../../../domain/settings.ts";
 import { hasReleased, isSameStart } from "../identity/duplicate-agents.ts";
@@ -100,8 +101,6 @@ export function longPromisesFor({ live }: ClusterState, poll: Poll): Pick<Reply,
     holder.returnedPromises?.find(({ by, id }) => by === poll.host && id === own.long?.id);
   return { ...(returnPromises.length > 0 && { returnPromises }), ...(returned && { promiseReturned: returned.id }) };
 }
-
-const KNOWS_LONG_PROMISES = 5;
 
 /**
  * Whether this poll comes from the very machine that was given the promise. A copy must not return a promise that the

@@ -8,6 +8,7 @@ import { type CopyProgress, parseCopyProgress } from "../../../domain/copy-progr
 import type { MemberName } from "../../../domain/names.ts";
 import type { ClusterState } from "../state.ts";
 import type { Poll } from "../../../domain/messages.ts";
+import { KNOWS_NEWER_COMMANDS } from "../../../domain/protocol-history.ts";
 
 export interface Copy {
   /** The member that is copied. */
@@ -33,9 +34,6 @@ export function unattendedCopy(state: ClusterState): MemberName | null {
 }
 
 export const AGENT_TOO_OLD = "its agent is too old for this command: upgrade it first";
-
-/** The protocol version from which on agents know the commands `provision`, `restart` and `cancel`. */
-const KNOWS_NEWER_COMMANDS = 2;
 
 /** Whether the sender of a poll does not know the newer commands. An agent that was never heard counts as old. */
 export function isOldAgent(poll: Pick<Poll, "protocol"> | undefined): boolean {

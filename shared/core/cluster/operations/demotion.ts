@@ -1,12 +1,10 @@
 /** A switch may leave a MariaDB or MySQL primary running, read-only. Its agent decides whether it does. Spec: PROOF-8 */
 import { type Command, DEMOTED, isInRecovery, type Poll } from "../../../domain/messages.ts";
 import type { Position } from "../../../domain/position.ts";
+import { KNOWS_DEMOTION } from "../../../domain/protocol-history.ts";
 import { hasReported, isHeard, isStoppedByHost } from "../datasources.ts";
 import { logTrouble } from "../identity/lost-log.ts";
 import type { ClusterState } from "../state.ts";
-
-/** The first protocol version with `mayDemote`. */
-const KNOWS_DEMOTION = 5;
 
 /** The permission is not stored with the command: it depends on the agent that polls, and on who is heard at that moment. */
 export function withDemotion(state: ClusterState, { protocol, server, host }: Poll, command: Command): Command {

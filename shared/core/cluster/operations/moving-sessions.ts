@@ -2,13 +2,11 @@
 import type { CutCount, SessionMoves } from "../../../domain/kept-sessions.ts";
 import type { Route, SessionPreparation } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
+import { KNOWS_PREPARATION } from "../../../domain/protocol-history.ts";
 import type { Epoch } from "../../../domain/reign.ts";
 import { emit, type StepContext } from "../context.ts";
 import { isHeard, isSilent, isStoppedByHost, streamsFrom } from "../datasources.ts";
 import type { ClusterState } from "../state.ts";
-
-/** The first protocol version with `prepareFor`. */
-const KNOWS_PREPARATION = 5;
 
 /** Whether the switch waits for connectors to save their idle sessions. Spec: KEEP-7 */
 export function isSavingSessions({ durable: { plan } }: ClusterState): boolean {

@@ -12,13 +12,10 @@ import type { ClusterState, MemberRecord } from "../state.ts";
 import { isHeard, livingPrimary, isSilent } from "../datasources.ts";
 import type { StepContext } from "../context.ts";
 import { lsnOf, recordsEnd } from "../../../domain/position.ts";
+import { KNOWS_LOG_NEEDS, KNOWS_ORDERS, KNOWS_OWN_DATASOURCE, KNOWS_SITES } from "../../../domain/protocol-history.ts";
 import { syncState } from "../durability/sync-sets.ts";
 import { dataAgeMs, isSlowToAnswer, standsStill } from "../replication.ts";
 import { areApart } from "../sites.ts";
-
-/** Agents of earlier protocol versions refuse a reply with orders. */
-export const KNOWS_ORDERS = 2;
-const KNOWS_SITES = 3;
 
 /** The orders for a host's connector; null if there are none, or if its agent cannot read them. Spec: ROUTER-1, SITE-5 */
 export function ordersFor(state: StepContext, { host, connector, protocol }: Poll): ConnectorOrders | null {
@@ -62,7 +59,7 @@ export function isDraining({ live }: Pick<ClusterState, "live">, { state, drain,
 
 /** Null for a host without a server or with an old protocol, and before the bootstrap. Spec: SLOT-1 */
 export function logNeedsFor(ctx: StepContext, { host, protocol, server }: Poll): LogNeed[] | null {
-  if (protocol < 2 || !server || ctx.durable.phase.kind === "founding") return null;
+  if (protocol < KNOWS_LOG_NEEDS || !server || ctx.durable.phase.kind === "founding") return null;
   const primary = livingPrimary(ctx);
   return Object.keys(ctx.durable.members)
     .filter((member) => member !== host)
@@ -80,7 +77,7 @@ export function ownDatasource(
   { host, protocol, server }: Poll,
 ): { datasource: OwnDatasource } | undefined {
   const record = ctx.durable.members[host];
-  if (protocol < 2 || !server || !record) return undefined;
+  if (protocol < KNOWS_OWN_DATASOURCE || !server || !record) return undefined;
   const primary = livingPrimary(ctx);
   const end = primary === null ? null : (ctx.live.hosts[primary]?.poll.server?.position ?? null);
   const primaryEnd = end && lsnOf(BigInt(recordsEnd(end)));

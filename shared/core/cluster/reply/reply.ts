@@ -9,14 +9,15 @@ import {
   paddingOf,
 } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
+import { KNOWS_AGES, KNOWS_INSTALLATIONS, KNOWS_ORDERS, KNOWS_WATCH } from "../../../domain/protocol-history.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
 import { nudgeTargets, writersRouteOf } from "./nudges.ts";
 import { commandsFor, isPromotion } from "./commands.ts";
 import { grant, grantedMs, hasNoExpiry, isThirdUsed, issueNonce, longestRight } from "../lease/lease.ts";
 import { longPromisesFor } from "../lease/promises.ts";
 import { paceOf } from "./poll-interval.ts";
-import { isDraining, KNOWS_ORDERS, ordersFor, logNeedsFor, isReadable, ownDatasource } from "./orders.ts";
-import { isDeciding, KNOWS_INSTALLATIONS } from "../identity/installation.ts";
+import { isDraining, ordersFor, logNeedsFor, isReadable, ownDatasource } from "./orders.ts";
+import { isDeciding } from "../identity/installation.ts";
 import { coordinatorsFor } from "../identity/standby.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import { isHolder, isRestoring, voucherOf } from "../voucher.ts";
@@ -41,9 +42,6 @@ export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
   const isOffered = (): boolean => isDeciding(ctx) && !isRestoring(ctx) && isOfferedTo(ctx, poll.host);
   return isWatched(ctx) && !isOffered() ? watchedReply(ctx, poll) : fullReply(ctx, poll);
 }
-
-/** The first protocol version with `watched`. */
-const KNOWS_WATCH = 4;
 
 /** The reply of a watched dataservice. It has only the fields that are named here, and none of them orders a change. Spec: TRIAL-1 */
 function watchedReply(ctx: StepContext, poll: Poll): ReplyBody {
@@ -289,9 +287,6 @@ function routesOf(ctx: StepContext, writers: Route | null, { protocol }: Poll): 
   const readOnly = isReaderUnheard(ctx) ? null : readOnlyRoute(ctx, protocol);
   return [protocol >= KNOWS_AGES ? dated(ctx, writers, protocol) : writers, readOnly].filter((route) => route !== null);
 }
-
-/** The first protocol version with `heardMsAgo`, `switchTo` and `inherits`. */
-const KNOWS_AGES = 3;
 
 /** Adds the age of the poll that a route for writers rests on, and what kept sessions need. Spec: DOOR-7, KEEP-2 */
 function dated(ctx: StepContext, route: Route | null, protocol: number): Route | null {
