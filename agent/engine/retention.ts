@@ -9,7 +9,8 @@ import { dirname, join, resolve } from "node:path";
 import type { Logger } from "pino";
 import * as z from "zod";
 import { type AutomaticRebuild, MAX_REPORTED, type SavedLoss } from "#shared/domain/auto-rebuild.ts";
-import { makeDirectory, readIfThere, sizeOf, writeDurably } from "../os/files.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
+import { makeDirectory, sizeOf, writeDurably } from "../os/files.ts";
 import type { EngineOutcome, Saving } from "./engine.ts";
 import { Refusal } from "./refusal.ts";
 
@@ -126,7 +127,7 @@ export class Retention {
   #read(): Entry[] {
     const path = join(this.#options.keepDirectory, LIST);
     try {
-      return zList.parse(JSON.parse(readIfThere(path) ?? "[]"));
+      return zList.parse(JSON.parse(readIfExists(path) ?? "[]"));
     } catch (error) {
       this.#options.log.warn({ path, error: String(error) }, "the list is unreadable: what it named is never deleted");
       return [];

@@ -3,24 +3,16 @@
  * and the agent is gone or silent, the guardian kills every process of the server. It starts nothing, writes none of
  * the agent's files and releases no epoch: an agent does that when it finds the server dead.
  */
-import { statSync, readFileSync } from "node:fs";
+import { statSync } from "node:fs";
 import { createServer, type Socket } from "node:net";
 import { performance } from "node:perf_hooks";
 import { join } from "node:path";
+import { readJsonIfReadable } from "#shared/io/read-file.ts";
 import { readBootId, readClocks } from "../os/clocks.ts";
 import { serverProcesses } from "../os/processes.ts";
 import { judge, newest, type Attendance, type Verdict, type LeaseView } from "./lease-view.ts";
 import { killAll } from "./kill.ts";
-import {
-  GUARDIAN_VERSION,
-  LineReader,
-  lineOf,
-  type Line,
-  type AgentReport,
-  asLeaseView,
-  asLease,
-  asRecord,
-} from "./lines.ts";
+import { GUARDIAN_VERSION, LineReader, lineOf, type Line, type AgentReport, asLeaseView, asLease } from "./lines.ts";
 import { listenAsGuardian } from "./socket.ts";
 
 /** How often the clocks are read while a lease runs: a timer's own clock does not advance while the machine sleeps. */
@@ -280,9 +272,6 @@ function readLease(stateDirectory: string): LeaseView["lease"] {
 }
 
 function readJson(path: string): Record<string, unknown> | null {
-  try {
-    return asRecord(JSON.parse(readFileSync(path, "utf8")));
-  } catch {
-    return null;
-  }
+  const value = readJsonIfReadable(path);
+  return typeof value === "object" ? (value as Record<string, unknown> | null) : null;
 }

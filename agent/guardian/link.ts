@@ -2,12 +2,13 @@
  * The agent's connection to its guardian. A guardian that runs is used, none is started twice, and one that ends is
  * replaced at once. Every connection begins with a complete report, so earlier reports do not matter.
  */
-import { closeSync, openSync, readFileSync } from "node:fs";
+import { closeSync, openSync } from "node:fs";
 import type { Socket } from "node:net";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import type { Logger } from "pino";
 import type { MemberState } from "#shared/core/member/state.ts";
+import { readIfReadable } from "#shared/io/read-file.ts";
 import { compileCache } from "../process/compile-cache.ts";
 import { GUARDIAN_VERSION, LineReader, lineOf, type Line } from "./lines.ts";
 import { connectGuardian } from "./socket.ts";
@@ -166,11 +167,7 @@ export class GuardianLink {
   }
 
   #pidOnDisk(): string {
-    try {
-      return readFileSync(join(this.#options.stateDirectory, "guardian.pid"), "utf8").trim();
-    } catch {
-      return "of the guardian";
-    }
+    return readIfReadable(join(this.#options.stateDirectory, "guardian.pid"))?.trim() ?? "of the guardian";
   }
 
   /** Starts a guardian. Its first output, or its end, decides what follows. Spec: GUARD-4 */

@@ -5,6 +5,7 @@
 import { readFileSync } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { type AgentKeys, MAX_AGENT_KEYS } from "#shared/domain/successor.ts";
+import { readOrEmpty } from "#shared/io/read-file.ts";
 import { parseToml } from "../config/keys.ts";
 
 const PASSED = [
@@ -44,7 +45,7 @@ export const STANZA_KEYS = { directory: "pgbackrest.directory", days: "pgbackres
 
 function stanzaKeys(): [string, string | number][] {
   for (const file of ["/etc/pgbackrest/pgbackrest.conf", "/etc/pgbackrest.conf"]) {
-    const [block = ""] = /^# Interrex: backups.*?^# Interrex: end/ms.exec(readable(file)) ?? [];
+    const [block = ""] = /^# Interrex: backups.*?^# Interrex: end/ms.exec(readOrEmpty(file)) ?? [];
     const directory = /^repo1-path=(.+)$/m.exec(block)?.[1];
     const days = /^repo1-retention-full=(\d{1,6})$/m.exec(block)?.[1];
     if (directory && days && directory.length <= MAX_AGENT_KEYS.value)
@@ -54,12 +55,4 @@ function stanzaKeys(): [string, string | number][] {
       ];
   }
   return [];
-}
-
-function readable(file: string): string {
-  try {
-    return readFileSync(file, "utf8");
-  } catch {
-    return "";
-  }
 }

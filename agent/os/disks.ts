@@ -1,5 +1,6 @@
 /** Free space on disks, and the progress of a process by what it reads and writes. */
-import { readFileSync, statfsSync } from "node:fs";
+import { statfsSync } from "node:fs";
+import { readIfReadable, readOrEmpty } from "#shared/io/read-file.ts";
 import { awakeMs } from "./standstill.ts";
 
 /** With less free space, a disk counts as full. A server that dies of a full disk frees what it was about to use. */
@@ -54,12 +55,8 @@ export class DiskProgress {
  * What goes to or from the disk in any way counts, and reads from the cache unless `isDiskOnly`. 0 if the kernel does not tell.
  */
 export function bytesMovedBy(pid: number, { isDiskOnly = false } = {}): number {
-  try {
-    const counts = readFileSync(`/proc/${pid}/io`, "latin1").matchAll(/^(rchar|read_bytes|write_bytes): (\d+)$/gm);
-    return [...counts].reduce((sum, [, name, bytes]) => sum + (isDiskOnly && name === "rchar" ? 0 : Number(bytes)), 0);
-  } catch {
-    return 0;
-  }
+  const counts = readOrEmpty(`/proc/${pid}/io`, "latin1").matchAll(/^(rchar|read_bytes|write_bytes): (\d+)$/gm);
+  return [...counts].reduce((sum, [, name, bytes]) => sum + (isDiskOnly && name === "rchar" ? 0 : Number(bytes)), 0);
 }
 
 const SECTOR_BYTES = 512;
@@ -68,11 +65,6 @@ const SECTOR_BYTES = 512;
 export function bytesWrittenTo(dev: number): number | null {
   // The minor number's higher bits are above the major number.
   const [major, minor] = [(dev >>> 8) & 0xfff, (dev & 0xff) | ((dev >>> 12) & 0xfff00)];
-  try {
-    return (
-      Number(readFileSync(`/sys/dev/block/${major}:${minor}/stat`, "latin1").trim().split(/\s+/)[6]) * SECTOR_BYTES
-    );
-  } catch {
-    return null;
-  }
+  const stat = readIfReadable(`/sys/dev/block/${major}:${minor}/stat`, "latin1");
+  return stat === null ? null : Number(stat.trim().split(/\s+/)[6]) * SECTOR_BYTES;
 }

@@ -1,6 +1,6 @@
 /** Lines of Interrex's own in a file of the operator's, between two comments. */
 import { lstatSync, readFileSync, realpathSync, statSync } from "node:fs";
-import { putFile, SetupError, textOf, type Change } from "./file-changes.ts";
+import { putFile, SetupError, readIfExistsForSetup, type Change } from "./file-changes.ts";
 
 export interface Block {
   /** Completes "Interrex: ...", and tells the block from others in the file. */
@@ -55,7 +55,8 @@ const ROOTS_FILE = { uid: 0, gid: 0, mode: 0o644 };
 
 /** No change if the file has the block. `fresh`: the owner and mode of a file that is not there yet. */
 export function putBlock(path: string, block: Block, fresh = ROOTS_FILE): Change[] {
-  if (block.lines.length === 0 || withBlock(textOf(path) ?? "", block) === textOf(path)) return [];
+  if (block.lines.length === 0 || withBlock(readIfExistsForSetup(path) ?? "", block) === readIfExistsForSetup(path))
+    return [];
   const apply = (): void => edit(path, (text) => withBlock(text, { ...block, lines: block.lines.map(asBytes) }), fresh);
   return [
     { what: `write into ${path}: ${block.title}`, details: block.isSecret === true ? [] : [...block.lines], apply },
@@ -64,14 +65,14 @@ export function putBlock(path: string, block: Block, fresh = ROOTS_FILE): Change
 
 /** No change if the file does not have the block. */
 export function deleteBlock(path: string, title: string): Change[] {
-  if (around(textOf(path) ?? "", title) === null) return [];
+  if (around(readIfExistsForSetup(path) ?? "", title) === null) return [];
   const without = (text: string): string => withoutBlock(text, title);
   return [{ what: `take out of ${path}: ${title}`, details: [], apply: () => edit(path, without, ROOTS_FILE) }];
 }
 
 /** Makes a block part of the operator's text. `lines` take the place of its own. No change if the file does not have the block. */
 export function dissolveBlock(path: string, title: string, lines?: readonly string[]): Change[] {
-  if (around(textOf(path) ?? "", title) === null) return [];
+  if (around(readIfExistsForSetup(path) ?? "", title) === null) return [];
   const plain = (text: string): string => {
     const [before, inside, after] = around(text, title) ?? [text, null, ""];
     return inside === null ? text : before + (lines ? asBytes(`${lines.join("\n")}\n`) : inside) + after;

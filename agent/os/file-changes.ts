@@ -1,7 +1,8 @@
 /** Changes of the host's files, which can be shown before they are made. */
 import { randomUUID } from "node:crypto";
-import { fchmodSync, fchownSync, fsyncSync, mkdirSync, readFileSync, rmSync, statSync } from "node:fs";
+import { fchmodSync, fchownSync, fsyncSync, mkdirSync, rmSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { replaceWhole, syncDirectory } from "./files.ts";
 import { restoreLabel } from "./selinux.ts";
 
@@ -22,12 +23,13 @@ export class SetupError extends Error {
   }
 }
 
-export function textOf(path: string): string | null {
+/** Returns null if the file does not exist. Throws a SetupError if it cannot be read. */
+export function readIfExistsForSetup(path: string): string | null {
   try {
-    return readFileSync(path, "utf8");
+    return readIfExists(path);
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
-    if (code === "ENOENT" || code === "ENOTDIR") return null;
+    if (code === "ENOTDIR") return null;
     throw new SetupError([`${path} cannot be read (${code}): run this as root`]);
   }
 }
@@ -42,7 +44,7 @@ interface FileContent {
 
 /** No change if the file is already as it should be. */
 export function writeFile(file: FileContent, what: string, details: string[] = []): Change[] {
-  if (textOf(file.path) === file.content && hasAccess(file)) return [];
+  if (readIfExistsForSetup(file.path) === file.content && hasAccess(file)) return [];
   return [{ what, details, apply: () => putFile(file) }];
 }
 
@@ -66,7 +68,7 @@ export function putFile({ path, content, mode, owner }: FileContent): void {
 }
 
 export function deleteFile(path: string): Change[] {
-  if (textOf(path) === null) return [];
+  if (readIfExistsForSetup(path) === null) return [];
   return [{ what: `delete ${path}`, details: [], apply: () => rmSync(path, { force: true }) }];
 }
 

@@ -12,7 +12,6 @@ import {
   fchmodSync,
   fchownSync,
   readdirSync,
-  readFileSync,
 } from "node:fs";
 import { lstat, readdir } from "node:fs/promises";
 import { dirname, join } from "node:path";
@@ -89,16 +88,6 @@ export function writeDurably(path: string, content: string | Uint8Array): void {
   };
   replaceWhole(path, { temporary: `${path}.interrex`, content, finish });
   syncDirectory(directory);
-}
-
-/** The content of a file; null when it does not exist. */
-export function readIfThere(path: string): string | null {
-  try {
-    return readFileSync(path, "utf8");
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
-    throw error;
-  }
 }
 
 /** The names in a directory; none when it does not exist. Throws when it cannot be read. */

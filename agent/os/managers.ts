@@ -1,6 +1,7 @@
 /** Finds the other managers of a server on this host. Two managers of one server undo each other's decisions. */
 import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { isAbsolute, join } from "node:path";
+import { readJsonIfReadable } from "#shared/io/read-file.ts";
 import { namesIn, namesSeenIn } from "./files.ts";
 import { titleOf, unitOf } from "./processes.ts";
 
@@ -107,11 +108,7 @@ export function remedyFor({ manager, processes, enabled }: Presence): string {
 
 /** Empty if Patroni has left no such file, or is just writing it. */
 export function patronisConfiguration(dataDirectory: string): Record<string, unknown> {
-  try {
-    return { ...(JSON.parse(readFileSync(join(dataDirectory, PATRONIS_FILE), "utf8")) as object) };
-  } catch {
-    return {};
-  }
+  return { ...(readJsonIfReadable(join(dataDirectory, PATRONIS_FILE)) as object | null) };
 }
 
 /** Where packages and manuals put the configuration of Patroni and repmgr, below /etc. */

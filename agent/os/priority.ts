@@ -1,6 +1,7 @@
 /** Which processes run first on a busy host, and which the kernel ends first when memory runs out. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { constants, setPriority } from "node:os";
+import { readOrEmpty } from "#shared/io/read-file.ts";
 
 const { PRIORITY_HIGHEST, PRIORITY_NORMAL } = constants.priority;
 /** Before a busy database, behind the kernel's own processes and the guardian. */
@@ -46,21 +47,13 @@ export function stepBack(pid: number | undefined): void {
  * its children. Everything else gets the ordinary place.
  */
 export function withOomScore<T>(isSpared: boolean, start: () => T): T {
-  const own = readOrder();
+  const own = Number(readOrEmpty(ORDER, "latin1"));
   const order = isSpared ? Math.min(own, SPARED) : Math.max(own, 0);
   const isChanged = order !== own && writeOrder(order);
   try {
     return start();
   } finally {
     if (isChanged) writeOrder(own);
-  }
-}
-
-function readOrder(): number {
-  try {
-    return Number(readFileSync(ORDER, "latin1"));
-  } catch {
-    return 0;
   }
 }
 

@@ -5,6 +5,7 @@
 import { readdirSync, readFileSync, readlinkSync, realpathSync, statSync } from "node:fs";
 import { basename, dirname } from "node:path";
 import { ENGINES } from "#shared/domain/engines.ts";
+import { readOrEmpty } from "#shared/io/read-file.ts";
 import { mayReach } from "./mounts.ts";
 
 /** One letter of `/proc/PID/stat`: Z is dead and not reaped, T is stopped. */
@@ -230,9 +231,5 @@ function isBecomingServer(pid: number): boolean {
 
 /** The service in whose control group a process runs; null without one, as for a login session. */
 export function unitOf(pid: number): string | null {
-  try {
-    return /\/([^/\n]+\.service)(?:\/|$)/m.exec(readFileSync(`/proc/${pid}/cgroup`, "utf8"))?.[1] ?? null;
-  } catch {
-    return null;
-  }
+  return /\/([^/\n]+\.service)(?:\/|$)/m.exec(readOrEmpty(`/proc/${pid}/cgroup`))?.[1] ?? null;
 }

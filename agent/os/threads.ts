@@ -1,5 +1,6 @@
 /** The threads of another process: whether they compute or wait, and how one is woken. */
-import { readdirSync, readFileSync } from "node:fs";
+import { readdirSync } from "node:fs";
+import { readOrEmpty } from "#shared/io/read-file.ts";
 import { stateIn } from "./processes.ts";
 import { pause } from "./wait.ts";
 
@@ -13,7 +14,7 @@ export async function isComputing(pid: number): Promise<boolean> {
   await pause(INTERVAL_MS);
   const changes = before.map(({ thread, ms }) => ({ thread, ms: runnableMs(thread) - ms }));
   if (!changes.some(({ ms }) => ms >= BUSY_MS)) return false;
-  return !changes.some(({ thread, ms }) => ms === 0 && stateIn(read(`${thread}/stat`)) === "D");
+  return !changes.some(({ thread, ms }) => ms === 0 && stateIn(readOrEmpty(`${thread}/stat`, "latin1")) === "D");
 }
 
 /** glibc handles this signal in every program with threads, and does nothing with it if it comes from another process. */
@@ -21,7 +22,7 @@ const SIGSETXID = 33;
 
 /** Makes a thread's `poll` fail with EINTR. Does nothing if the thread is not the process's, or the signal would end that. */
 export function interruptThread(pid: number, tid: number): void {
-  const caught = /^SigCgt:\s*([0-9a-f]+)$/m.exec(read(`/proc/${pid}/task/${tid}/status`))?.[1] ?? "0";
+  const caught = /^SigCgt:\s*([0-9a-f]+)$/m.exec(readOrEmpty(`/proc/${pid}/task/${tid}/status`, "latin1"))?.[1] ?? "0";
   // The kernel prefers the thread whose id is named.
   if ((BigInt(`0x${caught}`) >> BigInt(SIGSETXID - 1)) & 1n) process.kill(tid, SIGSETXID);
 }
@@ -37,14 +38,6 @@ function threadsOf(pid: number): string[] {
 
 /** NaN if the thread has ended. */
 function runnableMs(thread: string): number {
-  const [runningNs, queuedNs] = read(`${thread}/schedstat`).split(" ");
+  const [runningNs, queuedNs] = readOrEmpty(`${thread}/schedstat`, "latin1").split(" ");
   return (Number(runningNs) + Number(queuedNs)) / 1e6;
-}
-
-function read(path: string): string {
-  try {
-    return readFileSync(path, "latin1");
-  } catch {
-    return "";
-  }
 }

@@ -4,8 +4,8 @@
  * Spec: TOKEN-9
  */
 import { randomBytes } from "node:crypto";
-import { readFileSync } from "node:fs";
 import { isInForce, type Address } from "#shared/domain/standby.ts";
+import { readIfReadable } from "#shared/io/read-file.ts";
 import { certificatesIn, fingerprintOf, handshake, renewedCa } from "#shared/net/certificates.ts";
 import { wayTo } from "#shared/net/way.ts";
 import type { OwnSecretsChange } from "#shared/protocol/rotation.ts";
@@ -18,14 +18,8 @@ import type { Coordinators, Reached } from "./coordinators.ts";
 
 /** The one of these files that is on this host, and holds `text`. Elsewhere the console would lock itself out. */
 export function fileWith(text: string | null, paths: (string | null)[]): string | undefined {
-  const has = (path: string): boolean => {
-    try {
-      return text !== null && readFileSync(path, "utf8").includes(text.trim());
-    } catch {
-      return false;
-    }
-  };
-  return paths.filter((path) => path !== null).find(has);
+  if (text === null) return undefined;
+  return paths.filter((path) => path !== null).find((path) => readIfReadable(path)?.includes(text.trim()));
 }
 
 async function changeAll(coordinators: Coordinators, all: Reached[], change: OwnSecretsChange): Promise<void> {

@@ -6,6 +6,7 @@ import { createPrivateKey, X509Certificate, type KeyObject } from "node:crypto";
 import { existsSync, readFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { join } from "node:path";
+import { readOrEmpty } from "#shared/io/read-file.ts";
 import { certificatesIn } from "#shared/net/certificates.ts";
 import { ownAddresses, ownNames } from "#shared/net/own-names.ts";
 import { AUTHORITY_FILE } from "#shared/net/seed.ts";
@@ -13,7 +14,6 @@ import { CA_FILE, type Identity, isValidNow } from "#shared/net/served.ts";
 import type { OwnSecretsChange } from "#shared/protocol/rotation.ts";
 import { AUTHORITY_TITLE, newAuthority } from "#shared/x509/authority.ts";
 import { issuerOf, issueServer, newKey, pemOf, publicPartOf } from "#shared/x509/issue.ts";
-import { textOf } from "#shared/net/hardware.ts";
 import { CannotStart } from "./config.ts";
 import { writeWhole } from "./whole-file.ts";
 
@@ -49,18 +49,18 @@ function authorityOf(folder: string): Keyed {
   }
   // During a rotation the file has two.
   const pem = authority.certificate.toString();
-  if (!textOf(published).includes(pem.trim())) writeWhole(published, pem, { isNew: false });
+  if (!readOrEmpty(published).trim().includes(pem.trim())) writeWhole(published, pem, { isNew: false });
   return authority;
 }
 
 /** Returns the former CA, if it was replaced. Throws, and changes nothing, unless ca.pem would have the CA that signs. */
 export function replaceAuthority(folder: string, { trusted, authority }: OwnSecretsChange): string | null {
   const [secret, published] = [join(folder, AUTHORITY_FILE), join(folder, CA_FILE)];
-  const former = textOf(secret);
+  const former = readOrEmpty(secret).trim();
   const { key, certificate } = keyedIn(authority ?? former);
   if (!certificate.ca || !certificate.checkPrivateKey(key) || key.asymmetricKeyDetails?.namedCurve !== "prime256v1")
     throw new Error("authority: this is not the key and the certificate of a CA: `rex rotate ca` makes one");
-  const certificates = certificatesIn(trusted ?? textOf(published));
+  const certificates = certificatesIn(trusted ?? readOrEmpty(published).trim());
   if (!certificates.some(({ raw }) => raw.equals(certificate.raw)))
     throw new Error("trusted: the CA that signs is not among them: run `rex rotate ca` again");
   if (trusted !== undefined) writeWhole(published, certificates.join(""), { isNew: false });
@@ -100,7 +100,7 @@ export function issueIdentity(folder: string, more: readonly string[]): Identity
 
 function keptServer(folder: string, authority: Keyed): Keyed | null {
   try {
-    const kept = keyedIn(textOf(join(folder, SERVER_FILE)));
+    const kept = keyedIn(readOrEmpty(join(folder, SERVER_FILE)).trim());
     const isSound =
       kept.certificate.verify(authority.certificate.publicKey) && kept.certificate.checkPrivateKey(kept.key);
     return isSound ? kept : null;

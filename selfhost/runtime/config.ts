@@ -4,7 +4,8 @@ import { realpathSync, statSync } from "node:fs";
 import { hostname } from "node:os";
 import type { LogFormat } from "#shared/domain/coordinator-log.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
-import { hardwareAddresses, textOf } from "#shared/net/hardware.ts";
+import { readOrEmpty } from "#shared/io/read-file.ts";
+import { hardwareAddresses } from "#shared/net/hardware.ts";
 
 export interface ServeOptions {
   host: string;
@@ -109,7 +110,7 @@ export class CannotStart extends Error {
  */
 export function placeOf(objects: string): string {
   const folder = [realpathSync(objects), String(statSync(objects, { bigint: true }).ino)];
-  const machine = process.env["REX_MACHINE_ID"] || textOf("/etc/machine-id") || hostname();
+  const machine = process.env["REX_MACHINE_ID"] || readOrEmpty("/etc/machine-id").trim() || hostname();
   const parts = [machine, ...folder, ...hardwareAddresses()];
   return createHash("sha256").update(parts.join("\n")).digest("hex").slice(0, 32);
 }

@@ -9,11 +9,11 @@ import { createServer, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { json } from "node:stream/consumers";
+import { readOrEmpty } from "#shared/io/read-file.ts";
 import { CA_FILE } from "#shared/net/served.ts";
 import { type OwnSecrets, type OwnSecretsChange, zOwnSecretsChange } from "#shared/protocol/rotation.ts";
 import { replaceAuthority } from "./authority.ts";
 import type { ServedCertificate } from "./certificate.ts";
-import { textOf } from "#shared/net/hardware.ts";
 import type { Log } from "./log.ts";
 import { replaceAdminTokens, retire, type Secrets } from "./secrets.ts";
 import { forgetPair, retrustPair } from "./seeding.ts";
@@ -69,7 +69,7 @@ function change(options: KeeperOptions, { adminTokens, trusted, authority, isAlo
     if (adminTokens.length === 1) log("notice", "The administrator's token was replaced.");
   }
   if (isAboutCa) {
-    const before = textOf(join(folder, CA_FILE));
+    const before = readOrEmpty(join(folder, CA_FILE)).trim();
     const former = replaceAuthority(folder, { trusted, authority });
     if (former !== null) retire(folder, [former]);
     if (trusted !== undefined) retrustPair(folder, { before, trusted });

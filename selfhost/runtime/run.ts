@@ -15,7 +15,7 @@
  */
 import { execFile, type ChildProcess } from "node:child_process";
 import { once, setMaxListeners } from "node:events";
-import { copyFileSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { copyFileSync, existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
@@ -31,7 +31,6 @@ import { openFront, type Front } from "./front.ts";
 import { noteHttpClients } from "./http-clients.ts";
 import { complain, formatFor, logIn } from "./log.ts";
 import { staySmall } from "./memory.ts";
-import { textOf } from "#shared/net/hardware.ts";
 import { CannotStart, capnpConfig, placeOf } from "./config.ts";
 import { secretsOf, type Secrets } from "./secrets.ts";
 import { readPair, seedFolder } from "./seeding.ts";
@@ -39,6 +38,7 @@ import { StandbyLink } from "./standby.ts";
 import { makeFolder, makeLock, writeWhole } from "./whole-file.ts";
 import { goAhead, isLocked, serve, stop, type Serving } from "./workerd.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
+import { readJsonIfReadable, readOrEmpty } from "#shared/io/read-file.ts";
 import { type Keeper, openKeeper } from "./keeper.ts";
 
 const START_MS = 15_000;
@@ -191,7 +191,7 @@ async function serveFromScratch(folder: string, { keeper, ...at }: Place, secret
         COORDINATOR_OTHER_TOKEN: secrets.otherAdminToken ?? "",
         COORDINATOR_KEEPER: keeper.key,
         REX_SECRET: secrets.secret,
-        COORDINATOR_CA: textOf(join(folder, AUTHORITY_FILE)),
+        COORDINATOR_CA: readOrEmpty(join(folder, AUTHORITY_FILE)).trim(),
       },
       deadlineMs: START_MS,
     });
@@ -214,18 +214,9 @@ async function untilEnd(child: ChildProcess, folder: string, asked: Promise<void
 }
 
 function inUse(folder: string): string {
-  const holder = holderOf(join(folder, "coordinator.json"));
+  const holder = readJsonIfReadable(join(folder, "coordinator.json")) as { pid: number; url: string } | null;
   const who = holder ? ` by process ${holder.pid}, which serves ${holder.url}` : "";
   return `${folder} is in use${who}: use another --data folder, or end that process first`;
-}
-
-/** The process that serves the folder. Null if none is recorded, or if the file is incomplete. */
-function holderOf(path: string): { pid: number; url: string } | null {
-  try {
-    return JSON.parse(readFileSync(path, "utf8")) as { pid: number; url: string };
-  } catch {
-    return null;
-  }
 }
 
 async function assertPortFree(host: string, port: number): Promise<void> {

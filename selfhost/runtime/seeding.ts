@@ -3,9 +3,9 @@ import { rmSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
 import type { Pair } from "#shared/domain/standby.ts";
+import { readOrEmpty } from "#shared/io/read-file.ts";
 import { isRetired, type Seed, seedFiles, STANDBY_FILE, type StandbyFile, whyNoPair } from "#shared/net/seed.ts";
 import { zAddress } from "#shared/protocol/wire.ts";
-import { textOf } from "#shared/net/hardware.ts";
 import { CannotStart } from "./config.ts";
 import { writeWhole } from "./whole-file.ts";
 import { certificatesIn, fingerprintOf, renewedCa } from "#shared/net/certificates.ts";
@@ -20,7 +20,7 @@ const zStandbyFile = z.object({
 export function seedFolder(folder: string, seed: Seed, url: string): void {
   const obstacle = seed.standby && whyNoPair(url, seed.standby.other);
   if (obstacle) throw new CannotStart(obstacle);
-  const read = (name: string): string | null => textOf(join(folder, name)) || null;
+  const read = (name: string): string | null => readOrEmpty(join(folder, name)).trim() || null;
   // The same command line at the next start must not undo a rotation.
   if (isRetired(seed.adminToken, read)) return;
   const files = seedFiles(seed, read);
@@ -36,7 +36,7 @@ export function seedFolder(folder: string, seed: Seed, url: string): void {
 /** Null if this coordinator was not set up as a standby. `ca`: that of its certificate. */
 export function readPair(folder: string, ca: string | null): Pair | null {
   const path = join(folder, STANDBY_FILE);
-  const text = textOf(path);
+  const text = readOrEmpty(path).trim();
   if (text === "") return null;
   try {
     const { id, url, other } = zStandbyFile.parse(JSON.parse(text));

@@ -6,7 +6,7 @@ import type { Seed } from "#shared/net/seed.ts";
 import { HTTP_CLIENTS_FILE, readIdentity, type CertificateFiles, type TlsOptions } from "#shared/net/served.ts";
 import { COORDINATOR_STATE, type Served } from "./unit.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
-import { SetupError, textOf, on } from "../../agent/os/file-changes.ts";
+import { SetupError, readIfExistsForSetup, on } from "../../agent/os/file-changes.ts";
 import { isInner } from "../../agent/os/networks.ts";
 
 export interface CoordinatorSetup {
@@ -91,7 +91,7 @@ export function mustNotCutOff(host: Host, before: Served | null, { tls }: Served
   if (!before.tls) {
     throw new SetupError([`--http off: the agents still use plain http: leave it out, and move them first. ${anyway}`]);
   }
-  const seen = JSON.parse(textOf(on(host, join(COORDINATOR_STATE, HTTP_CLIENTS_FILE))) || "{}") as Record<
+  const seen = JSON.parse(readIfExistsForSetup(on(host, join(COORDINATOR_STATE, HTTP_CLIENTS_FILE))) || "{}") as Record<
     string,
     number
   >;

@@ -6,7 +6,7 @@ import { CA_FILE, type TlsOptions } from "#shared/net/served.ts";
 import { chainOf } from "./choice.ts";
 import { COORDINATOR_STATE } from "./unit.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
-import { SetupError, textOf, writeFile } from "../../agent/os/file-changes.ts";
+import { SetupError, readIfExistsForSetup, writeFile } from "../../agent/os/file-changes.ts";
 import type { Plan } from "../../agent/tools/setup/changes.ts";
 
 const HEAD = "# Written by `rex coordinator setup`. Delete this line to keep changes of your own.";
@@ -20,7 +20,7 @@ export function consoleFile(host: Host, url: string, tls: TlsOptions): Pick<Plan
   const path = join(host.configuration, "rex.toml");
   const keys = { url, token_file: join(COORDINATOR_STATE, "secrets.json"), ca_file: caFileOf(tls) };
   const lines = Object.entries(keys).flatMap(([key, value]) => (value ? [`${key} = ${JSON.stringify(value)}`] : []));
-  const present = textOf(path);
+  const present = readIfExistsForSetup(path);
   if (present === null || isOwnConsoleFile(present)) {
     const content = [HEAD, ...lines, ""].join("\n");
     return { changes: writeFile({ path, content, mode: 0o644 }, `write ${path}`, lines), tasks: [] };

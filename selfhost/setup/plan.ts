@@ -27,7 +27,7 @@ import {
 import type { Host } from "../../agent/tools/setup/host.ts";
 import { until } from "../../agent/os/wait.ts";
 import { Deadline } from "../../agent/os/deadline.ts";
-import { deleteFile, SetupError, textOf, writeFile, type Change } from "../../agent/os/file-changes.ts";
+import { deleteFile, SetupError, readIfExistsForSetup, writeFile, type Change } from "../../agent/os/file-changes.ts";
 import type { Task } from "../../agent/tools/setup/tasks.ts";
 
 export type { CoordinatorSetup };
@@ -38,7 +38,7 @@ const ANSWER_MS = 5_000;
 export async function planCoordinator(host: Host, words: CoordinatorSetup): Promise<Plan> {
   mustBeReadable([host.node, host.rex]);
   const path = join(host.units, COORDINATOR_UNIT);
-  const before = servedBy(textOf(path) ?? "");
+  const before = servedBy(readIfExistsForSetup(path) ?? "");
   const served = chooseServed(words, before, ownAddresses());
   if (words.isForced !== true) mustNotCutOff(host, before, served);
   const url = publicUrl(served, ownAddresses());

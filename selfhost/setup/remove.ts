@@ -8,7 +8,7 @@ import { isOwnConsoleFile } from "./console.ts";
 import { COORDINATOR_STATE, COORDINATOR_UNIT, RENEWAL_PATH, RENEWAL_UNIT } from "./unit.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
 import { removeIfEmpty } from "../../agent/tools/setup/purge.ts";
-import { deleteFile, SetupError, textOf, type Change, on } from "../../agent/os/file-changes.ts";
+import { deleteFile, SetupError, readIfExistsForSetup, type Change, on } from "../../agent/os/file-changes.ts";
 
 /** The directory may be a link to a place that also holds the operator's files, such as backups. */
 const OWN_FILES = new Set([
@@ -47,7 +47,7 @@ export async function planCoordinatorRemoval(host: Host, { isForced, reporting }
   const changes: Change[] = [
     ...(host.hasSystemd ? units.map((unit) => stop(host, unit)) : []),
     ...(hasState ? [deleteState(state, directory)] : []),
-    ...(isOwnConsoleFile(textOf(consoleFile) ?? "") ? deleteFile(consoleFile) : []),
+    ...(isOwnConsoleFile(readIfExistsForSetup(consoleFile) ?? "") ? deleteFile(consoleFile) : []),
     ...units.flatMap((unit) => deleteFile(join(host.units, unit))),
   ];
   const why = "If this was a standby, tell the active coordinator";

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { type Seed, seedFiles, STANDBY_FILE, type StandbyFile, whyNoPair } from "#shared/net/seed.ts";
 import { COORDINATOR_STATE, COORDINATOR_UNIT } from "./unit.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
-import { type Change, putFile, SetupError, textOf, on } from "../../agent/os/file-changes.ts";
+import { type Change, putFile, SetupError, readIfExistsForSetup, on } from "../../agent/os/file-changes.ts";
 import { indented } from "../../agent/tools/setup/tasks.ts";
 
 /** `address`: this coordinator's. `other`: the address of the one whose standby it is, now or by an earlier setup. */
@@ -15,7 +15,7 @@ export function seeding(
 ): { changes: Change[]; other: string | null } {
   const folder = on(host, COORDINATOR_STATE);
   const url = new URL(address).origin;
-  const read = (name: string): string | null => textOf(join(folder, name));
+  const read = (name: string): string | null => readIfExistsForSetup(join(folder, name));
   const files = seed ? seedFiles(seed, read) : {};
   if (!files) {
     const real = realpathSync(folder);

@@ -1,5 +1,6 @@
 /** The hardware addresses of this host. A cloned machine has the files of its original, and needs other addresses to run beside it. */
-import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
+import { readOrEmpty } from "../io/read-file.ts";
 
 const INTERFACES = "/sys/class/net";
 
@@ -9,15 +10,6 @@ export function hardwareAddresses({ withVirtual = false } = {}): string[] {
   return names
     .map((name) => `${INTERFACES}/${name}`)
     .filter((path) => withVirtual || existsSync(`${path}/device`))
-    .map((path) => textOf(`${path}/bonding_slave/perm_hwaddr`) || textOf(`${path}/address`))
+    .map((path) => readOrEmpty(`${path}/bonding_slave/perm_hwaddr`).trim() || readOrEmpty(`${path}/address`).trim())
     .toSorted();
-}
-
-/** Empty if the file cannot be read. */
-export function textOf(path: string): string {
-  try {
-    return readFileSync(path, "utf8").trim();
-  } catch {
-    return "";
-  }
 }

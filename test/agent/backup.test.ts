@@ -17,13 +17,13 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pino } from "pino";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { Backups } from "../../agent/backup/backups.ts";
 import { DUE_FILE } from "../../agent/config/backup-keys.ts";
 import { BackupHost } from "../../agent/member/backup/host.ts";
 import { readConfig } from "../../agent/config/config.ts";
 import { JobRunner } from "../../agent/member/jobs/runner.ts";
 import { Deadline } from "../../agent/os/deadline.ts";
-import { readIfThere } from "../../agent/os/files.ts";
 import { isAlive } from "../../agent/os/processes.ts";
 import { run } from "../live/support/disks.ts";
 import { eventually } from "../live/support/eventually.ts";
@@ -38,7 +38,7 @@ let home: string;
 
 const at = (name: string) => join(home, name);
 const hangs = () => `sleep 300 & echo $! >${at("pid")}; wait`;
-const untilHanging = () => eventually("the command", () => Number(readIfThere(at("pid"))) || null);
+const untilHanging = () => eventually("the command", () => Number(readIfExists(at("pid"))) || null);
 
 beforeEach(() => {
   home = mkdtempSync(join(tmpdir(), "interrex-backup-"));

@@ -14,11 +14,13 @@ const LAYERS: [folder: string, layers: string][] = [
   ["", "shared/core|cli"],
   ["", "shared/core|worker/web"],
   ["", "shared/net|worker"],
+  ["", "shared/io|worker"],
   ["", "shared/core/cluster|agent"],
   // Planted faults are hunted in a copy that has only shared/ and test/simulator/ beside these tests.
   ["", "test/core|test/domain|agent|worker|cli  worker/web"],
   ["", "test/core|test/domain|test/harness"],
   ["shared/", "domain  core|protocol|net|x509"],
+  ["shared/", "io  net"],
   ["shared/core/", "cluster|member"],
   ["shared/core/", "member  shell|cluster"],
   [

@@ -1,6 +1,7 @@
 /** The directory of a recovery. Until that has succeeded a file in it says so, and names the process that works there. */
-import { readFileSync, realpathSync } from "node:fs";
+import { realpathSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { readIfReadable } from "#shared/io/read-file.ts";
 import { RecoveryFailure, type RecoveryPlace } from "./driver.ts";
 import { killAll } from "../../guardian/kill.ts";
 import type { RunAs } from "../../os/account.ts";
@@ -159,11 +160,8 @@ function isPlainDirectory(path: string): boolean {
 
 /** A pid with the time of its start, so that no later process has the same; null if it does not live. */
 function identityOf(pid: number): string | null {
-  try {
-    const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
-    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-    return fields[0] === "Z" ? null : `${pid} ${fields[19]}`;
-  } catch {
-    return null;
-  }
+  const stat = readIfReadable(`/proc/${pid}/stat`, "latin1");
+  if (stat === null) return null;
+  const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+  return fields[0] === "Z" ? null : `${pid} ${fields[19]}`;
 }

@@ -11,8 +11,9 @@ import {
   isSameVersion,
   NO_CONFIG,
 } from "#shared/domain/server-config.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { readIfThere, writeDurably } from "../../os/files.ts";
+import { writeDurably } from "../../os/files.ts";
 import { serverProcesses } from "../../os/processes.ts";
 import { until } from "../../os/wait.ts";
 import type { OrdersNow } from "../conditions.ts";
@@ -273,7 +274,7 @@ export class ConfigKeeper implements ConfigDriver {
   #load(): Stored {
     const { stateDirectory } = this.#configurer.host;
     try {
-      const text = stateDirectory === undefined ? null : readIfThere(join(stateDirectory, FILE));
+      const text = stateDirectory === undefined ? null : readIfExists(join(stateDirectory, FILE));
       const stored = JSON.parse(text ?? "null") as Stored | null;
       return stored?.document.settings && stored.former.settings ? stored : NOTHING;
     } catch {

@@ -1,6 +1,7 @@
 /** The arguments with which the agent starts `mysqld`, and the persisted variables that would override them. */
 import { join } from "node:path";
-import { readIfThere, writeDurably } from "../../os/files.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
+import { writeDurably } from "../../os/files.ts";
 import { Refusal } from "../refusal.ts";
 import { argumentsOf, type Program } from "../binlog/server/start.ts";
 import { givenAtStart } from "../binlog/settings.ts";
@@ -53,7 +54,7 @@ function* variablesIn(group: Group): Generator<{ group: Group; name: string; val
 function read(dataDirectory: string): Group {
   const path = join(dataDirectory, FILE);
   try {
-    return JSON.parse(readIfThere(path) || "{}") as Group;
+    return JSON.parse(readIfExists(path) || "{}") as Group;
   } catch (error) {
     // The parser's message may quote a value.
     const why = error instanceof SyntaxError ? "it is not JSON" : String(error);

@@ -5,10 +5,11 @@
 import { join } from "node:path";
 import * as z from "zod";
 import type { Address, Coordinators } from "#shared/domain/standby.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { addressOf, mayFollow } from "#shared/net/way.ts";
 import { zAddress, zCoordinators } from "#shared/protocol/wire.ts";
 import type { AgentConfig } from "../../config/config.ts";
-import { readIfThere, writeDurably } from "../../os/files.ts";
+import { writeDurably } from "../../os/files.ts";
 import { renewedCa } from "#shared/net/certificates.ts";
 
 const zKnown = z.strictObject({
@@ -123,7 +124,7 @@ export class Addresses {
 
   #read(): Known | null {
     try {
-      const text = readIfThere(this.#path);
+      const text = readIfExists(this.#path);
       return text === null ? null : zKnown.parse(JSON.parse(text));
     } catch (error) {
       const why = (error as NodeJS.ErrnoException).code ?? "damaged or of another format";

@@ -1,5 +1,6 @@
 /** Finds what a server listens on, in the kernel's tables: no setting of any engine has to be known for that. */
 import { readFileSync } from "node:fs";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { isServerOf, parentOf, serverProcesses } from "../../os/processes.ts";
 import { socketsOf } from "../../os/sockets.ts";
 
@@ -118,11 +119,6 @@ export function countIn(text: string, port: number): number {
 
 /** Spec: KERNEL-3 */
 function readTable(file: string): string {
-  try {
-    return readFileSync(file, "ascii");
-  } catch (error) {
-    // A kernel without IPv6 has no such table. Any other table that cannot be read may list unsent bytes.
-    if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
-    return "";
-  }
+  // A kernel without IPv6 has no such table. Any other table that cannot be read may list unsent bytes.
+  return readIfExists(file, "ascii") ?? "";
 }

@@ -5,8 +5,9 @@
  * The rules end with the boot and with the network namespace, so the record names both. It needs no fsync: a crash
  * that loses the file ends the boot as well.
  */
-import { readFileSync, readlinkSync, rmSync } from "node:fs";
+import { readlinkSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { readBootId } from "../../os/clocks.ts";
 import { replaceWhole } from "../../os/files.ts";
 
@@ -21,12 +22,8 @@ export class FirewallRecord {
 
   /** Whether the kernel was given these rules, and was not seen to remove them; null without a record. */
   get mayStand(): boolean | null {
-    try {
-      return readFileSync(this.#path, "utf8") === this.#content();
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
-      throw error;
-    }
+    const recorded = readIfExists(this.#path);
+    return recorded === null ? null : recorded === this.#content();
   }
 
   /** Called before the kernel is given the rules. */

@@ -9,8 +9,9 @@
 import { join } from "node:path";
 import * as z from "zod";
 import type { Peer } from "#shared/domain/messages.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { zEndpoint, zName } from "#shared/protocol/wire.ts";
-import { readIfThere, writeDurably } from "../../os/files.ts";
+import { writeDurably } from "../../os/files.ts";
 
 /** Beyond this number, the oldest hosts that no reply names any more are dropped. */
 const MAX_PEERS = 256;
@@ -49,7 +50,7 @@ export class AddressBook implements AddressBookPort {
   /** What was stored; null if there is nothing, or if it cannot be used, which is reported. Never throws. */
   read(): Acquaintance | null {
     try {
-      const text = readIfThere(this.#path);
+      const text = readIfExists(this.#path);
       if (text === null) return null;
       const { format: _, ...known } = zBook.parse(JSON.parse(text));
       this.#kept = textOf(known);

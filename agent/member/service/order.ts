@@ -2,9 +2,10 @@
  * How the server's service unit and the agent talk: two small files in the state directory. The unit writes its order, and
  * the agent copies it into the answer once the server may stop, or has started. An order ends with its boot.
  */
-import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { HostOrder } from "#shared/domain/messages.ts";
+import { readOrEmpty } from "#shared/io/read-file.ts";
 import { readBootId } from "../../os/clocks.ts";
 
 export class OrderFiles {
@@ -20,17 +21,17 @@ export class OrderFiles {
   }
 
   get order(): HostOrder | undefined {
-    const text = textOf(this.#order);
+    const text = readOrEmpty(this.#order);
     return (["stop", "start"] as const).find((order) => text === this.#textOf(order));
   }
 
   /** Also in an earlier boot. */
   get wasStopped(): boolean {
-    return textOf(this.#order).startsWith("stop ");
+    return readOrEmpty(this.#order).startsWith("stop ");
   }
 
   isAnswered(order: HostOrder): boolean {
-    return textOf(this.#answer) === this.#textOf(order);
+    return readOrEmpty(this.#answer) === this.#textOf(order);
   }
 
   /** Throws the system's error, as `answer` does. */
@@ -51,14 +52,5 @@ export class OrderFiles {
 
   #textOf(order: HostOrder): string {
     return `${order} ${this.#bootId}\n`;
-  }
-}
-
-/** This is asked with every poll, and an exception would cost more than the rest. */
-function textOf(path: string): string {
-  try {
-    return existsSync(path) ? readFileSync(path, "utf8") : "";
-  } catch {
-    return "";
   }
 }

@@ -1,7 +1,8 @@
 /** What the running agent has read from its files. Setup compares that with their present content. */
 import { createHash } from "node:crypto";
-import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { readJsonIfReadable } from "#shared/io/read-file.ts";
 import { ConfigError, parseConfig, readText, type AgentConfig } from "../../config/config.ts";
 
 export const LOADED_FILE = "loaded.json";
@@ -58,11 +59,7 @@ export function hasLoaded(stateDirectory: string, pid: number, file: string): bo
 }
 
 function readNote(stateDirectory: string): Loaded | null {
-  try {
-    return JSON.parse(readFileSync(join(stateDirectory, LOADED_FILE), "utf8")) as Loaded | null;
-  } catch {
-    return null;
-  }
+  return readJsonIfReadable(join(stateDirectory, LOADED_FILE)) as Loaded | null;
 }
 
 function digestOf(text: string): string {

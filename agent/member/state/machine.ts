@@ -1,7 +1,8 @@
 /** Tells a host that has rebooted from a copy of it. Spec: ID-16 */
 import { createHash } from "node:crypto";
 import { existsSync, realpathSync, statSync } from "node:fs";
-import { hardwareAddresses, textOf } from "#shared/net/hardware.ts";
+import { readOrEmpty } from "#shared/io/read-file.ts";
+import { hardwareAddresses } from "#shared/net/hardware.ts";
 
 /** A digest of this machine and of the state directory; undefined where a copy could have the same. */
 export function readMachine(stateDirectory: string): string | undefined {
@@ -10,7 +11,7 @@ export function readMachine(stateDirectory: string): string | undefined {
   const isSystemContainer = cards.length === 0 && existsSync("/run/systemd/system");
   const addresses = isSystemContainer ? hardwareAddresses({ withVirtual: true }).filter(isUnique) : cards;
   if (addresses.length === 0) return undefined;
-  const ids = ["/etc/machine-id", "/sys/class/dmi/id/product_uuid"].map(textOf);
+  const ids = ["/etc/machine-id", "/sys/class/dmi/id/product_uuid"].map((path) => readOrEmpty(path).trim());
   const directory = [realpathSync(stateDirectory), statSync(stateDirectory, { bigint: true }).ino];
   return createHash("sha256")
     .update([...ids, ...addresses, ...directory].join("\n"))

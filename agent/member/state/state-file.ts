@@ -4,13 +4,14 @@
  * can never damage the other file.
  */
 import { randomBytes } from "node:crypto";
-import { constants, existsSync, fsyncSync, readFileSync, rmSync } from "node:fs";
+import { constants, existsSync, fsyncSync, rmSync } from "node:fs";
 import { open } from "node:fs/promises";
 import { join } from "node:path";
 import * as z from "zod";
 import { isExtension } from "#shared/core/member/lease.ts";
 import type { MemberDurable } from "#shared/core/member/state.ts";
 import { furtherPosition, type Position } from "#shared/domain/position.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { readJson } from "../../os/json.ts";
 import { replaceWhole, syncDirectory } from "../../os/files.ts";
 import {
@@ -128,7 +129,7 @@ export class StateFile {
 
   /** What was stored; null when nothing was yet. A damaged state is refused, never guessed at. Spec: ID-3 */
   read(): MemberDurable | null {
-    const text = readIfThere(this.#stateJson);
+    const text = readStateText(this.#stateJson);
     if (text === null) return null;
     const state = readJson(text, zState);
     if (!state || !isConsistent(state)) {
@@ -138,7 +139,7 @@ export class StateFile {
     }
     const { format: _, ...durable } = state;
     // A missing or torn lease file only means that no lease is held: the agent then fences.
-    const kept = readJson(readIfThere(this.#leaseJson) ?? "", zLease);
+    const kept = readJson(readStateText(this.#leaseJson) ?? "", zLease);
     const newer = kept && kept.version > durable.version ? { version: kept.version, mac: kept.mac } : {};
     const ownEpoch = durable.ownEpoch ?? durable.attempted;
     return {
@@ -261,11 +262,10 @@ function furtherOf(
   return furtherPosition(state.furthest, kept.furthest);
 }
 
-function readIfThere(path: string): string | null {
+function readStateText(path: string): string | null {
   try {
-    return readFileSync(path, "utf8");
+    return readIfExists(path);
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
     throw new StateFileError(`state file ${path} cannot be read (${(error as NodeJS.ErrnoException).code})`);
   }
 }

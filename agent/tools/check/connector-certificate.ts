@@ -1,5 +1,6 @@
 /** Checks the certificate of a connector that ends TLS, whether it can be renewed, and the CA by which it verifies servers. */
 import { existsSync, readFileSync, statSync } from "node:fs";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { certificatesIn } from "#shared/net/certificates.ts";
 import type { CertificateFiles } from "#shared/net/served.ts";
 import type { AgentConfig } from "../../config/config.ts";
@@ -13,7 +14,6 @@ import {
 import { namesOf, requestCertificate } from "../../member/connector/certificate/request.ts";
 import { Addresses, configuredFor } from "../../member/coordinator/addresses.ts";
 import { failing, judgeExpiry, type Requirement, type Verdict, warning, well } from "../../engine/requirements.ts";
-import { readIfThere } from "../../os/files.ts";
 
 const HARM = "clients that verify it cannot connect after it expires";
 const SOON_DAYS = 14;
@@ -97,7 +97,7 @@ async function judgeIssued(config: AgentConfig): Promise<Verdict> {
 
 function storedEnd(config: AgentConfig): string | null {
   try {
-    return identityIn(readIfThere(storedFile(config)) ?? "", "dataservice").certificate.validTo;
+    return identityIn(readIfExists(storedFile(config)) ?? "", "dataservice").certificate.validTo;
   } catch {
     return null;
   }

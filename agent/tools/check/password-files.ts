@@ -2,8 +2,8 @@
  * Finds what people cannot see in a password file, and what makes a login fail. A password may hold any character, so these
  * are warnings. No line is quoted.
  */
-import { readFileSync } from "node:fs";
 import { type Misprint, misprintIn } from "#shared/domain/misprints.ts";
+import { readIfReadable } from "#shared/io/read-file.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import { passwordFileFault } from "../../member/connector/password-file.ts";
 import { type Requirement, type Verdict, warning } from "../../engine/requirements.ts";
@@ -40,12 +40,8 @@ function judgeFile(path: string | undefined, judge: (line: string) => Misprint |
 
 /** A file that cannot be read is reported by whoever needs it. */
 function linesOf(path: string | undefined): string[] {
-  try {
-    const text = path === undefined ? "" : readFileSync(path, "utf8");
-    return text.replace(/^\uFEFF/, "").split(/\r*\n/);
-  } catch {
-    return [];
-  }
+  const text = path === undefined ? "" : readIfReadable(path);
+  return text?.replace(/^\uFEFF/, "").split(/\r*\n/) ?? [];
 }
 
 /** libpq trims nothing. */

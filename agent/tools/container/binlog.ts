@@ -9,7 +9,7 @@ import { withBlock } from "../../os/file-blocks.ts";
 import { passwordsFile, type Host } from "../setup/host.ts";
 import type { Image } from "./image.ts";
 import type { Volume } from "./volume.ts";
-import { putFile, SetupError, textOf } from "../../os/file-changes.ts";
+import { putFile, SetupError, readIfExistsForSetup } from "../../os/file-changes.ts";
 
 const SOCKETS = "/run/mysqld";
 /** It is read after what has come from the primary, and before the agent's files. */
@@ -59,7 +59,7 @@ export function binlogImage(engine: "mariadb" | "mysql", program: string, { host
     admitAgent: async () => {
       const path = passwordsFile(host);
       const lines = ["[root]", lineOf(["password", rootPassword(engine, process.env)])];
-      const content = withBlock(textOf(path) ?? "", { title: "the agent's login", lines, place: "last" });
+      const content = withBlock(readIfExistsForSetup(path) ?? "", { title: "the agent's login", lines, place: "last" });
       putFile({ path, content, mode: 0o600 });
     },
   };
@@ -86,7 +86,9 @@ export function optionsIn(command: readonly string[]): [name: string, value: str
 export function rootPassword(engine: "mariadb" | "mysql", env: NodeJS.ProcessEnv): string {
   const names = [...(engine === "mariadb" ? ["MARIADB_ROOT_PASSWORD"] : []), "MYSQL_ROOT_PASSWORD"];
   const isSet = (pattern: RegExp): boolean => Object.keys(env).some((name) => pattern.test(name) && env[name]);
-  const given = names.map((name) => env[name] || textOf(env[`${name}_FILE`] ?? "")?.replace(/\n+$/, "")).find(Boolean);
+  const given = names
+    .map((name) => env[name] || readIfExistsForSetup(env[`${name}_FILE`] ?? "")?.replace(/\n+$/, ""))
+    .find(Boolean);
   if (!isSet(/^(?:MARIADB|MYSQL)_RANDOM_ROOT_PASSWORD$/)) {
     if (given !== undefined) return given;
     if (isSet(/^(?:MARIADB_ALLOW_EMPTY_ROOT|MYSQL_ALLOW_EMPTY)_PASSWORD$/)) return "";

@@ -12,7 +12,7 @@ import type { SetupOptions } from "../setup/server.ts";
 import type { Image } from "./image.ts";
 import type { ContainerServer } from "./server.ts";
 import type { Volume } from "./volume.ts";
-import { SetupError, textOf } from "../../os/file-changes.ts";
+import { SetupError, readIfExistsForSetup } from "../../os/file-changes.ts";
 
 const USUAL_JOIN_FILE = "/run/interrex-join/line";
 const PATIENCE_MS = 600_000;
@@ -108,7 +108,7 @@ function awaitLine(host: Host, typed: SetupOptions): Promise<{ line: string; vie
   const file = typed.join || process.env["REX_JOIN_FILE"] || USUAL_JOIN_FILE;
   if (file.includes("rex_join_")) throw new SetupError(["REX_JOIN_FILE is to name a file, and holds the line itself"]);
   const attempt = async () => {
-    const line = textOf(file) ?? "";
+    const line = readIfExistsForSetup(file) ?? "";
     if (!line.includes("rex_join_"))
       throw new SetupError([`${file} has no join line: mount this host's line of \`rex create --join\` there`]);
     const view = await (await joiningBy(host, typed, line)).look();

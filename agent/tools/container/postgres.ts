@@ -2,10 +2,11 @@
 import { appendFileSync, existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { Readable } from "node:stream";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { requiredSettings } from "../../engine/postgres/files/control-file.ts";
 import { lockFileSocket } from "../../engine/postgres/host/postmaster.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { readIfThere, writeDurably } from "../../os/files.ts";
+import { writeDurably } from "../../os/files.ts";
 import { lastOutput, run, runSync } from "../../os/programs.ts";
 import { putBlock } from "../../os/file-blocks.ts";
 import type { Image } from "./image.ts";
@@ -48,7 +49,7 @@ export function postgresImage(program: string, { data, configuration }: Volume, 
     admitAgent: async () => {
       const rules = join(data, "pg_hba.conf");
       if (!existsSync(rules)) return;
-      if (!/^local\s+all\s+all\s+trust/m.test(readIfThere(rules) ?? "")) {
+      if (!/^local\s+all\s+all\s+trust/m.test(readIfExists(rules) ?? "")) {
         const block = { title: "the agent", lines: ["local all postgres peer"], place: "first" } as const;
         for (const change of putBlock(rules, block)) await change.apply();
       }
@@ -86,7 +87,7 @@ function raisedLimits(program: string, data: string, startArgs: string[]): strin
 }
 
 function mustBeSameVersion(program: string, data: string | null): void {
-  const made = data === null ? undefined : readIfThere(join(data, "PG_VERSION"))?.trim();
+  const made = data === null ? undefined : readIfExists(join(data, "PG_VERSION"))?.trim();
   if (made === undefined) return;
   const own = /\) (\d+)/.exec(runSync({ file: program, args: ["--version"] }, { timeoutMs: QUESTION_MS }).stdout)?.[1];
   if (own === undefined || own === made) return;

@@ -1,7 +1,7 @@
 /** Finds the address at which the other hosts reach this one. */
-import { readFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { networkInterfaces, type NetworkInterfaceInfo } from "node:os";
+import { readIfReadable } from "#shared/io/read-file.ts";
 import type { ServerFacts } from "./server.ts";
 import { shortened } from "../../os/networks.ts";
 
@@ -81,14 +81,8 @@ export function takenPorts(): Set<number> {
 }
 
 function socketTables(): string[] {
-  return ["/proc/self/net/tcp", "/proc/self/net/tcp6"].flatMap((path) => {
-    try {
-      return [readFileSync(path, "ascii")];
-    } catch {
-      // A kernel without IPv6 has no such table.
-      return [];
-    }
-  });
+  // A kernel without IPv6 has no such table.
+  return ["/proc/self/net/tcp", "/proc/self/net/tcp6"].flatMap((path) => readIfReadable(path, "ascii") ?? []);
 }
 
 const ESTABLISHED = "01";

@@ -1,7 +1,7 @@
 /** What the host was like before Interrex: setup writes it once, and removal restores it. */
-import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
+import { readJsonIfReadable } from "#shared/io/read-file.ts";
 import type { Host } from "./host.ts";
 
 const zBefore = z.object({
@@ -19,11 +19,7 @@ export const beforeFile = (host: Host): string => join(host.configuration, "befo
 
 /** Null if nothing was stored, or it cannot be read. */
 export function readBefore(host: Host): Before | null {
-  try {
-    return zBefore.parse(JSON.parse(readFileSync(beforeFile(host), "utf8")));
-  } catch {
-    return null;
-  }
+  return zBefore.safeParse(readJsonIfReadable(beforeFile(host))).data ?? null;
 }
 
 /** A server that the agent has started runs in the agent's unit. Only the stored note names its earlier unit. */

@@ -16,11 +16,11 @@ import type { FoundServer, SetupOptions } from "./server.ts";
 import { softwareOf } from "./software.ts";
 import { parseToml, TABLES, zConfig } from "../../config/keys.ts";
 import { inForce, rotatedIn } from "../../config/rotated-secrets.ts";
-import { SetupError, textOf, writeFile, type Change } from "../../os/file-changes.ts";
+import { SetupError, readIfExistsForSetup, writeFile, type Change } from "../../os/file-changes.ts";
 
 export function readConfigured(host: Host): ConfigValues | null {
   const path = agentFile(host);
-  const text = textOf(path);
+  const text = readIfExistsForSetup(path);
   if (text === null) return null;
   try {
     const { top, tables } = valuesOf(normalized(parseToml(text), zConfig));
@@ -65,7 +65,7 @@ export function engineIn(configured: ConfigValues | null): EngineName | undefine
 
 export function readToken(host: Host, { tokenFile: typed }: SetupOptions): string {
   const path = typed ?? tokenFile(host);
-  const text = textOf(path);
+  const text = readIfExistsForSetup(path);
   if (text === null) {
     const why = typed === undefined ? "--token-file is missing" : `--token-file ${typed}: there is no such file`;
     throw new SetupError([
@@ -81,7 +81,7 @@ export function readToken(host: Host, { tokenFile: typed }: SetupOptions): strin
 
 export function writeToken(host: Host, token: string): Change[] {
   const path = tokenFile(host);
-  const [present, { rotated }] = [textOf(path)?.trim(), rotatedIn(host.state)];
+  const [present, { rotated }] = [readIfExistsForSetup(path)?.trim(), rotatedIn(host.state)];
   // A join line that is typed again has a token that the agent has exchanged since.
   const isExchanged =
     present !== undefined &&

@@ -8,7 +8,7 @@ import { systemctl } from "./changes.ts";
 import type { Host } from "./host.ts";
 import type { LocalServer } from "./server.ts";
 import { softwareOf } from "./software.ts";
-import { putFile, SetupError, textOf, type Change } from "../../os/file-changes.ts";
+import { putFile, SetupError, readIfExistsForSetup, type Change } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
 
 export const formerManagerFile = (host: Host): string => join(host.configuration, "former-manager.json");
@@ -90,7 +90,7 @@ async function keepRuntimeDirectories(host: Host, units: string[]): Promise<() =
 export function formerManagerTasks(host: Host): Task[] {
   let units: string[];
   try {
-    ({ units } = zFormer.parse(JSON.parse(textOf(formerManagerFile(host)) ?? "")));
+    ({ units } = zFormer.parse(JSON.parse(readIfExistsForSetup(formerManagerFile(host)) ?? "")));
   } catch {
     return [];
   }

@@ -19,7 +19,7 @@ import { findServers, serverAt, softwareOf } from "./software.ts";
 import { socketChanges } from "./socket-unit.ts";
 import { giveStartBack } from "./starter.ts";
 import { unitOf } from "../../os/processes.ts";
-import { deleteFile, SetupError, textOf, type Change } from "../../os/file-changes.ts";
+import { deleteFile, SetupError, readIfExistsForSetup, type Change } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
 import * as units from "./units.ts";
 
@@ -103,7 +103,7 @@ async function stopUnits(host: Host, names: string[]): Promise<Change[]> {
   if (!host.hasSystemd) return [];
   const changes: Change[] = [];
   for (const unit of names) {
-    if (textOf(join(host.units, unit)) === null) continue;
+    if (readIfExistsForSetup(join(host.units, unit)) === null) continue;
     // Stopping this unit would stop the server.
     const mayStop = unit !== units.SHUTDOWN_UNIT;
     const isActive = mayStop && (await unitIs(host, "is-active", unit)) === "active";

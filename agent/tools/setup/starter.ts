@@ -9,7 +9,7 @@ import { softwareOf } from "./software.ts";
 import { DROP_IN } from "../../member/service/control-groups.ts";
 import { unitText } from "./unit-files.ts";
 import { serverDropIn, wantingDropIn } from "./units.ts";
-import { deleteFile, putFile, textOf, writeFile, type Change, on } from "../../os/file-changes.ts";
+import { deleteFile, putFile, readIfExistsForSetup, writeFile, type Change, on } from "../../os/file-changes.ts";
 import type { Starter } from "./before.ts";
 
 const DEBIANS_UNIT = "postgresql.service";
@@ -22,7 +22,7 @@ export async function takeStart(host: Host, found: FoundServer): Promise<Change[
   if (starter.kind !== "debian") return [];
   const command = softwareOf(found.server).startCommand(host, found);
   const path = on(host, starter.startFile);
-  const before = textOf(path) ?? "";
+  const before = readIfExistsForSetup(path) ?? "";
   if (startWord(before) === "disabled") return [];
   const what = `leave the server's start to the agent: '${startWord(before)}' becomes 'disabled' in ${path}`;
   const details = [`in MAINTENANCE you start it yourself: ${command}`];
@@ -90,7 +90,7 @@ async function letStart(host: Host, starter: Starter, wasEnabled: boolean): Prom
   switch (starter.kind) {
     case "debian": {
       const path = on(host, starter.startFile);
-      const after = enableStart(textOf(path) ?? "");
+      const after = enableStart(readIfExistsForSetup(path) ?? "");
       if (after === null) return [];
       const what = `let ${starter.unit} start again: '${startWord(after)}' in ${path}`;
       return [{ what, details: [], apply: () => replaceText(host, path, after) }];

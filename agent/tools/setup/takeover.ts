@@ -10,7 +10,7 @@ import type { FoundServer } from "./server.ts";
 import { softwareOf } from "./software.ts";
 import { takeStart } from "./starter.ts";
 import { isEmptyDirectory } from "./unit-files.ts";
-import { textOf, type Change } from "../../os/file-changes.ts";
+import { readIfExistsForSetup, type Change } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
 import type { Starter } from "./before.ts";
 import * as units from "./units.ts";
@@ -29,14 +29,14 @@ export async function startOf(
   const [path, unit] = [units.TAKEOVER_PATH, units.TAKEOVER_UNIT];
   const taken = [...softwareOf(found.server).startReadOnly(host, found), ...(await takeStart(host, found))];
   if (isFounded || taken.length === 0) {
-    const isWaiting = textOf(join(host.units, path)) !== null;
+    const isWaiting = readIfExistsForSetup(join(host.units, path)) !== null;
     const waited: Change = {
       what: `take ${path} away: its work is done`,
       details: [],
       apply: async () => {
         // Its own service runs this command too, and may have been quicker.
         const unlessGone = (error: unknown): void => {
-          if (textOf(join(host.units, path)) !== null) throw error;
+          if (readIfExistsForSetup(join(host.units, path)) !== null) throw error;
         };
         if (host.hasSystemd) await systemctl(host, "disable", "--now", path).catch(unlessGone);
         for (const name of [path, unit]) rmSync(join(host.units, name), { force: true });
@@ -74,7 +74,7 @@ export async function startOf(
  * `wasFounded`: whether the dataservice was bootstrapped when this command looked.
  */
 export async function takeOverAfterBootstrap(host: Host, values: ConfigValues, wasFounded: boolean): Promise<void> {
-  if (wasFounded || !host.hasSystemd || textOf(join(host.units, units.TAKEOVER_UNIT)) === null) return;
+  if (wasFounded || !host.hasSystemd || readIfExistsForSetup(join(host.units, units.TAKEOVER_UNIT)) === null) return;
   // This also ends a service that is running this command, and starts it again.
   if (readState(values)?.founded === true) await systemctl(host, "restart", "--no-block", units.TAKEOVER_UNIT);
 }

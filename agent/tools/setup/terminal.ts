@@ -3,7 +3,7 @@ import { createInterface } from "node:readline/promises";
 import { Writable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { isatty } from "node:tty";
-import { SetupError, textOf } from "../../os/file-changes.ts";
+import { SetupError, readIfExistsForSetup } from "../../os/file-changes.ts";
 
 export const hasTerminal = (): boolean => isatty(0) && isatty(2);
 
@@ -11,7 +11,7 @@ export const hasTerminal = (): boolean => isatty(0) && isatty(2);
 export async function readJoinLine(source: string): Promise<string> {
   if (source.includes("rex_join_")) return source;
   if (source !== "-") {
-    const content = textOf(source);
+    const content = readIfExistsForSetup(source);
     if (content === null) throw new SetupError(["--join names neither a file nor a line of `rex create --join`"]);
     return content;
   }

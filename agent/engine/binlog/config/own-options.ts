@@ -5,7 +5,7 @@
 import { existsSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { blockIn, deleteBlock, dissolveBlock, putBlock } from "../../../os/file-blocks.ts";
-import { deleteFile, textOf, writeFile, type Change, on } from "../../../os/file-changes.ts";
+import { deleteFile, readIfExistsForSetup, writeFile, type Change, on } from "../../../os/file-changes.ts";
 
 /** The one that is read last comes first. */
 const OPTION_FILES = ["/etc/mysql/my.cnf", "/etc/my.cnf"] as const;
@@ -29,7 +29,7 @@ export class OwnOptions {
 
   /** The settings that are there now. */
   get settings(): string[] {
-    const text = textOf(this.path) ?? "";
+    const text = readIfExistsForSetup(this.path) ?? "";
     return (this.#isBlock ? blockIn(text, this.#title) : text.split("\n")).filter((line) => line.includes(" = "));
   }
 
@@ -45,11 +45,11 @@ export class OwnOptions {
 
   /** Leaves the options in force as the operator's own: in the file `name` of the same directory, or where they are. */
   dissolve(name: string): Change[] {
-    const text = this.#isBlock ? null : textOf(this.path);
-    const lines = blockIn(textOf(this.#main) ?? "", this.#title).filter((line) => /^[^#]/.test(line));
+    const text = this.#isBlock ? null : readIfExistsForSetup(this.path);
+    const lines = blockIn(readIfExistsForSetup(this.#main) ?? "", this.#title).filter((line) => /^[^#]/.test(line));
     if (text === null) return dissolveBlock(this.#main, this.#title, lines);
     const path = join(dirname(this.path), name);
-    const content = (textOf(path) ?? "") + text.replaceAll(/^#.*\n/gm, "");
+    const content = (readIfExistsForSetup(path) ?? "") + text.replaceAll(/^#.*\n/gm, "");
     const { mode, uid, gid } = statSync(this.path);
     return [
       ...writeFile(
@@ -72,6 +72,6 @@ function readableBy(gid: number): { mode: number; owner?: { uid: number; gid: nu
 }
 
 function lastDirectoryOf(host: { root: string }, file: string): string | undefined {
-  const found = [...(textOf(on(host, file)) ?? "").matchAll(/^\s*!includedir\s+(\S+)/gm)].at(-1)?.[1];
+  const found = [...(readIfExistsForSetup(on(host, file)) ?? "").matchAll(/^\s*!includedir\s+(\S+)/gm)].at(-1)?.[1];
   return found === "." ? dirname(file) : found?.replace(/(?<=.)\/+$/, "");
 }

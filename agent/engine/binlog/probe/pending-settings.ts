@@ -7,8 +7,9 @@ import { statSync } from "node:fs";
 import { join } from "node:path";
 import { variableOf } from "#shared/domain/host-settings.ts";
 import type { ProblemReport } from "#shared/domain/messages.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { readIfThere, writeDurably } from "../../../os/files.ts";
+import { writeDurably } from "../../../os/files.ts";
 import { problemReport } from "../../engine.ts";
 import { codeOf, isServerRefusal, UNKNOWN_VARIABLE, type Ask } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
@@ -151,7 +152,7 @@ function digestsOf(settings: Settings): Settings {
 /** Null where no start was noted, or the file is damaged. */
 function readStart(file: string): Start | null {
   try {
-    return JSON.parse(readIfThere(file) ?? "null") as Start | null;
+    return JSON.parse(readIfExists(file) ?? "null") as Start | null;
   } catch {
     return null;
   }

@@ -9,9 +9,10 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import { commitTimesText } from "#shared/domain/commit-times.ts";
 import { errantText } from "#shared/domain/errant.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { jobOf } from "../../../os/job.ts";
 import { lockData } from "../../../os/lock.ts";
-import { readIfThere, sizeOf, syncDirectory, writeDurably } from "../../../os/files.ts";
+import { sizeOf, syncDirectory, writeDurably } from "../../../os/files.ts";
 import { serverProcesses } from "../../../os/processes.ts";
 import { assertNotCancelled, assertOk, Refusal } from "../../refusal.ts";
 import type { Copying, EngineOutcome } from "../../engine.ts";
@@ -107,7 +108,7 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
   const fresh = `${data}.clone-${moment}`;
   const places = { data, fresh, copy: fresh, old: `${data}.${control.oldAs}-${moment}` };
   const isNew = isWithoutData(data);
-  const earlier = readIfThere(join(data, UNTRIED));
+  const earlier = readIfExists(join(data, UNTRIED));
   let how = allowed.command === "" ? copier.name : "clone_command";
   try {
     const elsewhere = filesOutside(options, await readDefaults(options, control.deadline, copier.program.name));

@@ -1,7 +1,7 @@
 /** The password of the account with which replicas stream, in this host's password file and in its server. */
 import { createHash } from "node:crypto";
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { readIfThere } from "../../../os/files.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { serverProcesses } from "../../../os/processes.ts";
 import { blockIn, putBlock } from "../../../os/file-blocks.ts";
 import type { Engine } from "../../engine.ts";
@@ -78,7 +78,7 @@ export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boo
   };
   return {
     ...(!isMysql && { repair }),
-    isFromSetup: () => passwordFile !== null && blockIn(readIfThere(passwordFile) ?? "", LOGIN_BLOCK).length > 0,
+    isFromSetup: () => passwordFile !== null && blockIn(readIfExists(passwordFile) ?? "", LOGIN_BLOCK).length > 0,
     isStored: (given) => passwordOf(passwordFile, LOGIN) === asUsed(given),
     store: async (given) => {
       const block = {

@@ -6,7 +6,8 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import type { ProblemReport } from "#shared/domain/messages.ts";
-import { readIfThere, writeDurably } from "../../../os/files.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
+import { writeDurably } from "../../../os/files.ts";
 import { problemReport } from "../../engine.ts";
 import { type Row, textOf } from "../connection/connection.ts";
 
@@ -26,7 +27,7 @@ export function watchFilters(dataDirectory: string, replica: Row | undefined): P
   if (replica === undefined) return [];
   const [path, filters] = [join(dataDirectory, MARK), filtersIn(replica)];
   try {
-    const past = readIfThere(path);
+    const past = readIfExists(path);
     if (filters.length === 0) return past === null ? [] : [problemReport("was-filtered", past)];
     if (past === null && replica["Slave_SQL_Running"] === "Yes") writeDurably(path, filters.join(", "));
   } catch {

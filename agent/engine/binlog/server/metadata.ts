@@ -5,7 +5,8 @@
 import { dirname, join } from "node:path";
 import { statSync } from "node:fs";
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { readIfThere, writeDurably } from "../../../os/files.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
+import { writeDurably } from "../../../os/files.ts";
 import type { ServerDirectories } from "../../space.ts";
 
 export interface Metadata {
@@ -70,7 +71,7 @@ export function readMetadata(dataDirectory: string): Metadata {
   const kept = inMemory.get(dataDirectory);
   if (kept) return kept;
   try {
-    return { ...NOTHING, ...(JSON.parse(readIfThere(join(dataDirectory, FILE)) ?? "{}") as Partial<Metadata>) };
+    return { ...NOTHING, ...(JSON.parse(readIfExists(join(dataDirectory, FILE)) ?? "{}") as Partial<Metadata>) };
   } catch {
     return NOTHING;
   }

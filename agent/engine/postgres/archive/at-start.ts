@@ -5,9 +5,9 @@
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
+import { readIfExists } from "#shared/io/read-file.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { readIfThere } from "../../../os/files.ts";
 import { waitsAtTheEnd } from "../wal/end-of-log.ts";
 import { recoveringProcesses } from "../host/recovery-progress.ts";
 import { endLeftRestoring, isArchiveShut, markShut, openArchive } from "./restore-command.ts";
@@ -77,7 +77,7 @@ export class ArchiveAtStart {
 
 /** A restored backup may have no WAL of its own. */
 function lacksFirstSegment(dataDirectory: string): boolean {
-  const label = readIfThere(join(dataDirectory, "backup_label")) ?? "";
+  const label = readIfExists(join(dataDirectory, "backup_label")) ?? "";
   const segment = /^START WAL LOCATION: .*\(file (\w+)\)/.exec(label)?.[1];
   return segment !== undefined && !existsSync(join(dataDirectory, "pg_wal", segment));
 }

@@ -9,9 +9,10 @@
  * data directory, the wrapper reports at once that the segment is missing. On SIGUSR1 it gives up a command under way.
  * Only the process has this setting: the operator's files keep theirs.
  */
-import { closeSync, constants, existsSync, openSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
+import { closeSync, constants, existsSync, openSync, readdirSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import type { ProblemReport } from "#shared/domain/messages.ts";
+import { readOrEmpty } from "#shared/io/read-file.ts";
 import { syncDirectory, handToOwner } from "../../../os/files.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { isAlive, signal, parentOf } from "../../../os/processes.ts";
@@ -116,11 +117,7 @@ function catchesUsr1(pid: number): boolean {
 
 /** Empty for a process that is gone or may not be read: it does not belong to this server. */
 function fileOf(pid: number, name: string): string {
-  try {
-    return readFileSync(`/proc/${pid}/${name}`, "latin1");
-  } catch {
-    return "";
-  }
+  return readOrEmpty(`/proc/${pid}/${name}`, "latin1");
 }
 
 function markOf(dataDirectory: string): string {

@@ -5,7 +5,7 @@
  */
 import { TIMELINE_LEEWAY } from "#shared/domain/reign.ts";
 import type { TimelineEnd } from "#shared/domain/position.ts";
-import { readIfThere } from "../../../os/files.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { historyFile, parseHistory } from "../wal/history.ts";
 import type { Archive } from "./command.ts";
 import type { Line } from "./line.ts";
@@ -52,7 +52,7 @@ export class ArchivedTimelines {
     const oldest = history.at(-LAST_REIGNS)?.timeline ?? 1;
     for (let timeline = own - 1; timeline > oldest; timeline -= 1) {
       const file = historyFile(timeline);
-      const text = readIfThere(inLog(dataDirectory, file));
+      const text = readIfExists(inLog(dataDirectory, file));
       if (text === null) break;
       const isLacking = isAnswering
         ? (await fetch(file)) === null

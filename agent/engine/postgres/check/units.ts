@@ -1,5 +1,5 @@
 /** Whether anything else may start the server, or end it: only the agent may. */
-import { readFileSync } from "node:fs";
+import { readOrEmpty } from "#shared/io/read-file.ts";
 import { failing, type Requirement, timedOut, type Verdict, warning, well } from "../../requirements.ts";
 import { unitOf } from "../../../os/processes.ts";
 import { packagedCluster } from "../files/packaging.ts";
@@ -60,11 +60,7 @@ export function judgeUnit(unit: string, postmaster: number, properties: Record<s
 
 /** As Debian's tools read it: a file without such a word means `auto`. */
 function startMode(path: string): string {
-  try {
-    return /^\s*(auto|manual|disabled)\b/m.exec(readFileSync(path, "utf8"))?.[1] ?? "auto";
-  } catch {
-    return "auto";
-  }
+  return /^\s*(auto|manual|disabled)\b/m.exec(readOrEmpty(path))?.[1] ?? "auto";
 }
 
 /** Empty where there is no systemd. Null if it does not answer in time. */

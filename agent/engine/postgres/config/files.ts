@@ -8,7 +8,7 @@ import { Refusal } from "../../refusal.ts";
 import { parseSettings, renderSettings, type Setting } from "../files/configuration.ts";
 import { operatorSetting } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
-import { type Change, deleteFile, putFile, textOf } from "../../../os/file-changes.ts";
+import { type Change, deleteFile, putFile, readIfExistsForSetup } from "../../../os/file-changes.ts";
 
 const MANAGED_FILE = "interrex.conf";
 const INCLUDE = { title: BLOCK_TITLE, lines: [`include_if_exists = '${MANAGED_FILE}'`], place: "last" } as const;
@@ -23,15 +23,18 @@ export function pathsOf(server: Server): Record<"main" | "managed" | "hba", stri
 
 /** Whether the operator has a file of that name. The agent's has its head, or is included by its block. */
 function isOperators({ main, managed }: Record<"main" | "managed", string>): boolean {
-  return textOf(managed)?.startsWith(FILE_HEAD) === false && blockIn(textOf(main) ?? "", BLOCK_TITLE).length === 0;
+  return (
+    readIfExistsForSetup(managed)?.startsWith(FILE_HEAD) === false &&
+    blockIn(readIfExistsForSetup(main) ?? "", BLOCK_TITLE).length === 0
+  );
 }
 
 export function readManaged(server: Server): ConfigContent {
   const { main, managed, hba } = pathsOf(server);
-  const text = isOperators({ main, managed }) ? null : textOf(managed);
+  const text = isOperators({ main, managed }) ? null : readIfExistsForSetup(managed);
   return {
     settings: Object.fromEntries(parseSettings(text ?? "").map(({ name, value }) => [name, value])),
-    hba: blockIn(textOf(hba) ?? "", BLOCK_TITLE),
+    hba: blockIn(readIfExistsForSetup(hba) ?? "", BLOCK_TITLE),
   };
 }
 
@@ -48,7 +51,7 @@ export function managedChanges(server: Server, content: ConfigContent): Change[]
     const { uid, gid, mode } = statSync(main);
     putFile({ path: managed, content: text, mode: mode & 0o666, owner: { uid, gid } });
   };
-  const write = textOf(managed) === text ? [] : [{ what: `write ${managed}`, details: [], apply }];
+  const write = readIfExistsForSetup(managed) === text ? [] : [{ what: `write ${managed}`, details: [], apply }];
   return [
     ...(lines.length === 0
       ? [...deleteBlock(main, BLOCK_TITLE), ...(isForeign ? [] : deleteFile(managed))]
@@ -64,7 +67,7 @@ export function leaveManagedAsPlain(server: Server): Change[] {
   const { main, managed, hba } = pathsOf(server);
   return [
     ...dissolveBlock(main, BLOCK_TITLE, linesOf(settingsOf(readManaged(server)))),
-    ...(textOf(managed)?.startsWith(FILE_HEAD) ? deleteFile(managed) : []),
+    ...(readIfExistsForSetup(managed)?.startsWith(FILE_HEAD) ? deleteFile(managed) : []),
     ...dissolveBlock(hba, BLOCK_TITLE),
   ];
 }

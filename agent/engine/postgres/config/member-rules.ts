@@ -9,7 +9,7 @@ import { signal } from "../../../os/processes.ts";
 import { blockIn, deleteBlock, putBlock } from "../../../os/file-blocks.ts";
 import { settingIn, settingsFiles } from "../files/setting-files.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
-import { textOf } from "../../../os/file-changes.ts";
+import { readIfExistsForSetup } from "../../../os/file-changes.ts";
 import { isInner, networkOf } from "../../../os/networks.ts";
 
 /** The titles of the block that setup writes, and of this one. */
@@ -48,7 +48,7 @@ function familyOf(address: string): "ipv4" | "ipv6" {
 export function admitMembers(server: ServerConfig, members: MemberAddresses): string[] | null {
   const settings = server.config_file ?? join(server.data_directory, "postgresql.conf");
   const path = settingIn(settingsFiles(settings), "hba_file") ?? join(dirname(settings), "pg_hba.conf");
-  const lines = linesForMembers(textOf(path) ?? "", members, networkOf(server.host));
+  const lines = linesForMembers(readIfExistsForSetup(path) ?? "", members, networkOf(server.host));
   const [change] =
     lines.length > 0 ? putBlock(path, { title: TITLE, lines, place: "first" }) : deleteBlock(path, TITLE);
   if (!change) return null;

@@ -7,8 +7,9 @@
  */
 import { basename, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { parseConninfo, renderConninfo, type ConninfoParams } from "./conninfo-params.ts";
-import { readIfThere, writeDurably } from "../../../os/files.ts";
+import { writeDurably } from "../../../os/files.ts";
 import { codeOf } from "./connection.ts";
 import type { PostgresOptions } from "../options.ts";
 import { findPassword, whyIgnored } from "../files/password-file.ts";
@@ -52,7 +53,7 @@ export function saveConninfoParams(dataDirectory: string, operators: ConninfoPar
 }
 
 export function savedConninfoParams(dataDirectory: string): ConninfoParams {
-  return parseConninfo(readIfThere(join(dataDirectory, WORDS)) ?? "");
+  return parseConninfo(readIfExists(join(dataDirectory, WORDS)) ?? "");
 }
 
 /** Saves a password for all servers in a file that libpq reads. Returns the file's path. */
@@ -63,7 +64,7 @@ export function keepPassword(dataDirectory: string, password: string): string {
 }
 
 function writeIfOther(path: string, content: string): void {
-  if (readIfThere(path) !== content) writeDurably(path, content);
+  if (readIfExists(path) !== content) writeDurably(path, content);
 }
 
 /**

@@ -8,7 +8,8 @@
  */
 import { join } from "node:path";
 import { existsSync, statSync } from "node:fs";
-import { readIfThere, writeDurably } from "../../../os/files.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
+import { writeDurably } from "../../../os/files.ts";
 
 export const SETTINGS_FILE = "postgresql.auto.conf";
 /** pg_basebackup and pgBackRest skip every name that begins with `pgsql_tmp`. The server deletes such files only in its temporary directories. */
@@ -221,7 +222,7 @@ function store(dataDirectory: string, settings: Setting[]): void {
   ] as const;
   for (const [name, text] of files) {
     const path = join(dataDirectory, name);
-    if (readIfThere(path) !== text) writeDurably(path, text);
+    if (readIfExists(path) !== text) writeDurably(path, text);
   }
 }
 
@@ -233,7 +234,7 @@ export function readSettings(dataDirectory: string): Setting[] {
 }
 
 function settingsIn(path: string): Setting[] {
-  return parseSettings(readIfThere(path) ?? "");
+  return parseSettings(readIfExists(path) ?? "");
 }
 
 function mapOf(settings: Setting[]): Map<string, string> {

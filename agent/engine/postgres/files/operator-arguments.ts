@@ -5,8 +5,8 @@
  */
 import { existsSync } from "node:fs";
 import { dirname, isAbsolute, join } from "node:path";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { configuredSetting, KEPT_RESTORE_COMMAND, type Setting } from "./configuration.ts";
-import { readIfThere } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isSameDirectory, packagedCluster } from "./packaging.ts";
 import { settingIn, settingsFiles, type SettingsFile } from "./setting-files.ts";
@@ -88,7 +88,7 @@ function leaveToFiles(settings: Settings, files: SettingsFile[], names: string[]
 function startedWith(dataDirectory: string): Started {
   const settings: Settings = new Map();
   const others: string[] = [];
-  const words = wordsOf(readIfThere(join(dataDirectory, "postmaster.opts")) ?? "");
+  const words = wordsOf(readIfExists(join(dataDirectory, "postmaster.opts")) ?? "");
   const ownFrom = words.indexOf(FIRST_OWN_SETTING);
   const given = ownFrom === -1 ? words : words.slice(0, ownFrom - 1);
   for (let at = 0; at < given.length; at += 1) {

@@ -1,8 +1,8 @@
 /**
  * The files of a server's configuration, in the server's order: an included file takes the place of its include line.
  */
-import { readFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
+import { readIfReadable } from "#shared/io/read-file.ts";
 import { namesSeenIn } from "../../../os/files.ts";
 import { parseSettings, type Setting } from "./configuration.ts";
 
@@ -18,7 +18,7 @@ export interface SettingsFile {
  * `path` and all files that it includes, in the order in which their settings apply. Skips files that cannot be read.
  */
 export function settingsFiles(path: string, depth = 0): SettingsFile[] {
-  const text = textOf(path);
+  const text = readIfReadable(path);
   if (text === null || depth > DEEPEST_INCLUDE) return [];
   const files: SettingsFile[] = [];
   let own: Setting[] = [];
@@ -53,13 +53,5 @@ function includedBy({ name, value }: Setting, base: string): string[] | null {
         .map((each) => join(path, each));
     default:
       return null;
-  }
-}
-
-function textOf(path: string): string | null {
-  try {
-    return readFileSync(path, "utf8");
-  } catch {
-    return null;
   }
 }

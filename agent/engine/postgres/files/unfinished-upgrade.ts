@@ -3,7 +3,7 @@ import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { UPGRADE_UNFINISHED } from "#shared/domain/engines.ts";
 import type { ProblemReport } from "#shared/domain/messages.ts";
-import { readIfThere } from "../../../os/files.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
 
 /**
  * From version 15 on, a run that fails leaves its logs in the new data directory. They list its commands, in every language. Its
@@ -13,7 +13,7 @@ import { readIfThere } from "../../../os/files.ts";
 export function unfinishedUpgrade(dataDirectory: string): ProblemReport | null {
   const runs = join(dataDirectory, "pg_upgrade_output.d");
   try {
-    const logs = readdirSync(runs).map((run) => readIfThere(join(runs, run, "log", "pg_upgrade_utility.log")) ?? "");
+    const logs = readdirSync(runs).map((run) => readIfExists(join(runs, run, "log", "pg_upgrade_utility.log")) ?? "");
     const isBegun = logs.some((log) => log.includes('/pg_resetwal" -f '));
     if (!isBegun || logs.some((log) => log.includes('/pg_resetwal" -o '))) return null;
   } catch {

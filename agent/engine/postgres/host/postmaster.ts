@@ -1,6 +1,7 @@
 /** The postmaster of a PostgreSQL server, from its lock file, and the titles of its children. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { readOrEmpty } from "#shared/io/read-file.ts";
 import { CannotSeeProcesses, isGone, isServerOf, titleOf } from "../../../os/processes.ts";
 
 /**
@@ -44,13 +45,9 @@ export function readLockFile(dataDirectory: string): LockFile | null {
 
 /** Where a running server listens, by its lock file: line 4 is its port, line 5 the directory of its first socket. */
 export function lockFileSocket(dataDirectory: string): { port: number; socketDirectory: string } | null {
-  try {
-    const lines = readFileSync(join(dataDirectory, "postmaster.pid"), "utf8").split("\n");
-    const [port, socketDirectory] = [Number(lines[3]), (lines[4] ?? "").trim()];
-    return port > 0 && socketDirectory !== "" ? { port, socketDirectory } : null;
-  } catch {
-    return null;
-  }
+  const lines = readOrEmpty(join(dataDirectory, "postmaster.pid")).split("\n");
+  const [port, socketDirectory] = [Number(lines[3]), (lines[4] ?? "").trim()];
+  return port > 0 && socketDirectory !== "" ? { port, socketDirectory } : null;
 }
 
 /**

@@ -1,7 +1,8 @@
 /** The troubles of a server that its agent finds without another query. */
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { ProblemReport } from "#shared/domain/messages.ts";
+import { readOrEmpty } from "#shared/io/read-file.ts";
 import { problemReport } from "../../engine.ts";
 import { codeOf, isServerRefusal, type Row } from "../connection/connection.ts";
 import { configuredSetting } from "../files/configuration.ts";
@@ -69,14 +70,10 @@ function isRefusal(error: unknown): boolean {
 /** For a server that has never answered: beside the configuration that it was started with. */
 function hbaFileOf(dataDirectory: string): string {
   const own = join(dataDirectory, "pg_hba.conf");
-  try {
-    const started = readFileSync(join(dataDirectory, "postmaster.opts"), "utf8");
-    const configuration = /config[_-]file=([^"]+)"/.exec(started)?.[1];
-    const beside = configuration && join(dirname(configuration), "pg_hba.conf");
-    return beside && existsSync(beside) ? beside : own;
-  } catch {
-    return own;
-  }
+  const started = readOrEmpty(join(dataDirectory, "postmaster.opts"));
+  const configuration = /config[_-]file=([^"]+)"/.exec(started)?.[1];
+  const beside = configuration && join(dirname(configuration), "pg_hba.conf");
+  return beside && existsSync(beside) ? beside : own;
 }
 
 /** Clients are refused, though the agent still gets a connection. */

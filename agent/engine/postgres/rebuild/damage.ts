@@ -8,8 +8,9 @@
  */
 import { existsSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { readIfThere, writeDurably, syncDirectory } from "../../../os/files.ts";
+import { writeDurably, syncDirectory } from "../../../os/files.ts";
 import { isAlive, signal } from "../../../os/processes.ts";
 import { waitFor } from "../../refusal.ts";
 import { restoreConfiguration } from "./files.ts";
@@ -53,7 +54,7 @@ export function unfinishedRewind(keepDirectory: string | undefined, dataDirector
     return has(MARK) && (has(UNREPAIRED) || has(RESTORED)) ? newest : null;
   }
   const identity = identityOf(dataDirectory);
-  return kept.find((path) => readIfThere(join(path, MARK)) === identity) ?? null;
+  return kept.find((path) => readIfExists(join(path, MARK)) === identity) ?? null;
 }
 
 /**

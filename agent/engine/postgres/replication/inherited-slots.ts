@@ -1,12 +1,13 @@
 /** The slots that a former manager has made for the members. Nobody advances or drops them any more. Spec: FOUND-14 */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { readIfThere, writeDurably } from "../../../os/files.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
+import { writeDurably } from "../../../os/files.ts";
 
 const fileIn = (stateDirectory: string): string => join(stateDirectory, "inherited-slots");
 
 export function inheritedSlots(stateDirectory: string): string[] {
-  return readIfThere(fileIn(stateDirectory))?.match(/\S+/g) ?? [];
+  return readIfExists(fileIn(stateDirectory))?.match(/\S+/g) ?? [];
 }
 
 export function keepInheritedSlots(stateDirectory: string, names: readonly string[]): void {

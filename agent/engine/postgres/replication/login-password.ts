@@ -1,7 +1,7 @@
 /** The password of the role with which replicas stream, in this host's password file and in its server. */
 import { join } from "node:path";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { blockIn, putBlock } from "../../../os/file-blocks.ts";
-import { readIfThere } from "../../../os/files.ts";
 import { serverProcesses } from "../../../os/processes.ts";
 import { LOGIN } from "../../configuration.ts";
 import { LOGIN_BLOCK, type ReplicationLogin } from "../../replication-login.ts";
@@ -83,5 +83,5 @@ function lineOf(password: string): string {
 }
 
 function textIn(path: string): string {
-  return readIfThere(path) ?? "";
+  return readIfExists(path) ?? "";
 }

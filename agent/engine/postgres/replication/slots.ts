@@ -12,10 +12,11 @@ import { statfsSync } from "node:fs";
 import { join } from "node:path";
 import type { LogNeed, ProblemReport } from "#shared/domain/messages.ts";
 import { lsnDistance } from "#shared/domain/position.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { codeOf, type Row, type ServerConnection } from "../connection/connection.ts";
 import { configuredSetting, writeSetting } from "../files/configuration.ts";
-import { readIfThere, writeDurably } from "../../../os/files.ts";
+import { writeDurably } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 import { problemReport } from "../../engine.ts";
 import { inheritedSlots, keepInheritedSlots } from "./inherited-slots.ts";
@@ -268,9 +269,9 @@ export class SlotKeeper {
     const path = join(dataDirectory, FORMER);
     if (!inRecovery) {
       const names = foreign.map(({ name }) => `${name}\n`).join("");
-      if ((readIfThere(path) ?? "") !== names) writeDurably(path, names);
+      if ((readIfExists(path) ?? "") !== names) writeDurably(path, names);
     }
-    const former = new Set(inRecovery ? (readIfThere(path) ?? "").split("\n") : []);
+    const former = new Set(inRecovery ? (readIfExists(path) ?? "").split("\n") : []);
     const troubles: ProblemReport[] = [];
     for (const { name, isActive, isLogical, isForFailover, heldBytes } of foreign) {
       // The server copies the new primary's slot of that name only when its own is gone.

@@ -8,7 +8,8 @@
  */
 import { existsSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { syncDirectory, readIfThere, writeDurably } from "../../../os/files.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
+import { syncDirectory, writeDurably } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 
 type Server = Pick<PostgresOptions, "dataDirectory" | "stateDirectory">;
@@ -32,7 +33,7 @@ export function recordLabel({ stateDirectory }: Server, identity: string): void 
 }
 
 function isRecorded({ dataDirectory, stateDirectory }: Server): boolean {
-  const recorded = stateDirectory === undefined ? null : readIfThere(join(stateDirectory, RECORD));
+  const recorded = stateDirectory === undefined ? null : readIfExists(join(stateDirectory, RECORD));
   return recorded !== null && recorded === labelIdentity(dataDirectory);
 }
 
@@ -49,6 +50,6 @@ export function putLabelAside(server: Server): boolean {
 /** Whether the directory may be a killed server's as well as a restored copy, which should hold no `postmaster.pid`. */
 export function isLabelInDoubt(server: Server): boolean {
   const { dataDirectory } = server;
-  const isExclusive = /^BACKUP METHOD: pg_start_backup$/m.test(readIfThere(join(dataDirectory, LABEL)) ?? "");
+  const isExclusive = /^BACKUP METHOD: pg_start_backup$/m.test(readIfExists(join(dataDirectory, LABEL)) ?? "");
   return isExclusive && existsSync(join(dataDirectory, "postmaster.pid")) && !isRecorded(server);
 }

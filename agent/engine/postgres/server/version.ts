@@ -1,6 +1,7 @@
 /** The versions of PostgreSQL that the engine works with. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { readOrEmpty } from "#shared/io/read-file.ts";
 import { Refusal } from "../../refusal.ts";
 import { isTried } from "../../versions.ts";
 import { readControlFile } from "../files/control-file.ts";
@@ -11,12 +12,8 @@ export const UNREADABLE = "its pg_controldata is missing, or does not tell what 
 
 /** The major version of a data directory; null when it does not say. */
 export function majorOfCluster(dataDirectory: string): number | null {
-  try {
-    const major = Number.parseInt(readFileSync(join(dataDirectory, "PG_VERSION"), "utf8"), 10);
-    return Number.isInteger(major) ? major : null;
-  } catch {
-    return null;
-  }
+  const major = Number.parseInt(readOrEmpty(join(dataDirectory, "PG_VERSION")), 10);
+  return Number.isInteger(major) ? major : null;
 }
 
 /** Whether a data directory is missing, or holds no cluster: that of a new host, or of one whose disk is not mounted. */

@@ -2,7 +2,8 @@
 import { existsSync, readdirSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
 import { plainLsn, type TimelineEnd } from "#shared/domain/position.ts";
-import { readIfThere, writeDurably, syncDirectory } from "../../../os/files.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
+import { writeDurably, syncDirectory } from "../../../os/files.ts";
 
 /** The entries of a history file, oldest first. */
 export function parseHistory(text: string): TimelineEnd[] {
@@ -26,7 +27,7 @@ export class TimelineHistories {
     if (timeline === 1) return [];
     const known = this.#known.get(timeline);
     if (known) return known;
-    const text = readIfThere(join(this.#directory, historyFile(timeline)));
+    const text = readIfExists(join(this.#directory, historyFile(timeline)));
     const history = text === null ? [] : parseHistory(text);
     if (history.length > 0) this.#known.set(timeline, history);
     return history;
@@ -95,7 +96,7 @@ function knownTimelines(directory: string): { timeline: number; isReal: boolean 
     .filter((name) => /^[0-9A-F]{8}\.history$/.test(name))
     .map((name) => ({
       timeline: Number.parseInt(name, 16),
-      isReal: parseHistory(readIfThere(join(directory, name)) ?? "1 0/0").length > 0,
+      isReal: parseHistory(readIfExists(join(directory, name)) ?? "1 0/0").length > 0,
     }));
 }
 

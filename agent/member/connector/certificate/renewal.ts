@@ -1,8 +1,9 @@
 /** The certificate that a connector shows, and its renewal. There always is one, and open sessions are not affected by a new one. */
 import type { Logger } from "pino";
+import { readIfExists } from "#shared/io/read-file.ts";
 import { isValidNow, type CertificateFiles } from "#shared/net/served.ts";
 import { ConfigError, type AgentConfig } from "../../../config/config.ts";
-import { readIfThere, writeDurably, stampOf } from "../../../os/files.ts";
+import { writeDurably, stampOf } from "../../../os/files.ts";
 import {
   identityIn,
   operatorFiles,
@@ -70,7 +71,7 @@ export class ConnectorCertificate {
   #stored(): ConnectorIdentity | null {
     const path = storedFile(this.#options.config);
     try {
-      const pem = readIfThere(path);
+      const pem = readIfExists(path);
       return pem === null ? null : identityIn(pem, "dataservice");
     } catch {
       this.#options.log.warn(`${path} cannot be used: asking the coordinator for a new certificate`);

@@ -13,7 +13,7 @@ import { isList, optionsInFiles, withoutOptions } from "../../../engine/binlog/s
 import { variablesOf } from "./administrator.ts";
 import type { SetupDialect, Variables } from "./dialect.ts";
 import { OwnOptions } from "../../../engine/binlog/config/own-options.ts";
-import { putFile, SetupError, textOf } from "../../../os/file-changes.ts";
+import { putFile, SetupError, readIfExistsForSetup } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
 
 /** It is read after the package's files and an operator's usual ones, and before the agent's. */
@@ -45,7 +45,7 @@ export async function adopt(
   const path = join(dirname(place.path), ADOPTED.file);
   const read = (): Option[] => optionsInFiles(dialect.engine, primary.series, configFile);
   // An interrupted setup may have written the file.
-  const [filed] = withoutOptions(read(), textOf(path)?.split("\n") ?? []);
+  const [filed] = withoutOptions(read(), readIfExistsForSetup(path)?.split("\n") ?? []);
   const own = valuesOf(filed);
   const agents = new Set(Object.keys(dialect.startSettings).map(variableOf));
   const isAdopted = ([option, value]: Option): boolean => {

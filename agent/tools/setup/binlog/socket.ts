@@ -5,7 +5,7 @@ import { systemctl, unitOf } from "../changes.ts";
 import { identityOf, type Host } from "../host.ts";
 import type { FoundServer, LocalServer } from "../server.ts";
 import { unitText } from "../unit-files.ts";
-import { deleteFile, textOf, writeFile, type Change, on } from "../../../os/file-changes.ts";
+import { deleteFile, readIfExistsForSetup, writeFile, type Change, on } from "../../../os/file-changes.ts";
 
 const MARK = "# Interrex:";
 const HEAD = `${MARK} the lease firewall cannot close a Unix socket, so others connect by TCP.`;
@@ -60,7 +60,7 @@ export function openSocket(host: Host, { server, facts }: FoundServer): Change[]
   const apply = (): void => (existsSync(directory) ? chmodSync(directory, 0o755) : undefined);
   const open = { what: `open ${facts.socketDirectory} to all accounts again`, details: [], apply };
   return [
-    ...(textOf(path)?.startsWith(MARK) ? [open, ...deleteFile(path)] : []),
+    ...(readIfExistsForSetup(path)?.startsWith(MARK) ? [open, ...deleteFile(path)] : []),
     ...(unit === null ? [] : reloading(host, deleteFile(dropInOf(host, unit)))),
   ];
 }

@@ -16,7 +16,7 @@ import { libraryFile } from "../../../engine/postgres/files/libraries.ts";
 import { quoted } from "../../../engine/postgres/files/references.ts";
 import { settingsFiles } from "../../../engine/postgres/files/setting-files.ts";
 import { adoptedFiles, keepFormer, MAIN_FILE, putFiles, without, type Files } from "./adopted-files.ts";
-import { putFile, textOf, on } from "../../../os/file-changes.ts";
+import { putFile, readIfExistsForSetup, on } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
 
 type Values = Map<string, string>;
@@ -170,7 +170,7 @@ function ofAHost(
 
 function stanzaTasks(stanza: string): Task[] {
   const files = ["/etc/pgbackrest.conf", "/etc/pgbackrest/pgbackrest.conf"];
-  if (files.some((path) => textOf(path)?.includes(`[${stanza}]`))) return [];
+  if (files.some((path) => readIfExistsForSetup(path)?.includes(`[${stanza}]`))) return [];
   const why = `The primary archives with pgBackRest, and this host lacks its stanza ${stanza}. Set it up as there, or run`;
   return [{ why, lines: ["rex agent setup --backups DIRECTORY --apply"], requirement: "stanza" }];
 }
@@ -203,7 +203,7 @@ async function missingLocales(host: Host, { primary, keeps }: Adopting, next: Va
 
 function withoutHugePages({ primary, keeps }: Adopting, next: Values): Task[] {
   if (!/^(?:on|true|yes|1)$/i.test(next.get("huge_pages") ?? "") || keeps("shared_buffers")) return [];
-  const reservedKib = Number(/^Hugetlb:\s+(\d+)/m.exec(textOf("/proc/meminfo") ?? "")?.[1] ?? Infinity);
+  const reservedKib = Number(/^Hugetlb:\s+(\d+)/m.exec(readIfExistsForSetup("/proc/meminfo") ?? "")?.[1] ?? Infinity);
   if (reservedKib * 1_024 >= primary.bufferBytes) return [];
   const why = "The primary has huge_pages = on, and this host has too few. Set vm.nr_hugepages as it is there, or add";
   return [{ why, lines: ["--own-settings huge_pages"] }];

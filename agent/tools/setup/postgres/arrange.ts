@@ -25,7 +25,7 @@ import { connectionTo } from "./facts.ts";
 import { REPLICAS_RULES } from "../../../engine/postgres/config/member-rules.ts";
 import { verifierOf } from "../../../engine/postgres/connection/verifier.ts";
 import { LOGIN_BLOCK } from "../../../engine/replication-login.ts";
-import { SetupError, textOf, type Change, on } from "../../../os/file-changes.ts";
+import { SetupError, readIfExistsForSetup, type Change, on } from "../../../os/file-changes.ts";
 
 const SOCKET_RULES = "the lease firewall cannot close a Unix socket, so others connect by TCP";
 const QUESTION_MS = 10_000;
@@ -118,7 +118,7 @@ function filesOf(
 export function admit(host: Host, found: FoundServer, allow: string[] | undefined): Change[] {
   const files = filesOf(host, found);
   const title = REPLICAS_RULES;
-  if (files === null || (allow === undefined && textOf(files.rules)?.includes(title))) return [];
+  if (files === null || (allow === undefined && readIfExistsForSetup(files.rules)?.includes(title))) return [];
   const lines = (allow ?? ["samenet"]).flatMap((network) =>
     ["replication", "postgres"].map(
       (database) => `${files.hasTls ? "hostssl" : "host"} ${database} interrex ${network} scram-sha-256`,
@@ -131,14 +131,14 @@ export function admit(host: Host, found: FoundServer, allow: string[] | undefine
 export async function closeSocket(host: Host, found: FoundServer, isWanted: boolean): Promise<Change[]> {
   const files = filesOf(host, found);
   const { name } = found.facts.account;
-  if (files === null || isOnlyFor(textOf(files.rules) ?? "", name)) return [];
+  if (files === null || isOnlyFor(readIfExistsForSetup(files.rules) ?? "", name)) return [];
   if (!isWanted) {
     const state = await stateOf(found);
     const roles = (state?.["roles"] ?? []) as string[];
     const accounts = roles.length === 0 ? "" : (await host.run("getent", ["passwd", "--", ...roles])).stdout;
     if (state?.["lets_any_in"] !== false || accounts !== "") return [];
   }
-  const own = (textOf(files.rules) ?? "").match(
+  const own = (readIfExistsForSetup(files.rules) ?? "").match(
     new RegExp(`^local\\s+all\\s+(?:all|${name})\\s+(?!reject)([^#\\n]+)`, "m"),
   )?.[1];
   const lines = [`local all ${name} ${own?.trim() ?? "peer"}`, "local all all reject"];

@@ -8,7 +8,7 @@ import type { FoundServer } from "../server.ts";
 import { settingIn, settingsFiles } from "../../../engine/postgres/files/setting-files.ts";
 import { withReload } from "./arrange.ts";
 import { connectionTo } from "./facts.ts";
-import { type Change, SetupError, textOf, on } from "../../../os/file-changes.ts";
+import { type Change, SetupError, readIfExistsForSetup, on } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
 
 const QUESTION_MS = 10_000;
@@ -39,7 +39,7 @@ export function configChanges(
   { stanza, directory, days }: Stanza,
 ): Change[] {
   const path = on(host, CONFIG_FILES.find((file) => existsSync(on(host, file))) ?? CONFIG_FILES[1]);
-  const text = textOf(path) ?? "";
+  const text = readIfExistsForSetup(path) ?? "";
   const heading = `[${stanza}]`;
   const block = blockIn(text, TITLE);
   if (!block.includes(heading) && text.split("\n").some((line) => line.trim() === heading))

@@ -17,7 +17,7 @@ import { inherit, inheritRole } from "./inherit.ts";
 import { leavePlain } from "./plain.ts";
 import { giveServerBack } from "./remove.ts";
 import { replicationTasks } from "./requirements.ts";
-import { textOf, on } from "../../../os/file-changes.ts";
+import { readIfExistsForSetup, on } from "../../../os/file-changes.ts";
 import { unfitError } from "../tasks.ts";
 
 export const POSTGRES: Software = {
@@ -43,7 +43,7 @@ export const POSTGRES: Software = {
   },
   tasks: replicationTasks,
   settingsBefore: (host, dataDirectory) => {
-    const settings = parseSettings(textOf(on(host, join(dataDirectory, "postgresql.auto.conf"))) ?? "");
+    const settings = parseSettings(readIfExistsForSetup(on(host, join(dataDirectory, "postgresql.auto.conf"))) ?? "");
     return settings.some(({ name }) => name === "interrex.settings") ? null : settings;
   },
   prepare: () => [],
