@@ -12,6 +12,7 @@ import {
   type MemberLive,
   type ServerView,
 } from "#shared/core/member/state.ts";
+import { makeDirectory } from "#shared/io/write-file.ts";
 import { isAhead } from "./process/preload.ts";
 import { checkWork } from "./member/jobs/check.ts";
 import { readBootId, readClocks, readStateLocation } from "./os/clocks.ts";
@@ -25,7 +26,6 @@ import { findFirewall } from "./member/firewall/find.ts";
 import { noteLoaded } from "./member/state/loaded.ts";
 import { readMachine } from "./member/state/machine.ts";
 import { StateFile, StateFileError } from "./member/state/state-file.ts";
-import { makeDirectory } from "./os/files.ts";
 import { undoExchange } from "./engine/exchange.ts";
 import { watchStandstills } from "./os/standstill.ts";
 import { crash } from "./process/faults.ts";

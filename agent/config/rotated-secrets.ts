@@ -16,9 +16,10 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
+import { writeAtomically } from "#shared/io/write-file.ts";
 import { renewedCa } from "#shared/net/certificates.ts";
 import { zTrust } from "#shared/protocol/rotation.ts";
-import { replaceWhole, writeDurably } from "../os/files.ts";
+import { writeDurably } from "../os/files.ts";
 import type { Fault } from "../engine/requirements.ts";
 
 const zRotated = z.object({
@@ -97,7 +98,7 @@ function isReplaced(file: string | undefined, content: string): boolean {
       futimesSync(descriptor, atime, mtime);
       fsyncSync(descriptor);
     };
-    replaceWhole(path, { temporary: `${path}.${randomUUID()}`, content, finish });
+    writeAtomically(path, { temporary: `${path}.${randomUUID()}`, content, finish });
     return true;
   } catch {
     return false;

@@ -1,7 +1,7 @@
 /** Undoes the exchange of a data directory for a copy, after a crash or when the copy does not work. */
 import { existsSync, readdirSync, renameSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { syncDirectory } from "../os/files.ts";
+import { syncDirectory } from "#shared/io/write-file.ts";
 import { Refusal } from "./refusal.ts";
 
 /**

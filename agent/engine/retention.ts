@@ -10,7 +10,8 @@ import type { Logger } from "pino";
 import * as z from "zod";
 import { type AutomaticRebuild, MAX_REPORTED, type SavedLoss } from "#shared/domain/auto-rebuild.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
-import { makeDirectory, sizeOf, writeDurably } from "../os/files.ts";
+import { makeDirectory } from "#shared/io/write-file.ts";
+import { sizeOf, writeDurably } from "../os/files.ts";
 import type { EngineOutcome, Saving } from "./engine.ts";
 import { Refusal } from "./refusal.ts";
 

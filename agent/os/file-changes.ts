@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import { fchmodSync, fchownSync, fsyncSync, mkdirSync, rmSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { readIfExists } from "#shared/io/read-file.ts";
-import { replaceWhole, syncDirectory } from "./files.ts";
+import { writeAtomically, syncDirectory } from "#shared/io/write-file.ts";
 import { restoreLabel } from "./selinux.ts";
 
 export interface Change {
@@ -62,7 +62,7 @@ export function putFile({ path, content, mode, owner }: FileContent): void {
     fsyncSync(file);
   };
   // Whoever owns the directory must not be able to put a link there beforehand.
-  replaceWhole(path, { temporary: `${path}.${randomUUID()}`, content, finish });
+  writeAtomically(path, { temporary: `${path}.${randomUUID()}`, content, finish });
   restoreLabel(path);
   syncDirectory(dirname(path));
 }

@@ -1,79 +1,8 @@
-/** Files that exist whole or not at all, however full the disk is. */
-import {
-  closeSync,
-  existsSync,
-  fsyncSync,
-  mkdirSync,
-  openSync,
-  renameSync,
-  rmSync,
-  statSync,
-  writeSync,
-  fchmodSync,
-  fchownSync,
-  readdirSync,
-} from "node:fs";
+/** The agent's helpers for files and directories. Those that it shares with the other programs are in shared/io. */
+import { fsyncSync, statSync, fchmodSync, fchownSync, readdirSync } from "node:fs";
 import { lstat, readdir } from "node:fs/promises";
 import { dirname, join } from "node:path";
-
-interface Replacement {
-  /** Holds the content until it replaces `path`; in the same directory. */
-  temporary: string;
-  content: string | Uint8Array;
-  /** Called with the open file once all of it is written: to give it an owner, or to flush it. */
-  finish?: (file: number) => void;
-}
-
-/** Replaces `path`, or throws the system's error, keeps `path` as it was and leaves no temporary file. Spec: ID-5 */
-export function replaceWhole(path: string, { temporary, content, finish }: Replacement): void {
-  const file = openSync(temporary, "w", 0o600);
-  try {
-    try {
-      writeAll(file, Buffer.from(content));
-      finish?.(file);
-    } finally {
-      closeSync(file);
-    }
-    renameSync(temporary, path);
-  } catch (error) {
-    // On a full disk it would take the room that the next attempt needs.
-    rmSync(temporary, { force: true });
-    throw error;
-  }
-}
-
-/**
- * Writes all of `bytes`, from `position` on if one is given. A disk that is nearly full stores the first part of a
- * write and reports no error: only the next write fails.
- */
-export function writeAll(file: number, bytes: Uint8Array, position: number | null = null): void {
-  for (let done = 0; done < bytes.length;) {
-    done += writeSync(file, bytes, done, bytes.length - done, position === null ? null : position + done);
-  }
-}
-
-/**
- * Makes a directory and its parents, for their owner alone. Throws the system's error, even where no directory can be
- * made, as in `/proc`: Node's own way tries for ever there.
- */
-export function makeDirectory(path: string): void {
-  if (!existsSync(dirname(path))) makeDirectory(dirname(path));
-  try {
-    mkdirSync(path, { mode: 0o700 });
-  } catch (error) {
-    if (statSync(path, { throwIfNoEntry: false })?.isDirectory() !== true) throw error;
-  }
-}
-
-/** Makes the entries of a directory survive a crash. */
-export function syncDirectory(path: string): void {
-  const directory = openSync(path, "r");
-  try {
-    fsyncSync(directory);
-  } finally {
-    closeSync(directory);
-  }
-}
+import { syncDirectory, writeAtomically } from "#shared/io/write-file.ts";
 
 /**
  * Replaces the content of `path`: temporary file, fsync, rename, fsync of the directory. Throws the system's error.
@@ -86,7 +15,7 @@ export function writeDurably(path: string, content: string | Uint8Array): void {
     fchmodSync(file, 0o600);
     fsyncSync(file);
   };
-  replaceWhole(path, { temporary: `${path}.interrex`, content, finish });
+  writeAtomically(path, { temporary: `${path}.interrex`, content, finish });
   syncDirectory(directory);
 }
 

@@ -1,7 +1,8 @@
 /** `rex coordinator backup` and `restore`, while the coordinator runs. */
 import { randomUUID } from "node:crypto";
-import { existsSync, realpathSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { existsSync, fsyncSync, realpathSync, statSync } from "node:fs";
 import { type Address, isInForce, type Pair } from "#shared/domain/standby.ts";
+import { writeAtomically } from "#shared/io/write-file.ts";
 import { addressOf } from "#shared/net/way.ts";
 import type { Create } from "#shared/protocol/api.ts";
 import type { Copy } from "#shared/protocol/copies.ts";
@@ -64,12 +65,9 @@ async function mustBeReplaceable(path: string): Promise<void> {
 /** An earlier backup stays until the new one is complete. */
 function writeSecretly(typed: string, text: string): void {
   const path = existsSync(typed) ? realpathSync(typed) : typed;
-  const temporary = `${path}.${randomUUID()}`;
   try {
-    writeFileSync(temporary, text, { mode: 0o600, flag: "wx", flush: true });
-    renameSync(temporary, path);
+    writeAtomically(path, { temporary: `${path}.${randomUUID()}`, content: text, flag: "wx", finish: fsyncSync });
   } catch (error) {
-    if (existsSync(temporary)) rmSync(temporary);
     const { code } = error as NodeJS.ErrnoException;
     throw failure(
       "usage",

@@ -1,6 +1,6 @@
 /** Notes who still sends plain http, so that `rex coordinator setup --http off` cuts nobody off. */
-import { renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { writeAtomically } from "#shared/io/write-file.ts";
 import { HTTP_CLIENTS_FILE } from "#shared/net/served.ts";
 
 const WRITE_EVERY_MS = 2_000;
@@ -15,8 +15,7 @@ export function noteHttpClients(folder: string): (address: string) => void {
     timer = null;
     try {
       // Not synced: every request passes through this thread, and the note is worthless after a crash.
-      writeFileSync(`${path}.new`, JSON.stringify(Object.fromEntries(seen)), { mode: 0o600 });
-      renameSync(`${path}.new`, path);
+      writeAtomically(path, { temporary: `${path}.new`, content: JSON.stringify(Object.fromEntries(seen)) });
     } catch {
       // A full disk is reported by what needs it more.
     }

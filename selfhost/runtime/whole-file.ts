@@ -1,29 +1,24 @@
 /** Writes files of the data folder completely or not at all, because the next start must be able to read them. */
 import {
   closeSync,
-  existsSync,
   constants,
   fchmodSync,
   fstatSync,
   fsyncSync,
   linkSync,
-  mkdirSync,
   openSync,
   renameSync,
   rmSync,
-  statSync,
-  writeFileSync,
 } from "node:fs";
 import { dirname } from "node:path";
+import { makeDirectory, syncDirectory, writeAtomically } from "#shared/io/write-file.ts";
 import { CannotStart } from "./config.ts";
 
 /** Writes `path`, readable by its owner only. With `isNew` it must not exist yet. Throws `CannotStart`. */
 export function writeWhole(path: string, content: string, { isNew }: { isNew: boolean }): void {
   const temporary = `${path}.${process.pid}`;
   try {
-    writeFileSync(temporary, content, { mode: 0o600, flush: true });
-    if (isNew) linkSync(temporary, path);
-    else renameSync(temporary, path);
+    writeAtomically(path, { temporary, content, finish: fsyncSync, publish: isNew ? linkSync : renameSync });
     syncDirectory(dirname(path));
   } catch (error) {
     throw cannotWrite(path, error);
@@ -35,19 +30,9 @@ export function writeWhole(path: string, content: string, { isNew }: { isNew: bo
 /** Creates a folder that only its owner can enter. An existing folder stays as it is. Throws `CannotStart`. */
 export function makeFolder(path: string): void {
   try {
-    makeWithParents(path);
+    makeDirectory(path);
   } catch (error) {
     throw cannotWrite(path, error);
-  }
-}
-
-/** Creates the parents one by one. Node's `recursive` never returns where none can be created, as in `/proc`. */
-function makeWithParents(path: string): void {
-  if (!existsSync(dirname(path))) makeWithParents(dirname(path));
-  try {
-    mkdirSync(path, { mode: 0o700 });
-  } catch (error) {
-    if (statSync(path, { throwIfNoEntry: false })?.isDirectory() !== true) throw error;
   }
 }
 
@@ -82,14 +67,5 @@ function remedyOf(code: string): string {
       return "another coordinator may be starting there just now";
     default:
       return "make its folder writable for this account";
-  }
-}
-
-function syncDirectory(path: string): void {
-  const directory = openSync(path, "r");
-  try {
-    fsyncSync(directory);
-  } finally {
-    closeSync(directory);
   }
 }

@@ -8,8 +8,8 @@
 import { readlinkSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { readIfExists } from "#shared/io/read-file.ts";
+import { writeAtomically } from "#shared/io/write-file.ts";
 import { readBootId } from "../../os/clocks.ts";
-import { replaceWhole } from "../../os/files.ts";
 
 export class FirewallRecord {
   readonly #path: string;
@@ -29,7 +29,7 @@ export class FirewallRecord {
   /** Called before the kernel is given the rules. */
   keep(): void {
     try {
-      replaceWhole(this.#path, { temporary: `${this.#path}.new`, content: this.#content() });
+      writeAtomically(this.#path, { temporary: `${this.#path}.new`, content: this.#content() });
     } catch {
       // A full disk must not cost the server its firewall. While the lease runs, that says the same.
     }

@@ -12,8 +12,8 @@ import { isExtension } from "#shared/core/member/lease.ts";
 import type { MemberDurable } from "#shared/core/member/state.ts";
 import { furtherPosition, type Position } from "#shared/domain/position.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
+import { writeAtomically, syncDirectory } from "#shared/io/write-file.ts";
 import { readJson } from "../../os/json.ts";
-import { replaceWhole, syncDirectory } from "../../os/files.ts";
 import {
   zClocks,
   zInstallation,
@@ -213,7 +213,7 @@ export class StateFile {
     };
     const replace = (): void => {
       try {
-        replaceWhole(path, { temporary: `${path}.new`, content, finish });
+        writeAtomically(path, { temporary: `${path}.new`, content, finish });
       } catch (error) {
         const reserve = this.#reserves.findLast(existsSync);
         if ((error as NodeJS.ErrnoException).code !== "ENOSPC" || reserve === undefined) throw error;
@@ -235,7 +235,7 @@ export class StateFile {
       for (const path of this.#reserves.filter((each) => !existsSync(each))) {
         // A file system may compress anything else.
         const content = randomBytes(RESERVE_BYTES / 2).toString("hex");
-        replaceWhole(path, { temporary: `${path}.new`, content });
+        writeAtomically(path, { temporary: `${path}.new`, content });
       }
     } catch {
       // The disk is full: the next write tries again.

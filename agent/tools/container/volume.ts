@@ -1,9 +1,10 @@
 /** The one volume of a member's or router's container: what is where in it, its lock, and data that the base image has left there. */
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { syncDirectory } from "#shared/io/write-file.ts";
 import { undoExchange } from "../../engine/exchange.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { namesIn, syncDirectory, writeDurably } from "../../os/files.ts";
+import { namesIn, writeDurably } from "../../os/files.ts";
 import { until } from "../../os/wait.ts";
 import type { Host } from "../setup/host.ts";
 import { lockState } from "../../os/lock.ts";

@@ -5,10 +5,10 @@
 import { type FileHandle, mkdir, open, readdir, rename, rm, stat, statfs } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { PassThrough, Readable } from "node:stream";
+import { syncDirectory } from "#shared/io/write-file.ts";
 import { commandAs } from "../../../os/account.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { lowBytesOf } from "../../../os/disks.ts";
-import { syncDirectory } from "../../../os/files.ts";
 import { lastOutput, run } from "../../../os/programs.ts";
 import { crc32 } from "../../../engine/binlog/log/events.ts";
 import type { GtidState } from "./format.ts";

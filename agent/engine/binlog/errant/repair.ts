@@ -4,7 +4,7 @@
  */
 import { join } from "node:path";
 import { errantText } from "#shared/domain/errant.ts";
-import { makeDirectory } from "../../../os/files.ts";
+import { makeDirectory } from "#shared/io/write-file.ts";
 import { STUCK } from "../../exchange.ts";
 import { assertOk, Refusal } from "../../refusal.ts";
 import { isServerRefusal } from "../connection/connection.ts";

@@ -2,10 +2,10 @@
 import { existsSync, realpathSync, statSync, constants } from "node:fs";
 import { rm, chown, copyFile, link, readFile, stat, statfs, writeFile } from "node:fs/promises";
 import { dirname, join, resolve, basename, relative } from "node:path";
+import { makeDirectory } from "#shared/io/write-file.ts";
 import { mountsOf } from "../../../os/mounts.ts";
 import { type Requirement, warning, well } from "../../requirements.ts";
 import type { BinlogOptions } from "../options.ts";
-import { makeDirectory } from "../../../os/files.ts";
 import { logFiles } from "../log/files.ts";
 import { readMetadata } from "../server/metadata.ts";
 

@@ -5,7 +5,7 @@
 import { closeSync, fsyncSync, openSync } from "node:fs";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes, type Position } from "#shared/domain/position.ts";
-import { writeAll } from "../../../os/files.ts";
+import { writeAll } from "#shared/io/write-file.ts";
 import type { TailRange } from "../../engine.ts";
 import { assertNotCancelled, Refusal } from "../../refusal.ts";
 import { logFiles } from "../log/files.ts";

@@ -13,7 +13,8 @@ import { closeSync, constants, existsSync, openSync, readdirSync, rmSync, statSy
 import { join } from "node:path";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
-import { syncDirectory, handToOwner } from "../../../os/files.ts";
+import { syncDirectory } from "#shared/io/write-file.ts";
+import { handToOwner } from "../../../os/files.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { isAlive, signal, parentOf } from "../../../os/processes.ts";
 import { problemReport } from "../../engine.ts";

@@ -5,8 +5,8 @@
 import { existsSync, readdirSync } from "node:fs";
 import { mkdir, rm, stat, statfs } from "node:fs/promises";
 import { dirname, join } from "node:path";
+import { syncDirectory } from "#shared/io/write-file.ts";
 import { lowBytesOf } from "../../../os/disks.ts";
-import { syncDirectory } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 import type { Archive } from "./command.ts";
 import { storeEach, storeOnce } from "./different.ts";

@@ -15,6 +15,7 @@ import {
 import { mkdir, rename, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
+import { syncDirectory } from "#shared/io/write-file.ts";
 import { lockData } from "../../../os/lock.ts";
 import { withRoomWatch } from "../../copy-watch.ts";
 import type { Copying } from "../../engine.ts";
@@ -41,7 +42,7 @@ import { checkPages, Complaints, mustBeUndamaged, mustHaveTablespaces } from "./
 import { assertOk, assertNotCancelled, Refusal } from "../../refusal.ts";
 import { orStuck, STUCK } from "../../exchange.ts";
 import type { Control } from "../connection/control.ts";
-import { sizeOf, syncDirectory } from "../../../os/files.ts";
+import { sizeOf } from "../../../os/files.ts";
 import type { Restore } from "../../restore.ts";
 import type { Fault } from "../../requirements.ts";
 

@@ -9,8 +9,9 @@
 import { existsSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { readIfExists } from "#shared/io/read-file.ts";
+import { syncDirectory } from "#shared/io/write-file.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { writeDurably, syncDirectory } from "../../../os/files.ts";
+import { writeDurably } from "../../../os/files.ts";
 import { isAlive, signal } from "../../../os/processes.ts";
 import { waitFor } from "../../refusal.ts";
 import { restoreConfiguration } from "./files.ts";

@@ -14,8 +14,8 @@ import {
 } from "node:fs";
 import { copyFile, constants, mkdir, open, rename } from "node:fs/promises";
 import { dirname, join, relative, resolve } from "node:path";
+import { syncDirectory } from "#shared/io/write-file.ts";
 import { labelLike } from "../../../os/selinux.ts";
-import { syncDirectory } from "../../../os/files.ts";
 import { settingsFiles } from "../files/setting-files.ts";
 
 /**

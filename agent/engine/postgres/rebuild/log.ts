@@ -8,8 +8,9 @@ import { existsSync, readdirSync, statSync } from "node:fs";
 import { mkdir, open, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
+import { syncDirectory } from "#shared/io/write-file.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { namesSeenIn, writeDurably, syncDirectory } from "../../../os/files.ts";
+import { namesSeenIn, writeDurably } from "../../../os/files.ts";
 import { runProgram } from "../host/programs.ts";
 import { copyDurably, keepConfiguration, makePrivate } from "./files.ts";
 import {

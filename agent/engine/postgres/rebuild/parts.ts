@@ -5,8 +5,8 @@
 import { existsSync, lstatSync, mkdirSync, readdirSync, realpathSync, statSync } from "node:fs";
 import { rm, rmdir, symlink } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
+import { syncDirectory } from "#shared/io/write-file.ts";
 import { mountsOf } from "../../../os/mounts.ts";
-import { syncDirectory } from "../../../os/files.ts";
 import { likeDirectory } from "./files.ts";
 
 export interface Part {

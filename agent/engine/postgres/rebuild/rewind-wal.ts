@@ -5,7 +5,7 @@
 import { closeSync, existsSync, fstatSync, lchownSync, openSync } from "node:fs";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
-import { syncDirectory } from "../../../os/files.ts";
+import { syncDirectory } from "#shared/io/write-file.ts";
 import { assertNotCancelled, Refusal } from "../../refusal.ts";
 import type { Archive } from "../archive/command.ts";
 import { fileOn, numberAt } from "../archive/line.ts";

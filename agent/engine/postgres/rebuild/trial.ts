@@ -5,6 +5,7 @@
  */
 import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
+import { syncDirectory } from "#shared/io/write-file.ts";
 import { writeConfiguration, ensureStandbySignal } from "../files/configuration.ts";
 import { codeOf } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
@@ -20,7 +21,6 @@ import { readControlFile } from "../files/control-file.ts";
 import { catchUp, untilStarted } from "./catch-up.ts";
 import { timelineOf } from "./source.ts";
 import { askOne, untilAnswering, type Control } from "../connection/control.ts";
-import { syncDirectory } from "../../../os/files.ts";
 
 const STOP_IDLE_MS = 50_000;
 const LONGEST_TRIAL_MS = 60_000;

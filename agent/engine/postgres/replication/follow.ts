@@ -1,5 +1,6 @@
 /** Changes what a running server replicates from: an upstream, or nobody. */
 import type { Endpoint } from "#shared/domain/messages.ts";
+import { syncDirectory } from "#shared/io/write-file.ts";
 import {
   writeConfiguration,
   writeFixedSettings,
@@ -10,7 +11,6 @@ import {
 import { operatorRestoreCommand } from "../files/operator-arguments.ts";
 import type { Row } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
-import { syncDirectory } from "../../../os/files.ts";
 import { archiveWhatIsLeft } from "../archive/ready.ts";
 import { Refusal, waitFor } from "../../refusal.ts";
 import { ask, askOne, patienceOf, type Control } from "../connection/control.ts";

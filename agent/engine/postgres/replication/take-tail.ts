@@ -9,7 +9,8 @@ import { closeSync, existsSync, fsyncSync, ftruncateSync, openSync, renameSync }
 import { join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes, lsnOf, type Lsn, type Position } from "#shared/domain/position.ts";
-import { writeAll, syncDirectory, handToOwner } from "../../../os/files.ts";
+import { syncDirectory, writeAll } from "#shared/io/write-file.ts";
+import { handToOwner } from "../../../os/files.ts";
 import type { TailRange } from "../../engine.ts";
 import { endDelay } from "../files/configuration.ts";
 import { LogPages, segmentFile } from "../wal/pages.ts";

@@ -5,7 +5,7 @@
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";
-import { syncDirectory } from "../../../os/files.ts";
+import { syncDirectory } from "#shared/io/write-file.ts";
 import { signal, titleOf } from "../../../os/processes.ts";
 import { archiveWhatIsLeft } from "../archive/ready.ts";
 import { shutArchive } from "../archive/restore-command.ts";

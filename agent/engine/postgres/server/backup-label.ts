@@ -9,7 +9,8 @@
 import { existsSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { readIfExists } from "#shared/io/read-file.ts";
-import { syncDirectory, writeDurably } from "../../../os/files.ts";
+import { syncDirectory } from "#shared/io/write-file.ts";
+import { writeDurably } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 
 type Server = Pick<PostgresOptions, "dataDirectory" | "stateDirectory">;

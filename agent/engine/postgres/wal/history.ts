@@ -3,7 +3,8 @@ import { existsSync, readdirSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
 import { plainLsn, type TimelineEnd } from "#shared/domain/position.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
-import { writeDurably, syncDirectory } from "../../../os/files.ts";
+import { syncDirectory } from "#shared/io/write-file.ts";
+import { writeDurably } from "../../../os/files.ts";
 
 /** The entries of a history file, oldest first. */
 export function parseHistory(text: string): TimelineEnd[] {

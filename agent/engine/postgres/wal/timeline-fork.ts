@@ -15,7 +15,7 @@ import { closeSync, existsSync, fsyncSync, openSync, renameSync } from "node:fs"
 import { join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes, type TimelineEnd } from "#shared/domain/position.ts";
-import { syncDirectory, writeAll } from "../../../os/files.ts";
+import { syncDirectory, writeAll } from "#shared/io/write-file.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { historyFile, newestTimeline, TimelineHistories } from "./history.ts";
 import { segmentFile, withPages } from "./pages.ts";

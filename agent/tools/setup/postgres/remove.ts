@@ -1,6 +1,7 @@
 /** Removes Interrex's settings from a server's files: its next start is its package's, as before. */
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { syncDirectory } from "#shared/io/write-file.ts";
 import {
   FIXED_SETTINGS,
   MEMBER_FILE,
@@ -9,7 +10,7 @@ import {
   settle,
   type Setting,
 } from "../../../engine/postgres/files/configuration.ts";
-import { writeDurably, syncDirectory } from "../../../os/files.ts";
+import { writeDurably } from "../../../os/files.ts";
 import { PASSWORDS, WORDS } from "../../../engine/postgres/connection/upstream-login.ts";
 import { FORMER, isMemberSlot } from "../../../engine/postgres/replication/slots.ts";
 import { deleteReservedTimelines } from "../../../engine/postgres/wal/history.ts";

@@ -1,0 +1,79 @@
+/** Writes files completely or not at all, however full the disk is. */
+import {
+  closeSync,
+  existsSync,
+  fsyncSync,
+  mkdirSync,
+  openSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeSync,
+} from "node:fs";
+import { dirname } from "node:path";
+
+interface AtomicWrite {
+  /** Holds the content until it replaces `path`. It must be in the same directory. */
+  temporary: string;
+  content: string | Uint8Array;
+  /** With "wx", `temporary` must not exist yet. */
+  flag?: "w" | "wx";
+  /** Is called with the open file once all of it is written: to give it an owner, or to flush it. */
+  finish?: (file: number) => void;
+  /** Puts the file in place, by default with a rename. A hard link fails if `path` exists, and leaves `temporary` to the caller. */
+  publish?: (temporary: string, path: string) => void;
+}
+
+/** Replaces `path`, or throws the system's error, keeps `path` as it was and leaves no temporary file. Spec: ID-5 */
+export function writeAtomically(
+  path: string,
+  { temporary, content, flag = "w", finish, publish = renameSync }: AtomicWrite,
+): void {
+  const file = openSync(temporary, flag, 0o600);
+  try {
+    try {
+      writeAll(file, Buffer.from(content));
+      finish?.(file);
+    } finally {
+      closeSync(file);
+    }
+    publish(temporary, path);
+  } catch (error) {
+    // On a full disk it would take the room that the next attempt needs.
+    rmSync(temporary, { force: true });
+    throw error;
+  }
+}
+
+/**
+ * Writes all of `bytes`, from `position` on if one is given. A disk that is nearly full stores the first part of a
+ * write and reports no error: only the next write fails.
+ */
+export function writeAll(file: number, bytes: Uint8Array, position: number | null = null): void {
+  for (let done = 0; done < bytes.length;) {
+    done += writeSync(file, bytes, done, bytes.length - done, position === null ? null : position + done);
+  }
+}
+
+/**
+ * Makes a directory and its parents, for their owner alone. Throws the system's error, even where no directory can be
+ * made, as in `/proc`: Node's own way tries for ever there.
+ */
+export function makeDirectory(path: string): void {
+  if (!existsSync(dirname(path))) makeDirectory(dirname(path));
+  try {
+    mkdirSync(path, { mode: 0o700 });
+  } catch (error) {
+    if (statSync(path, { throwIfNoEntry: false })?.isDirectory() !== true) throw error;
+  }
+}
+
+/** Makes the entries of a directory survive a crash. */
+export function syncDirectory(path: string): void {
+  const directory = openSync(path, "r");
+  try {
+    fsyncSync(directory);
+  } finally {
+    closeSync(directory);
+  }
+}
