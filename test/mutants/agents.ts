@@ -1046,8 +1046,8 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "NET-2",
     what: "whatever answers at a peer's address is the peer",
     file: ASKING,
-    search: "if (isAuthentic) resolve(answer);",
-    replace: "if (isAuthentic !== undefined) resolve(answer);",
+    search: "return isAuthentic ? resolve(answer)",
+    replace: "return isAuthentic !== undefined ? resolve(answer)",
     ...BY_ASKING,
   },
   {
@@ -1055,9 +1055,8 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "NET-2",
     what: "a peer's answer may be of any length",
     file: ASKING,
-    search:
-      'if (size > maxBytes) outgoing.destroy(new Error("the answer is too large"));\n        else chunks.push(chunk);',
-    replace: "if (size > 0 || maxBytes > 0) chunks.push(chunk);",
+    search: "readBody(response, maxBytes)",
+    replace: "readBody(response, maxBytes * Infinity)",
     tests: ["test/agent/peer/answers.test.ts"],
   },
   {

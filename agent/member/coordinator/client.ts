@@ -19,6 +19,7 @@ import { Deadline } from "../../os/deadline.ts";
 import { giveUpAfter, settleAtTheEnd } from "../peer/asking.ts";
 import type { Detour } from "../peer/channel.ts";
 import { BadAnswer, causeOf, detailOf, type PollOutcome } from "./failures.ts";
+import { readBody } from "../read-body.ts";
 
 /** Takes a reply that has come after its poll's timeout. */
 export type OnLate = (outcome: Extract<PollOutcome, { kind: "reply" }>) => void;
@@ -145,18 +146,13 @@ export class CoordinatorClient {
         : { createConnection: () => (isSecure ? secure(socket, this.#way) : socket) };
     return new Promise((resolve, reject) => {
       const request = send({ ...this.#address, method: "POST", ...way, headers }, (response) => {
-        const chunks: Buffer[] = [];
-        let size = 0;
-        response.on("data", (chunk: Buffer) => {
-          size += chunk.length;
-          if (size > MAX_REPLY_BYTES) request.destroy(new BadAnswer("too-large", `more than ${MAX_REPLY_BYTES} bytes`));
-          else chunks.push(chunk);
-        });
-        response.on("end", () => {
-          socket?.destroy();
-          resolve(answerOf(response, Buffer.concat(chunks).toString()));
-        });
-        response.on("error", reject);
+        readBody(response, MAX_REPLY_BYTES)
+          .then((body) => {
+            if (body === null) throw new BadAnswer("too-large", `more than ${MAX_REPLY_BYTES} bytes`);
+            socket?.destroy();
+            return resolve(answerOf(response, body));
+          })
+          .catch(reject);
       });
       // No upgrade was asked for, and nothing that follows one is waited for.
       request.on("upgrade", (response, upgraded) => {

@@ -5,6 +5,7 @@
 import { type Agent, type ClientRequest, request } from "node:http";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
+import { readBody } from "../read-body.ts";
 import { ANSWER_HEADER, isAnswerSigned, readClaim, sign, SIGNATURE_HEADER } from "./signature.ts";
 
 const MAX_ANSWER_BYTES = 65_536;
@@ -57,21 +58,15 @@ export function askPeer(
   const headers = headersOf(peer, question);
   return new Promise((resolve, reject) => {
     const outgoing = request({ ...endpoint, method, path, agent, headers, signal }, (response) => {
-      const chunks: Buffer[] = [];
-      let size = 0;
-      response.on("data", (chunk: Buffer) => {
-        size += chunk.length;
-        if (size > maxBytes) outgoing.destroy(new Error("the answer is too large"));
-        else chunks.push(chunk);
-      });
-      response.once("error", reject);
-      response.once("end", () => {
-        const answer = { status: response.statusCode ?? 0, body: Buffer.concat(chunks).toString() };
-        const asked = readClaim(headers[SIGNATURE_HEADER]);
-        const isAuthentic = asked && isAnswerSigned(key, asked.mac, answer, response.headers[ANSWER_HEADER]);
-        if (isAuthentic) resolve(answer);
-        else reject(new Error(`HTTP ${answer.status}, not signed by '${to}'`));
-      });
+      readBody(response, maxBytes)
+        .then((text) => {
+          if (text === null) throw new Error("the answer is too large");
+          const answer = { status: response.statusCode ?? 0, body: text };
+          const asked = readClaim(headers[SIGNATURE_HEADER]);
+          const isAuthentic = asked && isAnswerSigned(key, asked.mac, answer, response.headers[ANSWER_HEADER]);
+          return isAuthentic ? resolve(answer) : reject(new Error(`HTTP ${answer.status}, not signed by '${to}'`));
+        })
+        .catch(reject);
     });
     outgoing.on("error", (error: NodeJS.ErrnoException) => {
       const isStale = outgoing.reusedSocket && (error.code === "ECONNRESET" || error.code === "EPIPE");

@@ -11,6 +11,7 @@ import { readJson } from "../../os/json.ts";
 import { type Addressed, headersOf } from "./asking.ts";
 import { connectTo } from "./connect.ts";
 import { isSame, proofOf } from "./copy.ts";
+import { readBody } from "../read-body.ts";
 
 export const CONFIGURATION = { method: "POST", path: "/configuration" } as const;
 
@@ -61,7 +62,8 @@ export async function fetchConfiguration(
         .on("error", reject)
         .end(body);
     });
-    const text = await textOf(response);
+    const text = await readBody(response, MAX_ANSWER_BYTES);
+    if (text === null) throw new Error("its answer is too large");
     if (response.statusCode === 404) return null;
     if (response.statusCode !== 200)
       throw new Error(text || `HTTP ${response.statusCode}: compare the clocks of both hosts`);
@@ -72,15 +74,4 @@ export async function fetchConfiguration(
   } finally {
     socket.destroy();
   }
-}
-
-async function textOf(response: IncomingMessage): Promise<string> {
-  const chunks: Buffer[] = [];
-  let size = 0;
-  for await (const chunk of response as AsyncIterable<Buffer>) {
-    size += chunk.length;
-    if (size > MAX_ANSWER_BYTES) throw new Error("its answer is too large");
-    chunks.push(chunk);
-  }
-  return Buffer.concat(chunks).toString();
 }

@@ -10,6 +10,7 @@ import { isCertificateName, MAX_CERTIFICATE_NAMES, type CertificateRequest } fro
 import { newKey, pemOf, publicPartOf } from "#shared/x509/issue.ts";
 import type { AgentConfig } from "../../../config/config.ts";
 import { detailOf } from "../../coordinator/failures.ts";
+import { readBody } from "../../read-body.ts";
 
 const REQUEST_TIMEOUT_MS = 4_000;
 const MAX_ANSWER_BYTES = 65_536;
@@ -65,11 +66,8 @@ async function post(
     // After the answer has begun, its stream reports errors.
     request.on("error", () => {}).end(JSON.stringify(asked));
     const [answer] = (await once(request, "response", { signal })) as [IncomingMessage];
-    let body = "";
-    for await (const text of answer.setEncoding("utf8")) {
-      body += text as string;
-      if (body.length > MAX_ANSWER_BYTES) throw new Error(`more than ${MAX_ANSWER_BYTES} bytes`);
-    }
+    const body = await readBody(answer, MAX_ANSWER_BYTES);
+    if (body === null) throw new Error(`more than ${MAX_ANSWER_BYTES} bytes`);
     return { status: answer.statusCode ?? 0, body };
   } finally {
     request.destroy();
