@@ -4,7 +4,7 @@ import { fileURLToPath } from "node:url";
 import { crc32 } from "node:zlib";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { crc32ByTable } from "../../agent/engine/binlog/log/events.ts";
+import { crc32WithoutZlib } from "../../agent/engine/binlog/log/events.ts";
 import { followerIdOf, serverIdOf } from "../../agent/engine/binlog/replication/server-id.ts";
 
 const pathOf = (file: string) => fileURLToPath(new URL(`../../${file}`, import.meta.url));
@@ -29,6 +29,6 @@ test("a replica gets the same server id without zlib.crc32", () => {
 });
 
 test("the checksum without zlib is that of zlib", () => {
-  const isTheSame = (bytes: Uint8Array) => crc32ByTable(bytes) === crc32(bytes);
+  const isTheSame = (bytes: Uint8Array) => crc32WithoutZlib(bytes) === crc32(bytes);
   expect(fc.check(fc.property(fc.uint8Array({ maxLength: 500 }), isTheSame), { seed: 1 }).counterexample).toBeNull();
 });

@@ -1,4 +1,9 @@
-/** SASLprep (RFC 4013) as PostgreSQL applies it to a password: one that cannot be prepared is used as it is. */
+/**
+ * SASLprep (RFC 4013) as PostgreSQL applies it to a password: one that cannot be prepared is used as it is.
+ *
+ * The package @mongodb-js/saslprep cannot replace this file. It checks for prohibited characters after normalizing, while
+ * PostgreSQL checks before, so some passwords would differ.
+ */
 import { isUtf8 } from "node:buffer";
 
 /** Takes code points and their ranges, in hexadecimal digits. The tables are those of RFC 3454. */

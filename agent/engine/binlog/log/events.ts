@@ -1,6 +1,7 @@
 /** Reads the events of a binary or relay log. MariaDB and MySQL frame them alike. */
 import { open, type FileHandle } from "node:fs/promises";
 import zlib from "node:zlib";
+import portableCrc32 from "crc-32";
 
 export const MAGIC_BYTES = 4;
 export const HEADER_BYTES = 19;
@@ -119,19 +120,10 @@ export function isSound(bytes: Buffer): boolean {
   return crc32(bytes.subarray(0, end)) === bytes.readUInt32LE(end);
 }
 
-const POLYNOMIAL = 0xed_b8_83_20;
-
-const TABLE = Int32Array.from({ length: 256 }, (_, byte) => {
-  let sum = byte;
-  for (let bit = 0; bit < 8; bit += 1) sum = sum & 1 ? (sum >>> 1) ^ POLYNOMIAL : sum >>> 1;
-  return sum;
-});
-
-/** `before`: the sum of the bytes before these. */
-export function crc32ByTable(bytes: Uint8Array, before = 0): number {
-  let sum = ~before;
-  for (let at = 0; at < bytes.length; at += 1) sum = (TABLE[(sum ^ (bytes[at] ?? 0)) & 0xff] ?? 0) ^ (sum >>> 8);
-  return ~sum >>> 0;
+/** Returns the unsigned checksum of `bytes`. With `before`, the checksum of earlier bytes, it covers both. */
+export function crc32WithoutZlib(bytes: Uint8Array, before = 0): number {
+  return portableCrc32.buf(bytes, before) >>> 0;
 }
 
-export const crc32: typeof crc32ByTable = (zlib as Partial<typeof zlib>).crc32 ?? crc32ByTable;
+/** Node's own function is faster, but Node 20 has it only since 20.15. */
+export const crc32: typeof crc32WithoutZlib = (zlib as Partial<typeof zlib>).crc32 ?? crc32WithoutZlib;
