@@ -58,7 +58,7 @@ import { ALREADY_PRIMARY, freeze } from "./replication/receiver.ts";
 import { applySyncSet, wakeCommits } from "./replication/sync.ts";
 import { takeTail } from "./replication/take-tail.ts";
 import { ScheduledEvents, schedulerSetting, stopEvents } from "./server/events.ts";
-import { forgetFilters } from "./replication/past-filters.ts";
+import { forgetFilters } from "./replication/filters.ts";
 import { updateMetadata, readMetadata, serverDirectories } from "./server/metadata.ts";
 import { Fence } from "./server/fence.ts";
 import { SessionBlock } from "./server/session-block.ts";

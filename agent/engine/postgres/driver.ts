@@ -51,9 +51,9 @@ import { Deadline } from "../../os/deadline.ts";
 import { SpaceWatch } from "../space.ts";
 import { fenceServer, type FenceLimits } from "./server/fence.ts";
 import { isListening } from "../../os/sockets.ts";
-import { LogPages } from "./wal/pages.ts";
+import { withPages } from "./wal/pages.ts";
 import { assertOptions, serverDirectories, socketPathOf, type PostgresOptions } from "./options.ts";
-import { findTornFork } from "./wal/torn-record.ts";
+import { TornRecordDetector } from "./wal/torn-record.ts";
 import { raiseStandbyLimits, restartStandby } from "./replication/standby-limits.ts";
 import { Probe } from "./probe/probe.ts";
 import { isServerOf } from "../../os/processes.ts";
@@ -102,7 +102,6 @@ const CHECKPOINT_DEADLINE_MS = 600_000;
 /** A standby whose settings are too low is restarted at most this often. */
 const ROOM_EVERY_MS = 60_000;
 const ROOM_DEADLINE_MS = 60_000;
-const STANDSTILL_MS = 2_000;
 const PASSWORD_TRIAL_MS = 2_000;
 const SLOTS_MS = 5_000;
 /** Most failovers are over by then. Each look at the slots costs the server a process. */
@@ -157,8 +156,7 @@ class PostgresDriver implements Driver {
   readonly #shortConnections = new Set<ServerConnection>();
   /** Until it is over, no standby is restarted for its settings. */
   #roomPause = new Deadline(0);
-  /** What a standby had applied at the last check for a torn record. */
-  #standstill = { applied: 0, pause: new Deadline(0) };
+  readonly #tornRecords = new TornRecordDetector();
   /** Whether the last reply knew of another member that continues in the log. */
   #wentOn = false;
   #slotsPause = new Deadline(0);
@@ -561,13 +559,9 @@ class PostgresDriver implements Driver {
   }
 
   async readTail({ timeline, from, bytes }: Omit<TailRange, "withinMs">): Promise<Buffer> {
-    const pages = LogPages.open(this.#options.dataDirectory, timeline);
     const start = Number(lsnBytes(from));
-    try {
-      return pages?.raw(start, start + bytes) ?? Buffer.alloc(0);
-    } finally {
-      pages?.close();
-    }
+    const tail = withPages(this.#options.dataDirectory, timeline, (pages) => pages.raw(start, start + bytes));
+    return tail ?? Buffer.alloc(0);
   }
 
   takeTail(task: Task, tail: Tail): Promise<number> {
@@ -630,11 +624,7 @@ class PostgresDriver implements Driver {
 
   /** Restarts a standby that waits for the rest of a record which its upstream has discarded. The start removes the cause. */
   async #leaveTornRecord({ applied }: Observation): Promise<void> {
-    if (applied === null || !this.#standstill.pause.isOver) return;
-    const standsStill = applied === this.#standstill.applied;
-    this.#standstill = { applied, pause: new Deadline(STANDSTILL_MS) };
-    if (!standsStill || findTornFork(this.#options.dataDirectory, applied)?.at !== applied) return;
-    this.#standstill.pause = new Deadline(ROOM_EVERY_MS);
+    if (!this.#tornRecords.isRestartDue(this.#options.dataDirectory, applied)) return;
     this.#options.log.warn(
       {},
       "the server is restarted: it waits for the rest of a record that its primary has discarded",

@@ -5,7 +5,7 @@ import { hasValue, type Row } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
 import type { BinlogOptions } from "../options.ts";
 import { type BinlogEngine, settingsOf } from "../settings.ts";
-import { filtersIn } from "../replication/past-filters.ts";
+import { filtersIn } from "../replication/filters.ts";
 import type { Status, Variables } from "../replication/semi-sync.ts";
 
 /** What each probe reads. */

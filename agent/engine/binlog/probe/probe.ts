@@ -31,7 +31,7 @@ import type { Dialect } from "../dialect.ts";
 import { LogHistory } from "../errant/history.ts";
 import { isLoginRefused, PLUGIN_NOT_LOADED } from "../replication/login.ts";
 import { connectionsOf, isRunning, namedTroubles, outsideTroubles } from "../replication/named-connections.ts";
-import { watchFilters } from "../replication/past-filters.ts";
+import { watchFilters } from "../replication/filters.ts";
 import { relayIndexOf, replicaStatus } from "../replication/status.ts";
 import { updateMetadata, readMetadata, isWithoutTables } from "../server/metadata.ts";
 import { CommitWork } from "./commit-work.ts";

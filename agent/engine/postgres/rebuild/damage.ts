@@ -52,6 +52,7 @@ export function unfinishedRewind(keepDirectory: string | undefined, dataDirector
     const newest = kept.findLast((path) => existsSync(configurationOf(path)));
     if (newest === undefined) return null;
     const has = (name: string): boolean => existsSync(join(newest, name));
+    // A rewind that a version before 0.6.0 began has no UNREPAIRED. RESTORED then shows that this version found it unfinished.
     return has(MARK) && (has(UNREPAIRED) || has(RESTORED)) ? newest : null;
   }
   const identity = identityOf(dataDirectory);

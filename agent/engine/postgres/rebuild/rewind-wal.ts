@@ -11,7 +11,7 @@ import type { Archive } from "../archive/command.ts";
 import { fileOn, numberAt } from "../archive/line.ts";
 import { inLog } from "../archive/status.ts";
 import type { Control } from "../connection/control.ts";
-import { LogPages } from "../wal/pages.ts";
+import { withPages } from "../wal/pages.ts";
 import { copyDurably } from "./files.ts";
 import type { SourceFiles } from "./source.ts";
 
@@ -57,9 +57,7 @@ export function onlyAClone(reason: string): Refusal {
 }
 
 function readRedo(dataDirectory: string, { timeline, lsn }: LogPoint): { redo: number; segmentBytes: number } {
-  const pages = LogPages.open(dataDirectory, timeline);
-  if (!pages) throw new Error(`pg_wal has no segment of timeline ${timeline}`);
-  try {
+  const found = withPages(dataDirectory, timeline, (pages) => {
     const { pageBytes, segmentBytes } = pages;
     const start = Number(lsnBytes(lsn));
     const next = start - (start % pageBytes) + pageBytes;
@@ -70,9 +68,9 @@ function readRedo(dataDirectory: string, { timeline, lsn }: LogPoint): { redo: n
     ]);
     // The segment with the fork may exist only under the name of a later timeline. The record itself was read then.
     return { redo: record.length < REDO_AT + 8 ? start : Number(record.readBigUInt64LE(REDO_AT)), segmentBytes };
-  } finally {
-    pages.close();
-  }
+  });
+  if (!found) throw new Error(`pg_wal has no segment of timeline ${timeline}`);
+  return found;
 }
 
 /** Puts back those of the segments that `work` removes. An open file outlasts its name, so nothing is copied beforehand. */

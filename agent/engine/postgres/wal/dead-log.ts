@@ -2,7 +2,7 @@
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { newestTimeline } from "./history.ts";
-import { LogPages } from "./pages.ts";
+import { withPages } from "./pages.ts";
 import { walkedLsn, walkFrom, walkOn, type WalkedTo } from "./walk.ts";
 
 /** How much log one look reads. That takes some tens of milliseconds, in which the agent does nothing else. */
@@ -41,16 +41,12 @@ export class DeadLog {
 
   #walk(from: LogPoint): LogPoint | null {
     const { timeline } = from;
-    const pages = LogPages.open(this.#dataDirectory, timeline);
-    if (!pages) return null;
-    try {
+    return withPages(this.#dataDirectory, timeline, (pages) => {
       const start = this.#walked?.to ?? walkFrom(pages, from.lsn);
       if (!start) return null;
       const to = walkOn(pages, start, LOOK_BYTES);
       this.#walked = { timeline, to };
       return to.isEnd ? { timeline, lsn: walkedLsn(to) } : null;
-    } finally {
-      pages.close();
-    }
+    });
   }
 }

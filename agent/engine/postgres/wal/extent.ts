@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Padding, ServerHealth } from "#shared/domain/messages.ts";
 import { isPageBorder, lsnBytes, lsnOf, type Lsn, type Position } from "#shared/domain/position.ts";
-import { LogPages, segmentFile } from "./pages.ts";
+import { type LogPages, segmentFile, withPages } from "./pages.ts";
 import { partialBytesBefore, walkFrom, walkOn } from "./walk.ts";
 
 /**
@@ -69,15 +69,12 @@ export class LogExtent {
 
   #partialBytes({ timeline, lsn }: Position): number {
     const at = Number(lsnBytes(lsn));
-    let pages: LogPages | null = null;
+    const measure = (pages: LogPages): number => (at % pages.pageBytes === 0 ? partialBytesBefore(pages, at) : 0);
     try {
-      pages = LogPages.open(this.#dataDirectory, timeline);
-      return pages && at % pages.pageBytes === 0 ? partialBytesBefore(pages, at) : 0;
+      return withPages(this.#dataDirectory, timeline, measure) ?? 0;
     } catch {
       // WAL that cannot be read counts as whole records.
       return 0;
-    } finally {
-      pages?.close();
     }
   }
 
@@ -136,31 +133,27 @@ export class LogExtent {
     return number >= 0 && existsSync(join(this.#dataDirectory, "pg_wal", fileOf(end, number, segmentBytes)));
   }
 
-  /** How much of the segment before `boundary` is behind a log switch; 0 when no switch ended it. */
   #measure(end: Position, boundary: number): number {
-    const pages = LogPages.open(this.#dataDirectory, timelineAt(end, boundary));
-    if (!pages) return 0;
-    try {
-      const last = recordBefore(pages, boundary);
-      if (last === null || last >= boundary || last < boundary - pages.segmentBytes) return 0;
-      const length = pages.raw(last, last + 4);
-      // If a stop has deleted the segment, a log switch is assumed. That is wrong only where the segment was filled to
-      // its last byte, and then by one record.
-      if (length.length === 4 && length.readUInt32LE(0) !== BARE_RECORD_BYTES) return 0;
-      const isSplit = (last % pages.pageBytes) + BARE_RECORD_BYTES > pages.pageBytes;
-      return boundary - last - BARE_RECORD_BYTES - (isSplit ? PAGE_HEADER_BYTES : 0);
-    } finally {
-      pages.close();
-    }
+    return withPages(this.#dataDirectory, timelineAt(end, boundary), (pages) => measurePadding(pages, boundary)) ?? 0;
   }
 }
 
 const UNKNOWN = { logStart: null, paddingBytes: 0 };
 
 export function segmentBytesOf(dataDirectory: string, timeline: number): number | null {
-  const pages = LogPages.open(dataDirectory, timeline);
-  pages?.close();
-  return pages?.segmentBytes ?? null;
+  return withPages(dataDirectory, timeline, (pages) => pages.segmentBytes);
+}
+
+/** How much of the segment before `boundary` is behind a log switch; 0 when no switch ended it. */
+function measurePadding(pages: LogPages, boundary: number): number {
+  const last = recordBefore(pages, boundary);
+  if (last === null || last >= boundary || last < boundary - pages.segmentBytes) return 0;
+  const length = pages.raw(last, last + 4);
+  // If a stop has deleted the segment, a log switch is assumed. That is wrong only where the segment was filled to
+  // its last byte, and then by one record.
+  if (length.length === 4 && length.readUInt32LE(0) !== BARE_RECORD_BYTES) return 0;
+  const isSplit = (last % pages.pageBytes) + BARE_RECORD_BYTES > pages.pageBytes;
+  return boundary - last - BARE_RECORD_BYTES - (isSplit ? PAGE_HEADER_BYTES : 0);
 }
 
 /**

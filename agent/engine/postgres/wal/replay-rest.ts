@@ -8,7 +8,7 @@ import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { lsnBytes } from "#shared/domain/position.ts";
 import type { LogFacts, LogPoint } from "./end-of-log.ts";
-import { LogPages } from "./pages.ts";
+import { withPages } from "./pages.ts";
 import { parseSegment } from "./segments.ts";
 import { walkedLsn, walkFrom, walkOn } from "./walk.ts";
 
@@ -42,19 +42,18 @@ export class ReplayRest {
 
 /** Whether a whole record ends at this point, and neither a record nor a segment of a later timeline follows. */
 function endsAt(dataDirectory: string, { timeline, lsn }: LogPoint): boolean {
-  let pages: LogPages | null = null;
   try {
     const files = readdirSync(join(dataDirectory, "pg_wal"));
     if (files.some((file) => (parseSegment(file, 1)?.timeline ?? 0) > timeline)) return false;
-    pages = LogPages.open(dataDirectory, timeline);
-    const start = pages && walkFrom(pages, lsn);
-    if (!pages || !start) return false;
-    // The walk stops early at the first record behind the point.
-    const end = walkOn(pages, start, Number(lsnBytes(lsn)) - start.end + 1);
-    return end.isEnd && walkedLsn(end) === lsn;
+    const isEnd = withPages(dataDirectory, timeline, (pages) => {
+      const start = walkFrom(pages, lsn);
+      if (!start) return false;
+      // The walk stops early at the first record behind the point.
+      const end = walkOn(pages, start, Number(lsnBytes(lsn)) - start.end + 1);
+      return end.isEnd && walkedLsn(end) === lsn;
+    });
+    return isEnd ?? false;
   } catch {
     return false;
-  } finally {
-    pages?.close();
   }
 }

@@ -9,10 +9,14 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { lsnBytes } from "#shared/domain/position.ts";
+import { Deadline } from "../../../os/deadline.ts";
 import { writeDurably } from "../../../os/files.ts";
 import { newestTimeline, TimelineHistories } from "./history.ts";
 import { segmentFile, withPages } from "./pages.ts";
 import { endNear } from "./walk.ts";
+
+const CHECK_EVERY_MS = 2_000;
+const RESTART_EVERY_MS = 60_000;
 
 interface TornFork {
   /** The timeline that ends with the torn record. */
@@ -24,7 +28,7 @@ interface TornFork {
 }
 
 /** The first such fork from the position `fromBytes` on; null if there is none. */
-export function findTornFork(dataDirectory: string, fromBytes: number): TornFork | null {
+function findTornFork(dataDirectory: string, fromBytes: number): TornFork | null {
   const newest = newestTimeline(dataDirectory);
   const history = new TimelineHistories(dataDirectory).before(newest);
   for (const [index, { timeline: parent, endLsn }] of history.entries()) {
@@ -51,4 +55,21 @@ export function bypassTornRecord(dataDirectory: string, fromBytes: number): void
     const before = pages.raw(fork.at - (fork.at % pages.segmentBytes), fork.at);
     writeDurably(fork.path, Buffer.concat([before], pages.segmentBytes));
   });
+}
+
+/** Notices that a running standby waits for the rest of a torn record. */
+export class TornRecordDetector {
+  #lastApplied = 0;
+  #pause = new Deadline(0);
+
+  /** Returns true if two checks in a row find the replay at the same torn record. It then pauses, to limit the restarts. */
+  isRestartDue(dataDirectory: string, applied: number | null): boolean {
+    if (applied === null || !this.#pause.isOver) return false;
+    const isStalled = applied === this.#lastApplied;
+    this.#lastApplied = applied;
+    this.#pause = new Deadline(CHECK_EVERY_MS);
+    if (!isStalled || findTornFork(dataDirectory, applied)?.at !== applied) return false;
+    this.#pause = new Deadline(RESTART_EVERY_MS);
+    return true;
+  }
 }

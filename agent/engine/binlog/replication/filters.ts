@@ -1,6 +1,7 @@
 /**
- * Remembers that a replica has run with a replication filter. Its GTIDs do not show what it has left out, so without this it would
- * look sound as soon as the filter is removed. The mark is a file of its own: a clone ends it, and an operator may delete it.
+ * Lists a server's replication filters, and remembers that a replica has run with one. Its GTIDs do not show what it has left out, so
+ * without this it would look sound as soon as the filter is removed. The mark is a file of its own: a clone ends it, and an operator
+ * may delete it.
  * Spec: DEFECT-1
  */
 import { rmSync } from "node:fs";
