@@ -1,4 +1,4 @@
-/** The agent has one way to wait, and one module that starts processes. */
+/** The agent has one way each to wait, to start a process, to read a file that may be missing, and to read a response. */
 import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
@@ -26,4 +26,12 @@ test("only programs.ts starts processes", () => {
 test("only wait.ts has a loop around a pause: use `until`, `repeat`, `retry` or `meanwhile`", () => {
   expect(filesWith((text) => /\bsetTimeout\b[^;]*"node:timers\/promises"/.test(text))).toEqual(["agent/os/wait.ts"]);
   expect(filesWith(pausesInLoop)).toEqual(["agent/os/wait.ts"]);
+});
+
+test("no module has its own reader that ignores errors: use shared/io/read-file.ts", () => {
+  expect(filesWith((text) => /try \{\s+return readFileSync\(.*\s+\} catch \{/.test(text))).toEqual([]);
+});
+
+test("only read-body.ts collects the body of a response", () => {
+  expect(filesWith((text) => /\bresponse\.on\("end"/.test(text))).toEqual(["agent/member/read-body.ts"]);
 });
