@@ -1,22 +1,7 @@
 import { defineConfig } from "vitest/config";
-import { LIVE } from "./test/runner/suites.ts";
+import { LIVE } from "./test/support/runner/suites.ts";
 
-const UNIT_ROOMS = [
-  "domain",
-  "core",
-  "protocol",
-  "web",
-  "cli",
-  "agent",
-  "sim",
-  "trace",
-  "house",
-  "monitoring",
-  "mutants",
-  "fuzz",
-  "chaos",
-  "repairs",
-];
+const PACKAGES = "test/system/packages/**/*.test.ts";
 
 export default defineConfig({
   test: {
@@ -24,17 +9,17 @@ export default defineConfig({
       {
         test: {
           name: "unit",
-          include: UNIT_ROOMS.map((room) => `test/${room}/**/*.test.ts`),
-          exclude: LIVE,
-          setupFiles: ["test/runner/processor-time.ts"],
+          include: ["test/**/*.test.ts"],
+          exclude: [...LIVE, PACKAGES, "test/unit/worker/**"],
+          setupFiles: ["test/support/runner/processor-time.ts"],
           testTimeout: 30_000,
         },
       },
-      "./test/worker/vitest.config.ts",
+      "./test/unit/worker/vitest.config.ts",
       {
         test: {
           name: "package",
-          include: ["test/package/**/*.test.ts"],
+          include: [PACKAGES],
           testTimeout: 60_000,
           hookTimeout: 120_000,
         },
@@ -43,11 +28,11 @@ export default defineConfig({
         test: {
           name: "live",
           include: LIVE,
-          // Real servers: one file at a time. `test/runner/main.ts` runs several such lanes.
+          // Real servers: one file at a time. `test/support/runner/main.ts` runs several such lanes.
           fileParallelism: false,
-          globalSetup: ["test/runner/servers.ts"],
-          runner: "test/runner/skipping.ts",
-          setupFiles: ["test/live/support/tell-failures.ts", "test/live/support/pace.ts"],
+          globalSetup: ["test/support/runner/servers.ts"],
+          runner: "test/support/runner/skipping.ts",
+          setupFiles: ["test/support/servers/tell-failures.ts", "test/support/servers/pace.ts"],
           // The end of a run has only a failure's first line, which should show why an outcome was not ok.
           chaiConfig: { truncateThreshold: 400 },
           // Longer than any wait in a test, which says better what is missing.

@@ -1,8 +1,8 @@
 /** The Node that is packed unless the builder names another: conda-forge's, with the libraries that it loads. */
 import { createHash } from "node:crypto";
 import { join } from "node:path";
-import { NotFetched } from "../test/harness/fetch/cache.mjs";
-import { fromConda } from "../test/harness/fetch/conda.mjs";
+import { NotFetched } from "../test/support/harness/fetch/cache.mjs";
+import { fromConda } from "../test/support/harness/fetch/conda.mjs";
 import { condaPackagesIn } from "./conda.ts";
 import type { Processor } from "./processors.ts";
 import { CannotPackage, say } from "./run.ts";

@@ -6,8 +6,8 @@
 import { spawn } from "node:child_process";
 import { constants } from "node:os";
 import { join } from "node:path";
-import { NotFetched } from "../test/harness/fetch/cache.mjs";
-import { fromConda } from "../test/harness/fetch/conda.mjs";
+import { NotFetched } from "../test/support/harness/fetch/cache.mjs";
+import { fromConda } from "../test/support/harness/fetch/conda.mjs";
 
 const FIRST_WITH_TYPESCRIPT = 24;
 const FETCHED = "nodejs=24.16.0";

@@ -7,7 +7,7 @@ import { renderCommandHelp } from "../../cli/render/help.ts";
 import { runCommand, runWords, type Console } from "../../cli/run.ts";
 import { parseScript } from "../../cli/script.ts";
 import type { Session } from "../../cli/session.ts";
-import { DATASERVICE } from "../../test/harness/cluster.ts";
+import { DATASERVICE } from "../../test/support/harness/cluster.ts";
 import { renderDemoHelp, type Playground } from "./playground.ts";
 
 type How = Pick<Session, "input" | "signal">;

@@ -2,7 +2,7 @@
 import { parseArgs, type ParseArgsConfig } from "node:util";
 import { type EngineName } from "#shared/domain/position.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
-import { SCENARIOS, type ScenarioName } from "../../test/harness/scenarios/scenario.ts";
+import { SCENARIOS, type ScenarioName } from "../../test/support/harness/scenarios/scenario.ts";
 
 /** `engine`: which database the cluster runs. */
 export type DemoOptions = { engine: EngineName } & (

@@ -3,12 +3,12 @@ import type { Status } from "#shared/protocol/api.ts";
 import { type CommandSpec, ORDINARY, usageOf } from "../../cli/commands/command.ts";
 import { failure, usageFailure } from "../../cli/failure.ts";
 import { writeJson } from "../../cli/session.ts";
-import type { WritingClients } from "../../test/harness/clients.ts";
-import type { RealCluster } from "../../test/harness/cluster.ts";
-import { longestGapMs } from "../../test/harness/figures.ts";
-import type { RealHost } from "../../test/harness/host.ts";
-import type { ReadingClient } from "../../test/harness/reader.ts";
-import { until } from "../../test/harness/until.ts";
+import type { WritingClients } from "../../test/support/harness/clients.ts";
+import type { RealCluster } from "../../test/support/harness/cluster.ts";
+import { longestGapMs } from "../../test/support/harness/figures.ts";
+import type { RealHost } from "../../test/support/harness/host.ts";
+import type { ReadingClient } from "../../test/support/harness/reader.ts";
+import { until } from "../../test/support/harness/until.ts";
 
 const ACTIONS = ["kill", "crash", "freeze", "thaw", "start"] as const;
 type Action = (typeof ACTIONS)[number];

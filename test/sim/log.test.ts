@@ -1,6 +1,6 @@
 /** The simulated log. */
 import { expect, test } from "vitest";
-import { branchedOff, cutAt, extended, FIRST_LOG, isPrefixOf, timelineOf } from "../simulator/log.ts";
+import { branchedOff, cutAt, extended, FIRST_LOG, isPrefixOf, timelineOf } from "./simulator/log.ts";
 
 test("a log that lost its end continues before the promotions that it lost", () => {
   const written = extended(FIRST_LOG, 10, 0);

@@ -3,7 +3,7 @@ import type { ClusterState, ClusterStep, DurableState } from "#shared/core/clust
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { MemberServerReport, Poll } from "#shared/domain/messages.ts";
 import type { MemberDurable, MemberState, MemberStep } from "#shared/core/member/state.ts";
-import { REAL_MACHINES, type Machines } from "../simulator/machines.ts";
+import { REAL_MACHINES, type Machines } from "./simulator/machines.ts";
 
 const { cluster, member } = REAL_MACHINES;
 

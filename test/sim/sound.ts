@@ -1,5 +1,5 @@
 /** What every seed must be: without a violation, and one and the same story when it is told twice. */
-import { runSeed, type Alterations, type Outcome } from "../simulator/run.ts";
+import { runSeed, type Alterations, type Outcome } from "./simulator/run.ts";
 
 /** What is wrong with the seeds from `first` to `last`; empty when nothing is. */
 export function faultsOf(first: number, last: number): string[] {

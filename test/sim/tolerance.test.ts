@@ -1,8 +1,8 @@
-/** The worlds of disturbances hold (`worlds.test.ts`). Here their checker must see harm where there is some. Spec: CALM-1 */
+/** The worlds of disturbances hold (`worlds.gate.test.ts`). Here their checker must see harm where there is some. Spec: CALM-1 */
 import { expect, test } from "vitest";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
-import { REAL_MACHINES, type Machines } from "../simulator/machines.ts";
-import { WORLDS } from "../simulator/worlds.ts";
+import { REAL_MACHINES, type Machines } from "./simulator/machines.ts";
+import { WORLDS } from "./simulator/worlds.ts";
 import { firstBroken } from "./sound.ts";
 
 const SEEDS = { from: 1, seeds: 10 };

@@ -1,5 +1,5 @@
-import { runSeed } from "../simulator/run.ts";
-import type { Scenario } from "../simulator/scenario.ts";
+import { runSeed } from "./simulator/run.ts";
+import type { Scenario } from "./simulator/scenario.ts";
 
 /** The seeds that break a rule in this world, each with its rule. */
 export function violationsIn(scenario: Partial<Scenario>, seeds: number[]) {

@@ -1,4 +1,4 @@
-/** What the agent's shell needs of its host: real in `agent/member/shell.ts`, simulated in `test/simulator/agent.ts`. */
+/** What the agent's shell needs of its host: real in `agent/member/shell.ts`, simulated in `test/sim/simulator/agent.ts`. */
 import type { RebuildReport } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { Poll, PromiseRequest, Reply, Upstream } from "../../domain/messages.ts";

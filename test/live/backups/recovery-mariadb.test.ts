@@ -1,4 +1,0 @@
-import { MARIADB } from "../../harness/mariadb.ts";
-import { tellRecoveries } from "./binlog-recovery.ts";
-
-tellRecoveries({ database: MARIADB, tool: "mariadb-backup" });

@@ -1,5 +1,0 @@
-import { MYSQL } from "../../harness/mysql.ts";
-import { tellRecoveries } from "./binlog-recovery.ts";
-import { mysqlClients } from "./mysql-programs.ts";
-
-tellRecoveries({ database: MYSQL, tool: "clone", clientDirectory: mysqlClients() });

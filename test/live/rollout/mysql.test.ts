@@ -1,5 +1,0 @@
-/** `rex config` on MySQL. */
-import { MYSQL } from "../../harness/mysql.ts";
-import { changeConfiguration } from "./story.ts";
-
-changeConfiguration(MYSQL);

@@ -1,0 +1,155 @@
+/** What a dataservice says and does when a switch fails, and when its primary's server is there and does not serve. */
+import { once } from "node:events";
+import { type AddressInfo, connect, createServer, type Socket } from "node:net";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { signal } from "../../../agent/os/processes.ts";
+import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
+import { POSTGRES, withClient } from "../../support/harness/database.ts";
+import { Stage } from "../../support/harness/stage.ts";
+import { until } from "../../support/harness/until.ts";
+
+const STEP_MS = 60_000;
+/** Holds the state that the tests examine: the lease still runs while a reply is held up, and while a host boots. */
+const SETTINGS = { ttlMs: 60_000, pollTimeoutMs: 15_000 };
+
+let stage: Stage;
+let cluster: RealCluster;
+
+beforeAll(async () => {
+  stage = await Stage.open(() => {}, POSTGRES);
+  cluster = await stage.cluster({ create: { settings: SETTINGS } });
+  await cluster.untilOnline();
+  await sql("create table kept (n serial)");
+});
+
+afterAll(async () => {
+  const left = await stage.end();
+  if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
+});
+
+function sql(text: string) {
+  return withClient(POSTGRES, { port: cluster.connectorPort, deadlineMs: STEP_MS }, (client) => client.query(text));
+}
+
+function eventually(what: string, isSo: () => boolean | Promise<boolean>): Promise<true> {
+  return until(what, { deadlineMs: STEP_MS, everyMs: 20 }, async () =>
+    (await isSo()) ? { found: true } : { missing: "not yet" },
+  );
+}
+
+async function eventsOf(wanted: string) {
+  const { events } = await cluster.client.events(DATASERVICE, 0);
+  return events.filter(({ kind }) => kind === wanted).map(({ data }) => data);
+}
+
+/** A link to the coordinator that holds up the first reply with this text until `release`. */
+async function linkHolding(text: string) {
+  const { hostname, port } = new URL(cluster.coordinator.url);
+  const sockets = new Set<Socket>();
+  let release: (() => void) | null = null;
+  const server = createServer((agent) => {
+    const coordinator = connect(Number(port), hostname);
+    for (const socket of [agent, coordinator]) {
+      sockets.add(socket);
+      socket.on("error", () => {}).on("close", () => [agent, coordinator].map((each) => each.destroy()));
+    }
+    agent.pipe(coordinator);
+    coordinator.on("data", (chunk: Buffer) => {
+      if (release !== null || !chunk.includes(text)) return void agent.write(chunk);
+      coordinator.pause();
+      release = () => agent.write(chunk, () => coordinator.resume());
+    });
+  }).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  return {
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    isHolding: () => release !== null,
+    release: () => release?.(),
+    close: () => {
+      server.close();
+      for (const socket of sockets) socket.destroy();
+    },
+  };
+}
+
+// Spec: SWITCH-9
+test("a switch that loses its target while `shut` is on its way ends only when sessions are allowed again", async () => {
+  const link = await linkHolding('"kind":"shut"');
+  const starts = async () => (await eventsOf("agent-started")).length;
+  const before = await starts();
+  try {
+    await cluster.host("db1").reachCoordinatorAt(link.url);
+    await eventually("the agent is heard through the link", async () => (await starts()) > before);
+    const typed = cluster.rex(["switch", "to", "db2"]);
+    await eventually("the reply with `shut`", link.isHolding);
+    await cluster.host("db2").kill();
+    await eventually("the loss of the target", async () => (await eventsOf("switch-rolled-back")).length > 0);
+    expect((await cluster.status()).operation).toMatchObject({ kind: "switch" });
+    link.release();
+    const { status, stdout } = await typed;
+    expect(status).toBe(1);
+    expect(stdout).toContain("THE MASTER 'db1@alpha' SERVES AS BEFORE");
+    // A session block ends a new session within milliseconds.
+    await sql("insert into kept select from pg_sleep(0.5)");
+  } finally {
+    await cluster.host("db1").reachCoordinatorAt(cluster.coordinator.url);
+    link.close();
+  }
+  await eventually("the agent is heard again", async () => (await starts()) > before + 1);
+  await cluster.untilOnline();
+});
+
+// Spec: DOOR-7
+test("writers are not led to a primary's server that was started before its agent, read-only, within the lease", async () => {
+  const { primary, epoch } = await cluster.untilOnline();
+  const host = cluster.host(primary ?? "");
+  const roleOf = async () => (await sql("select pg_is_in_recovery() as standby")).rows;
+  const created = async () => (await cluster.status()).routers[0]?.created ?? 0;
+  await host.crash();
+  const before = await created();
+  const early = roleOf();
+  await eventually("the first client", async () => (await created()) > before);
+  await host.launchServer();
+  const late = roleOf();
+  await eventually("the second client", async () => (await created()) > before + 1);
+  await host.startAgent();
+  expect(await Promise.all([early, late])).toEqual([[{ standby: false }], [{ standby: false }]]);
+  const { primary: next } = await cluster.untilPrimary({ afterEpoch: epoch });
+  if (next !== primary) await cluster.rex(["datasource", host.name, "recover"]);
+});
+
+// Spec: FENCE-8
+test("a primary whose postmaster is stopped is a problem while old sessions write, and is replaced", async () => {
+  const { primary, epoch } = await cluster.untilOnline();
+  const host = cluster.host(primary ?? "");
+  expect(await cluster.rex(["set", "policy", "manual"])).toMatchObject({ status: 0 });
+  await withClient(POSTGRES, { port: cluster.connectorPort, deadlineMs: 2 * STEP_MS }, async (old) => {
+    const postmaster = livingPostmaster(host.plan.server?.member.dataDirectory ?? "");
+    if (!postmaster) throw new Error(`${host.name} has no postmaster`);
+    signal(postmaster.pid, "SIGSTOP");
+    await eventually("the problem", async () => {
+      const { problems = [] } = await cluster.status();
+      return problems.some(({ code, member }) => code === "not-accepting" && member === primary);
+    });
+    await old.query("insert into kept values (-1)");
+  });
+  expect(await cluster.rex(["set", "policy", "automatic"])).toMatchObject({ status: 0 });
+  const { primary: next } = await cluster.untilPrimary({ afterEpoch: epoch });
+  expect(next).not.toBe(primary);
+  expect(await eventsOf("primary-fencing")).toContainEqual(expect.objectContaining({ epoch, cause: "not-accepting" }));
+  expect((await sql("select n from kept where n = -1")).rows).toHaveLength(1);
+});
+
+// Spec: SWITCH-9
+test("a switch in which every promotion fails does not say that a primary serves", async () => {
+  await cluster.untilOnline(({ datasources }) =>
+    datasources.flatMap((one) => (one.state === "shunned" ? one.member : [])),
+  );
+  await sql("alter function pg_promote rename to pg_promote_gone");
+  const { status, stdout, stderr } = await cluster.rex(["switch"]);
+  expect(status).toBe(1);
+  expect(stdout).toContain("NO MASTER OF 'alpha' WAS SEEN TO SERVE");
+  expect(stdout + stderr).not.toMatch(/as before/i);
+  expect((await cluster.status()).primary).toBeNull();
+});

@@ -1,0 +1,103 @@
+/** What is asked of a server whose version is not among the tried ones, on real servers of each engine. Spec: FOUND-7 */
+import { execFileSync } from "node:child_process";
+import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
+import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { judgeServer, lackingStatements } from "../../../agent/engine/binlog/support.ts";
+import { MARIADB_NEEDS } from "../../../agent/engine/mariadb/needs.ts";
+import { MYSQL_NEEDS } from "../../../agent/engine/mysql/needs.ts";
+import { judgeUntried } from "../../../agent/engine/postgres/check/version.ts";
+import {
+  readCheckpoint,
+  readControlFile,
+  requiredSettings,
+} from "../../../agent/engine/postgres/files/control-file.ts";
+import { askControldata, useControldataOf } from "../../../agent/engine/postgres/files/controldata.ts";
+import { findPostgres } from "../../support/harness/binaries.ts";
+import { FIRST_PRIMARY } from "../../support/harness/cluster.ts";
+import { AGENT, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
+import { MYSQL } from "../../support/harness/mysql.ts";
+import { createCluster, demoAccount, demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
+import { startReadOnly } from "../../support/harness/server.ts";
+import { Stage } from "../../support/harness/stage.ts";
+
+async function open(database: typeof MARIADB): Promise<Stage> {
+  const stage = await Stage.open(() => {}, database);
+  onTestFinished(async () => expect(await stage.end()).toEqual([]));
+  return stage;
+}
+
+test("a MariaDB that calls itself 11.4 passes validate with a warning, and fails over", async () => {
+  const cluster = await (
+    await open(MARIADB)
+  ).cluster({
+    startServers: async (members, pristine) => {
+      for (const member of members) appendFileSync(optionFileOf(member), "version = 11.4.5-MariaDB\n");
+      await startReadOnly(members, pristine);
+    },
+  });
+  const { epoch } = await cluster.untilOnline();
+  const { status, stdout } = await cluster.rex(["validate"]);
+  expect(stdout.replaceAll(/\s+/g, " ")).toContain("11.4.5-MariaDB is not among the tried versions");
+  expect({ status, stdout }).toMatchObject({ status: 0 });
+  await cluster.host(FIRST_PRIMARY).kill();
+  expect((await cluster.untilPrimary({ afterEpoch: epoch })).primary).not.toBe(FIRST_PRIMARY);
+});
+
+test.each([
+  { database: MARIADB, needs: MARIADB_NEEDS, executed: "gtid_binlog_state" },
+  { database: MYSQL, needs: MYSQL_NEEDS, executed: "gtid_executed" },
+])("$needs.engine tells which statements it lacks, and runs none", async ({ database, needs, executed }) => {
+  const cluster = await (await open(database)).cluster();
+  const { primary } = await cluster.untilOnline();
+  const at = { socketPath: socketPathOf(cluster.member(primary)) };
+  const connection = new ServerConnection({ at, user: AGENT, password: () => "" });
+  onTestFinished(() => connection.discard());
+  const ask = (sql: string) => connection.ask(sql, 20_000);
+  const state = () => ask(`SELECT @@global.${executed} AS executed`);
+  const before = await state();
+  const rows = await ask("SHOW GLOBAL VARIABLES");
+  const variables = Object.fromEntries(rows.map((row) => [String(row["Variable_name"]), String(row["Value"])]));
+  const version = variables["version"] ?? "";
+
+  expect(await judgeServer(needs, { ask, version, variables })).toMatchObject({ level: "ok" });
+  expect(await lackingStatements(needs, ask, version)).toEqual([]);
+  const more = { ...needs, statements: () => ["SHOW LEADER STATUS"] };
+  expect(await lackingStatements(more, ask, version)).toEqual(["the statement SHOW LEADER STATUS"]);
+  expect([await state(), await ask("SHOW REPLICA STATUS")]).toEqual([before, []]);
+});
+
+test("PostgreSQL's programs tell what the agent needs, and WAL that it cannot read fails", async () => {
+  const { binDirectory } = findPostgres();
+  const directory = await demoDirectory("interrex-untried-");
+  onTestFinished(() => removeDirectory(directory));
+  const plan = { binDirectory, directory, account: await demoAccount(), members: [{ name: "db1", port: 1 }] };
+  const dataDirectory = (await createCluster(plan))[0]?.dataDirectory ?? "";
+  useControldataOf({ binDirectory, runAs: null });
+
+  const path = join(dataDirectory, "global/pg_control");
+  const bytes = readFileSync(path);
+  expect(askControldata(dataDirectory, bytes)).toEqual({
+    systemId: readControlFile(dataDirectory)?.systemId,
+    state: "shut down",
+    checkpoint: readCheckpoint(dataDirectory),
+    minRecovery: { timeline: 0, lsn: "0/0" },
+    isBackup: false,
+    limits: requiredSettings(dataDirectory),
+  });
+  const judged = () => judgeUntried({ binDirectory, dataDirectory }, "PostgreSQL");
+  expect(await judged()).toMatchObject({ level: "warning" });
+
+  const said = execFileSync(join(binDirectory, "pg_controldata"), [dataDirectory], { env: { LC_ALL: "C" } });
+  const segment = join(dataDirectory, "pg_wal", /REDO WAL file: +(\w+)/.exec(String(said))?.[1] ?? "");
+  const wal = readFileSync(segment);
+  const checksumAt = (Number.parseInt(readCheckpoint(dataDirectory)?.lsn.split("/")[1] ?? "", 16) % wal.length) + 20;
+  writeFileSync(segment, wal.fill(0xff, checksumAt, checksumAt + 4));
+  expect(await judged()).toMatchObject({ level: "fail", found: expect.stringContaining("in its WAL") });
+
+  writeFileSync(path, bytes.fill(0xff, 40, 44));
+  expect(askControldata(dataDirectory, Buffer.from("another"))).toBeNull();
+  expect(await judged()).toMatchObject({ level: "fail", found: expect.stringContaining("pg_controldata") });
+});

@@ -1,0 +1,75 @@
+/** PostgreSQL keeps the engine's contract. */
+import { Client } from "pg";
+import { demoAccount, createCluster, removeLeftovers, sharedMemoryOf } from "../../support/harness/postgres.ts";
+import { fixedPorts } from "../../support/harness/ports.ts";
+import type { RealMember, SharedMemory } from "../../support/harness/postgres.ts";
+import { engineOf, launchServer } from "../../support/harness/server.ts";
+import { eventually } from "../../support/servers/eventually.ts";
+import { server } from "../../support/servers/servers.ts";
+import { describeContract } from "./contract.ts";
+import type { LabSession } from "./lab.ts";
+
+const account = await demoAccount();
+const leftovers: SharedMemory[] = [];
+const { binDirectory } = server;
+
+async function asSuperuser({ host, port }: RealMember): Promise<Client> {
+  const client = new Client({ host, port, user: "postgres", database: "postgres" });
+  // A server that is killed ends its clients: their own queries tell.
+  client.on("error", () => {});
+  await client.connect();
+  return client;
+}
+
+async function run(member: RealMember, sql: string): Promise<void> {
+  const client = await asSuperuser(member);
+  await client.query(sql);
+  await client.end();
+}
+
+async function delayOf(member: RealMember): Promise<number> {
+  const client = await asSuperuser(member);
+  const { rows } = await client.query("SELECT setting FROM pg_settings WHERE name = 'recovery_min_apply_delay'");
+  await client.end();
+  return Number(rows[0].setting) / 1_000;
+}
+
+async function setDelay(member: RealMember, seconds: number): Promise<void> {
+  await run(member, `ALTER SYSTEM SET recovery_min_apply_delay = '${seconds}s'`);
+  await run(member, "SELECT pg_reload_conf()");
+  await eventually("the delay", async () => (await delayOf(member)) === seconds);
+}
+
+async function connect(member: RealMember): Promise<LabSession> {
+  const client = await asSuperuser(member);
+  leftovers.push(sharedMemoryOf(member.dataDirectory));
+  return {
+    write: async (id) => void (await client.query(`INSERT INTO kept VALUES (${id})`)),
+    begin: async () => void (await client.query("BEGIN")),
+    commit: async () => void (await client.query("COMMIT")),
+    alter: async () => void (await client.query("ALTER TABLE kept ALTER COLUMN id SET DEFAULT 0")),
+    rows: async () => (await client.query<{ id: number }>("SELECT id FROM kept")).rows.map(({ id }) => id),
+    close: () => void client.end().catch(() => {}),
+  };
+}
+
+describeContract("PostgreSQL", {
+  create: async (directory, count) => {
+    const ports = await fixedPorts(count);
+    const members = ports.map((port, index) => ({ name: `db${index + 1}`, port }));
+    return createCluster({ binDirectory, directory, account, members });
+  },
+  engineOf: (member) => engineOf(member, { binDirectory, account }),
+  connect,
+  createTable: (member) => run(member, "CREATE TABLE kept (id int PRIMARY KEY)"),
+  holdReplay: (member) => run(member, "SELECT pg_wal_replay_pause()"),
+  setDelay,
+  delayOf,
+  startByHand: (member) => launchServer(member, { binDirectory, account }),
+  writeAsAdministrator: null,
+  copiesByItself: false,
+  cleanUp: async (members) => {
+    leftovers.push(...members.map(({ dataDirectory }) => sharedMemoryOf(dataDirectory)));
+    for (const memory of leftovers) await removeLeftovers(memory);
+  },
+});

@@ -1,0 +1,455 @@
+/** The lease firewall in the kernel itself: what passes while a lease runs, and what does not once it is over. */
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { readdirSync } from "node:fs";
+import { connect, createServer, type Server, type Socket } from "node:net";
+import { networkInterfaces } from "node:os";
+import { setTimeout as pause, setImmediate as turn } from "node:timers/promises";
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import type { HeldLease } from "#shared/core/member/state.ts";
+import { readBootId, readClocks } from "../../../agent/os/clocks.ts";
+import { parentOf, titleOf } from "../../../agent/os/processes.ts";
+import { LeaseFirewall, listFirewalls, removeFirewall } from "../../../agent/member/firewall/lease-firewall.ts";
+import { nft, SpareNft } from "../../../agent/member/firewall/nft.ts";
+import { NftSession } from "../../../agent/member/firewall/nft-session.ts";
+import { orphansOf } from "../../../agent/member/firewall/listeners.ts";
+import { claimScript, firewallTable, makeScript, refreshScript } from "../../../agent/member/firewall/ruleset.ts";
+import { until } from "../../support/harness/until.ts";
+
+const DEADLINE_MS = 10_000;
+const LOOK = { deadlineMs: DEADLINE_MS, everyMs: 5 };
+const LEASE_MS = 3_000;
+/** The wall clock's bound is a whole second. */
+const SECOND_MS = 1_000;
+/** A server that says more than its client will read, and tells its port and then that it has said it. */
+const TALKATIVE = `
+  const server = require("node:net").createServer((socket) => {
+    socket.on("error", () => {});
+    socket.write(Buffer.alloc(16 << 20));
+    setTimeout(() => console.log("said"), 200);
+  });
+  server.listen(0, "127.0.0.1", () => console.log(server.address().port));
+`;
+
+const HAS_IPV6 = networkInterfaces()["lo"]?.some(({ address }) => address === "::1");
+
+const trial = await new LeaseFirewall({ table: "interrex_trial", port: 1 }, readClocks).probe();
+const whyNot = trial.ok ? "" : ` (not here: ${trial.detail})`;
+
+function childrenCalled(title: string): number[] {
+  return readdirSync("/proc")
+    .map(Number)
+    .filter((pid) => pid > 0 && parentOf(pid) === process.pid && titleOf(pid).startsWith(title));
+}
+
+function untilGone(pid: number): Promise<boolean> {
+  return until("its end", LOOK, () => (parentOf(pid) === null ? { found: true } : { missing: "it is there" }));
+}
+
+/** The next data that the client gets, or the code of its error. */
+function heardBy(client: Socket): Promise<unknown> {
+  const heard = once(client, "data", { signal: AbortSignal.timeout(DEADLINE_MS) });
+  return heard.then(String, ({ code }: NodeJS.ErrnoException) => code);
+}
+
+// Spec: KERNEL-1
+describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
+  let server: Server;
+  let port: number;
+  let table: string;
+  let firewall: LeaseFirewall;
+  const sockets: Socket[] = [];
+
+  beforeEach(async () => {
+    server = createServer();
+    server.listen(0, "127.0.0.1");
+    await once(server, "listening");
+    ({ port } = server.address() as { port: number });
+    table = firewallTable({ dataservice: "test", host: `pid${process.pid}`, port });
+    firewall = new LeaseFirewall({ table, port }, readClocks);
+  });
+
+  afterEach(async () => {
+    for (const socket of sockets.splice(0)) socket.destroy();
+    server.close();
+    await firewall.set({ kind: "none" });
+    const isLeft = (await listFirewalls()).includes(table);
+    await removeFirewall(table);
+    if (isLeft) throw new Error(`the firewall has not removed nftables table inet ${table}`);
+    const left = (await listFirewalls()).filter((name) => name.startsWith(table));
+    if (left.length > 0) throw new Error(`left behind: nftables table inet ${left.join(", ")}`);
+  });
+
+  /** Both ends of a new connection to the server. */
+  async function converse(address = "127.0.0.1"): Promise<{ client: Socket; host: Socket }> {
+    const accepted = once(server, "connection") as Promise<[Socket]>;
+    const client = connect(port, address);
+    const [host] = await accepted;
+    for (const socket of [client, host]) socket.on("error", () => {});
+    sockets.push(client, host);
+    return { client, host };
+  }
+
+  /** Whether a word of each side reaches the other. */
+  async function isPassing({ client, host }: { client: Socket; host: Socket }): Promise<void> {
+    client.write("question");
+    expect(String((await once(host, "data"))[0])).toBe("question");
+    host.write("answer");
+    expect(String((await once(client, "data"))[0])).toBe("answer");
+  }
+
+  /** The server's word ends its own connection, and the client has heard nothing. */
+  async function isKeptIn({ client, host }: { client: Socket; host: Socket }): Promise<void> {
+    const heard: string[] = [];
+    const wasHeard = new Promise<void>((resolve) => {
+      client.on("data", (data) => resolve(void heard.push(String(data))));
+    });
+    const ended = new Promise<void>((resolve, reject) => {
+      host.once("close", () => resolve());
+      setTimeout(() => reject(new Error("the connection was not ended")), DEADLINE_MS).unref();
+    });
+    host.write("acknowledged");
+    await Promise.race([ended, wasHeard]);
+    expect(heard).toEqual([]);
+  }
+
+  function leaseOf(ttlMs: number): HeldLease {
+    return { epoch: 1, ttlMs, base: readClocks(), bootId: readBootId(), hasLeaseDoor: true };
+  }
+
+  async function untilOver({ base, ttlMs }: HeldLease): Promise<void> {
+    await new Promise((resolve) => setTimeout(resolve, base.monoMs + ttlMs - readClocks().monoMs));
+  }
+
+  // Spec: KERNEL-2
+  test("lets everything pass while the lease runs, and nothing of the server out after it", async () => {
+    const line = await converse();
+    const lease = leaseOf(LEASE_MS);
+    expect(await firewall.set({ kind: "lease", lease })).toMatchObject({ ok: true });
+    await isPassing(line);
+    await isPassing(await converse());
+    await untilOver(lease);
+    const heard = heardBy(line.client);
+    await isKeptIn(line);
+    expect(await heard).toBe("ECONNRESET");
+  });
+
+  /** Rules as a machine finds them that has slept until its lease's last second, or `pastMs` longer. */
+  async function wake(pastMs: number, canRewrite = true): Promise<void> {
+    const wakesMs = pastMs > 0 ? Date.now() : (Math.ceil(Date.now() / SECOND_MS) + 1) * SECOND_MS;
+    const passage = { kind: "timed", forMs: 60_000, untilWallMs: wakesMs - pastMs } as const;
+    const script =
+      claimScript({ table, port }, "agent_1") + makeScript({ table, port, canRewrite }, "agent_1", passage);
+    expect(await nft(script, { deadlineMs: DEADLINE_MS })).toMatchObject({ ok: true });
+    await pause(Math.max(0, wakesMs + 5 - Date.now()));
+  }
+
+  test("holds packets back in the lease's last second, and an extension resumes the session", async () => {
+    const { client, host } = await converse();
+    const spare = new SpareNft();
+    spare.prepare();
+    await wake(0);
+    const heard = Promise.all([once(host, "data"), once(client, "data")]);
+    client.write("question");
+    host.write("answer");
+    expect(await Promise.race([heard, pause(20)])).toBeUndefined();
+    const passage = { kind: "timed", forMs: 60_000, untilWallMs: Date.now() + 60_000 } as const;
+    await nft(refreshScript({ table, port }, passage), { deadlineMs: DEADLINE_MS, spare });
+    expect((await heard).map(String)).toEqual(["question", "answer"]);
+  });
+
+  // Spec: KERNEL-2
+  test.each<readonly [string, string, (host: Socket) => unknown]>([
+    ["answers", "127.0.0.1", (host: Socket) => host.write("acknowledged")],
+    ["answers at length", "127.0.0.1", (host: Socket) => host.write(Buffer.alloc(1 << 20))],
+    ["ends", "127.0.0.1", (host: Socket) => host.destroy()],
+    ...(HAS_IPV6 ? [["answers", "::1", (host: Socket) => host.write("acknowledged")] as const] : []),
+  ])("that is closed resets a waiting client whose server %s, at %s", async (_, address, act) => {
+    await once(server.close().listen(port, address), "listening");
+    const { client, host } = await converse(address);
+    await isPassing({ client, host });
+    await wake(SECOND_MS);
+    act(host);
+    expect(await heardBy(client)).toBe("ECONNRESET");
+  });
+
+  // Spec: KERNEL-2
+  test("that may rewrite no packet resets a client when that sends", async () => {
+    const line = await converse();
+    await wake(SECOND_MS, false);
+    await isKeptIn(line);
+    line.client.write("anybody there?");
+    expect(await heardBy(line.client)).toBe("ECONNRESET");
+  });
+
+  // Spec: KERNEL-2
+  test("does not let out in the next reign what it has held back after a sleep", async () => {
+    let sleptMs = 0;
+    firewall = new LeaseFirewall({ table, port }, () => ({ ...readClocks(), bootMs: readClocks().bootMs + sleptMs }));
+    const { client, host } = await converse();
+    await firewall.set({ kind: "lease", lease: leaseOf(60_000) });
+    await wake(0);
+    sleptMs = 60_000;
+    host.write("acknowledged");
+    host.destroy();
+    const heard = heardBy(client);
+    await firewall.set({ kind: "lease", lease: { ...leaseOf(120_000), epoch: 2 } });
+    expect(await heard).toBe("ECONNRESET");
+    await isPassing(await converse());
+  });
+
+  test("is asked by an nft that has waited, or by a new one if that was killed", async () => {
+    const waiting = () => childrenCalled("nft -f");
+    const spare = new SpareNft();
+    const how = { deadlineMs: DEADLINE_MS, spare };
+    const prepared = () => {
+      spare.prepare();
+      return until("a waiting nft", LOOK, () => {
+        const [found] = waiting();
+        return found === undefined ? { missing: "there is none" } : { found };
+      });
+    };
+    const used = await prepared();
+    expect(await nft(claimScript({ table, port }, "agent_one"), how)).toMatchObject({ ok: true });
+    expect(parentOf(used)).toBeNull();
+    const killed = await prepared();
+    process.kill(killed, "SIGKILL");
+    await untilGone(killed);
+    expect(await nft("list tables inet\n", how)).toMatchObject({ ok: true, value: expect.stringContaining(table) });
+  });
+
+  describe("that is extended by an nft that stays", () => {
+    let session: NftSession;
+    const passageOf = (forMs: number) => ({ kind: "timed", forMs, untilWallMs: Date.now() + forMs }) as const;
+    const extend = (forMs: number) => session.carryOut(refreshScript({ table, port }, passageOf(forMs)), DEADLINE_MS);
+    const listed = async () => {
+      const outcome = await nft(`list table inet ${table}\n`, { deadlineMs: DEADLINE_MS });
+      return outcome.ok ? (outcome.value ?? "") : outcome.detail;
+    };
+    /** Only a process that was started for a script has output to return. */
+    const untilItStays = () =>
+      until("an nft that stays", LOOK, async () => {
+        const outcome = await extend(60_000);
+        if (!outcome.ok) throw new Error(outcome.detail);
+        return "value" in outcome ? { missing: "one was started" } : { found: childrenCalled("nft -i")[0]! };
+      });
+
+    beforeEach(async () => {
+      // The longest names make the longest line.
+      table = firewallTable({ dataservice: "d".repeat(63), host: `pid${process.pid}`.padEnd(63, "h"), port });
+      firewall = new LeaseFirewall({ table, port }, readClocks);
+      session = new NftSession();
+      const made = await firewall.set({ kind: "lease", lease: leaseOf(60_000) });
+      if (!made.ok) throw new Error(made.detail);
+    });
+    afterEach(() => session.end());
+
+    test("has each new end, and no more rules than before", async () => {
+      const pid = await untilItStays();
+      expect(await extend(30_000)).toEqual({ ok: true });
+      const rules = await listed();
+      expect(rules).toContain("timeout 30s");
+      expect(rules.match(/meta time/g)).toHaveLength(4);
+      expect(childrenCalled("nft -i")).toEqual([pid]);
+    });
+
+    test("is not opened again after its end, and keeps all its rules when the kernel refuses that", async () => {
+      await untilItStays();
+      expect(await extend(1)).toEqual({ ok: true });
+      const closed = await until("the end", LOOK, async () => {
+        const rules = await listed();
+        return rules.includes("elements") ? { missing: rules } : { found: rules };
+      });
+      expect(await extend(60_000)).toMatchObject({ ok: false, code: "nft-refused" });
+      expect(await listed()).toBe(closed);
+    });
+
+    test("is extended by others when that nft was killed", async () => {
+      const pid = await untilItStays();
+      process.kill(pid, "SIGKILL");
+      await untilGone(pid);
+      expect(await extend(30_000)).toMatchObject({ ok: true });
+      expect(await listed()).toContain("timeout 30s");
+    });
+
+    test("does not wait for one that hangs, which can then do nothing late", async () => {
+      const pid = await untilItStays();
+      process.kill(pid, "SIGSTOP");
+      const script = refreshScript({ table, port }, passageOf(90_000));
+      expect(await session.carryOut(script, 50)).toMatchObject({ ok: false, code: "nft-late" });
+      await untilGone(pid);
+      expect(await listed()).toContain("timeout 1m ");
+    });
+
+    test("gets a new one before the history of the old one is large", async () => {
+      const pid = await untilItStays();
+      for (let count = 0; count < 150; count += 1) expect(await extend(60_000)).toMatchObject({ ok: true });
+      await untilItStays();
+      expect(parentOf(pid)).toBeNull();
+    });
+  });
+
+  test("lets no data of a client in after it either", async () => {
+    const { client, host } = await converse();
+    const lease = leaseOf(LEASE_MS);
+    await firewall.set({ kind: "lease", lease });
+    const heard: string[] = [];
+    host.on("data", (data) => heard.push(String(data)));
+    await untilOver(lease);
+    client.write("too late");
+    await isKeptIn({ client, host });
+    expect(heard).toEqual([]);
+  });
+
+  test("stays open as long as the lease is renewed, and after its end is opened by a new lease alone", async () => {
+    const line = await converse();
+    const first = leaseOf(LEASE_MS);
+    await firewall.set({ kind: "lease", lease: first });
+    const second = leaseOf(LEASE_MS + 4 * SECOND_MS);
+    expect(await firewall.set({ kind: "lease", lease: second })).toMatchObject({ ok: true });
+    await untilOver(first);
+    await isPassing(line);
+    await untilOver(second);
+    expect(await firewall.set({ kind: "lease", lease: second })).toMatchObject({ ok: false, code: "lease-over" });
+    await isKeptIn(line);
+    expect(await firewall.set({ kind: "lease", lease: leaseOf(LEASE_MS) })).toMatchObject({ ok: true });
+    await isPassing(await converse());
+  });
+
+  test("is counted by the kernel for what is left of the lease: a wall clock that is set back prolongs nothing", async () => {
+    const { monoMs, bootMs, wallMs } = readClocks();
+    const [ttlMs, usedMs] = [30_000, 20_000];
+    const base = { monoMs: monoMs - usedMs, bootMs: bootMs - usedMs, wallMs: wallMs - usedMs };
+    await firewall.set({ kind: "lease", lease: { ...leaseOf(ttlMs), base } });
+    const listed = await nft(`list set inet ${table} lease\n`, { deadlineMs: DEADLINE_MS });
+    if (!listed.ok) throw new Error(listed.detail);
+    const [, seconds] = /expires (\d+)s/.exec(listed.value ?? "") ?? [];
+    expect(Number(seconds)).toBeGreaterThan(0);
+    expect(Number(seconds)).toBeLessThanOrEqual((ttlMs - usedMs) / SECOND_MS);
+  });
+
+  // Spec: KERNEL-2
+  test("shuts at the end of the lease, also when the wall clock was set back since", async () => {
+    const readAhead = () => ({ ...readClocks(), wallMs: readClocks().wallMs + 60 * SECOND_MS });
+    firewall = new LeaseFirewall({ table, port }, readAhead);
+    const line = await converse();
+    const lease = { ...leaseOf(LEASE_MS), base: readAhead() };
+    expect(await firewall.set({ kind: "lease", lease })).toMatchObject({ ok: true });
+    await isPassing(line);
+    // The kernel begins to count a moment after the agent.
+    await untilOver({ ...lease, ttlMs: LEASE_MS + SECOND_MS });
+    await isKeptIn(line);
+  });
+
+  test("that is asked for again before it has gone stays", async () => {
+    await firewall.set({ kind: "lease", lease: leaseOf(LEASE_MS) });
+    const removal = firewall.set({ kind: "none" });
+    // It has begun, and waits a moment before it does it.
+    await turn();
+    const renewal = firewall.set({ kind: "lease", lease: leaseOf(LEASE_MS) });
+    expect(await removal).toMatchObject({ ok: false, code: "overtaken" });
+    expect(await listFirewalls()).toContain(table);
+    expect(await renewal).toMatchObject({ ok: true });
+  });
+
+  // Spec: KERNEL-2
+  test("that is shut goes when a dead server has nothing left to say, not before", async () => {
+    const child = spawn(process.execPath, ["-e", TALKATIVE], { stdio: ["ignore", "pipe", "inherit"] });
+    let itsTable: string | null = null;
+    try {
+      const [told] = (await once(child.stdout, "data")) as [Buffer];
+      const its = Number(String(told));
+      const place = { table: firewallTable({ dataservice: "test", host: `pid${process.pid}`, port: its }), port: its };
+      itsTable = place.table;
+      const itsFirewall = new LeaseFirewall(place, readClocks);
+      const lease = leaseOf(LEASE_MS);
+      await itsFirewall.set({ kind: "lease", lease });
+      const client = connect(its, "127.0.0.1").pause();
+      sockets.push(client);
+      client.on("error", () => {});
+      await once(child.stdout, "data");
+      const ended = once(child, "exit");
+      child.kill("SIGKILL");
+      await ended;
+      // The client has not read it: the kernel holds it for nobody.
+      expect(orphansOf(its)).toBe(1);
+      await untilOver(lease);
+      expect(orphansOf(its)).toBe(1);
+      expect(await itsFirewall.set({ kind: "none" })).toMatchObject({ ok: true });
+      expect(orphansOf(its)).toBe(0);
+      expect(await listFirewalls()).not.toContain(place.table);
+    } finally {
+      child.kill("SIGKILL");
+      if (itsTable !== null) await removeFirewall(itsTable);
+    }
+  });
+
+  test("is not opened by a transaction that was prepared under a lease and is carried out after it", async () => {
+    const line = await converse();
+    const late = { kind: "timed", forMs: 60_000, untilWallMs: Date.now() - 1 } as const;
+    await nft(claimScript({ table, port }, "agent_1"), { deadlineMs: DEADLINE_MS });
+    expect(await nft(makeScript({ table, port }, "agent_1", late), { deadlineMs: DEADLINE_MS })).toMatchObject({
+      ok: true,
+    });
+    await isKeptIn(line);
+  });
+
+  test("that has run out is refreshed by nobody who does not know it", async () => {
+    const passage = { kind: "timed", forMs: 1, untilWallMs: Date.now() + 60_000 } as const;
+    await nft(claimScript({ table, port }, "agent_1"), { deadlineMs: DEADLINE_MS });
+    expect(await nft(makeScript({ table, port }, "agent_1", passage), { deadlineMs: DEADLINE_MS })).toMatchObject({
+      ok: true,
+    });
+    const renewed = refreshScript({ table, port }, { ...passage, forMs: 60_000 });
+    expect(await nft(renewed, { deadlineMs: DEADLINE_MS })).toMatchObject({ ok: false, code: "nft-refused" });
+  });
+
+  test("is not made by an agent's late transaction once another agent has begun", async () => {
+    await nft(claimScript({ table, port }, "agent_1"), { deadlineMs: DEADLINE_MS });
+    // The later agent wants none.
+    expect(await firewall.set({ kind: "none" })).toMatchObject({ ok: true });
+    const late = { kind: "timed", forMs: 60_000, untilWallMs: Date.now() - 1 } as const;
+    const script = makeScript({ table, port }, "agent_1", late);
+    expect(await nft(script, { deadlineMs: DEADLINE_MS })).toMatchObject({ ok: false, code: "nft-refused" });
+    await isPassing(await converse());
+  });
+
+  test("is made also after somebody has flushed all that the kernel held of it", async () => {
+    await firewall.set({ kind: "none" });
+    await removeFirewall(table);
+    const lease = leaseOf(LEASE_MS);
+    expect(await firewall.set({ kind: "lease", lease })).toMatchObject({ ok: true });
+    expect(await listFirewalls()).toContain(table);
+  });
+
+  test("replaces a table that somebody has restored meanwhile", async () => {
+    await firewall.set({ kind: "none" });
+    const over = { kind: "timed", forMs: 1, untilWallMs: Date.now() - 1 } as const;
+    const script = claimScript({ table, port }, "agent_1") + makeScript({ table, port }, "agent_1", over);
+    expect(await nft(script, { deadlineMs: DEADLINE_MS })).toMatchObject({ ok: true });
+    expect(await firewall.set({ kind: "lease", lease: leaseOf(20 * LEASE_MS) })).toMatchObject({ ok: true });
+    await isPassing(await converse());
+  });
+
+  test("that somebody has removed is made again with the next renewal", async () => {
+    await firewall.set({ kind: "lease", lease: leaseOf(LEASE_MS) });
+    await nft(`delete table inet ${table}\n`, { deadlineMs: DEADLINE_MS });
+    const lease = leaseOf(LEASE_MS);
+    expect(await firewall.set({ kind: "lease", lease })).toMatchObject({ ok: true });
+    expect(await listFirewalls()).toContain(table);
+    const line = await converse();
+    await untilOver(lease);
+    await isKeptIn(line);
+  });
+
+  test("has no end in MAINTENANCE, and has one again after it", async () => {
+    const line = await converse();
+    await firewall.set({ kind: "lease", lease: leaseOf(LEASE_MS) });
+    expect(await firewall.set({ kind: "endless" })).toMatchObject({ ok: true });
+    await isPassing(line);
+    const lease = leaseOf(LEASE_MS);
+    expect(await firewall.set({ kind: "lease", lease })).toMatchObject({ ok: true });
+    await untilOver(lease);
+    await isKeptIn(line);
+  });
+});

@@ -1,0 +1,57 @@
+/** The first primary has written under its own server id, as a replica with an errant transaction has. */
+import { createConnection } from "mysql2/promise";
+import { expect, onTestFinished, test } from "vitest";
+import type { Row } from "../../../agent/engine/binlog/connection/connection.ts";
+import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { readMetadata } from "../../../agent/engine/binlog/server/metadata.ts";
+import { MariadbLogReader } from "../../../agent/engine/mariadb/log-reader.ts";
+import {
+  AGENT,
+  CLIENT,
+  createMariadbCluster,
+  mariadbDirectory,
+  mariadbEngineOf,
+} from "../../support/harness/mariadb.ts";
+import { fixedPorts } from "../../support/harness/ports.ts";
+import { demoAccount, demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
+
+const STEP_MS = 30_000;
+
+// Spec: CHOOSE-4
+test("a probe during which it is told to follow reports its whole log, and a later write on it is errant", async () => {
+  const [account, directory] = [await demoAccount(), await demoDirectory("interrex-mariadb-")];
+  const [binDirectory, [port = 0, upstreamPort = 0]] = [mariadbDirectory(), await fixedPorts(2)];
+  const [member] = await createMariadbCluster({ binDirectory, directory, account, members: [{ name: "db1", port }] });
+  if (!member) throw new Error("no member");
+  const engine = mariadbEngineOf(member, { binDirectory, account });
+  onTestFinished(async () => {
+    await engine.fence({ fastMs: 0, killMs: 0, deadlineMs: STEP_MS });
+    await engine.close();
+    await removeDirectory(directory);
+  });
+  await engine.start(STEP_MS);
+  const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+  onTestFinished(() => connection.end());
+  const ask = async (sql: string) => (await connection.query(sql))[0] as Row[];
+  const reader = new MariadbLogReader("db1");
+  const probe = async (meanwhile = async () => {}) => {
+    const [facts = {}] = await ask(`SELECT ${reader.columns}`);
+    await meanwhile();
+    const [replica] = await ask("SHOW SLAVE STATUS");
+    const { dataDirectory } = member;
+    const server = { life: 1, isReadOnly: true, systemId: "1", dataDirectory, relayIndex: null };
+    return (await reader.look({ ...server, facts, replica, ask, kept: readMetadata(dataDirectory) })).position;
+  };
+  const follow = async () => {
+    expect(await engine.follow({ host: "127.0.0.1", port: upstreamPort }, STEP_MS)).toEqual({ ok: true });
+    // As just before its last statement.
+    await ask("STOP SLAVE");
+  };
+
+  await ask(`CREATE TABLE ${CLIENT}.kept (id INT PRIMARY KEY)`);
+  const before = await probe();
+  expect(await probe(follow)).toEqual(before);
+
+  await ask(`INSERT INTO ${CLIENT}.kept VALUES (1)`);
+  expect(await probe(follow)).toHaveProperty("own");
+});

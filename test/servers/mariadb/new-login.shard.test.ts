@@ -1,0 +1,78 @@
+/** A MariaDB replica that joins the sync set ends its stream, and begins another with its own account. */
+import { once } from "node:events";
+import { type AddressInfo, connect, createServer } from "node:net";
+import { expect, onTestFinished, test } from "vitest";
+import type { Endpoint } from "#shared/domain/messages.ts";
+import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
+import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import {
+  AGENT,
+  createMariadbCluster,
+  mariadbDirectory,
+  mariadbEngineOf,
+  REPLICATOR,
+} from "../../support/harness/mariadb.ts";
+import { fixedPorts } from "../../support/harness/ports.ts";
+import { demoAccount, demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
+import { until } from "../../support/harness/until.ts";
+import type { Engine } from "../../../agent/engine/engine.ts";
+
+/** Also the probe timeout, so that a slow machine changes nothing. */
+const STEP_MS = 30_000;
+const LOOK = { deadlineMs: 60_000, everyMs: 5 };
+
+/** A way to a server on which a login takes this long, as on a link with many slow round trips. */
+async function linkTo({ host, port }: Endpoint, loginMs: number): Promise<Endpoint> {
+  const link = createServer((client) => {
+    const server = connect(port, host);
+    const timer = setTimeout(() => client.pipe(server).pipe(client), loginMs);
+    const end = () => {
+      clearTimeout(timer);
+      client.destroy();
+      server.destroy();
+    };
+    for (const socket of [client, server]) socket.on("error", end).on("close", end);
+  });
+  await once(link.listen(0, host), "listening");
+  onTestFinished(() => void link.close());
+  return { host, port: (link.address() as AddressInfo).port };
+}
+
+// A switch to a replica that is seen not to stream is rolled back. And one that never changes its login lets commits wait for ever.
+test.each([0, 1_200])(
+  "a replica changes its login, which takes %i ms, and is not seen without its stream",
+  async (ms) => {
+    const software = { binDirectory: mariadbDirectory(), account: await demoAccount() };
+    const directory = await demoDirectory("interrex-new-login-");
+    const named = (await fixedPorts(2)).map((port, index) => ({ name: `db${index + 1}`, port }));
+    const members = await createMariadbCluster({ ...software, directory, members: named });
+    const engines = members.map((member) => mariadbEngineOf(member, software, STEP_MS));
+    const [primary, replica] = engines as [Engine, Engine];
+    const socketPath = members.map((member) => socketPathOf(member))[1] ?? "";
+    const session = new ServerConnection({ at: { socketPath }, user: AGENT, password: () => "" });
+    onTestFinished(async () => {
+      session.discard();
+      for (const engine of engines) {
+        await engine.fence({ fastMs: 0, killMs: 0, deadlineMs: STEP_MS });
+        await engine.close();
+      }
+      await removeDirectory(directory);
+    });
+    for (const engine of engines) expect(await engine.start(STEP_MS)).toEqual({ ok: true });
+    expect(await primary.promote(2, STEP_MS)).toEqual({ ok: true });
+    expect(await replica.follow(await linkTo(primary.endpoint, ms), STEP_MS)).toEqual({ ok: true });
+    const streams = async () => (await replica.observe()).receiver.streaming;
+    await until("the first stream", LOOK, async () => ((await streams()) ? { found: true } : { missing: "it" }));
+
+    expect(await replica.sync({ version: 1, k: 1, members: ["db1"] }, STEP_MS)).toEqual({ ok: true });
+    const counted = primary.sync({ version: 2, k: 1, members: ["db2"] }, STEP_MS);
+    const seen = new Set<boolean>();
+    await until("the stream with its own account", LOOK, async () => {
+      seen.add(await streams());
+      const { Master_User: user, Slave_IO_Running: state } = await session.askOne("SHOW SLAVE STATUS");
+      return user === `${REPLICATOR}.db2` && state === "Yes" ? { found: true } : { missing: `${String(user)} streams` };
+    });
+    expect(await counted).toEqual({ ok: true });
+    expect([...seen]).toEqual([true]);
+  },
+);

@@ -1,0 +1,51 @@
+/** Copies of a MySQL server into hosts that have none. Spec: PROVISION-1 */
+import { readdirSync, rmSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { CLIENT } from "../../support/harness/mariadb.ts";
+import { MYSQL } from "../../support/harness/mysql.ts";
+import { fixedPorts } from "../../support/harness/ports.ts";
+import { demoAccount, demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
+import { KILL, STEP_MS } from "../binlog/watched.ts";
+import { runAsAgent } from "../engine-contract/mysql-clients.ts";
+import { comparePersisted } from "../../../agent/engine/mysql/start.ts";
+
+const OK = { ok: true };
+const COPY_MS = 3 * STEP_MS;
+
+test(
+  "two empty directories are filled at once, and a later copy keeps the persisted variables",
+  { timeout: 600_000 },
+  async () => {
+    const software = { ...MYSQL.prepare(), account: await demoAccount() };
+    const directory = await demoDirectory("interrex-copy-");
+    const named = (await fixedPorts(3)).map((port, index) => ({ name: `db${index + 1}`, port }));
+    const members = await MYSQL.create({ ...software, directory, members: named });
+    const nodes = members.map((member) => ({ member, engine: MYSQL.engineOf(member, software) }));
+    onTestFinished(async () => {
+      for (const { engine } of nodes) {
+        await engine.fence(KILL);
+        await engine.close();
+      }
+      await removeDirectory(directory);
+    });
+    type Node = (typeof nodes)[number];
+    const [primary, first, second] = nodes as [Node, Node, Node];
+    const { endpoint } = primary.engine;
+    expect([await primary.engine.start(STEP_MS), await primary.engine.promote(2, STEP_MS)]).toEqual([OK, OK]);
+    await runAsAgent(primary.member, `CREATE TABLE ${CLIENT}.kept (id INT PRIMARY KEY)`);
+
+    const fill = async ({ member, engine }: Node): Promise<void> => {
+      const { dataDirectory } = member;
+      for (const name of readdirSync(dataDirectory)) rmSync(join(dataDirectory, name), { recursive: true });
+      expect(await engine.provision(endpoint, COPY_MS)).toMatchObject(OK);
+      expect(readdirSync(dirname(dataDirectory)).filter((name) => name.startsWith("data."))).toEqual([]);
+      expect([await engine.start(STEP_MS), await engine.follow(endpoint, STEP_MS)]).toEqual([OK, OK]);
+      await runAsAgent(member, `SELECT id FROM ${CLIENT}.kept`);
+    };
+    await Promise.all([fill(first), fill(second)]);
+
+    expect(await first.engine.provision(endpoint, COPY_MS)).toMatchObject(OK);
+    expect(comparePersisted(first.member.dataDirectory)).toEqual({ contrary: {}, missing: [] });
+  },
+);

@@ -1,0 +1,48 @@
+/** An operator's own `synchronous_standby_names`: no member streams under such names, and every commit would wait. */
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { until } from "../../support/harness/until.ts";
+import {
+  connect,
+  mustSucceed,
+  query,
+  replicate,
+  setStage,
+  STEP_MS,
+  untilSeen,
+  type Node,
+  type Stage,
+} from "./members.ts";
+import { server } from "../../support/servers/servers.ts";
+
+let stage: Stage;
+
+beforeAll(async () => {
+  stage = await setStage(server, 2);
+  await replicate(stage);
+});
+
+afterAll(() => stage.close());
+
+// Spec: FOUND-10
+test("they are said, and the dataservice's own take their place", async () => {
+  const [primary] = stage.nodes as [Node, Node];
+  await query(primary.member, "ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (replica1, replica2)'");
+  await query(primary.member, "SELECT pg_reload_conf()");
+  const seen = await untilSeen(primary.engine, "the names", ({ health }) => health.troubles.length > 0);
+  expect(seen.health.troubles).toEqual([
+    { code: "own-standby-names", detail: "ANY 1 (replica1, replica2)", names: ["ANY", "1", "replica1", "replica2"] },
+  ]);
+  // Commits wait once the checkpointer has read the setting.
+  await query(primary.member, "CHECKPOINT");
+  const client = await connect(primary.member);
+  const commit = client.query("CREATE TABLE kept (n int)");
+  await until("a commit that waits", { deadlineMs: STEP_MS, everyMs: 10 }, async () => {
+    const waiting = await query(primary.member, "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
+    return waiting.length > 0 ? { found: true } : { missing: "none" };
+  });
+  const set = { version: 1, k: 1, members: ["db2"] };
+  await mustSucceed(primary.engine.sync(set, STEP_MS));
+  await commit;
+  await client.end();
+  await untilSeen(primary.engine, "no trouble", ({ health }) => health.troubles.length === 0);
+});

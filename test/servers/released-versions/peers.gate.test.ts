@@ -1,0 +1,76 @@
+/**
+ * The peer channel of each released version beside today's, in both directions. Versions 1 and 2 do not encrypt.
+ * Spec: PEER-4
+ */
+import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import { PassThrough } from "node:stream";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { PeerChannel } from "../../../agent/member/peer/channel.ts";
+import { KEY, listenOn, REQUEST, ROUTE } from "../../unit/agent/peer/asking.ts";
+import { commitOf, RELEASED } from "../../fixtures/released/read.ts";
+import { checkOutAgent } from "./code.ts";
+
+const WITHIN_MS = 20_000;
+const PIECE = Buffer.from("the end of the log");
+const WANTED = { epoch: 2, until: { timeline: 1, lsn: "0/3000700" }, from: "0/3000000", bytes: 0x700 };
+
+describe.each(RELEASED)("version %s", (version) => {
+  let directory: string;
+  const channels = new Map<string, PeerChannel>();
+  const nudged = new Set<string>();
+  let coordinator: Awaited<ReturnType<typeof listenOn>>;
+
+  beforeAll(async () => {
+    directory = mkdtempSync(join(tmpdir(), "interrex-released-peers-"));
+    const root = dirname(dirname(checkOutAgent(commitOf(version), join(directory, "code"))));
+    // Its tsconfig files name this one.
+    writeFileSync(join(root, "tsconfig.base.json"), "{}");
+    const folder = Number(version) < 5 ? "agent/peer" : "agent/member/peer";
+    const released = (await import(join(root, folder, "channel.ts"))) as { PeerChannel: typeof PeerChannel };
+    coordinator = await listenOn(createServer((socket) => socket.pipe(socket)));
+    const handlers = { onPromise: async () => null, route: () => ROUTE, giveTail: async () => PIECE };
+    for (const [self, channel] of Object.entries({ released: released.PeerChannel, today: PeerChannel })) {
+      // Released versions take the address, today's a function.
+      const address = { host: "127.0.0.1", port: coordinator.port };
+      const place = { self, host: "127.0.0.1", port: 0, coordinator: Object.assign(() => address, address) };
+      // Version 1 calls its handlers `desk`.
+      const options = { ...place, handlers, desk: handlers, onNudge: () => void nudged.add(self), onFailure() {} };
+      channels.set(self, await channel.open(options));
+    }
+    const peers = [...channels].map(([host, { endpoint }]) => ({ host, endpoint }));
+    for (const [self, channel] of channels)
+      channel.learn({ peers: peers.filter(({ host }) => host !== self), peerKey: KEY });
+  });
+
+  afterAll(async () => {
+    await Promise.all([...channels.values()].map((channel) => channel.close()));
+    coordinator.close();
+    rmSync(directory, { recursive: true, force: true });
+  });
+
+  test.each([
+    ["today", "released"],
+    ["released", "today"],
+  ])("%s gets the tail, a promise, a route, a tunnel and a nudge through to %s", async (from, to) => {
+    const [asker, { endpoint }] = [channels.get(from)!, channels.get(to)!];
+    expect(await asker.fetchTail({ host: to, endpoint }, WANTED, WITHIN_MS)).toEqual(PIECE);
+    expect(await new Promise((resolve) => asker.askPromises([to], { ...REQUEST, holder: from }, resolve))).toBe(to);
+    await expect.poll(() => asker.askRoute(to), { timeout: WITHIN_MS }).toEqual(ROUTE);
+    const tunnel = await asker.detours()[0]!(AbortSignal.timeout(WITHIN_MS));
+    tunnel.write("a poll");
+    expect(String(await once(tunnel, "data"))).toBe("a poll");
+    tunnel.destroy();
+    await expect.poll(() => (asker.nudge([to]), nudged.has(to)), { timeout: WITHIN_MS }).toBe(true);
+  });
+
+  test("a copy is asked of it only where it encrypts", async () => {
+    const signal = AbortSignal.timeout(WITHIN_MS);
+    const request = { password: "secret", into: new PassThrough(), signal, onWait() {}, onBytes() {} };
+    const refusal = Number(version) < 3 ? "of an earlier version" : "it has no MariaDB server";
+    await expect(channels.get("today")!.fetchCopy("released", request)).rejects.toThrow(refusal);
+  });
+});

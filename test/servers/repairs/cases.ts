@@ -1,0 +1,29 @@
+/** Runs cases of the repair checker as tests. `npm run repairs` runs them all. */
+import { afterAll, describe, expect, test } from "vitest";
+import type { Database } from "../../support/harness/database.ts";
+import { Checker, loadCases } from "../../tools/repairs/checker.ts";
+
+const SEED = 1;
+const CASE_TIMEOUT_MS = 900_000;
+const ALL = await loadCases();
+
+export function testCases(database: Database, names: readonly string[]): void {
+  const { engine, title } = database;
+  describe(`${title}: an operator who types what ls prints repairs`, () => {
+    const checker = new Checker(database, SEED);
+
+    afterAll(async () => {
+      expect(await checker.end()).toEqual([]);
+    });
+
+    test.for(names)("%s", { timeout: CASE_TIMEOUT_MS }, async (name) => {
+      // This throws, and so skips the test, if the server is not installed.
+      database.prepare();
+      const chosen = ALL.find((each) => each.name === name && each.engines.includes(engine));
+      if (!chosen) throw new Error(`test/tools/repairs/cases/ has no case ${name} for ${title}`);
+      const { failure, transcript } = await checker.run(chosen);
+      if (failure !== null) console.error(transcript);
+      expect(failure).toBeNull();
+    });
+  });
+}

@@ -1,0 +1,13 @@
+import { MYSQL } from "../../support/harness/mysql.ts";
+import { testCases } from "./cases.ts";
+
+testCases(MYSQL, [
+  "typed/gtid-purged/primary",
+  "typed/offline-mode/primary",
+  "repair/reset-log/after-switches",
+  "repair/relay-log-gone",
+  "repair/unreplicated-opening",
+  "repair/memory-table",
+  "repair/copy/agent-killed",
+  "repair/copy/source-killed",
+]);

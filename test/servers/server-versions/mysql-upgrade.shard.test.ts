@@ -1,0 +1,102 @@
+/** The upgrade from MySQL 8.0 to 8.4 of docs/operate/upgrades.md, member by member, while applications write. */
+import { appendFileSync, renameSync, symlinkSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import type { WritingClients } from "../../support/harness/clients.ts";
+import type { RealCluster } from "../../support/harness/cluster.ts";
+import { withClient } from "../../support/harness/database.ts";
+import { CLIENT, optionFileOf, REPLICATOR } from "../../support/harness/mariadb.ts";
+import { MYSQL, mysqlDirectory } from "../../support/harness/mysql.ts";
+import { MEMBERS } from "../../support/harness/pristine.ts";
+import { runRex } from "../../support/harness/rex.ts";
+import { startReadOnly } from "../../support/harness/server.ts";
+import { Stage } from "../../support/harness/stage.ts";
+import { until } from "../../support/harness/until.ts";
+import { mysqlOfVersion } from "../../support/harness/versions.ts";
+import { runAsAgent } from "../engine-contract/mysql-clients.ts";
+import { clientsOf, expectWritesKept, LOOK } from "./serving.ts";
+
+const [OLD, NEW] = [mysqlOfVersion("8.0"), mysqlDirectory()];
+
+/** On a busy machine a server takes minutes to upgrade its tables. */
+const UPGRADE_MS = 600_000;
+vi.setConfig({ testTimeout: 2 * UPGRADE_MS });
+
+const ACCOUNTS_OF_5_7 = [
+  "SET GLOBAL super_read_only = 0, SESSION sql_log_bin = 0",
+  ...[CLIENT, REPLICATOR].map((user) => `ALTER USER ${user}@'%' IDENTIFIED WITH mysql_native_password BY ''`),
+  "SET GLOBAL super_read_only = 1",
+];
+
+let stage: Stage;
+let cluster: RealCluster;
+let clients: WritingClients;
+
+/** Puts other programs in the same place, as a package does. */
+function install(name: string, binDirectory: string): void {
+  const place = join(stage.tempdir, `${name}-mysql`);
+  symlinkSync(dirname(binDirectory), `${place}.new`);
+  renameSync(`${place}.new`, place);
+}
+
+beforeAll(async () => {
+  stage = await Stage.open(() => {}, { ...MYSQL, prepare: () => ({ binDirectory: OLD }) });
+  for (const name of MEMBERS) install(name, OLD);
+  cluster = await stage.cluster({
+    // A server takes a quarter of a minute to upgrade its tables, and a third one would show nothing new.
+    count: 2,
+    binDirectoryOf: (name) => join(stage.tempdir, `${name}-mysql`, "bin"),
+    startServers: async (members, pristine) => {
+      await startReadOnly(members, pristine);
+      for (const member of members) await runAsAgent(member, ...ACCOUNTS_OF_5_7);
+    },
+  });
+  clients = clientsOf(cluster);
+  await cluster.untilOnline();
+  await clients.start();
+});
+
+afterAll(async () => {
+  await clients.abandon();
+  const left = await stage.end();
+  if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
+});
+
+async function upgrade(name: string): Promise<void> {
+  appendFileSync(optionFileOf(cluster.member(name)), "loose-mysql-native-password = ON\n");
+  install(name, NEW);
+  const words = ["datasource", name, "restart", "--wait", String(UPGRADE_MS / 1_000)];
+  const ended = await runRex(words, { environment: cluster.rexEnvironment(), timeoutMs: UPGRADE_MS });
+  expect(ended).toMatchObject({ status: 0 });
+  await cluster.untilOnline();
+  await expectWritesKept(clients);
+  // It has missed all that was written meanwhile.
+  const written = clients.ackCount;
+  await until(`${written} rows on ${name}`, LOOK, async () => {
+    const where = { port: cluster.member(name).port, deadlineMs: LOOK.deadlineMs };
+    const { rows } = await withClient(MYSQL, where, (client) => client.query("SELECT n FROM writes"));
+    return rows.length >= written ? { found: true } : { missing: `it has ${rows.length}` };
+  });
+}
+
+function untilVersions(...wanted: string[]): Promise<unknown> {
+  return until(`versions ${wanted.join()}`, LOOK, async () => {
+    const found = (await cluster.status()).datasources.map(({ dataserver }) => dataserver.version.slice(0, 3));
+    return found.join() === wanted.join() ? { found } : { missing: found.join() };
+  });
+}
+
+test("the replica is upgraded, and follows the older primary", async () => {
+  await untilVersions("8.0", "8.0");
+  await upgrade("db2");
+  await untilVersions("8.0", "8.4");
+  expect(await cluster.status()).toMatchObject({ primary: "db1" });
+});
+
+test("after a switch the former primary follows the newer one, and is upgraded too", async () => {
+  expect(await cluster.rex(["switch", "to", "db2"])).toMatchObject({ status: 0 });
+  await cluster.untilOnline();
+  await expectWritesKept(clients);
+  await upgrade("db1");
+  await untilVersions("8.4", "8.4");
+});

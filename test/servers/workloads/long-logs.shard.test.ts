@@ -1,0 +1,72 @@
+/** What long binary and relay logs must not cost. */
+import { appendFileSync } from "node:fs";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { MariadbLogReader } from "../../../agent/engine/mariadb/log-reader.ts";
+import {
+  createMariadbCluster,
+  MARIADB,
+  mariadbDirectory,
+  mariadbEngineOf,
+  optionFileOf,
+} from "../../support/harness/mariadb.ts";
+import { fixedPorts } from "../../support/harness/ports.ts";
+import { demoAccount, demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
+import { administer } from "../../support/harness/workload/servers.ts";
+import { eventually } from "../../support/servers/eventually.ts";
+
+const STEP_MS = 30_000;
+
+async function started() {
+  const [account, directory] = [await demoAccount(), await demoDirectory("interrex-mariadb-")];
+  const [binDirectory, [port = 0]] = [mariadbDirectory(), await fixedPorts(1)];
+  const [member] = await createMariadbCluster({ binDirectory, directory, account, members: [{ name: "db1", port }] });
+  const engine = mariadbEngineOf(member!, { binDirectory, account });
+  onTestFinished(async () => {
+    await engine.fence({ fastMs: 0, killMs: 0, deadlineMs: STEP_MS });
+    await engine.close();
+    await removeDirectory(directory);
+  });
+  await engine.start(STEP_MS);
+  return { engine, optionFile: optionFileOf(member!), ask: (sql: string) => administer(MARIADB, member!, sql) };
+}
+
+// Spec: OPEN-5
+test("a slow probe that began before a promotion does not call the new primary read-only", async () => {
+  const { engine } = await started();
+  let resume: (() => void) | undefined;
+  const look = vi.spyOn(MariadbLogReader.prototype, "look");
+  look.mockImplementationOnce(async function (this: MariadbLogReader, answers) {
+    await new Promise<void>((resolve) => void (resume = resolve));
+    return this.look(answers);
+  });
+  onTestFinished(() => look.mockRestore());
+  void engine.observe();
+  await eventually("the probe", () => resume !== undefined);
+  const joined = engine.observe();
+  expect(await engine.promote(2, STEP_MS)).toEqual({ ok: true });
+  const afterwards = engine.observe();
+  resume?.();
+  expect(await afterwards).toMatchObject({ report: { writable: true } });
+  expect(await joined).toMatchObject({ report: { writable: false }, isLate: true });
+});
+
+test("a promotion spares replicas the search through a long binary log", async () => {
+  const { engine, ask } = await started();
+  await ask("CREATE TABLE app.big SELECT REPEAT('x', 10000000) AS body");
+  const { length } = await ask("SHOW BINARY LOGS");
+  expect(await engine.promote(2, STEP_MS)).toEqual({ ok: true });
+  await eventually("a new file", async () => (await ask("SHOW BINARY LOGS")).length === length + 1);
+});
+
+test("a bulk load has few events for a replica to flush, unless the option file wants small ones", async () => {
+  const { engine, ask, optionFile } = await started();
+  const eventsOf = async (table: string) => {
+    await ask(`CREATE TABLE ${table} SELECT REPEAT('x', 1000) AS body FROM app.seq_1_to_1000`);
+    const [status] = await ask("SHOW MASTER STATUS");
+    return (await ask(`SHOW BINLOG EVENTS IN '${String(status?.["File"])}'`)).length;
+  };
+  expect(await eventsOf("app.first")).toBeLessThan(20);
+  appendFileSync(optionFile, "binlog_row_event_max_size = 8K\n");
+  expect(await engine.restart(STEP_MS)).toEqual({ ok: true });
+  expect(await eventsOf("app.second")).toBeGreaterThan(120);
+});

@@ -1,0 +1,69 @@
+/** A report on a PostgreSQL replica holds up the replay of an ALTER TABLE, and the primary changes. Spec: SYNC-12 */
+import { expect, test } from "vitest";
+import type { CreateOptions } from "../../support/harness/cluster.ts";
+import { POSTGRES, withClient } from "../../support/harness/database.ts";
+import { eventually } from "../../support/servers/eventually.ts";
+import { clientAt, clusterOf, eventsOf, SYNC_1 } from "./cluster.ts";
+
+async function blockReplay(create: CreateOptions) {
+  const cluster = await clusterOf(POSTGRES, { create, lines: ["max_standby_streaming_delay = -1"] });
+  const write = (sql: string) =>
+    withClient(POSTGRES, { port: cluster.connectorPort, deadlineMs: 60_000 }, (client) => client.query(sql));
+  const { port } = cluster.member("db3");
+  const [report, other] = [await clientAt(POSTGRES, port), await clientAt(POSTGRES, port)];
+  const untilRow = (sql: string) => eventually(sql, async () => (await other.query(sql)).rows.length > 0);
+  await write("CREATE TABLE orders (n int); CREATE TABLE others (n int)");
+  await untilRow("SELECT FROM pg_class WHERE relname = 'orders'");
+  await report.query("BEGIN; SELECT FROM orders");
+  await write("ALTER TABLE orders ADD COLUMN more int");
+  await untilRow("SELECT FROM pg_locks WHERE NOT granted");
+  await other.query("BEGIN; SELECT FROM others");
+  return { cluster, write, report, other };
+}
+
+async function failOverDuringReport(create: CreateOptions) {
+  const { cluster, write, report, other } = await blockReplay(create);
+  expect(await cluster.rex(["member", "set", "db2", "priority", "200"])).toMatchObject({ status: 0 });
+  const { epoch } = await cluster.untilSettled();
+  await cluster.host("db1").kill();
+  expect(await cluster.untilPrimary({ afterEpoch: epoch })).toMatchObject({ primary: "db2" });
+  await write("INSERT INTO orders VALUES (1)");
+  return { cluster, report, other };
+}
+
+test("the report is terminated if commits need its replica, and an event says so", async () => {
+  const { cluster, report, other } = await failOverDuringReport(SYNC_1);
+  await expect(report.query("SELECT 1")).rejects.toThrow(/connection/);
+  await other.query("COMMIT");
+  await eventually("the event", async () =>
+    (await eventsOf(cluster)).some(
+      ({ kind, data }) => kind === "condition-restored" && data["code"] === "reader-blocks-stream",
+    ),
+  );
+});
+
+test("with asynchronous commits it runs to its end, and the replica follows then", async () => {
+  const { cluster, report } = await failOverDuringReport({ durability: "async" });
+  await eventually("db3 is out", async () => {
+    const { datasources } = await cluster.status();
+    return datasources.some(({ member, state }) => member === "db3" && state !== "online");
+  });
+  expect((await report.query("SELECT * FROM orders")).rows).toEqual([]);
+  await report.query("COMMIT");
+  await cluster.untilOnline(() => ["db1"]);
+});
+
+test("a switch to its replica is undone if that lags far, with a remedy that works", async () => {
+  const { cluster, write, report, other } = await blockReplay({ durability: "async" });
+  const trySwitch = () => cluster.rex(["switch", "to", "db3", "--yes"]);
+  await other.query("COMMIT");
+  await write("INSERT INTO others SELECT generate_series(1, 100000)");
+  expect(await trySwitch()).toMatchObject({
+    status: 1,
+    stderr: expect.stringMatching(/catch-up-timed-out[^]*end any query/),
+  });
+  await write("INSERT INTO orders VALUES (1)");
+  await report.query("COMMIT");
+  expect(await trySwitch()).toMatchObject({ status: 0 });
+  expect((await write("SELECT n FROM orders")).rows).toEqual([{ n: 1 }]);
+});

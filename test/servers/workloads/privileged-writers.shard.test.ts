@@ -1,0 +1,66 @@
+/** Writers that get past `read_only`, in a switch. Spec: PROOF-8 */
+import { createConnection } from "mysql2/promise";
+import { expect, test } from "vitest";
+import { DATASERVICE } from "../../support/harness/cluster.ts";
+import { MARIADB } from "../../support/harness/mariadb.ts";
+import { MYSQL } from "../../support/harness/mysql.ts";
+import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
+import { eventually } from "../../support/servers/eventually.ts";
+import { clusterOf } from "./cluster.ts";
+import { hammer, run, switchTo, TABLE, TIMEOUT, untilItHas } from "./switching.ts";
+
+test(
+  "MariaDB stops for a privileged client, and locks a privileged routine out until the replicas have left",
+  TIMEOUT,
+  async () => {
+    const cluster = await clusterOf(MARIADB, {});
+    const routine = "CREATE PROCEDURE app.put(n int) INSERT INTO app.t VALUES (n)";
+    await run(cluster, "db1", TABLE, routine, "CREATE USER mighty@'%'", "GRANT ALL ON *.* TO mighty@'%'");
+    const idle = await createConnection({ host: "127.0.0.1", port: cluster.member("db1").port, user: "mighty" });
+    idle.on("error", () => {});
+    expect(await switchTo(cluster, "db2")).toContain("the account mighty is in use");
+
+    const end = await hammer(cluster.member("db2").port, "app", "CALL app.put(?)");
+    const { epoch } = await cluster.status();
+    const switched = switchTo(cluster, "db3");
+    await cluster.untilPrimary({ afterEpoch: epoch });
+    // Later it could write there as on every replica.
+    const acknowledged = await end();
+    expect(await switched).toBeNull();
+    for (const name of ["db1", "db2", "db3"]) await untilItHas(cluster, name, acknowledged);
+    await cluster.untilOnline();
+  },
+);
+
+test("MariaDB keeps running for callers of root's routine, and a dump on the target is named", TIMEOUT, async () => {
+  const cluster = await clusterOf(MARIADB, { count: 2 });
+  const routine = "CREATE DEFINER = root@localhost PROCEDURE app.slow() DO SLEEP(0.3)";
+  await run(cluster, "db1", TABLE, routine);
+  const connect = async (name: string) => {
+    const connection = await createConnection({ host: "127.0.0.1", port: cluster.member(name).port, user: "app" });
+    connection.on("error", () => {});
+    return connection;
+  };
+  const [caller, dump] = [await connect("db1"), await connect("db2")];
+  const calling = (async () => {
+    for (;;) await caller.query("CALL app.slow()");
+  })().catch(() => {});
+  await dump.query("START TRANSACTION WITH CONSISTENT SNAPSHOT");
+  const shown = "SELECT 1 FROM information_schema.processlist WHERE user = 'root' AND host LIKE '%:%'";
+  await eventually("the definer in the process list", async () => (await run(cluster, "db1", shown)).length > 0);
+  const { op } = await cluster.client.command(DATASERVICE, { command: "switch", to: "db2" });
+  const transcript = (await untilSwitched(cluster, op)).transcript.join("\n");
+  await calling;
+  expect(transcript).not.toContain("IS RESTARTED");
+  expect(transcript).toMatch(/TERMINATED \d SESSIONS? OF READERS ON 'db2@/);
+  expect(transcript).toContain(`  session ${dump.threadId} (user=app, `);
+});
+
+test("MySQL refuses an account with every privilege", TIMEOUT, async () => {
+  const cluster = await clusterOf(MYSQL, { count: 2 });
+  await run(cluster, "db1", TABLE, "CREATE USER mighty@'%'", "GRANT ALL ON *.* TO mighty@'%' WITH GRANT OPTION");
+  const end = await hammer(cluster.member("db1").port, "mighty");
+  expect(await switchTo(cluster, "db2")).toBeNull();
+  await untilItHas(cluster, "db2", await end());
+  await cluster.untilOnline();
+});

@@ -1,0 +1,143 @@
+/**
+ * Finds the servers that the demo and the tests run: those whose directory an environment variable names, else the
+ * installed ones; of PostgreSQL the newest.
+ */
+import { execFileSync } from "node:child_process";
+import { accessSync, constants, existsSync, readdirSync, realpathSync } from "node:fs";
+import { delimiter, isAbsolute, join } from "node:path";
+import { OLDEST_MAJOR } from "../../../agent/engine/postgres/server/version.ts";
+import { isTried } from "../../../agent/engine/versions.ts";
+import { isTraversable } from "./fetch/cache.mjs";
+
+/** Names the `bin` directory of an installed PostgreSQL, to run that one. */
+export const BIN_VARIABLE = "INTERREX_POSTGRES_BIN";
+/** The same for `mariadbd` and `mysqld`. */
+export const MARIADB_VARIABLE = "INTERREX_MARIADB_BIN";
+export const MYSQL_VARIABLE = "INTERREX_MYSQL_BIN";
+
+/** Where packages put a server: Debian's and Ubuntu's, and those of the PostgreSQL project for Red Hat's systems. */
+const PACKAGED = [
+  { parent: "/usr/lib/postgresql", name: /^\d+$/ },
+  { parent: "/usr", name: /^pgsql-\d+$/ },
+];
+const NEEDED = ["initdb", "postgres", "pg_basebackup", "pg_rewind"];
+const VERSION_TIMEOUT_MS = 20_000;
+
+/** No server can be used; the message says why, and the remedy. */
+export class BinariesError extends Error {}
+
+/** None is named, and none is installed. A test that meets this is skipped. */
+export class NotInstalled extends BinariesError {
+  override name = "NotInstalled";
+}
+
+export interface InstalledPostgres {
+  binDirectory: string;
+  /** As the server reports it: `13.23`. */
+  version: string;
+  major: number;
+}
+
+/** The newest PostgreSQL of this machine, or the one that the environment names. Throws a BinariesError without one. */
+export function findPostgres(environment: NodeJS.ProcessEnv = process.env): InstalledPostgres {
+  const [newest] = allPostgres(environment);
+  if (newest) return newest;
+  throw new NotInstalled(
+    `no PostgreSQL of a tried version is installed: install one (on Debian and Ubuntu \`sudo apt-get install postgresql\`), or name the bin directory of one in ${BIN_VARIABLE}`,
+  );
+}
+
+/** Every usable PostgreSQL of this machine, one of each major version, the newest first; or only the one that is named. */
+export function allPostgres(environment: NodeJS.ProcessEnv = process.env): InstalledPostgres[] {
+  const named = namedPostgres(environment);
+  if (named) return [named];
+  const packaged = PACKAGED.flatMap(({ parent, name }) =>
+    namesIn(parent, name).map((each) => join(parent, each, "bin")),
+  );
+  const onPath = (environment["PATH"] ?? "").split(delimiter).filter(isAbsolute);
+  const found = new Map<number, InstalledPostgres>();
+  for (const binDirectory of [...packaged, ...onPath]) {
+    if (missingIn(binDirectory).length > 0) continue;
+    const version = versionOf(join(binDirectory, "postgres"));
+    const major = Number.parseInt(version ?? "", 10);
+    if (version !== null && isTried("postgres", String(major)) && !found.has(major))
+      found.set(major, { binDirectory, version, major });
+  }
+  return [...found.values()].toSorted((a, b) => b.major - a.major);
+}
+
+/** The PostgreSQL that the environment names, or null. Throws a BinariesError if that cannot be used. */
+export function namedPostgres(environment: NodeJS.ProcessEnv = process.env): InstalledPostgres | null {
+  const binDirectory = environment[BIN_VARIABLE];
+  if (binDirectory === undefined || binDirectory === "") return null;
+  const refuse = (remedy: string) => new BinariesError(`${BIN_VARIABLE} = "${binDirectory}": ${remedy}`);
+  if (!isAbsolute(binDirectory)) throw refuse("not an absolute path: name the bin directory by its whole path");
+  const missing = missingIn(binDirectory);
+  if (missing.length > 0) throw refuse(`no ${missing.join(", no ")} there: name a server's own bin directory`);
+  const version = versionOf(join(binDirectory, "postgres"));
+  if (version === null) throw refuse("its postgres does not run, or tells no version: name another");
+  const major = Number.parseInt(version, 10);
+  if (major < OLDEST_MAJOR) throw refuse(`it is version ${version}: use ${OLDEST_MAJOR} or newer`);
+  if (process.getuid?.() === 0 && !isTraversable(realpathSync(binDirectory))) {
+    throw refuse("other accounts, which the servers run as, cannot enter it: name another");
+  }
+  return { binDirectory, version, major };
+}
+
+/** Where `mariadbd` is located. Throws a BinariesError that names the remedy if there is none. */
+export function mariadbDirectory(environment: NodeJS.ProcessEnv = process.env): string {
+  const install = "sudo apt-get install mariadb-server-core mariadb-backup";
+  return directoryOf("mariadbd", { variable: MARIADB_VARIABLE, usual: "/usr/sbin", install }, environment);
+}
+
+/** The same for `mysqld`. */
+export function mysqlDirectory(environment: NodeJS.ProcessEnv = process.env): string {
+  const install = "sudo micromamba create -y -p /opt/interrex-mysql -c conda-forge mysql-server=8.4";
+  return directoryOf("mysqld", { variable: MYSQL_VARIABLE, usual: "/opt/interrex-mysql/bin", install }, environment);
+}
+
+function directoryOf(
+  program: string,
+  { variable, usual, install }: { variable: string; usual: string; install: string },
+  environment: NodeJS.ProcessEnv,
+): string {
+  const named = environment[variable];
+  if (isExecutable(join(named || usual, program))) return named || usual;
+  if (named) throw new BinariesError(`${variable} = "${named}": no ${program} there: name its directory`);
+  throw new NotInstalled(`${program} is not installed: \`${install}\`, or name its directory in ${variable}`);
+}
+
+export function isOnPath(program: string): boolean {
+  return (process.env["PATH"] ?? "").split(delimiter).some((directory) => isExecutable(join(directory, program)));
+}
+
+export function namesIn(parent: string, pattern: RegExp): string[] {
+  return existsSync(parent) ? readdirSync(parent).filter((name) => pattern.test(name)) : [];
+}
+
+function missingIn(binDirectory: string): string[] {
+  return NEEDED.filter((program) => !isExecutable(join(binDirectory, program)));
+}
+
+function isExecutable(path: string): boolean {
+  try {
+    accessSync(path, constants.X_OK);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** Null if the program does not run. */
+function versionOf(program: string): string | null {
+  try {
+    const told = execFileSync(program, ["--version"], {
+      encoding: "utf8",
+      timeout: VERSION_TIMEOUT_MS,
+      stdio: ["ignore", "pipe", "ignore"],
+    });
+    return /\(PostgreSQL\) (\S+)/.exec(told)?.[1] ?? null;
+  } catch {
+    return null;
+  }
+}

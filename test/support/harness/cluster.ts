@@ -1,0 +1,372 @@
+/** A whole dataservice on one machine: a coordinator, three members with their agents, and a host with the connector. */
+import { join } from "node:path";
+import type { Settings } from "#shared/domain/settings.ts";
+import { TIMINGS } from "#shared/domain/timing.ts";
+import type { Status } from "#shared/protocol/api.ts";
+import type { Client } from "../../../cli/client.ts";
+import type { FirewallMode } from "./agent-config.ts";
+import { clientFor, RealCoordinator } from "./coordinator.ts";
+import { addWitness } from "./evidence.ts";
+import { RealHost } from "./host.ts";
+import { fixedPorts } from "./ports.ts";
+import type { RealMember, SharedMemory } from "./postgres.ts";
+import { anotherMember, emptyDirectory, cloneMembers, makeDirectory, MEMBERS, type Pristine } from "./pristine.ts";
+import { runRex, type Ended } from "./rex.ts";
+import type { Database } from "./database.ts";
+import { startReadOnly } from "./server.ts";
+import { createToken } from "./tokens.ts";
+import { until, type Look } from "./until.ts";
+import { clearDirectory, joinSharedMemory } from "./tempdir.ts";
+
+export const DATASERVICE = "alpha";
+export const FIRST_PRIMARY = MEMBERS[0];
+export const ROUTER = "app1";
+export const HOLD_TIMEOUT_MS = 30_000;
+/** For a dataservice that fails over more often than the shipped budget allows, and must not be slowed down for that. */
+export const MANY_FAILOVERS = { budget: 1_000 };
+/** The shipped timing `medium`, for tests that wait for a lost host or the end of a lease. */
+export const SHORTER_TIMING = TIMINGS.medium;
+
+const CREATE_MS = 30_000;
+const ONLINE_MS = 120_000;
+const POLL_EVERY_MS = 50;
+const NOTE_EVERY_MS = 1_000;
+/** Of this process's time. A server with a thousand processes takes long to list. */
+const NOTES_SHARE = 0.02;
+/** A command may wait for a whole switch or recovery. */
+const REX_MS = 180_000;
+/** How many of the last events a failure prints. */
+const EVENTS_TOLD = 60;
+
+/** Starts the servers, in whatever state the agents are to find them. */
+export type StartServers = (members: readonly RealMember[], pristine: Pristine) => Promise<void>;
+
+/** What the dataservice is created with instead of the defaults. */
+export interface CreateOptions {
+  durability?: "async" | "sync";
+  sync?: { k: number; onLoss: "block" | "degrade" };
+  settings?: Partial<Settings>;
+  /** Only the agent of `ROUTER` is started. */
+  routers?: string[];
+}
+
+export interface StartOptions {
+  /** How many members the dataservice has; all of the pristine ones when left out. */
+  count?: number;
+  startServers?: StartServers | undefined;
+  create?: CreateOptions;
+  leaseFirewall?: FirewallMode | undefined;
+  /** Further keys of the agents' `[server]` table. */
+  server?: Record<string, string>;
+  /** Further keys of the connector's table. */
+  connector?: Record<string, string>;
+  /** The `rex.mjs` of another version, for the agents only. */
+  agentRex?: string;
+  /** The same for the coordinator. */
+  coordinatorRex?: string;
+  /** Whether readers go to the primary when no replica can serve them. */
+  readOnlyFallback?: boolean;
+  /** The agents answer load balancers and Prometheus. */
+  isMonitored?: boolean;
+  /** Where a member's agent finds the server's programs, if these are not the pristine members'. */
+  binDirectoryOf?: (member: string) => string;
+}
+
+export class RealCluster {
+  readonly directory: string;
+  readonly #hosts: Map<string, RealHost>;
+  readonly coordinator: RealCoordinator;
+  readonly connectorPort: number;
+  /** The port at which readers reach a replica. */
+  readonly readOnlyPort: number;
+  readonly client: Client;
+  readonly database: Database;
+  readonly #ended: AbortController;
+  readonly #notes: NodeJS.Timeout;
+  #end: Promise<string[]> | null = null;
+
+  private constructor(
+    parts: Pick<RealCluster, "directory" | "coordinator" | "connectorPort" | "readOnlyPort" | "database"> & {
+      hosts: RealHost[];
+    },
+  ) {
+    this.directory = parts.directory;
+    this.database = parts.database;
+    this.#hosts = new Map(parts.hosts.map((host) => [host.name, host]));
+    this.coordinator = parts.coordinator;
+    this.connectorPort = parts.connectorPort;
+    this.readOnlyPort = parts.readOnlyPort;
+    this.#ended = new AbortController();
+    this.client = clientFor(parts.coordinator.url, parts.coordinator.adminToken, this.#ended.signal);
+    // A server's shared memory can only be listed while it lives, and a run may kill it at any time.
+    let dueMs = 0;
+    this.#notes = setInterval(() => {
+      const beganMs = performance.now();
+      if (beganMs < dueMs) return;
+      this.#noteSharedMemory();
+      dueMs = beganMs + (performance.now() - beganMs) / NOTES_SHARE;
+    }, NOTE_EVERY_MS);
+    const forget = addWitness(`the events of ${this.directory}`, () => this.#lastEvents());
+    this.#ended.signal.addEventListener("abort", forget);
+  }
+
+  /**
+   * Copies the pristine members into `directory`, and starts everything. The dataservice is being bootstrapped when this
+   * returns.
+   */
+  static async start(
+    directory: string,
+    pristine: Pristine,
+    {
+      count = MEMBERS.length,
+      startServers = startReadOnly,
+      create = {},
+      leaseFirewall,
+      server: more = {},
+      connector: moreOfConnector = {},
+      agentRex,
+      coordinatorRex,
+      readOnlyFallback = false,
+      isMonitored = false,
+      binDirectoryOf = () => pristine.binDirectory,
+    }: StartOptions = {},
+  ): Promise<RealCluster> {
+    const { database, account } = pristine;
+    makeDirectory(directory);
+    const members = await cloneMembers(directory, { ...pristine, members: pristine.members.slice(0, count) });
+    const [coordinator, [connectorPort = 0, readOnlyPort = 0]] = await Promise.all([
+      RealCoordinator.start(join(directory, "coordinator"), coordinatorRex),
+      fixedPorts(2),
+      startServers(members, pristine),
+    ]);
+    const tokens = await createDataservice(coordinator, members, create);
+    const connector = {
+      port: connectorPort,
+      readOnlyPort,
+      readOnlyFallback,
+      holdTimeoutMs: HOLD_TIMEOUT_MS,
+      more: { ...(database.engine !== "postgres" && { protocol: '"mysql"' }), ...moreOfConnector },
+    };
+    const names = [...members.map(({ name }) => name), ROUTER];
+    const monitoringPorts = isMonitored ? await fixedPorts(names.length) : [];
+    const hosts = names.map((name, index) => {
+      const member = members.find((each) => each.name === name);
+      return new RealHost({
+        name,
+        dataservice: DATASERVICE,
+        directory: join(directory, `${name}-agent`),
+        coordinatorUrl: coordinator.url,
+        token: tokens.get(name) ?? "",
+        rex: agentRex,
+        server: member ? { database, member, binDirectory: binDirectoryOf(name), account, leaseFirewall, more } : null,
+        connector: name === ROUTER ? connector : null,
+        monitoringPort: monitoringPorts[index],
+      });
+    });
+    const cluster = new RealCluster({
+      database,
+      directory,
+      coordinator,
+      connectorPort,
+      readOnlyPort,
+      hosts,
+    });
+    await Promise.all(hosts.map((host) => host.startAgent()));
+    return cluster;
+  }
+
+  get hosts(): ReadonlyMap<string, RealHost> {
+    return this.#hosts;
+  }
+
+  /**
+   * A host that was added to the dataservice begins: a read-only server, and its agent with the token that it was given.
+   * With `isEmpty` it has an empty data directory and no server. A host that had this name before continues.
+   */
+  async addMember(
+    name: string,
+    token: string,
+    pristine: Pristine,
+    { isEmpty = false, more = {} }: { isEmpty?: boolean; more?: Record<string, string> } = {},
+  ): Promise<void> {
+    const { binDirectory, account } = pristine;
+    const old = this.#hosts.get(name);
+    const directory = old ? join(this.directory, "new") : this.directory;
+    if (old) {
+      this.#hosts.set(`old ${name}`, old);
+      makeDirectory(directory);
+    }
+    const member = await anotherMember(directory, name, pristine);
+    if (isEmpty) emptyDirectory(member.dataDirectory);
+    else await startReadOnly([member], pristine);
+    const host = new RealHost({
+      name,
+      dataservice: DATASERVICE,
+      directory: join(directory, `${name}-agent`),
+      coordinatorUrl: this.coordinator.url,
+      token,
+      server: { database: pristine.database, member, binDirectory, account, more },
+      connector: null,
+    });
+    this.#hosts.set(name, host);
+    await host.startAgent();
+  }
+
+  /** Throws an Error that names the existing hosts. */
+  host(name: string): RealHost {
+    const host = this.hosts.get(name);
+    if (!host) throw new Error(`there is no host '${name}': the hosts are ${[...this.hosts.keys()].join(", ")}`);
+    return host;
+  }
+
+  member(name: string | null): RealMember {
+    const { server } = this.host(name ?? "").plan;
+    if (!server) throw new Error(`${name} has no server`);
+    return server.member;
+  }
+
+  /** Every member's server, for clients that connect directly. */
+  get servers(): { member: string; port: number }[] {
+    return [...this.hosts.values()].flatMap(({ name, plan }) =>
+      plan.server ? [{ member: name, port: plan.server.member.port }] : [],
+    );
+  }
+
+  status(): Promise<Status> {
+    return this.client.status(DATASERVICE);
+  }
+
+  /** Runs the console as a process of its own, by default with the administrator's token. */
+  rex(words: readonly string[], { stdin, token }: { stdin?: string; token?: string } = {}): Promise<Ended> {
+    return runRex(words, {
+      environment: this.rexEnvironment(token),
+      timeoutMs: REX_MS,
+      ...(stdin === undefined ? {} : { stdin }),
+    });
+  }
+
+  /** Creates an operator's or a viewer's token and returns its text. */
+  async createToken(kind: "operator" | "viewer", label?: string): Promise<string> {
+    const { url, adminToken } = this.coordinator;
+    const spec = { kind, ...(label === undefined ? {} : { label }) };
+    return (await createToken({ url, adminToken, dataservice: DATASERVICE }, spec)).token;
+  }
+
+  /** The environment by which a console finds this dataservice. */
+  rexEnvironment(token = this.coordinator.adminToken): Record<string, string> {
+    return { REX_URL: this.coordinator.url, REX_TOKEN: token, REX_SERVICE: DATASERVICE };
+  }
+
+  /** Waits until a primary lives in an epoch after `afterEpoch`. */
+  untilPrimary({ afterEpoch, deadlineMs = ONLINE_MS }: { afterEpoch: number; deadlineMs?: number }): Promise<Status> {
+    return this.#untilStatus("a primary", deadlineMs, (status) => {
+      if (status.primary === null) return { missing: `there is none: ${pictureOf(status)}` };
+      if (status.epoch <= afterEpoch) return { missing: `it is still '${status.primary}' of epoch ${status.epoch}` };
+      return { found: status };
+    });
+  }
+
+  /**
+   * Waits until a failover needs only the replicas that acknowledge now; in asynchronous mode that is so at once. A new primary's first
+   * set names its predecessor, and stays until a replica is ONLINE.
+   */
+  untilSettled(deadlineMs = ONLINE_MS): Promise<Status> {
+    return this.#untilStatus("a settled sync set", deadlineMs, (status) => {
+      const { durability, datasources } = status;
+      const away = datasources.filter(({ member, state }) => state !== "online" && durability.members.includes(member));
+      return durability.settled && away.length === 0 ? { found: status } : { missing: JSON.stringify(durability) };
+    });
+  }
+
+  /** Waits until all but the excused are ONLINE: a primary, replicas that stream from it, and the connector. */
+  untilOnline(excused: (status: Status) => readonly string[] = () => [], deadlineMs = ONLINE_MS): Promise<Status> {
+    return this.#untilStatus("the whole dataservice ONLINE", deadlineMs, (status) => {
+      const missing = missingOf(status, excused(status));
+      return missing.length === 0 ? { found: status } : { missing: missing.join("; ") };
+    });
+  }
+
+  /** Ends everything and removes it, once. Returns what is left behind. */
+  end(): Promise<string[]> {
+    this.#end ??= this.#takeDown();
+    return this.#end;
+  }
+
+  async #takeDown(): Promise<string[]> {
+    clearInterval(this.#notes);
+    this.#ended.abort();
+    this.#noteSharedMemory();
+    const hosts = [...this.hosts.values()];
+    await Promise.all([...hosts.map((host) => host.endAgent()), this.coordinator.end()]);
+    const none: SharedMemory = { files: [], segments: [] };
+    return clearDirectory(this.directory, hosts.map((host) => host.sharedMemory).reduce(joinSharedMemory, none));
+  }
+
+  #untilStatus<T>(what: string, deadlineMs: number, judge: (status: Status) => Look<T>): Promise<T> {
+    return until(what, { deadlineMs, everyMs: POLL_EVERY_MS }, async () => {
+      const seen = await this.status()
+        .then(judge)
+        .catch((error: Error) => ({ missing: error.message }));
+      return "found" in seen ? seen : { missing: [seen.missing, ...(await this.#endedAgents())].join("; ") };
+    });
+  }
+
+  /** On one line, because a run's summary keeps only the first of a failure. */
+  async #endedAgents(): Promise<string[]> {
+    const failures = await Promise.all([...this.hosts.values()].map((host) => host.agentFailure()));
+    return failures.filter((text) => text !== null).map((text) => text.replace(/\n(?:.*\n)*/, " "));
+  }
+
+  async #lastEvents(): Promise<string> {
+    const { last } = await this.client.events(DATASERVICE, Number.MAX_SAFE_INTEGER);
+    const { events } = await this.client.events(DATASERVICE, Math.max(0, last - EVENTS_TOLD));
+    return events
+      .map(({ wallMs, kind, data }) => `${new Date(wallMs).toISOString()} ${kind} ${JSON.stringify(data)}`)
+      .join("\n");
+  }
+
+  #noteSharedMemory(): void {
+    for (const host of this.hosts.values()) host.noteSharedMemory();
+  }
+}
+
+async function createDataservice(
+  coordinator: RealCoordinator,
+  members: readonly RealMember[],
+  create: CreateOptions,
+): Promise<Map<string, string>> {
+  const client = clientFor(coordinator.url, coordinator.adminToken, AbortSignal.timeout(CREATE_MS));
+  const { tokens } = await client.create({
+    name: DATASERVICE,
+    members: members.map(({ name }) => ({ name })),
+    primary: FIRST_PRIMARY,
+    routers: [ROUTER],
+    ...create,
+  });
+  return new Map(tokens.map(({ host, token }) => [host, token]));
+}
+
+function pictureOf({ policy, datasources, problems = [] }: Status): string {
+  const members = datasources.map(
+    ({ member, state, reason, dataserver }) => `${member} ${state}(${reason.kind}), its server ${dataserver.state}`,
+  );
+  return [policy, ...members, ...problems.map(({ code }) => code)].join("; ");
+}
+
+function missingOf(status: Status, except: readonly string[]): string[] {
+  if (!status.founded) return ["it is not bootstrapped yet"];
+  if (status.primary === null) return ["there is no primary"];
+  const members = status.datasources
+    .filter(({ member }) => !except.includes(member))
+    .filter(({ member, state, replicator }) => {
+      // A replica can still receive from the last primary, which has become one as well.
+      const isRight = member === status.primary || replicator.upstream === status.primary;
+      return state !== "online" || replicator.state !== "online" || !isRight;
+    })
+    .map(
+      ({ member, state, replicator }) => `${member} is ${state}, its replicator ${Object.values(replicator).join(" ")}`,
+    );
+  const router = status.routers.find(({ host }) => host === ROUTER)?.state ?? "not heard of";
+  const isRouterMissing = router !== "online" && !except.includes(ROUTER);
+  return isRouterMissing ? [...members, `the connector of ${ROUTER} is ${router}`] : members;
+}

@@ -1,0 +1,152 @@
+/**
+ * Debian's podman, apart from the machine: it has storage and configuration of its own, and runs in namespaces for network, mounts and
+ * processes. Its bridges, NAT rules and published ports exist only there, no registry can be reached, and all of it ends with this process.
+ */
+import { spawn, type ChildProcess } from "node:child_process";
+import { once } from "node:events";
+import { mkdirSync, readdirSync, readFileSync, rmdirSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import type { Readable } from "node:stream";
+import { text } from "node:stream/consumers";
+import { makeTempdir } from "../tempdir.ts";
+
+const COMMAND_TIMEOUT_MS = 300_000;
+const ROOT = join(import.meta.dirname, "../../../..");
+const CGROUPS = "/sys/fs/cgroup";
+
+/** A machine's udev gives each bridge a hardware address. Without one it changes as containers come and go, and the others lose their gateway. */
+const BRIDGE_ADDRESS = "02:00:00:00:00:01";
+
+/** The first process of the namespaces. It ends with its input, and the kernel then kills all others. */
+const HOLD = `set -e
+mount --bind "$0" /etc/resolv.conf
+for place in /run /dev/shm /var/lib; do mount -t tmpfs tmpfs $place; done
+ip link set lo up
+ip -oneline monitor link | while read -r _ name rest; do
+  case "$name $rest" in *${BRIDGE_ADDRESS}*) ;; podman*) ip link set "\${name%:}" address ${BRIDGE_ADDRESS} || true ;; esac
+done >/dev/null 2>&1 &
+echo ready
+exec catatonit -- cat`;
+
+/** crun does not run beside cgroup v1's hybrid layout, and podman's own limits are above those that a machine may allow. */
+const containersConf = (directory: string): string => `[containers]
+default_ulimits = ["nofile=16384:16384", "nproc=16384:16384"]
+log_driver = "k8s-file"
+[engine]
+runtime = "runc"
+cgroup_manager = "cgroupfs"
+events_logger = "file"
+image_copy_tmp_dir = "${directory}"
+[network]
+network_backend = "netavark"
+network_config_dir = "${directory}/networks"
+`;
+
+const storageConf = (directory: string): string => `[storage]
+driver = "overlay"
+graphroot = "${directory}/storage"
+runroot = "/run/containers/storage"
+`;
+
+export interface Ran {
+  status: number | null;
+  stdout: string;
+  /** Standard output, then standard error. */
+  output: string;
+}
+
+interface Where {
+  /** By default the checkout. */
+  cwd?: string;
+  env?: Record<string, string>;
+}
+
+export class Podman {
+  /** Holds the storage. Tests may put their own files there. */
+  readonly directory: string;
+  readonly #holder: ChildProcess;
+  readonly #isKept: boolean;
+
+  private constructor(directory: string, holder: ChildProcess, isKept: boolean) {
+    [this.directory, this.#holder, this.#isKept] = [directory, holder, isKept];
+  }
+
+  /** Needs root. Images and volumes outlast `close` only in a directory that is named as `kept`. */
+  static async open(kept?: string): Promise<Podman> {
+    const directory = kept ?? makeTempdir();
+    mkdirSync(directory, { recursive: true });
+    writeFileSync(join(directory, "containers.conf"), containersConf(directory));
+    writeFileSync(join(directory, "storage.conf"), storageConf(directory));
+    writeFileSync(join(directory, "registries.conf"), "");
+    // An address for documentation, to which no route leads: only the containers' names resolve.
+    const resolver = join(directory, "resolv.conf");
+    writeFileSync(resolver, "nameserver 192.0.2.53\n");
+    const apart = ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
+    const holder = spawn("unshare", [...apart, "sh", "-c", HOLD, resolver], { stdio: ["pipe", "pipe", "inherit"] });
+    const isReady = await Promise.race([
+      once(holder.stdout, "data").then(() => true),
+      once(holder, "exit").then(() => false),
+    ]);
+    if (!isReady) throw new Error("podman's namespaces cannot be made: that needs root, and `.ci/install --all`");
+    return new Podman(directory, holder, kept !== undefined);
+  }
+
+  /** Starts a program in the namespaces, where `podman` and `podman-compose` work, and published ports are on 127.0.0.1. */
+  spawn(words: string[], { cwd = ROOT, env }: Where = {}, stdio: "pipe" | "inherit" = "pipe"): ChildProcess {
+    const { pid } = this.#holder;
+    const first = readFileSync(`/proc/${pid}/task/${pid}/children`, "ascii").trim();
+    return spawn("nsenter", ["--target", first, "--net", "--mount", "--pid", `--wdns=${cwd}`, ...words], {
+      stdio,
+      env: {
+        PATH: `${process.env["PATH"]}:/usr/sbin`,
+        HOME: this.directory,
+        LANG: "C.UTF-8",
+        CONTAINERS_CONF: join(this.directory, "containers.conf"),
+        CONTAINERS_STORAGE_CONF: join(this.directory, "storage.conf"),
+        CONTAINERS_REGISTRIES_CONF: join(this.directory, "registries.conf"),
+        ...env,
+      },
+    });
+  }
+
+  /** Types a line into a shell there. */
+  async attempt(line: string, where: Where = {}): Promise<Ran> {
+    const limit = ["timeout", "--kill-after=5", String(COMMAND_TIMEOUT_MS / 1_000)];
+    const child = this.spawn([...limit, "bash", "-o", "pipefail", "-ec", line], where);
+    child.stdin?.end();
+    const [stdout, stderr] = await Promise.all([read(child.stdout), read(child.stderr), once(child, "exit")]);
+    return { status: child.exitCode, stdout, output: stdout + stderr };
+  }
+
+  /** Returns its standard output. Throws unless it succeeds. */
+  async type(line: string, where: Where = {}): Promise<string> {
+    const { status, stdout, output } = await this.attempt(line, where);
+    if (status !== 0) throw new Error(`\`${line}\` ended with status ${status}:\n${output}`);
+    return stdout.trim();
+  }
+
+  async close(): Promise<void> {
+    // podman removes the containers' control groups, which no namespace holds.
+    await this.attempt("podman rm --all --force --time 0");
+    const ended = once(this.#holder, "exit");
+    this.#holder.stdin?.end();
+    await ended;
+    removeEmptyGroups();
+    if (!this.#isKept) rmSync(this.directory, { recursive: true, force: true });
+  }
+}
+
+async function read(stream: Readable | null): Promise<string> {
+  return stream ? text(stream) : "";
+}
+
+function removeEmptyGroups(): void {
+  const parents = ["", ...readdirSync(CGROUPS)].map((name) => join(CGROUPS, name, "libpod_parent"));
+  for (const path of parents.flatMap((parent) => [join(parent, "conmon"), parent])) {
+    try {
+      rmdirSync(path);
+    } catch {
+      // It is not there, or another podman uses it.
+    }
+  }
+}

@@ -1,0 +1,96 @@
+/** What differs between clusters of PostgreSQL and of MariaDB: their servers, and the SQL of their clients. */
+import { appendFileSync } from "node:fs";
+import { join } from "node:path";
+import type { EngineName } from "#shared/domain/position.ts";
+import type { ClusterPlan, RealMember } from "./postgres.ts";
+import { findPostgres } from "./binaries.ts";
+import { createCluster } from "./postgres.ts";
+import { engineOf, launchServer, type ServerSoftware, stopServer, type StopMode } from "./server.ts";
+import { openSession, runOn, type Session } from "./session.ts";
+import type { Engine } from "../../../agent/engine/engine.ts";
+
+/** As much of a client as applications need. `query` answers like that of `pg`. */
+export interface SqlClient {
+  connect: () => Promise<unknown>;
+  query: (sql: string, values?: unknown[]) => Promise<{ rows: Record<string, unknown>[] }>;
+  end: () => Promise<unknown>;
+}
+
+export type SqlSession = Session<SqlClient>;
+
+/** The statements of the applications and of the probe. Each write names its server and its reign. */
+export interface Statements {
+  createWrites: string;
+  /** Number and client; returns `server`, the port, and `timeline`. */
+  write: string;
+  /** Returns `server`. */
+  read: string;
+  createProbe: string;
+  /** Member and number; returns `timeline`. */
+  probe: string;
+  createDirect: string;
+  /** Number. */
+  direct: string;
+}
+
+export interface Database {
+  engine: EngineName;
+  title: string;
+  /** The command that opens a console at a port. */
+  console: (port: number) => string;
+  /** Finds the server's programs; throws a BinariesError where there are none. */
+  prepare: () => { binDirectory: string };
+  create: (plan: ClusterPlan) => Promise<RealMember[]>;
+  /** Gives a copy of another member what it may not share with it. */
+  setApart: (member: RealMember) => void;
+  engineOf: (member: RealMember, software: ServerSoftware) => Engine;
+  /** Starts and stops a server by hand, as an operator would. */
+  launch: (member: RealMember, software: ServerSoftware) => Promise<void>;
+  stop: (member: RealMember, mode: StopMode) => Promise<void>;
+  /** Keys of the `[server]` table that such a server needs. */
+  settings: (member: RealMember) => Record<string, string | boolean>;
+  /** A client that is not connected yet. */
+  open: (port: number) => SqlSession;
+  sql: Statements;
+  /** Whether a server refuses a write because it is read-only, or because the table has not reached it yet. */
+  isNotWritable: (error: unknown) => boolean;
+}
+
+/** The start of each acknowledgement: the timeline of the server's present log file. */
+const TIMELINE = "('x' || left(pg_walfile_name(pg_current_wal_insert_lsn()), 8))::bit(32)::int as timeline";
+const READ_ONLY = "25006";
+const NO_TABLE = "42P01";
+
+export const POSTGRES: Database = {
+  engine: "postgres",
+  title: "PostgreSQL",
+  console: (port) => `psql -h 127.0.0.1 -p ${port} -U postgres`,
+  prepare: findPostgres,
+  create: createCluster,
+  setApart: ({ dataDirectory, port }) => appendFileSync(join(dataDirectory, "postgresql.conf"), `\nport = ${port}\n`),
+  engineOf,
+  launch: launchServer,
+  stop: stopServer,
+  settings: () => ({}),
+  open: (port) => openSession(port),
+  sql: {
+    createWrites: "create table if not exists writes(n bigint primary key, client text, at timestamptz default now())",
+    write: `with written as (insert into writes(n, client) values ($1, $2) returning 1)
+      select inet_server_port() as server, ${TIMELINE} from written`,
+    read: "select inet_server_port() as server, count(*) from writes",
+    createProbe: "create table if not exists probe(member text, n bigint, at timestamptz default now())",
+    probe: `with written as (insert into probe(member, n) values ($1, $2) returning 1) select ${TIMELINE} from written`,
+    createDirect: "create table if not exists direct(n bigint, at timestamptz default now())",
+    direct: "insert into direct(n) values ($1)",
+  },
+  isNotWritable: (error) => [READ_ONLY, NO_TABLE].includes((error as { code?: string }).code ?? ""),
+};
+
+/** Runs `work` on a connection of its own, which is in `open` meanwhile. Rejects with the client's error. */
+export function withClient<T>(
+  database: Database,
+  where: { port: number; deadlineMs: number; open?: Set<SqlSession> },
+  work: (client: SqlClient) => Promise<T>,
+): Promise<T> {
+  return runOn(database.open(where.port), where, work);
+}

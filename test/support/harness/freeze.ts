@@ -1,0 +1,27 @@
+/** Freezes processes and lets them continue. To others this looks like a paused virtual machine. */
+import { randomInt } from "node:crypto";
+import { processState, signal } from "../../../agent/os/processes.ts";
+import { until } from "./until.ts";
+
+const FREEZE_MS = 5_000;
+const POLL_EVERY_MS = 1;
+
+/** SIGSTOP to all that `find` finds, until all hang: a process may start between two looks. Returns them. */
+export function freezeAll(what: string, find: () => number[]): Promise<number[]> {
+  return until(what, { deadlineMs: FREEZE_MS, everyMs: POLL_EVERY_MS }, () => {
+    const pids = find();
+    const moving = pids.filter((pid) => processState(pid) !== "T");
+    for (const pid of moving) signal(pid, "SIGSTOP");
+    return moving.length === 0 ? { found: pids } : { missing: `processes ${moving.join(", ")} still move` };
+  });
+}
+
+/** SIGCONT to each, in random order, so that no test depends on the order. */
+export function thawAll(pids: readonly number[]): void {
+  for (const pid of shuffled(pids)) signal(pid, "SIGCONT");
+}
+
+function shuffled(pids: readonly number[]): number[] {
+  const left = [...pids];
+  return pids.flatMap(() => left.splice(randomInt(left.length), 1));
+}

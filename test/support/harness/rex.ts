@@ -1,0 +1,55 @@
+/** Runs the real console as a process, to its end. */
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { fileURLToPath } from "node:url";
+
+export const REX = fileURLToPath(new URL("../../../cli/rex.mjs", import.meta.url));
+
+/** Names a `rex.mjs` that runs this checkout's bundles instead of its sources. */
+export const BUNDLED_VARIABLE = "INTERREX_BUNDLED";
+/** For consoles and coordinators. An agent runs its bundle in a checkout too. */
+export const QUICK_REX = process.env[BUNDLED_VARIABLE] ?? REX;
+
+const TIMEOUT_MS = 30_000;
+
+export interface Ended {
+  /** Null when it was killed. */
+  status: number | null;
+  stdout: string;
+  stderr: string;
+}
+
+export interface RunOptions {
+  /** Added to this process's environment. */
+  environment?: Record<string, string>;
+  /** Its input; empty by default. */
+  stdin?: string;
+  timeoutMs?: number;
+}
+
+/** Runs `rex` with these arguments. */
+export function runRex(words: readonly string[], options: RunOptions = {}): Promise<Ended> {
+  return runToEnd(process.execPath, [QUICK_REX, ...words], options);
+}
+
+/** Runs a program to its end. One that takes too long is killed, and then has no status. */
+export async function runToEnd(
+  program: string,
+  words: readonly string[],
+  { environment = {}, stdin = "", timeoutMs = TIMEOUT_MS }: RunOptions = {},
+): Promise<Ended> {
+  const child = spawn(program, words, {
+    env: { ...process.env, ...environment },
+    stdio: ["pipe", "pipe", "pipe"],
+    timeout: timeoutMs,
+    killSignal: "SIGKILL",
+  });
+  const told = { stdout: "", stderr: "" };
+  for (const stream of ["stdout", "stderr"] as const)
+    child[stream].setEncoding("utf8").on("data", (text: string) => (told[stream] += text));
+  // A program may end without reading all of its input.
+  child.stdin.on("error", () => {});
+  child.stdin.end(stdin);
+  const [status] = (await once(child, "close")) as [number | null];
+  return { status, ...told };
+}

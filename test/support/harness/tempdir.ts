@@ -1,0 +1,188 @@
+/**
+ * The temporary directory that holds everything a run makes. Its name contains the process that owns it. If a run is
+ * killed, the next one removes what it left: the name shows whether its process still lives.
+ */
+import {
+  accessSync,
+  chmodSync,
+  constants,
+  existsSync,
+  lstatSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  rmSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import { signal } from "../../../agent/os/processes.ts";
+import { watchLogsIn } from "./evidence.ts";
+import { isTraversable } from "./fetch/cache.mjs";
+import { firewallTablesOf, removeFirewalls } from "./firewalls.ts";
+import { hasSegment, removeLeftovers, sharedMemoryOf, type SharedMemory } from "./postgres.ts";
+import { until } from "./until.ts";
+
+const NAME = /^interrex-demo-(\d+)-(\d+)-[A-Za-z0-9]+$/;
+const KILL_DEADLINE_MS = 20_000;
+const POLL_EVERY_MS = 10;
+
+/** Makes the directory of this process. Every account may pass through it, and only its own may list it. */
+export function makeTempdir(): string {
+  const base = temporaryBase();
+  const directory = mkdtempSync(join(base, `interrex-demo-${process.pid}-${startTimeOf(process.pid) ?? 0}-`));
+  chmodSync(directory, 0o711);
+  watchLogsIn(directory);
+  return directory;
+}
+
+/** Removes the directories that this account's runs left and whose process is gone. Returns their paths. */
+export async function clearAbandoned(): Promise<string[]> {
+  const base = temporaryBase();
+  const abandoned = readdirSync(base)
+    .filter((name) => isAbandoned(base, name))
+    .map((name) => join(base, name));
+  for (const directory of abandoned)
+    await clearDirectory(directory, { files: [], segments: [] }).catch((error: NodeJS.ErrnoException) => {
+      // Another run is removing it too.
+      if (error.code !== "ENOENT") throw error;
+    });
+  return abandoned;
+}
+
+/**
+ * Ends every process that works in the directory, removes their shared memory and `known`, and then the directory.
+ * Returns in words what is left behind, which is usually nothing.
+ */
+export async function clearDirectory(directory: string, known: SharedMemory): Promise<string[]> {
+  const states = stateDirectoriesIn(directory);
+  const inhabitants = (): number[] => [...new Set([...processesIn(directory), ...states.flatMap(guardiansOf)])];
+  const memories = [known, ...dataDirectoriesIn(directory).map((data) => sharedMemoryOf(data))];
+  await until(`ending what works in ${directory}`, { deadlineMs: KILL_DEADLINE_MS, everyMs: POLL_EVERY_MS }, () => {
+    const pids = inhabitants();
+    for (const pid of pids) signal(pid, "SIGKILL");
+    return pids.length === 0 ? { found: true } : { missing: `processes ${pids.join(", ")} are still there` };
+  });
+  for (const memory of memories) await removeLeftovers(memory);
+  const left = inhabitants();
+  const firewalls = await removeFirewalls(firewallTablesOf(configurationsIn(directory)));
+  rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
+  return [...leftoversOf(directory, { pids: left, memories }), ...firewalls];
+}
+
+/** The guardian of an agent's state directory, wherever it works; null if none lives. */
+export function guardianIn(stateDirectory: string): number | null {
+  try {
+    const pid = Number.parseInt(readFileSync(join(stateDirectory, "guardian.pid"), "ascii"), 10);
+    return isGuardian(pid) ? pid : null;
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
+    throw error;
+  }
+}
+
+/** Both together. */
+export function joinSharedMemory(a: SharedMemory, b: SharedMemory): SharedMemory {
+  return { files: [...new Set([...a.files, ...b.files])], segments: [...new Set([...a.segments, ...b.segments])] };
+}
+
+/** The living processes whose working directory is in `directory`; zombies and this process do not count. */
+export function processesIn(directory: string): number[] {
+  return readdirSync("/proc")
+    .map(Number)
+    .filter((pid) => Number.isInteger(pid) && pid !== process.pid && worksIn(pid, directory) && !isZombie(pid));
+}
+
+function leftoversOf(directory: string, known: { pids: number[]; memories: SharedMemory[] }): string[] {
+  const { pids, memories } = known;
+  return [
+    ...[...new Set([...pids, ...processesIn(directory)])].map((pid) => `process ${pid}`),
+    ...(existsSync(directory) ? [directory] : []),
+    ...memories.flatMap(({ files }) => files).filter((path) => existsSync(path)),
+    ...memories
+      .flatMap((memory) => memory.segments)
+      .filter(hasSegment)
+      .map((id) => `System V shared memory segment ${id}`),
+  ];
+}
+
+/** Directories in which a server lives or has lived. Its lock file names its shared memory even when it is dead. */
+function dataDirectoriesIn(directory: string): string[] {
+  return foldersWith("postmaster.pid", directory);
+}
+
+/** Directories in which an agent has stored its state, and may have left a guardian. */
+function stateDirectoriesIn(directory: string): string[] {
+  return foldersWith("state.json", directory);
+}
+
+function configurationsIn(directory: string): string[] {
+  return foldersWith("agent.toml", directory).map((folder) => join(folder, "agent.toml"));
+}
+
+function foldersWith(file: string, directory: string): string[] {
+  if (!existsSync(directory)) return [];
+  return readdirSync(directory, { recursive: true, withFileTypes: true })
+    .filter((entry) => entry.name === file)
+    .map((entry) => entry.parentPath);
+}
+
+function guardiansOf(stateDirectory: string): number[] {
+  const pid = guardianIn(stateDirectory);
+  return pid === null ? [] : [pid];
+}
+
+/** Another process may have got this pid since. */
+function isGuardian(pid: number): boolean {
+  try {
+    return readFileSync(`/proc/${pid}/cmdline`, "latin1").includes("guardian") && !isZombie(pid);
+  } catch {
+    return false;
+  }
+}
+
+/** The servers' account must be able to reach its files, so a private TMPDIR is not used when root starts them. */
+function temporaryBase(): string {
+  const wanted = resolve(tmpdir());
+  accessSync(wanted, constants.W_OK);
+  if (process.getuid?.() !== 0 || isTraversable(wanted)) return wanted;
+  if (isTraversable("/tmp")) return "/tmp";
+  throw new Error(`TMPDIR = "${wanted}" cannot be entered by other accounts, which the servers run as: use another`);
+}
+
+function isAbandoned(base: string, name: string): boolean {
+  const match = NAME.exec(name);
+  if (!match) return false;
+  const { uid } = lstatSync(join(base, name), { throwIfNoEntry: false }) ?? {};
+  return uid === process.getuid?.() && startTimeOf(Number(match[1])) !== match[2];
+}
+
+/** When a process started, in kernel ticks; null when it is gone. A reused pid has another start time. */
+function startTimeOf(pid: number): string | null {
+  const fields = statFields(pid);
+  return fields && fields[0] !== "Z" ? (fields[19] ?? null) : null;
+}
+
+function isZombie(pid: number): boolean {
+  const state = statFields(pid)?.[0];
+  return state === undefined || state === "Z" || state === "X";
+}
+
+/** The fields of `/proc/PID/stat` from the state on. The name before them may hold spaces. */
+function statFields(pid: number): string[] | null {
+  try {
+    const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
+    return stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+  } catch {
+    return null;
+  }
+}
+
+function worksIn(pid: number, directory: string): boolean {
+  try {
+    const place = readlinkSync(`/proc/${pid}/cwd`);
+    return place === directory || place.startsWith(`${directory}/`) || place === `${directory} (deleted)`;
+  } catch {
+    return false;
+  }
+}

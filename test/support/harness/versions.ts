@@ -1,0 +1,147 @@
+/** The versions of the servers that the tests run beside the installed ones. Each is fetched when it is first needed. */
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { delimiter, join } from "node:path";
+import { TRIED } from "../../../agent/engine/versions.ts";
+import { MARIADB_VARIABLE, namesIn, NotInstalled } from "./binaries.ts";
+import { fromApt } from "./fetch/apt.mjs";
+import { cached, fetchOnce, isInstalled, NotFetched, runShown } from "./fetch/cache.mjs";
+import { condaName, fromConda } from "./fetch/conda.mjs";
+import { hostImage, IMAGE, mirror } from "./hosts/image.ts";
+import { FETCH_VARIABLE } from "./provide.ts";
+
+const KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg";
+/** Its programs name the libraries of one image. */
+const MARIADB = `mariadb-11.8-${IMAGE}`;
+/** MariaDB, and those of its libraries that the image has not installed. */
+const PACKAGES = /^(?:mariadb-|lib(?:aio|mariadb|ncurses|numa|pcre2|uring))/;
+
+/** The directory of the `mysqld` of a tried series, from conda-forge. Throws NotInstalled. */
+export function mysqlOfVersion(series: string): string {
+  const installed = `/opt/interrex-mysql-${series}/bin`;
+  if (existsSync(join(installed, "mysqld"))) return installed;
+  const spec = `mysql-server=${TRIED.find((each) => each.engine === "mysql" && each.series === series)?.release}`;
+  return join(
+    obtain(condaName(spec), () => fromConda(spec)),
+    "bin",
+  );
+}
+
+/** The same from Debian's unstable suite, which keeps only its newest release. Throws NotInstalled. */
+export function mysqlOfUnstable(series: string): string {
+  return fromUnstable(`mysql-${series}`, {
+    wanted: "mysql-server-core",
+    programs: "usr/sbin",
+    adapt: withoutFilesDirectory,
+  });
+}
+
+/** This build does not start without a directory that its package makes. It gets conda-forge's default of `secure_file_priv`. */
+function withoutFilesDirectory(programs: string): void {
+  const [program, usual] = [join(programs, "mysqld"), "/var/lib/mysql-files"];
+  const bytes = readFileSync(program);
+  bytes.write("NULL".padEnd(usual.length, "\0"), bytes.indexOf(`${usual}\0`));
+  writeFileSync(program, bytes);
+}
+
+/** The `bin` directory of a PostgreSQL that only Debian's unstable or experimental suite has. Throws NotInstalled. */
+export function postgresOfUnstable(series: string): string {
+  return fromUnstable(`postgresql-${series}`, {
+    wanted: `postgresql-${series}`,
+    programs: `usr/lib/postgresql/${series}/bin`,
+  });
+}
+
+/** Unpacks a package with all its libraries, the C library too. Returns the directory of the `programs`. */
+function fromUnstable(
+  name: string,
+  { wanted, programs, adapt }: { wanted: string; programs: string; adapt?: (programs: string) => void },
+): string {
+  const unpack =
+    (tool: string) =>
+    (root: string): void => {
+      const work = join(root, "apt");
+      for (const directory of ["lists", "archives"]) mkdirSync(join(work, directory, "partial"), { recursive: true });
+      const suites = ["unstable", "experimental"].map(
+        (suite) => `deb [signed-by=${KEYRING}] ${mirror()[0]} ${suite} main`,
+      );
+      const files = {
+        "Etc::SourceList": suites.join("\n"),
+        "Etc::Preferences": "Package: libpq5\nPin: release a=experimental\nPin-Priority: 500",
+        "State::Status": "",
+      };
+      const settings = [`Dir::State::Lists=${work}/lists`, `Dir::Cache=${work}`, "Dir::Etc::SourceParts=-"];
+      for (const [index, [setting, text]] of Object.entries(files).entries()) {
+        writeFileSync(join(work, `${index}.list`), text);
+        settings.push(`Dir::${setting}=${work}/${index}.list`);
+      }
+      const apt = (...words: string[]) => runShown("apt-get", [...settings.flatMap((each) => ["-o", each]), ...words]);
+      apt("update", "-qq", "-o", "Acquire::Languages=none");
+      apt("install", "-qq", "--download-only", "--no-install-recommends", "-o", "Debug::NoLocking=1", wanted);
+      for (const file of namesIn(join(work, "archives"), /^(?:lib(?!perl)|zlib|mysql|postgresql).*\.deb$/))
+        runShown("dpkg-deb", ["--extract", join(work, "archives", file), root]);
+      rmSync(work, { recursive: true });
+      relink(binariesIn(join(root, programs)), { tool, root, system: root });
+      adapt?.(join(root, programs));
+    };
+  const cacheName = `${name}-unstable-1`;
+  return join(
+    obtain(cacheName, () => fetchOnce(cacheName, unpack(patchelf()))),
+    programs,
+  );
+}
+
+/** The variables with which the tests run Debian 13's MariaDB and its tools, on whatever system. Throws NotInstalled. */
+export function withMariadbOfDebian13(): Record<string, string> {
+  const usr = join(obtain(MARIADB, unpackMariadb), "usr");
+  return { [MARIADB_VARIABLE]: join(usr, "sbin"), PATH: [join(usr, "bin"), process.env["PATH"]].join(delimiter) };
+}
+
+function obtain(name: string, fetch: () => string): string {
+  const there = cached(name);
+  if (there) return there;
+  try {
+    if (process.env[FETCH_VARIABLE] === "no") throw new NotFetched("`npm run test:versions` fetches it");
+    return fetch();
+  } catch (error) {
+    throw error instanceof NotFetched ? new NotInstalled(`${name} is not there: ${error.message}`) : error;
+  }
+}
+
+function unpackMariadb(): string {
+  if (process.getuid?.() !== 0) throw new NotFetched("only root can make the image of Debian 13");
+  const image = hostImage();
+  const tool = patchelf();
+  return fetchOnce(MARIADB, (root: string) => {
+    process.stderr.write(`Unpacking Debian 13's MariaDB into ${root} ...\n`);
+    const archives = join(image, "var/cache/apt/archives");
+    for (const name of namesIn(archives, PACKAGES)) runShown("dpkg-deb", ["--extract", join(archives, name), root]);
+    const programs = ["usr/bin", "usr/sbin"].flatMap((path) => binariesIn(join(root, path)));
+    relink(programs, { tool, root, system: image });
+  });
+}
+
+/**
+ * Gives programs the libraries under `root`, and the loader and the other libraries under `system`. A script that calls the loader
+ * would not do: a fence knows a server by its program.
+ */
+function relink(programs: string[], { tool, root, system }: Record<"tool" | "root" | "system", string>): void {
+  const [triplet = ""] = namesIn(join(system, "usr/lib"), /-linux-gnu$/);
+  const [own, others] = [join(root, "usr/lib", triplet), join(system, "usr/lib", triplet)];
+  const loader = join(others, readdirSync(others).find((name) => name.startsWith("ld-linux")) ?? "");
+  // Unlike a RUNPATH, an RPATH also counts for the libraries of libraries.
+  const words = ["--set-interpreter", loader, "--force-rpath", "--set-rpath", `${own}:${others}`];
+  for (const program of programs) runShown(tool, [...words, program]);
+}
+
+/** Not to be called during another fetch, which holds the cache's lock. */
+function patchelf(): string {
+  return isInstalled("patchelf") ? "patchelf" : join(fromApt(["patchelf"]), "usr/bin/patchelf");
+}
+
+/** Without scripts and links. */
+function binariesIn(directory: string): string[] {
+  return readdirSync(directory, { withFileTypes: true })
+    .filter((entry) => entry.isFile())
+    .map(({ name }) => join(directory, name))
+    .filter((path) => readFileSync(path).toString("latin1", 1, 4) === "ELF");
+}

@@ -1,0 +1,81 @@
+/** What each test file needs of the machine, and the queue of jobs that follows from it. */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import type { Needs } from "./lanes.ts";
+import { filesOf, LIVE, ROOT } from "./suites.ts";
+import { secondsOf } from "./times.ts";
+
+/** They read no clock, start no process and change no global, so they can share a process and be held up for any time. */
+const COMPUTING = ["test/unit/{core,domain}/**", "test/sim/!(command.*)"];
+
+/** They make a fixed load of their own, or time the kernel to a second. */
+const TWO_CORES = [
+  "test/system/hosts/chaos.*",
+  "test/servers/{applications/drivers,*/bulk-load,cluster/restarted-under-load}.*",
+  "test/servers/{firewall/rules,interfaces/status-page}.*",
+];
+
+/** Files with the same lock never run at the same time. A pattern ends in `.*` so that it holds in every suite. */
+const LOCKS = {
+  /** They build the packages in dist/. */
+  packages: ["test/system/**"],
+  /** Debian's clusters, accounts and directories. */
+  debian: ["test/servers/{setup/*,postgres/packaged*,console/installed,mariadb/tls}.*"],
+  /** A table of nftables with a fixed name. */
+  nftables: ["test/servers/firewall/*"],
+  /** They unpack released versions. */
+  released: ["test/servers/{released-versions/*,cluster/upgrade}.*"],
+  /** Loop devices. A frozen file system blocks every `sync` of the machine. */
+  disks: [
+    "test/system/{hosts,packages}/*",
+    "test/servers/{*/disk,cluster/hanging-disk,cluster/harmless-disks,postgres/promoted-slots,postgres/slow-replica}.*",
+  ],
+};
+
+export const JOB_PATTERNS = [...COMPUTING, ...TWO_CORES, ...Object.values(LOCKS).flat()];
+
+/** A file that does this gets a process of its own: a module may keep what it has read of the environment or the clock. */
+const CHANGES_GLOBALS = /\bvi\.(?:stub|spyOn|useFakeTimers|mock)|\bprocess\.(?:env|chdir|umask)/;
+
+/** A start of vitest costs seconds, so short files share one for about this long. */
+const JOB_SECONDS = 120;
+
+/** One run of vitest. */
+export interface Job extends Needs {
+  kind: "live" | "worker" | "computing" | "isolated" | "other";
+  files: string[];
+  seconds: number;
+}
+
+/** A job for each file. */
+export function singleJobs(files: string[]): Job[] {
+  const [live, computing, twoCores] = [filesOf(LIVE), filesOf(COMPUTING), filesOf(TWO_CORES)];
+  const holders = Object.entries(LOCKS).map(([lock, patterns]) => ({ lock, held: filesOf(patterns) }));
+  const kindOf = (file: string): Job["kind"] => {
+    if (live.includes(file)) return "live";
+    if (computing.includes(file)) return "computing";
+    if (file.startsWith("test/unit/worker/")) return "worker";
+    return CHANGES_GLOBALS.test(readFileSync(join(ROOT, file), "utf8")) ? "isolated" : "other";
+  };
+  return files.map((file) => {
+    const kind = kindOf(file);
+    const cores = kind === "computing" ? 0 : twoCores.includes(file) ? 2 : 1;
+    const locks = holders.filter(({ held }) => held.includes(file)).map(({ lock }) => lock);
+    return { kind, cores, locks, files: [file], seconds: secondsOf(file) };
+  });
+}
+
+/** The queue. What is hardest to place comes first: jobs for two cores, then those with a lock, then the longest. */
+export function queueOf(files: string[]): Job[] {
+  const jobs: Job[] = [];
+  for (const job of singleJobs(files)) {
+    const shared = jobs.find((other) => needsAlike(job, other) && other.seconds + job.seconds <= JOB_SECONDS);
+    if (shared === undefined) jobs.push(job);
+    else Object.assign(shared, { files: [...shared.files, ...job.files], seconds: shared.seconds + job.seconds });
+  }
+  return jobs.toSorted((a, b) => b.cores - a.cores || b.locks.length - a.locks.length || b.seconds - a.seconds);
+}
+
+function needsAlike(a: Job, b: Job): boolean {
+  return a.kind === b.kind && a.cores === b.cores && a.locks.join() === b.locks.join();
+}

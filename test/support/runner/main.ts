@@ -1,0 +1,125 @@
+/**
+ * Runs the tests, and ends with one plain line of the real counts. Without arguments the short suite runs; `--gate`,
+ * `--rest` and `--all` name the others. Other arguments go to vitest: `npm test -- test/unit/core`, `npm test -- --project unit`.
+ * After a suite's name they are parts of paths, and those of its files run side by side: `npm run test:all -- cluster/ firewall/`.
+ * With `--continue`, a suite leaves out the files that passed in their last run.
+ */
+import { delimiter, dirname } from "node:path";
+import { BinariesError } from "../harness/binaries.ts";
+import { FETCH_VARIABLE, NEWEST_POSTGRES, provideAll } from "../harness/provide.ts";
+import { BUNDLED_VARIABLE } from "../harness/rex.ts";
+import { type Job, queueOf } from "./jobs.ts";
+import { Journal } from "./journal.ts";
+import { isOldNode, lackingTools } from "./lacking.ts";
+import { lanesHere, runInLanes } from "./lanes.ts";
+import { layOutRex } from "./packaged.ts";
+import { shardNamed, SHARDS, shardsOf } from "./shards.ts";
+import { forRoot, suites, without } from "./suites.ts";
+import { countsOf, failureOf, type FileOutcome, resultOf, skipOf, summaryOf } from "./summary.ts";
+import { runNode, runVitest } from "./vitest.ts";
+
+/** Beside a cluster a test may take its time. */
+const PATIENT = ["--testTimeout=120000", "--hookTimeout=120000"];
+const NOT_LIVE = ["unit", "worker", "package"].map((project) => `--project=${project}`);
+/** Node imports the modules itself, once. Through vitest's loader each call between them takes a detour, which costs the machines half as much again. */
+const COMPUTING = [
+  "--project=unit",
+  "--no-isolate",
+  "--experimental.viteModuleRunner=false",
+  "--experimental.nodeLoader=false",
+  "--testTimeout=0",
+  "--hookTimeout=0",
+];
+
+/** Files that run from one queue. */
+interface Part {
+  title: string;
+  files: string[];
+}
+
+async function runJob({ kind, files }: Job): Promise<FileOutcome[]> {
+  if (kind === "live") return runVitest(["--project=live", ...files], { isInLane: true });
+  if (isOldNode) return files.map(skipOf);
+  const shared = kind === "other" ? ["--no-isolate"] : [];
+  const [flags, nice] = kind === "computing" ? [COMPUTING, 19] : [[...NOT_LIVE, ...PATIENT, ...shared], 0];
+  return runVitest([...flags, "--maxWorkers=1", ...files], { isInLane: true, nice });
+}
+
+async function runPart({ title, files }: Part): Promise<FileOutcome[]> {
+  const beganAtMs = performance.now();
+  const minutes = () => `${((performance.now() - beganAtMs) / 60_000).toFixed(1)} min`;
+  const outcomes = journal.passed.filter(({ file }) => files.includes(file));
+  const notRun = () => files.filter((name) => !outcomes.some(({ file }) => file === name));
+  const earlier = outcomes.length > 0 ? `, of which ${outcomes.length} passed in an earlier run` : "";
+  console.log(`${title}: ${files.length} files${earlier}`);
+  await runInLanes(queueOf(notRun()), lanesHere(), async (job) => {
+    const ofJob = await runJob(job);
+    journal.record(ofJob);
+    outcomes.push(...ofJob);
+    console.log(`[${files.length - notRun().length}/${files.length}, ${minutes()}] ${resultOf(ofJob)}`);
+  });
+  outcomes.push(...notRun().map((file) => failureOf(file, "it was not run")));
+  notes.push(`${title} took ${minutes()} for ${files.length} files${earlier}: ${countsOf(outcomes)}`);
+  return outcomes;
+}
+
+/** Null if INTERREX_SHARD names no shard. */
+function partsToRun(shard: string): Part[] | null {
+  const { [suite ?? "short"]: whole, rest } = suites();
+  const title = suite === undefined ? "npm test" : `test:${suite}`;
+  const chosen = isChosen ? whole.filter((file) => words.some((word) => file.includes(word))) : whole;
+  if (shard !== "") {
+    const files = shardNamed(chosen, shard);
+    return files && [{ title: `shard ${shard} of ${title}`, files }];
+  }
+  if (suite === "gate") notes.push(`${rest.length} files are left to npm run test:rest`);
+  if (isChosen || suite === undefined || suite === "gate") return [{ title, files: chosen }];
+  return [
+    ...(suite === "all" ? [{ title: "npm test and test:gate", files: without(whole, rest) }] : []),
+    ...shardsOf(rest, SHARDS).map(({ files }, index) => ({
+      title: `shard ${index + 1}/${SHARDS} of test:rest`,
+      files,
+    })),
+  ];
+}
+
+async function run(): Promise<FileOutcome[]> {
+  for (const script of ["scripts/build/worker.mjs", "scripts/build/agent.mjs", "scripts/build/cli.mjs"]) {
+    const how = await runNode([script]);
+    if (how !== null) return [failureOf(script, how)];
+  }
+  process.env[BUNDLED_VARIABLE] = layOutRex();
+  if (isChosen && suite === undefined) return runVitest(words);
+  const shard = process.env["INTERREX_SHARD"] ?? "";
+  const parts = partsToRun(shard);
+  if (parts === null) return [failureOf("INTERREX_SHARD", `'${shard}' is no shard: write 2/8 for the second of eight`)];
+  try {
+    lacking.push(...provideAll(), ...lackingTools());
+  } catch (error) {
+    if (error instanceof BinariesError) return [failureOf("the servers", error.message)];
+    throw error;
+  }
+  // What could not be fetched now is not tried by every batch.
+  process.env[FETCH_VARIABLE] = "no";
+  if (!process.argv.includes("--continue")) journal.forget(parts.flatMap(({ files }) => files));
+  const outcomes: FileOutcome[] = [];
+  for (const part of parts) outcomes.push(...(await runPart(part)));
+  return outcomes;
+}
+
+const suite = (["gate", "rest", "all"] as const).find((name) => process.argv.includes(`--${name}`));
+const words = process.argv.slice(2).filter((word) => word !== `--${suite}` && word !== "--continue");
+const isChosen = words.length > 0;
+const journal = new Journal();
+const lacking: string[] = [];
+const notes: string[] = [];
+const leftToRoot = process.getuid?.() === 0 || suite !== undefined ? [] : forRoot();
+process.env["PATH"] = [dirname(process.execPath), process.env["PATH"], NEWEST_POSTGRES].join(delimiter);
+
+const { lines, isGreen } = summaryOf(await run(), {
+  isChosen,
+  isCi: process.env["CI"] === "true",
+  lacking,
+  leftToRoot,
+});
+process.stdout.write(`${[...notes, ...lines].join("\n")}\n`, () => process.exit(isGreen ? 0 : 1));

@@ -1,0 +1,42 @@
+/** Makes the primary of a synchronous dataservice diverge: it crashes with a commit that no replica has, in the table `direct`. */
+import { expect } from "vitest";
+import type { RealCluster } from "../harness/cluster.ts";
+import { POSTGRES, withClient } from "../harness/database.ts";
+import { until } from "../harness/until.ts";
+
+const SOON = { deadlineMs: 120_000, everyMs: 100 };
+
+export function ask({ database, connectorPort: port }: RealCluster, sql: string) {
+  const { deadlineMs } = SOON;
+  return withClient(database, { port, deadlineMs }, async (client) => (await client.query(sql)).rows);
+}
+
+/** Returns when the primary lists the commit as waiting. On MySQL only the first of a group names what it waits for. */
+export async function insertHanging(cluster: RealCluster, n: number): Promise<{ outcome: Promise<string> }> {
+  const sql = `insert into direct(n) values (${n})`;
+  const outcome = ask(cluster, sql).then(() => "committed", String);
+  const waiting =
+    cluster.database === POSTGRES
+      ? `select 1 from pg_stat_activity where query = '${sql}' and wait_event = 'SyncRep'`
+      : `select 1 from information_schema.processlist where info = '${sql}' and state regexp 'semi-sync ACK|handler commit'`;
+  await until(`the commit of ${n} waits`, SOON, async () =>
+    (await ask(cluster, waiting)).length > 0 ? { found: true } : { missing: "it is not listed" },
+  );
+  return { outcome };
+}
+
+/** Returns the member that has crashed. Its agent stays away until it is replaced, so nobody fetches the end of its log. */
+export async function crashWithOwnCommit(cluster: RealCluster, n: number): Promise<string> {
+  const { primary, epoch, datasources } = await cluster.untilSettled();
+  const replicas = datasources.filter(({ role }) => role === "replica").map(({ member }) => cluster.host(member));
+  const host = cluster.host(primary ?? "");
+  await ask(cluster, `insert into direct(n) values (${n})`);
+  await Promise.all(replicas.map((each) => each.crash()));
+  const { outcome } = await insertHanging(cluster, -n);
+  await host.crash();
+  expect(await outcome).not.toBe("committed");
+  await Promise.all(replicas.map((each) => each.startAgent()));
+  await cluster.untilPrimary({ afterEpoch: epoch });
+  await host.startAgent();
+  return host.name;
+}

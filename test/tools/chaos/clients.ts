@@ -1,0 +1,124 @@
+/**
+ * The clients, a process in the network of app1: three write through its connector, and one tries each server directly.
+ * Others log in again and again, and read their settings. It prints their history. A line of its input gives it the members' new addresses.
+ * At the end of its input it reads every server's rows, and exits.
+ */
+import { createInterface } from "node:readline";
+import { setTimeout as pause } from "node:timers/promises";
+import { isDeepStrictEqual } from "node:util";
+import type { EngineName } from "#shared/domain/position.ts";
+import { contentsOf } from "./contents.ts";
+import { awkwardWrite } from "./database.ts";
+import { type Contents, monotonicMs, type Entry, type SessionSettings } from "./history.ts";
+import { SETTINGS } from "./settings.ts";
+import { identify, type Query, withSession } from "../../support/harness/hosts/session.ts";
+
+export interface ClientOptions {
+  engine: EngineName;
+  originMs: number;
+  /** How often the clients were started before: they end with the power of their host. */
+  restarts: number;
+  members: string[];
+  /** Only one writes, through the connector. */
+  isLight: boolean;
+  /** The addresses of these, and of a host that may become one. */
+  servers: Record<string, string>;
+}
+
+const { engine, originMs, restarts, members, servers, isLight } = JSON.parse(process.argv[2] ?? "") as ClientOptions;
+const IDS_PER_START = 10_000_000;
+const WRITE_EVERY_MS = 200;
+const CATCH_UP_TIMEOUT_MS = 60_000;
+const READ_ONLY = new Set(["25006", "ER_OPTION_PREVENTS_STATEMENT"]);
+
+const LOGIN_EVERY_MS = 2_000;
+const REFUSALS = new Set([
+  "28000",
+  "28P01",
+  "ER_ACCESS_DENIED_ERROR",
+  "ER_DBACCESS_DENIED_ERROR",
+  "ER_HOST_NOT_PRIVILEGED",
+]);
+
+const codeOf = (error: unknown) => String((error as { code?: string }).code);
+const now = () => monotonicMs() - originMs;
+const note = (entry: Entry) => process.stdout.write(`${JSON.stringify(entry)}\n`);
+let lastId = restarts * IDS_PER_START;
+
+function sessionOn<T>(via: string, work: (query: Query) => Promise<T>): Promise<T> {
+  const port = engine === "postgres" ? (via in servers ? 5432 : 6432) : 3306;
+  return withSession(engine, { host: servers[via] ?? "127.0.0.1", port }, work);
+}
+
+/** An error is noted unless it repeats the last. */
+function errorsOf(via: string): { add: (error: unknown) => void; forget: () => void } {
+  let last = "";
+  const add = (error: unknown): void => {
+    if (String(error) !== last)
+      note({ kind: "error", via, atMs: now(), error: (last = String(error)), isRefusal: REFUSALS.has(codeOf(error)) });
+  };
+  return { add, forget: () => void (last = "") };
+}
+
+async function logIn(via: string): Promise<void> {
+  const errors = errorsOf(via);
+  for (; process.stdin.readable; await pause(LOGIN_EVERY_MS)) {
+    const sentMs = now();
+    await sessionOn(via, async (query) => {
+      const [row = {}] = await query(SETTINGS[engine].question);
+      const settings = Object.fromEntries(Object.entries(row).map(([name, value]) => [name, String(value)]));
+      const { server } = await identify(engine, query, servers);
+      note({ kind: "login", via, server, sentMs, atMs: now(), settings: settings as unknown as SessionSettings });
+      errors.forget();
+    }).catch(errors.add);
+  }
+}
+
+/** `statementsOf` gets the id of a write, and how many this client has tried before. */
+async function write(via: string, statementsOf: (id: number, count: number) => string[]): Promise<void> {
+  let count = 0;
+  const errors = errorsOf(via);
+  const session = async (query: Query): Promise<void> => {
+    const identity = await identify(engine, query, servers);
+    for (; process.stdin.readable; await pause(WRITE_EVERY_MS)) {
+      const [id, sentMs] = [(lastId += 1), now()];
+      try {
+        for (const sql of statementsOf(id, (count += 1))) await query(sql);
+        note({ kind: "write", via, id, sentMs, atMs: now(), wallMs: Date.now(), ...identity });
+        errors.forget();
+      } catch (error) {
+        if (via === "connector" || !READ_ONLY.has(codeOf(error))) throw error;
+        errors.add(error);
+      }
+    }
+  };
+  for (; process.stdin.readable; await pause(WRITE_EVERY_MS)) await sessionOn(via, session).catch(errors.add);
+}
+
+async function rowsOf(server: string): Promise<({ server: string } & Contents)[]> {
+  try {
+    return [{ server, ...(await sessionOn(server, (query) => contentsOf(engine, query))) }];
+  } catch (error) {
+    note({ kind: "error", via: server, atMs: now(), error: String(error) });
+    return [];
+  }
+}
+
+createInterface({ input: process.stdin }).on("line", (line) => Object.assign(servers, JSON.parse(line)));
+const plain = (via: string) => write(via, (id) => [`INSERT INTO t VALUES (${id})`]);
+if (isLight) await plain("connector");
+else
+  await Promise.all([
+    ...["connector", ...members].map(logIn),
+    ...["connector", "connector", ...Object.keys(servers)].map(plain),
+    write("connector", (id, count) => awkwardWrite(engine, id, count)),
+  ]);
+for (const dueMs = now() + CATCH_UP_TIMEOUT_MS; ; await pause(1_000)) {
+  const copies = (await Promise.all(members.map(rowsOf))).flat();
+  const areAlike =
+    copies.length === members.length &&
+    copies.every(({ checksums }) => isDeepStrictEqual(checksums, copies[0]?.checksums));
+  if (!areAlike && now() < dueMs) continue;
+  for (const copy of copies) note({ kind: "rows", ...copy });
+  break;
+}

@@ -1,0 +1,183 @@
+/** What a run writes down, a line of JSON for each entry. Times are milliseconds since the start of the clients. */
+import { readFileSync } from "node:fs";
+import type { Cost, Seen } from "../../support/harness/hosts/disturbances/harm.ts";
+
+/** A write that was acknowledged. `life` tells the starts of a server apart. */
+export interface Write {
+  kind: "write";
+  /** The server to which the client has connected directly, or `connector`. */
+  via: string;
+  id: number;
+  sentMs: number;
+  atMs: number;
+  /** The same moment as `atMs`, by the clock that the servers have. */
+  wallMs: number;
+  server: string;
+  life: string;
+}
+
+/** What a session finds. A run changes only `changing`. */
+export interface SessionSettings {
+  zone: string;
+  isolation: string;
+  changing: string;
+}
+
+/** A new session, by the application's password and rule. */
+export interface Login {
+  kind: "login";
+  via: string;
+  server: string;
+  sentMs: number;
+  atMs: number;
+  settings: SessionSettings;
+}
+
+/** What a server's database holds. */
+export interface Contents {
+  /** The writes whose rows are there, with the right values. */
+  ids: number[];
+  /** Of each table and view, and of the definitions of routines. */
+  checksums: Record<string, string>;
+}
+
+/** `rex backup restore`. It has left a server with the rows `ids`, or has failed for the reason `why`. */
+export type Recovery = { kind: "recovery"; atMs: number; host: string; toWallMs: number } & (
+  | { ids: number[] }
+  | { why: string }
+);
+
+export interface Sample {
+  kind: "sample";
+  atMs: number;
+  host: string;
+  /** Tells the starts of the agent or coordinator apart. */
+  life: string;
+  /** Without the pages of the programs' files, which the kernel loads and drops as it likes, and with what is swapped out. */
+  rssKb: number;
+  /** The live heap of a member's agent alone, if its metrics have answered. */
+  heapKb?: number;
+  descriptors: number;
+  /** Without what automatic rebuilds have saved. */
+  stateKb: number;
+  /** Of how many automatic rebuilds the host has saved data. */
+  savedRebuilds: number;
+  /** All that its host's disk holds. */
+  diskKb: number;
+}
+
+/** A webhook `problem-raised` or `problem-resolved` has arrived. A repeated delivery has the same `id`. */
+export interface Alarm {
+  kind: "alarm";
+  atMs: number;
+  id: string;
+  to: "raised" | "resolved";
+  code: string;
+  member: string | null;
+  severity: "critical" | "warning" | "info";
+  detail: string;
+}
+
+export interface Span {
+  fromWallMs: number;
+  toWallMs: number;
+}
+
+/** What is checked of a line of `rex --json incidents`. */
+export interface Reported {
+  id: number;
+  fromWallMs: number;
+  durationMs: number;
+  isAtMost: boolean;
+  oldPrimary: string;
+  cause: { code: string };
+  loss: { verdict: string; window: Span | null; text: string };
+}
+
+/** So many failovers within the window are not delayed. */
+interface Budget {
+  failovers: number;
+  windowMs: number;
+}
+
+export type Entry =
+  | {
+      kind: "start";
+      engine: string;
+      seed: number;
+      time: string;
+      members: string[];
+      boundMs: number;
+      /** Rows may be lost, if that is reported. */
+      mayLose?: boolean;
+      budget?: Budget;
+      settings?: SessionSettings;
+    }
+  | Write
+  | Login
+  /** `rex config` was typed to give `changing` this value, or has reported success. */
+  | { kind: "change"; atMs: number; value: string; isDone: boolean }
+  /** A client's error, unless it repeats the last. The write may have been committed all the same. */
+  | { kind: "error"; via: string; atMs: number; error: string; isRefusal?: boolean }
+  /** `graceMs`: how much longer than L1's bound an outage may last from now on. */
+  | { kind: "fault"; atMs: number; fault: string; host: string; graceMs: number }
+  /** Noted when all is well again. It began at `fromMs`. */
+  | {
+      kind: "disturbance";
+      atMs: number;
+      fromMs: number;
+      name: string;
+      ms: number;
+      outageMs: number;
+      cost: Cost;
+      seen: Seen;
+    }
+  /** Noted at its end. `wasShown`: `ls` has named it as a problem. */
+  | { kind: "child-fault"; atMs: number; fromMs: number; name: string; wasShown: boolean }
+  | { kind: "repair"; atMs: number; fault: string; host: string }
+  /** An operator's command, given as a fault, has failed. `mustWork`: no other fault has disturbed it. */
+  | { kind: "refused"; atMs: number; why: string; mustWork?: boolean }
+  /** What `backups` calls recoverable, and what should be. */
+  | { kind: "windows"; atMs: number; shown: Span[]; wanted: Span }
+  | Recovery
+  | { kind: "person"; atMs: number; why: string }
+  | Sample
+  /** The receiver of webhooks has started. */
+  | { kind: "listening"; atMs: number }
+  | Alarm
+  /** Between episodes: all is well, and alarms have had their time to be resolved. */
+  | { kind: "well"; atMs: number }
+  /** Before the end. `unobserved`: the times of which the coordinator says that it knows nothing. */
+  | { kind: "incidents"; atMs: number; incidents: Reported[]; unobserved: Span[] }
+  /** The clients stop writing. */
+  | { kind: "end"; atMs: number; online: string[] }
+  /** All rows of a server, after the end. */
+  | ({ kind: "rows"; server: string } & Contents);
+
+export function entriesOf<Kind extends Entry["kind"]>(history: readonly Entry[], kind: Kind) {
+  return history.filter((entry): entry is Extract<Entry, { kind: Kind }> => entry.kind === kind);
+}
+
+export function readHistory(path: string): Entry[] {
+  const lines = readFileSync(path, "utf8").trimEnd().split("\n");
+  return lines.map((line, index) => {
+    try {
+      const entry = JSON.parse(line) as Entry;
+      // Earlier runs compared no tables.
+      if (entry.kind === "rows") entry.checksums ??= {};
+      if (typeof entry.kind === "string") return entry;
+    } catch {
+      // Reported below.
+    }
+    throw new Error(`line ${index + 1} of ${path} is no entry of a history: name a run's history.jsonl`);
+  });
+}
+
+/** The same clock in all processes of this machine. */
+export function monotonicMs(): number {
+  return Number(process.hrtime.bigint() / 1_000_000n);
+}
+
+export function clockOf(ms: number): string {
+  return `${Math.floor(ms / 60_000)}:${String(Math.floor(ms / 1_000) % 60).padStart(2, "0")}`;
+}

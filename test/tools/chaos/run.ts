@@ -1,0 +1,371 @@
+/** One run on an installed dataservice: clients, episodes of faults, and the person who is called when it does not heal. */
+import { spawn, type ChildProcessByStdio } from "node:child_process";
+import { once } from "node:events";
+import { appendFileSync } from "node:fs";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import type { Readable, Writable } from "node:stream";
+import { setTimeout as pause } from "node:timers/promises";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { toleranceMs } from "#shared/domain/timing.ts";
+import type { Status } from "#shared/protocol/api.ts";
+import type { Incidents } from "#shared/protocol/incidents.ts";
+import { harmsOf } from "../../support/harness/hosts/disturbances/harm.ts";
+import { DISTURBANCES, UNITS } from "../../support/harness/hosts/disturbances/kinds.ts";
+import { LongSessions } from "../../support/harness/hosts/disturbances/long-sessions.ts";
+import type { Machine } from "../../support/harness/hosts/machine.ts";
+import { until } from "../../support/harness/until.ts";
+import { seededRandom, type Random } from "../../sim/simulator/random.ts";
+import { standingAt } from "./alarms.ts";
+import { Auditor } from "./auditor.ts";
+import { heldBackMs, violationsOf } from "./check.ts";
+import type { ClientOptions } from "./clients.ts";
+import { outageBoundMs, type Dataservice } from "./dataservice.ts";
+import { lastLogins } from "./check-sessions.ts";
+import { FAULTS } from "./faults.ts";
+import { SETTINGS } from "./settings.ts";
+import { Refused } from "./strike.ts";
+import { clockOf, entriesOf, monotonicMs, type Entry, type Write } from "./history.ts";
+import { calmPlanOf, MAX_BRIEF_MS, planOf, type Episode, type Role, type Step } from "./plan.ts";
+import type { ReceiverOptions } from "./receiver.ts";
+
+/** After the last repair: then a person is called. An operation that is under way gets as much again. */
+const HEAL_TIMEOUT_MS = 120_000;
+const REMEDY_TIMEOUT_MS = 30_000;
+const LOOK_EVERY_MS = 4_000;
+/** After `ls` has shown that all is well. */
+const RESOLVE_TIMEOUT_MS = 60_000;
+const RECOVER_EVERY_MS = 240_000;
+const FINAL_RECOVERIES = 3;
+const RECEIVER = { host: "10.77.0.1", port: 8080 };
+
+/** Notes what a disturbance has done, when all is well again. */
+type Judge = () => Promise<void>;
+type Child = ChildProcessByStdio<Writable, Readable, null>;
+
+export interface RunOptions {
+  seed: number;
+  minutes: number;
+  only?: string[];
+  out: string;
+  sources?: string;
+}
+
+export class Run {
+  readonly history: Entry[] = [];
+  readonly #service: Dataservice;
+  readonly #options: RunOptions;
+  readonly #originMs = monotonicMs();
+  readonly #receiver: Child;
+  readonly #auditor: Auditor;
+  readonly #sessions = new LongSessions();
+  #clients: Child;
+  #clientStarts = 0;
+  readonly #stopped = new AbortController();
+  /** The hosts with a fault that is not repaired yet. */
+  readonly #struck = new Set<string>();
+  #lastWrite: Write | null = null;
+  #status: Status | null = null;
+
+  constructor(service: Dataservice, options: RunOptions) {
+    [this.#service, this.#options] = [service, options];
+    const { engine, members, hosts } = service;
+    this.#note({
+      kind: "start",
+      engine,
+      seed: options.seed,
+      time: new Date().toISOString(),
+      members: members.map(({ name }) => name),
+      mayLose: service.mayLose,
+      boundMs: outageBoundMs(),
+      budget: { failovers: DEFAULT_SETTINGS.budget, windowMs: DEFAULT_SETTINGS.budgetWindowMs },
+      settings: SETTINGS[engine].tuned,
+    });
+    this.#auditor = new Auditor(service, {
+      random: seededRandom(options.seed).fork("recoveries"),
+      now: () => this.#now,
+      note: (entry) => this.#note(entry),
+      say: (text) => this.#say(text),
+    });
+    const told: ReceiverOptions = { ...RECEIVER, originMs: this.#originMs };
+    this.#receiver = this.#start("receiver.ts", hosts.network.addAddress(RECEIVER.host), told);
+    this.#clients = this.#startClients();
+  }
+
+  #startClients(): Child {
+    const { engine, members, at } = this.#service;
+    const told: ClientOptions = {
+      engine,
+      originMs: this.#originMs,
+      restarts: this.#clientStarts,
+      members: members.map(({ name }) => name),
+      isLight: this.#isLight,
+      servers: this.#service.addresses,
+    };
+    this.#clientStarts += 1;
+    return this.#start("clients.ts", at.app1.namespace, told);
+  }
+
+  /** A program that prints entries of the history. The run fails if it exits unasked. */
+  #start(file: string, namespace: string, told: object): Child {
+    const program = [process.execPath, ...process.execArgv, join(import.meta.dirname, file), JSON.stringify(told)];
+    const child = spawn("nsenter", [`--net=/run/netns/${namespace}`, ...program], {
+      stdio: ["pipe", "pipe", "inherit"],
+    });
+    createInterface({ input: child.stdout }).on("line", (line) => this.#note(JSON.parse(line) as Entry));
+    return child.on("exit", () => {
+      if (!child.killed && !child.stdin.writableEnded) this.#stopped.abort(new Error(`${file} has exited`));
+    });
+  }
+
+  async complete(): Promise<void> {
+    await until("the receiver of webhooks", { deadlineMs: 60_000, everyMs: 100 }, () =>
+      this.history.some(({ kind }) => kind === "listening") ? { found: true } : { missing: "it does not listen" },
+    );
+    const url = `http://${RECEIVER.host}:${RECEIVER.port}/`;
+    await this.#service.rex(`webhook create ${url} --events problem-raised,problem-resolved`);
+    await this.#playAll();
+    this.#sessions.close();
+    this.#stopped.signal.throwIfAborted();
+    const online = this.#status?.datasources.filter(({ state }) => state === "online") ?? [];
+    await this.#noteIncidents();
+    this.#note({ kind: "end", atMs: this.#now, online: online.map(({ member }) => member) });
+    this.#say("reading every server's rows");
+    this.#clients.stdin.end();
+    await once(this.#clients, "close");
+    if (!this.#isLight && !this.#service.mayLose)
+      await this.#auditor.recoverInTheEnd(entriesOf(this.history, "write"), FINAL_RECOVERIES);
+  }
+
+  stop(): void {
+    this.#stopped.abort();
+    this.#sessions.close();
+    for (const child of [this.#clients, this.#receiver]) child.kill("SIGKILL");
+  }
+
+  /** Released versions have no reports, and a dataservice that has not healed may have no coordinator. */
+  async #noteIncidents(): Promise<void> {
+    if (this.#options.sources !== undefined || this.#status === null) return;
+    const { incidents, unobserved } = JSON.parse(await this.#service.rex("--json incidents")) as Incidents;
+    this.#note({ kind: "incidents", atMs: this.#now, incidents, unobserved });
+    for (const words of ["incidents", ...incidents.map(({ id }) => `incidents ${id}`).toReversed()])
+      appendFileSync(join(this.#options.out, "incidents.txt"), `${await this.#service.rex(words)}\n`);
+  }
+
+  async #playAll(): Promise<void> {
+    const { seed, only, minutes } = this.#options;
+    const plan = this.#isLight && !only ? calmPlanOf(seed) : planOf(seed, only, this.#service.hasSites);
+    const random = seededRandom(seed);
+    let judge: Judge | void = undefined;
+    let recoverAtMs = RECOVER_EVERY_MS;
+    for (let count = 0, known = violationsOf(this.history).length; ; count += 1) {
+      let wrong = await this.#awaitHealing(judge ? HEAL_TIMEOUT_MS / 2 : HEAL_TIMEOUT_MS);
+      if (judge) await judge();
+      if (!this.#isLight) wrong ??= await this.#writeAtRest();
+      if (wrong !== null) this.#note({ kind: "person", atMs: this.#now, why: wrong });
+      else if (!this.#isLight) {
+        await this.#awaitResolution();
+        if (this.#now > recoverAtMs && !this.#service.mayLose) {
+          await this.#auditor.recoverMeanwhile(entriesOf(this.history, "write"));
+          recoverAtMs = this.#now + RECOVER_EVERY_MS;
+        }
+      }
+      // At once, because a later power-off may cost a host the end of its journal.
+      const found = violationsOf(this.history).length;
+      if (found > known) await this.#saveEvidence();
+      known = found;
+      if (wrong !== null && !(await this.#typeRemedies(wrong))) return;
+      if (!this.#isLight)
+        for (const sample of await this.#service.samples(this.#now, this.#standbyUrl)) this.#note(sample);
+      if (count > 0 && this.#now >= minutes * 60_000) return;
+      const [episode, own] = [plan.next().value, random.fork(String(count))];
+      judge = await (episode.disturbance ? this.#disturb(episode.disturbance, own) : this.#play(episode, own));
+    }
+  }
+
+  async #disturb({ kind, share, outageMs }: Required<Episode>["disturbance"], random: Random): Promise<Judge> {
+    const { engine, hosts, members, at, layout } = this.#service;
+    const primary = await this.#sessions.open(at.app1, members, { engine, hasConnector: true });
+    const replica = random.pick(members.filter((host) => host !== primary));
+    const ms = Math.round(share * toleranceMs(DEFAULT_SETTINGS, layout.durability));
+    // At any moment between two renewals.
+    await this.#pause(random.whole(0, DEFAULT_SETTINGS.pollMs));
+    const fromMs = this.#now;
+    this.#note({ kind: "fault", atMs: fromMs, fault: kind, host: "the dataservice", graceMs: 0 });
+    this.#say(`${kind} (${ms} ms; of a coordinator ${outageMs} ms; primary ${primary.name}, replica ${replica.name})`);
+    const coordinators = [this.#hostOf("coordinator", random), this.#hostOf("standby", random)];
+    const scene = { hosts, members, primary, replica, coordinators, units: UNITS, ms, outageMs };
+    const cost = (await DISTURBANCES[kind]({ ...scene, isSync: layout.durability === "sync" })) ?? {};
+    this.#say(`  end of ${kind}`);
+    return async () => {
+      const seen = await this.#sessions.report();
+      this.#note({ kind: "disturbance", atMs: this.#now, fromMs, name: kind, ms, outageMs, cost, seen });
+      for (const harm of harmsOf(seen, cost)) this.#say(`  HARM: ${harm}`);
+      // What happens between other episodes may cut them.
+      if (!this.#isLight) this.#sessions.close();
+    };
+  }
+
+  async #play({ name, steps }: Episode, random: Random): Promise<void> {
+    this.#say(name);
+    const endMs = Math.max(...steps.map(({ afterMs, lastsMs }) => afterMs + lastsMs));
+    const isBeyondL1 = steps.some((step) => step.isBeyondL1);
+    const play = async (step: Step, index: number): Promise<void> => {
+      const [{ fault, role, afterMs, lastsMs }, own] = [step, random.fork(String(index))];
+      await this.#pause(afterMs);
+      const host = this.#hostOf(role, own);
+      const where = role === "storage" ? role : host.name;
+      this.#struck.add(host.name);
+      this.#note({
+        kind: "fault",
+        atMs: this.#now,
+        fault,
+        host: where,
+        graceMs: step.isBeyondL1 ? endMs - afterMs + HEAL_TIMEOUT_MS : 0,
+      });
+      this.#say(`  ${fault} ${where}`);
+      const scene = {
+        service: this.#service,
+        random: own,
+        now: () => this.#now,
+        note: (entry: Entry) => this.#note(entry),
+        tellClients: () => void this.#clients.stdin.write(`${JSON.stringify(this.#service.addresses)}\n`),
+      };
+      const repair = await Promise.resolve(FAULTS[fault](host, scene)).catch((error: unknown) => {
+        if (!(error instanceof Refused)) throw error;
+        this.#note({ kind: "refused", atMs: this.#now, why: error.message, mustWork: step.mustWork === true });
+        this.#say(`  ${error.message}`);
+      });
+      if (repair) {
+        await this.#pause(lastsMs);
+        if (lastsMs > MAX_BRIEF_MS && !isBeyondL1) await this.#awaitWrite();
+        this.#note({ kind: "repair", atMs: this.#now, fault, host: where });
+        this.#say(`  end of ${fault} ${where}`);
+        await repair();
+        if (fault === "power-off-others") {
+          // The network of their host is a new one.
+          this.#clients.kill("SIGKILL");
+          this.#clients = this.#startClients();
+        }
+      }
+      this.#struck.delete(host.name);
+    };
+    await Promise.all(steps.map(play));
+  }
+
+  /** No host has two faults at once: another of its kind takes the second. */
+  #hostOf(role: Role, random: Random): Machine {
+    const { members, coordinators, at } = this.#service;
+    // The storage is no host, and its faults need none.
+    if (role === "storage" || role === "router") return at.app1;
+    const isMember = role === "primary" || role === "replica";
+    const leads = (host: Machine) =>
+      isMember ? host.name === this.#lastWrite?.server : !this.#standbyUrl.includes(host.address);
+    const free = random.shuffled(isMember ? members : coordinators).filter((host) => !this.#struck.has(host.name));
+    return free.find((host) => leads(host) === (role === "primary" || role === "coordinator")) ?? random.pick(free);
+  }
+
+  /** A repair within the bound must not end an outage in Interrex's place. */
+  async #awaitWrite(): Promise<void> {
+    const sinceMs = this.#now;
+    const dueMs = sinceMs + outageBoundMs() + heldBackMs(this.history, this.#lastWrite?.atMs ?? sinceMs);
+    while (!this.#hasWritten(sinceMs) && this.#now < dueMs) await this.#pause(100);
+  }
+
+  /** Null when all is well and clients write. Else what is still wrong when the time is over. */
+  async #awaitHealing(timeoutMs = HEAL_TIMEOUT_MS): Promise<string | null> {
+    for (const sinceMs = this.#now; ;) {
+      await this.#pause(LOOK_EVERY_MS);
+      const lookedMs = this.#now;
+      const { status, wrong } = await this.#service.look();
+      this.#status = status;
+      if (!this.#hasWritten(lookedMs - 1_000)) wrong.push("no writes");
+      if (wrong.length === 0) return null;
+      if (this.#now > sinceMs + timeoutMs * (status?.operation ? 2 : 1)) return wrong.join(", ");
+    }
+  }
+
+  /** A replica that has restarted is out for a moment when it first opens a MEMORY table. */
+  async #writeAtRest(): Promise<string | null> {
+    try {
+      return (await this.#auditor.writeAtRest()) ? await this.#awaitHealing() : null;
+    } catch (error) {
+      this.#stopped.signal.throwIfAborted();
+      return `a write between episodes has failed (${String(error)})`;
+    }
+  }
+
+  async #awaitResolution(): Promise<void> {
+    const sinceMs = this.#now;
+    for (let atMs = sinceMs; ; atMs = this.#now) {
+      const logins = lastLogins(this.history, atMs).filter(({ sentMs }) => sentMs >= sinceMs);
+      const isResolved = logins.length === this.#service.members.length && standingAt(this.history, atMs).length === 0;
+      if (isResolved || atMs >= sinceMs + RESOLVE_TIMEOUT_MS) return this.#note({ kind: "well", atMs });
+      await this.#pause(500);
+    }
+  }
+
+  /** First what `ls` advises, then more and more. Returns whether that has helped. */
+  async #typeRemedies(wrong: string): Promise<boolean> {
+    this.#say(`A PERSON IS NEEDED: ${wrong}`);
+    const unwell = () =>
+      this.#status?.datasources.filter(({ state }) => state !== "online").map(({ member }) => member) ?? [];
+    const type = async (commands: string[]): Promise<void> => {
+      for (const words of new Set(commands)) {
+        const { output } = await this.#service.at.mon1.run(`rex ${words}`);
+        this.#say(`  typed ${words}: ${output.trim().split("\n").at(-1)}`);
+      }
+    };
+    const advised = () => type(this.#status?.problems?.flatMap(({ commands }) => commands?.slice(0, 1) ?? []) ?? []);
+    const provision = () => type(unwell().map((member) => `datasource ${member} provision`));
+    const reboot = async (): Promise<void> => {
+      this.#say("  rebooting coordinators and members");
+      for (const host of [...this.#service.coordinators, ...this.#service.members]) await host.reboot();
+    };
+    for (const remedy of [advised, provision, reboot, advised]) {
+      await remedy();
+      if ((await this.#awaitHealing(REMEDY_TIMEOUT_MS)) === null) return true;
+    }
+    return false;
+  }
+
+  async #saveEvidence(): Promise<void> {
+    const directory = join(this.#options.out, `at-${clockOf(this.#now).replace(":", "m")}`);
+    this.#say(`A CHECK HAS FAILED: see ${directory}`);
+    await this.#service.saveEvidence(directory);
+  }
+
+  #hasWritten(sinceMs: number): boolean {
+    return this.#lastWrite !== null && this.#lastWrite.sentMs >= sinceMs;
+  }
+
+  #note(entry: Entry): void {
+    this.history.push(entry);
+    if (entry.kind === "write" && entry.via === "connector") this.#lastWrite = entry;
+    if (entry.kind === "alarm") this.#say(`  ${entry.to}: ${entry.severity} ${entry.code} ${entry.member ?? ""}`);
+    appendFileSync(join(this.#options.out, "history.jsonl"), `${JSON.stringify(entry)}\n`);
+  }
+
+  /** With the time of day, as the journals have it. */
+  #say(text: string): void {
+    process.stderr.write(`${new Date().toISOString().slice(11, 19)} ${clockOf(this.#now).padStart(6)}  ${text}\n`);
+  }
+
+  #pause(ms: number): Promise<void> {
+    const { signal } = this.#stopped;
+    return pause(ms, undefined, { signal }).catch(() => signal.throwIfAborted());
+  }
+
+  /** With disturbances alone there are few clients, and nothing happens between episodes. */
+  get #isLight(): boolean {
+    return this.#service.layout.disturbances === true;
+  }
+
+  get #standbyUrl(): string {
+    return this.#status?.coordinator.standby?.url ?? "";
+  }
+
+  get #now(): number {
+    return monotonicMs() - this.#originMs;
+  }
+}

@@ -1,0 +1,131 @@
+/** Runs a history directly on the server, and again through the connector with a move after each step. Spec: KEEP-1, KEEP-3 */
+import { isDeepStrictEqual } from "node:util";
+import { seededRandom } from "../../sim/simulator/random.ts";
+import type { Answer, Subject } from "./history.ts";
+
+export type Verdict<Step = unknown> = { moves: number } & (
+  | { kind: "same" }
+  /** At least one move was refused. Up to the session's end its answers were the same. */
+  | { kind: "cut"; reason: string }
+  /** A statement failed in a way that the manual lists. */
+  | { kind: "error"; reason: string }
+  | { kind: "different"; step: Step; expected: Answer; got: Answer }
+);
+
+export function historyOf<Step>(subject: Subject<Step>, seed: number): Step[] {
+  return subject.generate(seededRandom(seed));
+}
+
+export async function compare<Step>(subject: Subject<Step>, history: Step[]): Promise<Verdict<Step>> {
+  const steps = [...history, ...subject.probes(history)];
+  const answers = await directAnswers(subject, history, steps);
+  const { rig } = subject;
+  const run = await subject.open(rig.port, history);
+  let verdict: Verdict<Step> = { kind: "same", moves: 0 };
+  try {
+    for (const [index, step] of steps.entries()) {
+      const cuts = rig.cuts;
+      const [expected, got] = [answers[index], await run.take(step)];
+      const moves: number = verdict.moves;
+      const isProbe = index >= history.length;
+      if (!expected || ("lost" in expected && "lost" in got)) break;
+      if (!isDeepStrictEqual(expected, got)) {
+        if ("lost" in got && rig.cuts > cuts) return { kind: "cut", reason: "lost at a later statement", moves };
+        if (!("error" in got) || !subject.isListed(step, got.error))
+          return { kind: "different", step, expected, got, moves };
+        if (verdict.kind === "same") verdict = { kind: "error", reason: got.error, moves };
+        // The later steps would differ because this one has failed.
+        if (!isProbe) break;
+      }
+      if (isProbe || run.isInTransaction) continue;
+      const move = await rig.move();
+      if (move.kind === "moved") verdict.moves += 1;
+      else if (verdict.kind === "same") verdict = { kind: "cut", reason: move.reason, moves };
+      if (move.kind === "ended") break;
+    }
+    return verdict;
+  } finally {
+    await run.end();
+    await rig.untilEmpty();
+  }
+}
+
+async function directAnswers<Step>(subject: Subject<Step>, history: Step[], steps: Step[]): Promise<Answer[]> {
+  const run = await subject.open(subject.server.port, history);
+  const answers: Answer[] = [];
+  try {
+    for (const step of steps) {
+      const answer = await run.take(step);
+      answers.push(answer);
+      if ("lost" in answer) break;
+    }
+    return answers;
+  } finally {
+    await run.end();
+  }
+}
+
+export interface Difference<Step = unknown> {
+  history: Step[];
+  verdict: Extract<Verdict<Step>, { kind: "different" }>;
+}
+
+/** Leaves steps out for as long as the history still differs. */
+export async function shrink<Step>(subject: Subject<Step>, found: Difference<Step>): Promise<Difference<Step>> {
+  for (let index = found.history.length - 1; index >= 0; index -= 1) {
+    const history = found.history.toSpliced(index, 1);
+    const verdict = await compare(subject, history);
+    if (verdict.kind === "different") return shrink(subject, { history, verdict });
+  }
+  return found;
+}
+
+export function differenceText<Step>(subject: Subject<Step>, { history, verdict }: Difference<Step>): string {
+  const [expected = "", got = ""] = [verdict.expected, verdict.got].map((answer) => JSON.stringify(answer));
+  let common = 0;
+  while (common < expected.length && expected[common] === got[common]) common += 1;
+  const excerpt = (text: string): string => text.slice(Math.max(0, common - 80), common + 160);
+  return [
+    ...history.map((step) => `  ${subject.show(step)}`),
+    `  differs in:    ${subject.show(verdict.step).slice(0, 240)}`,
+    `  without moves: ${excerpt(expected)}`,
+    `  with moves:    ${excerpt(got)}`,
+    `  as data:       ${JSON.stringify(history)}`,
+  ].join("\n");
+}
+
+export class Tally {
+  readonly counts = { same: 0, cut: 0, error: 0, different: 0 };
+  moves = 0;
+  readonly #reasons = new Map<string, number>();
+
+  add(verdict: Verdict): void {
+    this.counts[verdict.kind] += 1;
+    this.moves += verdict.moves;
+    if (!("reason" in verdict)) return;
+    const reason = `${verdict.kind} ${verdict.reason}`;
+    this.#reasons.set(reason, (this.#reasons.get(reason) ?? 0) + 1);
+  }
+
+  get text(): string {
+    const counts = Object.entries(this.counts).map(([kind, count]) => `${count} ${kind}`);
+    return `${counts.join(", ")}; ${this.moves} moves`;
+  }
+
+  get reasons(): string[] {
+    return [...this.#reasons].toSorted((a, b) => b[1] - a[1]).map(([reason, count]) => `${count} ${reason}`);
+  }
+}
+
+/** For a test: the counts of these seeds, and each difference, shrunk, as text. */
+export async function sample(subject: Subject, seeds: number): Promise<{ tally: Tally; differences: string[] }> {
+  const [tally, differences] = [new Tally(), [] as string[]];
+  for (let seed = 1; seed <= seeds; seed += 1) {
+    const history = historyOf(subject, seed);
+    const verdict = await compare(subject, history);
+    tally.add(verdict);
+    if (verdict.kind !== "different") continue;
+    differences.push(`seed ${seed}:\n${differenceText(subject, await shrink(subject, { history, verdict }))}`);
+  }
+  return { tally, differences };
+}

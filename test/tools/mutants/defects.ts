@@ -1,0 +1,81 @@
+/** The planted faults in the use of members' known defects. */
+import type { Fault } from "./fault.ts";
+
+const CLUSTER = "shared/core/cluster";
+const tests = ["test/unit/core/defects.test.ts"];
+
+export const DEFECT_FAULTS: readonly Fault[] = [
+  {
+    id: "expired-certificate-is-slight",
+    rule: "DEFECT-1",
+    what: "an expired certificate counts like one that expires soon",
+    file: `${CLUSTER}/defects.ts`,
+    search: '["refuses-logins", "has an expired certificate"]',
+    replace: "REPORTED.get(code)",
+    tests,
+  },
+  {
+    id: "grave-defects-elected",
+    rule: "DEFECT-2",
+    what: "a member with a grave defect is elected before a sound equal",
+    file: `${CLUSTER}/failover/candidates.ts`,
+    search: 'byDefects("grave"),',
+    replace: "",
+    tests,
+  },
+  {
+    id: "defect-outranks-log",
+    rule: "DEFECT-2",
+    what: "a sound member is elected although one with a defect has more log",
+    file: `${CLUSTER}/failover/candidates.ts`,
+    search: "candidates.every((other) => coversPosition(candidate.position, other.position)),",
+    replace:
+      "candidates.every((other) => other.defects?.length || coversPosition(candidate.position, other.position)),",
+    tests,
+  },
+  {
+    id: "switch-ignores-defects",
+    rule: "DEFECT-3",
+    what: "a switch to a member with a defect needs no force",
+    file: `${CLUSTER}/operations/alike-target.ts`,
+    search: "obstacles.length === 0 || plan.isForced",
+    replace: "isExplained || obstacles.length === 0 || plan.isForced",
+    tests,
+  },
+  {
+    id: "switch-outwaits-stopped-replay",
+    rule: "DEFECT-3",
+    what: "clients are held although the target has stopped applying",
+    file: `${CLUSTER}/operations/switchover.ts`,
+    search: "isBefore && hasTargetStopped(ctx, plan)",
+    replace: "false",
+    tests,
+  },
+  {
+    id: "readers-get-wrong-results",
+    rule: "DEFECT-4",
+    what: "readers are sent to a replica that misses rows",
+    file: `${CLUSTER}/reply/orders.ts`,
+    search: 'readers === "none"',
+    replace: "false",
+    world: "defects",
+  },
+  {
+    id: "last-replica-passed-over",
+    rule: "DEFECT-4",
+    what: "a defect that gives no wrong results takes the last replica from load balancers",
+    file: `${CLUSTER}/reply/orders.ts`,
+    search: "isFirstChoice(ctx, other)",
+    replace: "true",
+    tests,
+  },
+  {
+    id: "collation-by-primary",
+    rule: "DEFECT-5",
+    what: "a collation is compared with the primary's library, and not with the version that built the indexes",
+    file: `${CLUSTER}/collations.ts`,
+    search: "each.built ?? onPrimary(each)?.actual",
+    replace: "onPrimary(each)?.actual ?? each.built",
+    tests,
+  },
+];

@@ -1,0 +1,235 @@
+/**
+ * How well the checkers and the tests of the machines see. Each fault of the list is planted alone in a copy of the
+ * machines. First the tests run that saw it last, or those that cite its rule. If they see nothing, the simulator hunts
+ * for it, and then all tests of the machines run. `npm run -s mutants -- --help` lists the options.
+ */
+import { spawnSync } from "node:child_process";
+import { appendFileSync, cpSync, existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { parseArgs } from "node:util";
+import { tagsIn } from "../spec-index/tags.ts";
+import { plant, type Fault } from "./fault.ts";
+import type { Catch } from "./hunt.ts";
+import { FAULTS, QUICK } from "./list.ts";
+import { HEAD, rowOf, sumOf, type By, type Findings } from "./page.ts";
+
+const ROOT = join(import.meta.dirname, "../../..");
+const NODE = process.execPath;
+/** Ignored by git, and below the packages that the tests need. */
+const COPIES = join(ROOT, ".tsbuild", "mutants");
+const COPIED = [
+  "package.json",
+  "tsconfig.base.json",
+  "shared",
+  "test/sim/simulator",
+  "test/unit/core",
+  "test/unit/domain",
+  "test/tools/mutants",
+  "test/tools/fuzz/property.ts",
+];
+/** What the tests that a fault names for itself need besides. */
+const COPIED_FOR_TESTS = [
+  "agent",
+  "cli",
+  "test/support/harness",
+  "scripts",
+  "selfhost",
+  "test/unit/agent",
+  "test/servers",
+  "test/support/servers",
+  "test/tools/moved-sessions",
+  "test/tools/settings-sweep",
+  "test/tsconfig.json",
+  "packaging/tsconfig.json",
+  "worker/web/tsconfig.json",
+];
+const FINDINGS = join(import.meta.dirname, "findings.json");
+const QUICK_SEEDS = 150;
+/** Most of what the tests see, these see within a few seconds. */
+const QUICK_TESTS = ["test/unit/domain", "test/unit/core/tables"];
+const MACHINE_TESTS = ["test/unit/core/**/*.test.ts", "test/unit/domain/**/*.test.ts"];
+const TESTS_DEADLINE_MS = 300_000;
+
+const HELP = `npm run -s mutants -- [--only ID,ID] [--quick] [--by WHO] [--seeds N] [--other-seeds M] [--last] [--out FILE]
+
+Plants each fault alone in a copy of the code, says who catches it, and ends with 1 if nobody caught one.
+
+  --only ID,ID     these faults, and no others
+  --quick          a few faults, few seeds and no tests: less than a minute
+  --by WHO         only the \`simulator\` or only the \`tests\` look
+  --seeds N        how many general seeds the simulator runs, 100 unless it is given
+  --other-seeds M  how many seeds of each named world, 15 unless it is given
+  --last           hunts nothing: what was found last (test/tools/mutants/findings.json)
+  --out FILE       writes the table to a file as well`;
+
+const { values } = parseArgs({
+  options: {
+    only: { type: "string" },
+    quick: { type: "boolean", default: false },
+    /** `simulator` or `tests`: only one of the two looks, and what it does not see is not noted. */
+    by: { type: "string", default: "both" },
+    seeds: { type: "string", default: "100" },
+    "other-seeds": { type: "string", default: "15" },
+    /** What was found last, of all faults that are asked for. */
+    last: { type: "boolean", default: false },
+    out: { type: "string" },
+    help: { type: "boolean", default: false },
+  },
+});
+
+if (values.help) {
+  console.log(HELP);
+  process.exit(0);
+}
+
+const wanted = values.only?.split(",") ?? (values.quick ? QUICK : FAULTS.map(({ id }) => id));
+const unknown = wanted.filter((id) => !FAULTS.some((fault) => fault.id === id));
+if (unknown.length > 0) {
+  console.error(`no such fault: ${unknown.join(", ")}`);
+  process.exit(2);
+}
+
+beginFile();
+for (const line of HEAD) print(line);
+const last = values.last ? readFindings() : null;
+const startedMs = performance.now();
+const found: (By | undefined)[] = [];
+for (const fault of FAULTS.filter(({ id }) => wanted.includes(id))) {
+  const by = last ? last[fault.id] : hunted(fault);
+  found.push(by);
+  print(rowOf(fault, by));
+}
+const tookS = Math.round((performance.now() - startedMs) / 1_000);
+console.log(`\n${sumOf(found)}${last ? "" : `, in ${tookS} s`}`);
+if (!last) rmSync(COPIES, { recursive: true, force: true });
+process.exitCode = found.some((by) => by?.kind === "nobody") ? 1 : 0;
+
+/** Before the hunt, which may take an hour: a file that cannot be written is told at once. */
+function beginFile(): void {
+  if (values.out === undefined) return;
+  try {
+    writeFileSync(values.out, "");
+  } catch (error) {
+    console.error(`--out ${values.out}: ${String(error)}`);
+    process.exit(2);
+  }
+}
+
+function print(line: string): void {
+  console.log(line);
+  if (values.out !== undefined) appendFileSync(values.out, `${line}\n`);
+}
+
+function hunted(fault: Fault): By {
+  const by = judge(fault);
+  if (!values.quick && (values.by === "both" || by.kind !== "nobody")) keep(fault, by);
+  return by;
+}
+
+/** Kept at once: a long list may be ended in the middle. */
+function keep(fault: Fault, by: By): void {
+  const findings = { ...readFindings(), [fault.id]: by };
+  const sorted = Object.fromEntries(FAULTS.flatMap(({ id }) => (findings[id] ? [[id, findings[id]]] : [])));
+  writeFileSync(FINDINGS, `${JSON.stringify(sorted, null, 2)}\n`);
+}
+
+function readFindings(): Findings {
+  return existsSync(FINDINGS) ? (JSON.parse(readFileSync(FINDINGS, "utf8")) as Findings) : {};
+}
+
+function judge(fault: Fault): By {
+  const copy = join(COPIES, fault.id);
+  rmSync(copy, { recursive: true, force: true });
+  mkdirSync(copy, { recursive: true });
+  for (const part of [...COPIED, ...(fault.tests ? COPIED_FOR_TESTS : [])])
+    cpSync(join(ROOT, part), join(copy, part), { recursive: true });
+  const file = join(copy, fault.file);
+  writeFileSync(file, plant(readFileSync(file, "utf8"), fault));
+  const mayTest = !values.quick && values.by !== "simulator";
+  const again = mayTest ? likelyTest(copy, fault) : null;
+  const caught = again !== null || values.by === "tests" || fault.tests ? null : hunt(copy, fault);
+  if (caught) return { kind: "simulator", caught };
+  const test = again ?? (mayTest ? failingTest(copy, fault.tests) : null);
+  rmSync(copy, { recursive: true, force: true });
+  return test === null ? { kind: "nobody" } : { kind: "test", test };
+}
+
+function hunt(copy: string, { world }: Fault): Catch | null {
+  const seeds = values.quick ? String(QUICK_SEEDS) : values.seeds;
+  const others = values.quick ? "0" : values["other-seeds"];
+  const { stdout, status, stderr } = spawnSync(
+    NODE,
+    [
+      join(copy, "test/tools/mutants/hunt.ts"),
+      "--seeds",
+      seeds,
+      "--other-seeds",
+      others,
+      ...(world ? ["--first", world] : []),
+    ],
+    { cwd: copy, encoding: "utf8" },
+  );
+  if (status !== 0) throw new Error(`the hunt in ${copy} ended with ${status}: ${stderr}`);
+  return JSON.parse(stdout) as Catch | null;
+}
+
+/** The test that fails in the file that saw the fault last, or for a new fault in those that cite its rule; else null. */
+function likelyTest(copy: string, { id, rule }: Fault): string | null {
+  const by = readFindings()[id];
+  if (by?.kind === "simulator") return null;
+  const citesRule = (file: string): boolean =>
+    tagsIn(file, readFileSync(join(copy, file), "utf8")).some((tag) => tag.rule === rule);
+  const files =
+    by?.kind === "test"
+      ? by.test.split(": ", 1).filter((file) => existsSync(join(copy, file)))
+      : globSync(MACHINE_TESTS, { cwd: copy }).filter(citesRule);
+  return files.length > 0 ? failingTest(copy, files) : null;
+}
+
+/** The first test that fails, in the quick files or else in all of them; null when all pass. */
+function failingTest(copy: string, named: Fault["tests"]): string | null {
+  const include = named ?? MACHINE_TESTS;
+  const isLive = named?.some((file) => file.startsWith("test/servers/")) === true;
+  const timeoutMs = isLive ? 120_000 : 30_000;
+  const config = { test: { include, testTimeout: timeoutMs, hookTimeout: timeoutMs, isolate: false } };
+  writeFileSync(join(copy, "vitest.config.ts"), `export default ${JSON.stringify(config)};\n`);
+  // Tests of real servers clean up after themselves: these are not cut short by the first that fails.
+  if (named) return failingAmong(copy, { files: named, bail: isLive ? 0 : 1 });
+  return failingAmong(copy, { files: QUICK_TESTS, bail: 1 }) ?? failingAmong(copy, { files: [], bail: 1 });
+}
+
+function failingAmong(copy: string, { files, bail }: { files: readonly string[]; bail: number }): string | null {
+  const report = join(copy, "report.json");
+  rmSync(report, { force: true });
+  spawnSync(
+    NODE,
+    [
+      join(ROOT, "node_modules/vitest/vitest.mjs"),
+      "run",
+      ...files,
+      "--root",
+      copy,
+      `--bail=${bail}`,
+      "--reporter=json",
+      `--outputFile=${report}`,
+    ],
+    { cwd: copy, timeout: TESTS_DEADLINE_MS, stdio: "ignore" },
+  );
+  // Ended by the deadline: whatever hangs is no test that passes.
+  if (!existsSync(report)) return `${files.join(", ")}: does not end`;
+  const { testResults } = JSON.parse(readFileSync(report, "utf8")) as {
+    testResults: {
+      name: string;
+      status: string;
+      assertionResults: { status: string; fullName: string }[];
+    }[];
+  };
+  for (const { name, status, assertionResults } of testResults) {
+    const failed = assertionResults.find((test) => test.status === "failed");
+    const where = name.slice(name.indexOf("/test/") + 1);
+    if (failed) return `${where}: ${failed.fullName}`;
+    // A copy that cannot be tested at all has caught nothing.
+    if (status === "failed" && assertionResults.length === 0) throw new Error(`${where} of ${copy} does not load`);
+  }
+  return null;
+}

@@ -1,0 +1,44 @@
+/** The other versions of MariaDB and MySQL, and the tests that run on each. */
+import { execFileSync } from "node:child_process";
+import { join } from "node:path";
+import { TRIED, type Tried } from "../../../agent/engine/versions.ts";
+import { MYSQL_VARIABLE, mariadbDirectory, mysqlDirectory } from "../../support/harness/binaries.ts";
+import { mysqlOfUnstable, mysqlOfVersion, withMariadbOfDebian13 } from "../../support/harness/versions.ts";
+
+export interface BinlogVersion {
+  /** As it is typed, and as its column is headed. */
+  name: string;
+  /** Fetches the server if it is missing. Returns the variables that make the tests run it. */
+  provide: () => Record<string, string>;
+  /** Paths under test/servers/, without their ending. */
+  files: string[];
+}
+
+/** By their names. The others of an engine get its contract. */
+const FILES: Readonly<Record<string, string[]>> = {
+  "mariadb-11.8": ["engine-contract/mariadb", "mariadb/cluster", "mariadb/sync", "server-versions/mariadb-11"],
+  "mysql-8.0": ["engine-contract/mysql", "mysql/cluster", "mysql/sync"],
+  "mysql-8.4": ["server-versions/mysql-upgrade"],
+  "mysql-9.7": ["engine-contract/mysql", "mysql/cluster"],
+};
+
+export const BINLOG_VERSIONS: BinlogVersion[] = TRIED.filter(
+  ({ engine, suites }) => engine !== "postgres" && suites.includes("test:versions"),
+).map((tried) => {
+  const name = `${tried.engine}-${tried.series}`;
+  return { name, provide: () => provide(tried), files: FILES[name] ?? [`engine-contract/${tried.engine}`] };
+});
+
+function provide({ series, from, suites }: Tried): Record<string, string> {
+  if (suites.includes("test:all")) return {};
+  if (from === "Debian 13") return withMariadbOfDebian13();
+  return { [MYSQL_VARIABLE]: from === "conda-forge" ? mysqlOfVersion(series) : mysqlOfUnstable(series) };
+}
+
+/** As the server that the tests will run reports it. */
+export function versionOf({ name }: BinlogVersion, environment: NodeJS.ProcessEnv): string {
+  const program = name.startsWith("mariadb")
+    ? join(mariadbDirectory(environment), "mariadbd")
+    : join(mysqlDirectory(environment), "mysqld");
+  return /Ver ([\d.]+)/.exec(execFileSync(program, ["--version"], { encoding: "utf8", timeout: 20_000 }))?.[1] ?? "";
+}

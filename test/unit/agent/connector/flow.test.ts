@@ -1,0 +1,139 @@
+import { once } from "node:events";
+import type { AddressInfo } from "node:net";
+import { connect, createServer, type TLSSocket } from "node:tls";
+import { expect, test } from "vitest";
+import { Flow } from "../../../../agent/connector/flow.ts";
+import { GOOD } from "../certificates.ts";
+import { Stage } from "./peers.ts";
+
+test("no more than one chunk waits for the kernel", async () => {
+  const stage = new Stage();
+  const { server, port } = await stage.server();
+  const sender = await stage.client(port);
+  const source = await server.next();
+  const destination = await stage.client(port);
+  const receiver = await server.next();
+  source.socket.removeAllListeners("data").pause();
+  receiver.socket.pause();
+  let longest = 0;
+  let queued = 0;
+  const flow = new Flow({
+    source: source.socket,
+    destination: destination.socket,
+    first: Buffer.alloc(1),
+    mayForward: () => {
+      queued = Math.max(queued, destination.socket.writableLength);
+      return true;
+    },
+  });
+  source.socket.on("data", (chunk: Buffer) => {
+    longest = Math.max(longest, chunk.length);
+  });
+  flow.advance();
+  const bytes = 32 * 1_048_576;
+  sender.say(Buffer.alloc(bytes));
+  for (let round = 0; round < 100; round += 1) await stage.settled();
+  const held = destination.socket.writableLength;
+  receiver.socket.resume();
+  await receiver.heard(1 + bytes);
+  await stage.close();
+  expect(queued).toBe(0);
+  expect(held).toBeGreaterThan(0);
+  expect(held).toBeLessThanOrEqual(longest);
+});
+
+test("no more than one chunk waits for TLS, and all arrive in order", async () => {
+  const stage = new Stage();
+  const { server, port } = await stage.server();
+  const sender = await stage.client(port);
+  const source = await server.next();
+  const listener = createServer(GOOD);
+  await once(listener.listen(0, "127.0.0.1"), "listening");
+  const at = { host: "127.0.0.1", port: (listener.address() as AddressInfo).port };
+  const destination = connect({ ...at, rejectUnauthorized: false });
+  const [receiver] = (await once(listener, "secureConnection")) as [TLSSocket];
+  source.socket.removeAllListeners("data").pause();
+  let queued = 0;
+  const mayForward = (): boolean => {
+    queued = Math.max(queued, destination.writableLength);
+    return true;
+  };
+  new Flow({ source: source.socket, destination, first: Buffer.alloc(0), mayForward }).advance();
+  const sent = Buffer.alloc(16 * 1_048_576, "a text of 23 characters");
+  sender.socket.end(sent);
+  for (let round = 0; round < 100; round += 1) await stage.settled();
+  const received = Buffer.concat((await receiver.toArray()) as Buffer[]);
+  destination.destroy();
+  listener.close();
+  await stage.close();
+  expect(queued).toBe(0);
+  expect(received.equals(sent)).toBe(true);
+});
+
+test("the end of an earlier chunk is not taken for the end of the one under way", async () => {
+  const stage = new Stage();
+  const { server, port } = await stage.server();
+  await stage.client(port);
+  const source = await server.next();
+  const destination = await stage.client(port);
+  const receiver = await server.next();
+  source.socket.removeAllListeners("data").pause();
+  receiver.socket.pause();
+  const mayForward = (): boolean => true;
+  const flow = new Flow({ source: source.socket, destination: destination.socket, first: Buffer.alloc(1), mayForward });
+  flow.advance();
+  source.socket.emit("data", Buffer.alloc(32 * 1_048_576));
+  await stage.settled();
+  const isPaused = source.socket.isPaused();
+  receiver.socket.resume();
+  await receiver.heard(1 + 32 * 1_048_576);
+  await stage.settled();
+  const isResumed = !source.socket.isPaused();
+  await stage.close();
+  expect([isPaused, isResumed]).toEqual([true, true]);
+});
+
+test("a proof that comes while a chunk waits for the kernel has no other read before it", async () => {
+  const stage = new Stage();
+  const { server, port } = await stage.server();
+  const sender = await stage.client(port);
+  const source = await server.next();
+  const destination = await stage.client(port);
+  const receiver = await server.next();
+  source.socket.removeAllListeners("data").pause();
+  receiver.socket.pause();
+  let asked = 0;
+  const mayForward = (): boolean => (asked += 1) > 0;
+  const first = Buffer.alloc(32 * 1_048_576);
+  const flow = new Flow({ source: source.socket, destination: destination.socket, first, mayForward });
+  flow.advance();
+  sender.say("the next");
+  flow.advance();
+  for (let round = 0; round < 20; round += 1) await stage.settled();
+  const askedMeanwhile = asked;
+  receiver.socket.resume();
+  await receiver.heard(first.length + "the next".length);
+  await stage.close();
+  expect(askedMeanwhile).toBe(1);
+  expect(asked).toBe(2);
+});
+
+// Spec: KEEP-2
+test("a proof alone does not count as traffic, which would keep idle sessions from leaving first", async () => {
+  const stage = new Stage();
+  const { server, port } = await stage.server();
+  const sender = await stage.client(port);
+  const source = await server.next();
+  const destination = await stage.client(port);
+  const receiver = await server.next();
+  source.socket.removeAllListeners("data").pause();
+  let passes = 0;
+  const ends = { source: source.socket, destination: destination.socket, first: Buffer.alloc(0) };
+  const flow = new Flow({ ...ends, mayForward: () => true, onPassed: () => (passes += 1) });
+  for (let proof = 0; proof < 3; proof += 1) flow.advance();
+  const afterProofs = passes;
+  sender.say(Buffer.alloc(1));
+  await receiver.heard(1);
+  await stage.close();
+  expect([afterProofs, passes]).toEqual([1, 2]);
+});

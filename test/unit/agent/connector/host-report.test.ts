@@ -1,0 +1,51 @@
+/** Spec: PROC-2, PROC-3 */
+import { expect, test } from "vitest";
+import type { ConnectorReport } from "#shared/domain/messages.ts";
+import { hostReport, NO_TOTALS, type ProcessView, countersOf } from "../../../../agent/member/connector/report.ts";
+
+function processWith(more: Partial<ConnectorReport>, isDraining = false): ProcessView {
+  const targets = [{ member: "db1", created: 2, active: 1 }];
+  const forecast = { keepsSessions: true, wouldCut: [] };
+  const report = { pid: 1, state: "on-hold", created: 2, active: 1, targets, forecast, ...more } as const;
+  const ports = { port: 1, readOnlyPort: null };
+  return {
+    isSilent: false,
+    openedSeq: 1,
+    status: { build: "", seq: 2, isDraining, ports, listenError: null, report, moveTotals: null },
+  };
+}
+
+const [old, holding] = [processWith({}, true), processWith({})];
+
+test.each([
+  ["on-hold", "all hold", [old, holding]],
+  ["online", "a route that lets writers in is unread", [{ ...holding, openedSeq: 3 }]],
+  ["online", "the old one has not read the hold", [processWith({ state: "online" }, true), holding]],
+  ["online", "the old one is silent", [{ ...old, isSilent: true }, holding]],
+  ["online", "the new one has not reported", [old, { ...holding, status: null }]],
+  ["offline", "the one with the ports is silent", [old, { ...holding, isSilent: true }]],
+  ["offline", "none has the ports", [old]],
+  ["offline", "the sum would spoil the poll", [old, processWith({ created: Number.MAX_SAFE_INTEGER })]],
+])("%s if %s", (state, _, processes) => {
+  expect(hostReport(processes, NO_TOTALS).state).toBe(state);
+});
+
+test("counters do not fall when a process exits", () => {
+  expect(hostReport([holding], countersOf(old.status!, 1))).toMatchObject({
+    created: 4,
+    active: 1,
+    targets: [{ member: "db1", created: 4, active: 1 }],
+  });
+});
+
+test("the open sessions of an adopted process count as created", () => {
+  const counts = { created: 1, active: 1 };
+  expect(hostReport([holding], countersOf(holding.status!, -1))).toMatchObject({ ...counts, targets: [counts] });
+});
+
+test("sessions are prepared when those of every process are", () => {
+  const sessions = { epoch: 1, preparedFor: 7, leaving: 0, parked: 1, moved: 0, cut: [] };
+  const reportWith = (other: ProcessView) => hostReport([other, processWith({ sessions })], NO_TOTALS).sessions;
+  expect(reportWith(old)?.preparedFor).toBeUndefined();
+  expect(reportWith(processWith({ sessions }, true))).toMatchObject({ preparedFor: 7, parked: 2 });
+});

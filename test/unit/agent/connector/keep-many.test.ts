@@ -1,0 +1,35 @@
+/** What many sessions share while they move. Spec: KEEP-2 */
+import { expect, onTestFinished, test, vi } from "vitest";
+import { SharedAnswers } from "../../../../agent/connector/keep/shared-answers.ts";
+import { Turns } from "../../../../agent/connector/keep/turns.ts";
+
+test("a turn goes to the session that has been idle longest, and none is lost to one that is busy again", () => {
+  const turns = new Turns(1);
+  const saved: string[] = [];
+  const busy = new Set<string>();
+  const session = (name: string): (() => void) => {
+    const leave = (): void => void (!busy.has(name) && turns.take(leave) && saved.push(name));
+    leave();
+    return leave;
+  };
+  const [, active] = ["first", "active", "busy", "idle"].map(session);
+  active?.();
+  busy.add("busy");
+  expect(saved).toEqual(["first"]);
+  turns.release();
+  expect(saved).toEqual(["first", "idle"]);
+  turns.release();
+  expect(saved).toEqual(["first", "idle", "active"]);
+});
+
+test("when the session that asks for all fails, one other asks, and its answer expires", async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const answers = new SharedAnswers<number>(1_000);
+  let asked = 0;
+  const get = (): Promise<number> => answers.get("db1", () => Promise.resolve(++asked));
+  const failing = answers.get("db1", () => Promise.reject(new Error("closed")));
+  expect(await Promise.all([failing.catch(String), get(), get()])).toEqual(["Error: closed", 1, 1]);
+  vi.advanceTimersByTime(1_000);
+  expect(await get()).toBe(2);
+});

@@ -1,0 +1,115 @@
+/** The way to a coordinator: which proxy is taken, and which CA a joining host trusts. */
+import { X509Certificate } from "node:crypto";
+import { once } from "node:events";
+import { createServer } from "node:https";
+import type { AddressInfo, LookupFunction } from "node:net";
+import { expect, onTestFinished, test } from "vitest";
+import { fingerprintOf } from "#shared/net/certificates.ts";
+import { dial } from "#shared/net/dial.ts";
+import { fetchBy, wayTo } from "#shared/net/way.ts";
+import { fetchCa } from "../../../../agent/member/coordinator/fetch-ca.ts";
+import { AUTHORITY, ELSEWHERE, GOOD, STRANGER } from "../certificates.ts";
+import { egressProxy } from "./egress-proxy.ts";
+
+const PROXY = "http://proxy.test:3128";
+const FINGERPRINT = fingerprintOf(new X509Certificate(AUTHORITY));
+
+test.each([
+  ["https://rex.test", { HTTPS_PROXY: PROXY }, "first"],
+  ["https://rex.test", { https_proxy: "proxy.test:3128", HTTPS_PROXY: "http://other.test" }, "first"],
+  ["http://rex.test", { http_proxy: PROXY }, "second"],
+  ["http://rex.test", { HTTPS_PROXY: PROXY }, null],
+  ["https://rex.test", { HTTP_PROXY: PROXY }, null],
+  ["https://rex.test", { HTTPS_PROXY: "socks5://proxy.test" }, null],
+  ["https://127.0.0.2", { HTTPS_PROXY: PROXY }, null],
+  ["https://localhost", { HTTPS_PROXY: PROXY }, null],
+  ["https://[::1]", { HTTPS_PROXY: PROXY }, null],
+])("%s with %j: %s", (url, environment, order) => {
+  expect(wayTo(url, {}, environment).proxy ?? null).toEqual(order && { url: new URL(PROXY), order });
+});
+
+test.each([
+  ["a.rex.test", "*", true],
+  ["a.rex.test", "other.test, REX.test", true],
+  ["a.rex.test", ".rex.test", true],
+  ["a.rex.test", "*.rex.test:443", true],
+  ["a.rex.test", "rex.test:8787,ex.test,,", false],
+  ["10.1.2.3", "10.0.0.0/8", true],
+  ["10.1.2.3", "10.1.2.3:443", true],
+  ["10.1.2.3", "2.3,10.1.2.30,10.2.0.0/16,10.0.0.0/99,::/0", false],
+  ["[fd00::1]", "fd00::/8", true],
+  ["[fd00::1]", "[fd00::1]:443", true],
+])("%s with NO_PROXY=%s is exempt: %s", (host, NO_PROXY, isExempt) => {
+  expect(wayTo(`https://${host}`, {}, { HTTPS_PROXY: PROXY, NO_PROXY }).proxy === undefined).toBe(isExempt);
+});
+
+test("the key `proxy` overrides the environment", () => {
+  const environment = { HTTPS_PROXY: "http://other.test", NO_PROXY: "*" };
+  expect(wayTo("https://rex.test", { proxy: PROXY }, environment).proxy).toEqual({
+    url: new URL(PROXY),
+    order: "only",
+  });
+  expect(wayTo("https://rex.test", { proxy: "none" }, { HTTPS_PROXY: PROXY }).proxy).toBeUndefined();
+});
+
+/** Serves TLS with the test CA's certificate in its chain. `paths` lists the requests. */
+async function coordinator({ key, cert }: typeof GOOD): Promise<{ port: number; url: string; paths: string[] }> {
+  const paths: string[] = [];
+  const server = createServer({ key, cert: cert + AUTHORITY }, ({ url = "" }, response) => {
+    paths.push(url);
+    if (url.endsWith("/moved")) response.writeHead(302, { location: "/" });
+    response.end("hello");
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  onTestFinished(() => server.close().closeAllConnections());
+  const { port } = server.address() as AddressInfo;
+  return { port, url: `https://127.0.0.1:${port}`, paths };
+}
+
+const unknownName: LookupFunction = (_name, _options, done) => setImmediate(done, new Error("unknown name"), "");
+const signal = () => AbortSignal.timeout(20_000);
+
+test("the environment's proxy and a direct connection stand in for each other, and a configured proxy has none", async () => {
+  const [{ port }, proxy] = await Promise.all([coordinator(GOOD), egressProxy()]);
+  const refusing = new URL(proxy.url.replace("p%40ss", "wrong"));
+  const reached = async (host: string, url: URL, order: "only" | "first" | "second") => {
+    const socket = await dial({ host, port, proxy: { url, order } }, { signal: signal(), lookup: unknownName });
+    const { remotePort } = socket;
+    socket.destroy();
+    return remotePort === port ? "directly" : "by proxy";
+  };
+  expect(await reached("rex.test", new URL(proxy.url), "first")).toBe("by proxy");
+  expect(await reached("rex.test", new URL(proxy.url), "second")).toBe("by proxy");
+  expect(await reached("127.0.0.1", refusing, "first")).toBe("directly");
+  expect(await reached("127.0.0.1", refusing, "second")).toBe("directly");
+  const refusal = new RegExp(`^the proxy ${refusing.host} answers 407 to CONNECT \\S+:${port}$`);
+  await expect(reached("127.0.0.1", refusing, "only")).rejects.toThrow(refusal);
+  await expect(reached("rex.test", refusing, "first")).rejects.toThrow(refusal);
+});
+
+test("a request keeps the prefix, checks the name through a proxy, and follows no redirect", async () => {
+  const [{ url, port, paths }, proxy] = await Promise.all([coordinator(GOOD), egressProxy()]);
+  const ask = (at: string, path: string) =>
+    fetchBy(wayTo(at, { ca: AUTHORITY, proxy: proxy.url }), path, { headers: {}, redirect: "error", signal: signal() });
+  expect(await (await ask(`${url}/interrex`, "/v1/x?y=1")).text()).toBe("hello");
+  await expect(ask(url, "moved")).rejects.toThrow("redirect");
+  await expect(ask(`https://rex.test:${port}`, "x")).rejects.toMatchObject({ code: "ERR_TLS_CERT_ALTNAME_INVALID" });
+  expect(paths).toEqual(["/interrex/v1/x?y=1", "/moved"]);
+  expect(proxy.asked).toHaveLength(3);
+});
+
+test("a joining host gets the CA of its line, also through a proxy, and sends no request", async () => {
+  const [{ url, paths }, proxy] = await Promise.all([coordinator(GOOD), egressProxy()]);
+  expect(await fetchCa(url, FINGERPRINT)).toBe(AUTHORITY);
+  expect(await fetchCa(url, FINGERPRINT, { proxy: proxy.url })).toBe(AUTHORITY);
+  expect(proxy.asked).toHaveLength(2);
+  await expect(fetchCa(url, "0".repeat(64))).rejects.toThrow("has another CA than the join line names");
+  expect(paths).toEqual([]);
+});
+
+test.each([
+  ["that this CA has not signed", STRANGER, "has another CA"],
+  ["of another host", ELSEWHERE, "--tls-name"],
+])("a joining host refuses a certificate %s", async (_, keys, why) => {
+  await expect(fetchCa((await coordinator(keys)).url, FINGERPRINT)).rejects.toThrow(why);
+});

@@ -1,0 +1,67 @@
+import { expect, test } from "vitest";
+import { ownLog, serverLog, showLog } from "../../../../agent/tools/diag/logs.ts";
+import { Phrases } from "../../../../agent/tools/diag/phrases.ts";
+import { Sieve } from "../../../../agent/tools/diag/sieve.ts";
+
+const PROGRAM = [
+  "Duplicate entry § for key §",
+  "Table has no partition for value §",
+  "§ Error_code: #",
+  "redo starts at #",
+  "Failed process was running: §",
+  "server process (PID #) was terminated",
+  "select name from accounts where id = #",
+  "the task # has failed",
+  "tool-failed",
+];
+
+function sieveFor(text: string): Sieve {
+  const phrases = new Phrases(text);
+  for (const phrase of PROGRAM) phrases.learn(phrase);
+  return new Sieve(phrases, ["db1", "/var/lib/mysql"]);
+}
+
+test.each([
+  ["redo starts at 0/1765D60", "redo starts at 0/1765D60"],
+  [
+    "Duplicate entry 'it's no' partition for value' for key 'PRIMARY', Error_code: 1062",
+    "Duplicate entry '?', Error_code: 1062",
+  ],
+  ["Duplicate entry 'O'Hara has no partition", "Duplicate entry '?'"],
+  ["Table has no partition for value 730519, Error_code: 1526", "Table has no partition for value ?, Error_code: 1526"],
+  ["select name from accounts where id = 730519", "?"],
+  ["db1 has failed: Zoë 山田 😀 ann@example.com", "db1 has failed: ?"],
+  ["db1 has failed '/var/lib/mysql/ibdata1' '/home/ann/x'", "db1 has failed '/var/lib/mysql/ibdata1' '?'"],
+])("%s", (text, kept) => {
+  expect(sieveFor(text).text(text)).toBe(kept);
+});
+
+test("a document keeps its numbers and codes, and no key, however it looks", () => {
+  const document = { epoch: 7, code: "tool-failed", lsn: "0/1765D60", key: "1234", other: "ab12".repeat(16) };
+  expect(sieveFor(JSON.stringify(document)).document(document)).toEqual({ ...document, key: "?", other: "?" });
+});
+
+function shown(read: typeof ownLog, ...texts: string[]): ReturnType<typeof showLog> {
+  return showLog(read(texts.map((text) => ({ time: "", text }))), sieveFor(texts.join(" ")));
+}
+
+test("the facts of an agent's sentence are sieved one by one", () => {
+  const line = `2026-01-02T03:04:05.000Z WARNING: the task db1 has failed (code=tool-failed, epoch=3, detail="Duplicate entry 'Ann'")`;
+  expect(shown(ownLog, line).lines).toEqual([
+    `2026-01-02T03:04:05.000Z WARNING the task db1 has failed {"code":"tool-failed","epoch":3,"detail":"Duplicate entry '?'"}`,
+  ]);
+});
+
+test("PostgreSQL's report of a crash loses its statement, and the prefix its user", () => {
+  const prefix = "2026-01-02 03:04:05.000 UTC [77]";
+  const log = shown(
+    (lines) => serverLog("postgres", lines),
+    `${prefix} ann@sales LOG:  server process (PID 78) was terminated`,
+    `${prefix} DETAIL:  Failed process was running: redo starts at 730519`,
+    "\tLOG:  redo starts at 730519",
+  );
+  expect(log).toEqual({
+    linesLeftOut: 1,
+    lines: [`${prefix} LOG: server process (PID 78) was terminated`, `${prefix} DETAIL: Failed process was running: ?`],
+  });
+});

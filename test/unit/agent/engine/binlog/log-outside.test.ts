@@ -1,0 +1,27 @@
+/** The binary log of a server that is rebuilt, where it is located outside the data directory. */
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { LogOutside } from "../../../../../agent/engine/binlog/rebuild/outside.ts";
+import { updateMetadata } from "../../../../../agent/engine/binlog/server/metadata.ts";
+
+test("is where it was when the rebuild has failed after it was deleted", async () => {
+  const home = mkdtempSync(join(tmpdir(), "interrex-log-"));
+  const [data, logs, kept] = ["data", "logs", "kept"].map((name) => join(home, name)) as [string, string, string];
+  for (const folder of [data, logs]) mkdirSync(folder);
+  const index = join(logs, "binlog.index");
+  const files = ["binlog.000001", "binlog.000002"].map((name) => join(logs, name));
+  writeFileSync(index, `${files.join("\n")}\n`);
+  for (const file of files) writeFileSync(file, file);
+  updateMetadata(data, { logIndex: index });
+  const log = await LogOutside.keep(data, kept);
+  for (const file of files) rmSync(file);
+  writeFileSync(files[0] ?? "", "the copy's");
+  writeFileSync(index, `${files[0]}\n`);
+  await log?.putBack();
+  expect(files.map((file) => readFileSync(file, "utf8"))).toEqual(files);
+  expect(readFileSync(index, "utf8")).toBe(`${files.join("\n")}\n`);
+  expect(readdirSync(home)).toEqual(["data", "logs"]);
+  rmSync(home, { recursive: true });
+});

@@ -1,0 +1,122 @@
+/** The comparison of a table of conditions with a server, here a record of values. Real servers are in `test/servers/`. */
+import { setImmediate as settle } from "node:timers/promises";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { checksOf, type Condition, Conditions, type Orders, UNFOUNDED } from "../../../../agent/engine/conditions.ts";
+import type { Observation } from "../../../../agent/engine/engine.ts";
+
+interface Values {
+  own: string;
+  theirs: string;
+}
+
+const OWN: Condition<Values, () => Promise<void>> = {
+  code: "own",
+  guarantees: ["G6"],
+  must: "own is on",
+  judge: ({ own }) => (own === "on" ? null : { found: `own is ${own}`, remedy: "set own" }),
+  restore: (restore) => restore(),
+};
+const THEIRS: Condition<Values, unknown> = {
+  code: "theirs",
+  guarantees: ["G2"],
+  must: "theirs is on",
+  judge: ({ theirs }) =>
+    theirs === "on" ? null : { found: `theirs is ${theirs}`, remedy: "set theirs", isLatent: theirs === "later" },
+};
+const PRIMARY: Orders = { ...UNFOUNDED, role: "primary" };
+const RUNNING = { report: { state: "running" }, health: NOTHING_SAID } as Observation;
+
+function watched() {
+  const values = { own: "on", theirs: "on" };
+  const agent = { orders: PRIMARY as Orders | null, duringProbe: () => {} };
+  const restore = vi.fn<() => Promise<void>>(async () => void (values.own = "on"));
+  const survey = vi.fn<() => Promise<Values>>(async () => ({ ...values }));
+  const table = { everyProbe: [OWN], periodic: [THEIRS] };
+  const conditions = new Conditions({ table, means: restore, look: () => values, survey, isAtRest: () => true });
+  const probe = async () => {
+    agent.duringProbe();
+    return RUNNING;
+  };
+  const after = async (ms: number) => {
+    vi.advanceTimersByTime(ms);
+    const { health } = await conditions.observe(probe, () => agent.orders);
+    await settle();
+    return health;
+  };
+  return { values, agent, restore, survey, after };
+}
+
+beforeEach(() => void vi.useFakeTimers({ toFake: ["performance"] }));
+afterEach(() => void vi.useRealTimers());
+
+// Spec: WATCH-1
+test("what is the agent's own is a trouble until it is seen restored, and then a repair with its gap", async () => {
+  const { values, after } = watched();
+  expect(await after(1_000)).toEqual(NOTHING_SAID);
+  values.own = "off";
+  expect((await after(500)).troubles).toEqual([
+    { code: "own", detail: "own is off", remedy: "set own", breaks: ["G6"] },
+  ]);
+  const repairs = [{ seq: 1, code: "own", detail: "own is off", breaks: ["G6"], gapMs: 700 }];
+  expect(await after(200)).toMatchObject({ troubles: [], repairs });
+});
+
+test("a restoration that fails half-way is named and repeated, though the setting looks right", async () => {
+  const { values, restore, after } = watched();
+  values.own = "off";
+  restore.mockImplementationOnce(async () => {
+    values.own = "on";
+    throw new Error("no checkpoint");
+  });
+  await after(100);
+  expect((await after(100)).troubles[0]?.detail).toBe("own is off; the agent could not restore it (no checkpoint)");
+  expect(restore).toHaveBeenCalledTimes(1);
+  await after(500);
+  expect(await after(100)).toMatchObject({ troubles: [], repairs: [{ seq: 1 }] });
+});
+
+test("a survey is made every few seconds, and what it finds stands until the next", async () => {
+  const { values, survey, after } = watched();
+  values.theirs = "off";
+  await after(100);
+  values.theirs = "on";
+  expect((await after(4_000)).troubles).toMatchObject([{ code: "theirs", breaks: ["G2"] }]);
+  await after(1_000);
+  expect(await after(100)).toEqual(NOTHING_SAID);
+  expect(survey).toHaveBeenCalledTimes(2);
+});
+
+// Spec: WATCH-2
+test("nothing is restored before the bootstrap, in MAINTENANCE, or beside a task", async () => {
+  const { values, agent, restore, after } = watched();
+  values.own = "off";
+  for (const orders of [UNFOUNDED, null]) {
+    agent.orders = orders;
+    expect((await after(1_000)).troubles).toEqual([]);
+  }
+  agent.orders = PRIMARY;
+  agent.duringProbe = () => void (agent.orders = null);
+  expect((await after(1_000)).troubles).toEqual([]);
+  agent.duringProbe = () => {};
+  agent.orders = { ...PRIMARY, isMaintenance: true };
+  expect((await after(1_000)).troubles).toMatchObject([{ code: "own" }]);
+  expect(restore).not.toHaveBeenCalled();
+});
+
+test("--check fails for what breaks G2 only where commits wait", () => {
+  const levels = (orders: Orders) =>
+    checksOf([OWN, THEIRS], { own: "off", theirs: "off" }, orders).map(({ level }) => level);
+  expect(levels(UNFOUNDED)).toEqual(["ok", "warning"]);
+  expect(levels({ ...PRIMARY, sync: { version: 1, k: 1, members: ["db2"] } })).toEqual(["fail", "fail"]);
+});
+
+test("what would hurt only in another role is a warning of --check, and no problem", async () => {
+  const { values, survey, after } = watched();
+  values.theirs = "later";
+  await after(1_000);
+  expect(survey).toHaveBeenCalledOnce();
+  expect(await after(100)).toEqual(NOTHING_SAID);
+  const orders = { ...PRIMARY, sync: { version: 1, k: 1, members: ["db2"] } };
+  expect(checksOf([THEIRS], values, orders)).toMatchObject([{ level: "warning", remedy: "set theirs" }]);
+});

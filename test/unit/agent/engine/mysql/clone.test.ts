@@ -1,0 +1,26 @@
+/** Where a server writes its copy. No test has AppArmor: the labels are those that the kernel documents. */
+import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { usualParent } from "../../../../../agent/backup/verify.ts";
+import { detourOf } from "../../../../../agent/engine/mysql/clone.ts";
+
+// Spec: PROVISION-1
+test("only a server that AppArmor confines writes it to the directory that its package allows", () => {
+  const directory = mkdtempSync(join(tmpdir(), "interrex-detour-"));
+  onTestFinished(() => rmSync(directory, { recursive: true }));
+  const data = join(directory, "mysql");
+  mkdirSync(data);
+  const confined = "/usr/sbin/mysqld (enforce)\n";
+  expect(detourOf(data, confined)).toBeNull();
+  mkdirSync(`${data}-files`);
+  expect(detourOf(data, confined)).toBe(join(directory, "mysql-files", "interrex.clone"));
+  for (const label of ["unconfined\n", "/usr/sbin/mysqld (complain)\n", "docker-default (enforce)\n", ""])
+    expect(detourOf(data, label)).toBeNull();
+});
+
+test("and only its backups are verified in /var/tmp", () => {
+  expect(usualParent("/var/lib/mysql", "/usr/sbin/mysqld (enforce)\n")).toBe("/var/tmp");
+  expect(usualParent("/var/lib/mysql", "unconfined\n")).toBe("/var/lib");
+});

@@ -1,0 +1,116 @@
+/** Positions from sets of GTIDs, as a real server prints them. */
+import { assert, integer, property, uniqueArray } from "fast-check";
+import { describe, expect, test } from "vitest";
+import { comparePositions, type Coverage, lsnOf } from "#shared/domain/position.ts";
+import {
+  countOf,
+  foreignOf,
+  markerOf,
+  parseGtidSet,
+  positionOf,
+  union,
+  without,
+} from "../../../../../agent/engine/mysql/gtid.ts";
+
+const SYSTEM_ID = "102223946052534272";
+const [DB1, DB2, DB3] = ["621814af", "6b751a21", "6c86b97d"].map((head) => `${head}-ff08-11f1-bf81-02fc00000001`) as [
+  string,
+  string,
+  string,
+];
+const [R5, R6, R7] = [5, 6, 7].map((timeline) => markerOf(SYSTEM_ID, timeline)) as [string, string, string];
+
+function at(executed: string, received = "") {
+  const held = union(parseGtidSet(executed), parseGtidSet(received));
+  return positionOf({ systemId: SYSTEM_ID, held });
+}
+
+test("the marker of a reign names the dataservice and the timeline", () => {
+  expect(markerOf("7", 5)).toBe("696e7478-0000-0000-0000-000700000005");
+  expect(at(`${R5}:8,\n${DB1}:1-12`)).toEqual({
+    engine: "mysql",
+    systemId: SYSTEM_ID,
+    timeline: 5,
+    lsn: lsnOf(13n),
+    history: [{ timeline: 1, endLsn: lsnOf(7n) }],
+  });
+  expect(positionOf({ systemId: "7", held: parseGtidSet(`${R5}:8,${DB1}:1-12`) })).toMatchObject({ timeline: 1 });
+});
+
+// Spec: CHOOSE-4
+describe("two logs", () => {
+  test.each<[string, string, string, Coverage]>([
+    ["of one reign", `${R5}:8,${DB1}:1-12`, `${R5}:8,${DB1}:1-9`, "covers"],
+    ["the old primary's own end and its successor", `${R5}:8,${DB1}:1-12`, `${R5}:8,${R6}:12,${DB1}:1-10`, "diverged"],
+    ["a replica at the fork and the successor", `${R5}:8,${DB1}:1-10`, `${R5}:8,${R6}:12,${DB1}:1-10`, "behind"],
+    ["two promotions from one place", `${R6}:5,${DB1}:1-4,${DB2}:1`, `${R7}:5,${DB1}:1-4,${DB3}:1`, "diverged"],
+    ["an empty one and any other", "", `${R5}:1`, "behind"],
+  ])("%s", (_, a, b, expected) => {
+    expect(comparePositions(at(a), at(b))).toBe(expected);
+  });
+});
+
+test("what is received counts, with the reigns in between", () => {
+  const position = at(`${R5}:8,${DB1}:1-9`, `${DB1}:8-12,${R6}:14,${DB2}:1-2`);
+  expect(position).toMatchObject({ timeline: 6, lsn: lsnOf(16n), history: [{ timeline: 1 }, { timeline: 5 }] });
+});
+
+test("a write that somebody made on a replica is its own, and counts for nothing else", () => {
+  const executed = parseGtidSet(`${R5}:8,${R6}:14,${DB1}:1-12,${DB2}:1-3,${DB3}:1`);
+  const reign = { systemId: SYSTEM_ID, timeline: 6, server: DB2, written: parseGtidSet(`${R5}:8,${DB1}:1-12`) };
+  const errant = foreignOf(executed, reign);
+  const position = positionOf({ systemId: SYSTEM_ID, held: executed, errant });
+  expect(position).toEqual({ ...at(`${R5}:8,${R6}:14,${DB1}:1-12,${DB2}:1-3`), own: `${DB3}:1` });
+  expect(foreignOf(without(executed, errant), reign).size).toBe(0);
+});
+
+test("sets have intervals, blanks and tags", () => {
+  const set = parseGtidSet(`${DB1.toUpperCase()}:1-3:5:app:1-2,\n${DB2}:7`);
+  expect([...set.keys()]).toEqual([DB1, `${DB1}:app`, DB2]);
+  expect(countOf(set)).toBe(7);
+  expect(() => parseGtidSet("0-1-7")).toThrow("not a set of GTIDs");
+});
+
+describe("the examples of MySQL's manual", () => {
+  const setOf = (intervals: string) => parseGtidSet(`3E11FA47-71CA-11E1-9E33-C80AA9429562:${intervals}`);
+
+  // "GTID Format and Storage", https://dev.mysql.com/doc/refman/8.0/en/replication-gtids-concepts.html
+  test.each([
+    ["23", 1],
+    ["1-5", 5],
+    ["1-3:11:47-49", 7],
+  ])("%s are %i transactions", (intervals, count) => {
+    expect(countOf(setOf(intervals))).toBe(count);
+  });
+
+  // GTID_SUBSET(), https://dev.mysql.com/doc/refman/8.4/en/gtid-functions.html, as `HELP GTID_SUBSET` has it
+  test.each([
+    ["23", true],
+    ["23-25", true],
+    ["20-25", false],
+  ])("%s is within 21-57: %s", (intervals, isSubset) => {
+    expect(without(setOf(intervals), setOf("21-57")).size === 0).toBe(isSubset);
+  });
+
+  // GTID_SUBTRACT(), on the same page, as `HELP GTID_SUBTRACT` has it
+  test.each([
+    ["21", "22-57"],
+    ["20-25", "26-57"],
+    ["23-24", "21-22:25-57"],
+  ])("21-57 without %s is %s", (intervals, left) => {
+    expect(without(setOf("21-57"), setOf(intervals))).toEqual(setOf(left));
+  });
+});
+
+test("union and difference are those of sets of numbers", () => {
+  const numbers = uniqueArray(integer({ min: 1, max: 20 }), { maxLength: 12 });
+  const setOf = (list: readonly number[]) => parseGtidSet(list.map((one) => `${DB1}:${one}`).join());
+  assert(
+    property(numbers, numbers, (a, b) => {
+      const [inBoth, inA] = [new Set([...a, ...b]), a.filter((one) => !b.includes(one))];
+      expect(countOf(union(setOf(a), setOf(b)))).toBe(inBoth.size);
+      expect(countOf(without(setOf(a), setOf(b)))).toBe(inA.length);
+      expect(countOf(without(setOf(a), union(setOf(a), setOf(b))))).toBe(0);
+    }),
+  );
+});

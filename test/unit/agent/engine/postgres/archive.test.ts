@@ -1,0 +1,186 @@
+/** Which WAL follows a backup: lines of timelines, listings of a repository, and samples of an archive without one. */
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { fileOn, holesIn, isOn, type Line } from "../../../../../agent/engine/postgres/archive/line.ts";
+import { Listing } from "../../../../../agent/backup/postgres/listing.ts";
+import {
+  type Branch,
+  doubtAbout,
+  lastWrittenTo,
+  noteLastCommits,
+} from "../../../../../agent/backup/postgres/branches.ts";
+import { reachesOn, windowsOf } from "../../../../../agent/backup/postgres/reach.ts";
+import { ArchiveSamples } from "../../../../../agent/engine/postgres/archive/samples.ts";
+import type { StoredBackup } from "../../../../../agent/backup/postgres/repository.ts";
+import { segmentFile } from "../../../../../agent/engine/postgres/wal/pages.ts";
+import { Deadline } from "../../../../../agent/os/deadline.ts";
+import type { Job } from "../../../../../agent/os/job.ts";
+
+const segmentBytes = 2 ** 24;
+const file = (timeline: number, number: number) => segmentFile(timeline, number, segmentBytes);
+const files = (timeline: number, first: number, last: number) =>
+  Array.from({ length: last - first + 1 }, (_, at) => file(timeline, first + at));
+/** Timeline 2 was left out, and 3 has left 1 within segment 10. */
+const LINE: Line = { timeline: 3, history: [{ timeline: 1, endLsn: "0/A000100" }], segmentBytes };
+
+test("the segment of a fork belongs to the newer timeline, also where the fork is at its beginning", () => {
+  expect([9, 10, 256].map((number) => fileOn(LINE, number))).toEqual([
+    file(1, 9),
+    file(3, 10),
+    "000000030000000100000000",
+  ]);
+  expect(
+    [file(1, 10), file(2, 10), `${file(1, 9)}.partial`, "00000003.history"].filter((name) => isOn(LINE, name)),
+  ).toEqual([]);
+  const atBoundary = { ...LINE, history: [{ timeline: 1, endLsn: "0/A000000" }] };
+  expect([9, 10].map((number) => fileOn(atBoundary, number))).toEqual([file(1, 9), file(3, 10)]);
+});
+
+describe("a listing", () => {
+  function repositoryWith(names: Set<string>) {
+    const listed: string[] = [];
+    const run: Job["run"] = async (words) => {
+      const directory = words.at(-1)?.split("/")[3] ?? "";
+      listed.push(directory);
+      const inside = [...names].filter((name) => name.startsWith(directory));
+      const nameOf = (name: string) => {
+        if (name.endsWith(".history")) return name;
+        return directory === "" ? name.slice(0, 16) : `${name}-${"0".repeat(40)}.gz`;
+      };
+      return JSON.stringify(Object.fromEntries(inside.map((name) => [nameOf(name), { size: 1, time: 1 }])));
+    };
+    const job = { run, signal: new AbortController().signal, warn: () => {} };
+    const listing = new Listing({ stanza: "alpha", configFile: undefined }, { repo: 1, archiveId: "17-1" });
+    return { listing, listed, look: () => listing.refresh(job, listing.withHoles(LINE, 2)) };
+  }
+
+  test("takes no WAL from beyond a fork for the missing one, and none without its history", async () => {
+    const names = new Set([...files(1, 2, 12), ...files(2, 10, 12), ...files(3, 12, 14)]);
+    const { listing, look } = repositoryWith(names);
+    await look();
+    expect(listing.held(LINE)).toEqual([{ first: 2, last: 9 }]);
+    names.add("00000003.history");
+    await look();
+    expect(holesIn(listing.held(LINE), { first: 2, last: 15 })).toEqual([
+      { first: 10, last: 11 },
+      { first: 15, last: 15 },
+    ]);
+  });
+
+  test("of a large archive reads three directories a look, and finds a deleted segment in time", async () => {
+    const names = new Set([...files(1, 2, 9), "00000003.history", ...files(3, 10, 5_000)]);
+    const { listing, listed, look } = repositoryWith(names);
+    await look();
+    listed.length = 0;
+    names.add(file(3, 5_001)).delete(file(3, 2_000));
+    await look();
+    expect(listed).toHaveLength(3);
+    for (let turn = 0; turn < 20; turn += 1) await look();
+    expect(listing.held(LINE)).toEqual([
+      { first: 2, last: 1_999 },
+      { first: 2_001, last: 5_001 },
+    ]);
+  });
+});
+
+test("windows end at the last commit before a hole, and leave out backups that lack WAL or hold lost WAL", async () => {
+  const backup = (timeline: number, number: number, offset = "000080") =>
+    ({
+      label: `${timeline}-${number}`,
+      stopWallMs: number * 10_000,
+      wal: { start: file(timeline, number), stop: file(timeline, number) },
+      lsn: { stop: `0/${number.toString(16).toUpperCase()}${offset}` },
+    }) as StoredBackup;
+  const reaches = await reachesOn(LINE, {
+    runs: [
+      { first: 2, last: 14 },
+      { first: 20, last: 21 },
+    ],
+    backups: [backup(1, 2), backup(1, 10, "000200"), backup(3, 11), backup(3, 16), backup(3, 20)],
+    commitIn: async (number) => (number > 13 ? null : number * 10_000 + 5),
+    maxSearched: 8,
+  });
+  expect(reaches.map(({ backup: { label }, lastSegment, missing }) => [label, lastSegment, missing])).toEqual([
+    ["1-2", file(3, 14), file(3, 15)],
+    ["3-11", file(3, 14), file(3, 15)],
+    ["3-20", file(3, 21), null],
+  ]);
+  expect(windowsOf(reaches)).toEqual([
+    { fromWallMs: 21_000, toWallMs: 130_005 },
+    { fromWallMs: 200_000, toWallMs: 200_000 },
+  ]);
+});
+
+describe("without a server", () => {
+  /** Timeline 3 has left 1 in segment 10, at 100. Times are in seconds. */
+  async function choice(old: { last: number; archived: number; committed: number }, archived: number, known = [1]) {
+    const tip = { file: file(1, old.last), archivedWallMs: old.archived * 1_000 };
+    const branches: Branch[] = [
+      { timeline: 1, history: [], segmentBytes, beganWallMs: 0, tip },
+      { ...LINE, beganWallMs: 100_000, tip: { file: file(3, 11), archivedWallMs: archived * 1_000 } },
+    ];
+    await noteLastCommits(branches, known, async (_, number) => (number === 10 ? old.committed * 1_000 : null));
+    const chosen = lastWrittenTo(branches);
+    return [chosen?.timeline, chosen && doubtAbout(chosen, branches)];
+  }
+
+  test.each([
+    ["has archived last", { last: 9, archived: 300, committed: 0 }],
+    ["has lost WAL", { last: 12, archived: 90, committed: 80 }],
+    ["has archived that when it was stopped", { last: 10, archived: 102, committed: 100.4 }],
+    ["has archived that much later", { last: 12, archived: 300, committed: 99 }],
+  ])("the successor's timeline is followed, also if the former primary %s", async (_, old) => {
+    expect(await choice(old, 200)).toEqual([3, null]);
+  });
+
+  test("a test restore's is not, and is doubted if it was archived to last", async () => {
+    const old = { last: 12, archived: 300, committed: 290 };
+    expect(await choice(old, 200)).toEqual([1, null]);
+    expect(await choice(old, 400)).toEqual([3, expect.stringContaining("may be that of a test restore")]);
+  });
+
+  test("a commit soon after the fork is a doubt, unless a member or a backup is on the later timeline", async () => {
+    const old = { last: 10, archived: 110, committed: 105 };
+    expect(await choice(old, 101)).toEqual([1, expect.stringContaining("may be that of a former primary")]);
+    expect(await choice(old, 101, [1, 3])).toEqual([3, null]);
+  });
+});
+
+describe("samples of an archive", () => {
+  /** The primary has the segments from 8 on, and writes 12. */
+  function primaryWith(archived: Set<string>) {
+    const dataDirectory = mkdtempSync(join(tmpdir(), "interrex-samples-"));
+    const isOver = vi.spyOn(Deadline.prototype, "isOver", "get").mockReturnValue(true);
+    onTestFinished(() => {
+      isOver.mockRestore();
+      rmSync(dataDirectory, { recursive: true });
+    });
+    mkdirSync(join(dataDirectory, "pg_wal", "archive_status"), { recursive: true });
+    for (const name of [...files(1, 8, 9), ...files(3, 10, 12)]) writeFileSync(join(dataDirectory, "pg_wal", name), "");
+    const samples = new ArchiveSamples();
+    const has = async (name: string) => archived.has(name);
+    return async () => {
+      for (let look = 0; look < 4; look += 1) await samples.look(has, dataDirectory, { ...LINE, lsn: "0/C000100" });
+      return samples.trouble?.detail;
+    };
+  }
+  const OWN = ["00000003.history", ...files(1, 8, 9), ...files(3, 10, 11)];
+
+  test("show the gap that a failover has left, until it is closed", async () => {
+    const archived = new Set([...files(1, 1, 3), ...OWN]);
+    const missing = primaryWith(archived);
+    expect(await missing()).toBe(file(1, 7));
+    for (const name of files(1, 4, 7)) archived.add(name);
+    expect(await missing()).toBeUndefined();
+  });
+
+  test("show no gap where archiving has begun later", async () => {
+    expect(await primaryWith(new Set(OWN))()).toBeUndefined();
+  });
+
+  test("show a command that reports success and stores nothing", async () => {
+    expect(await primaryWith(new Set())()).toBe(file(3, 11));
+  });
+});

@@ -1,0 +1,21 @@
+/** The check of `bin_directory`. */
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { HOST } from "../../../../../agent/engine/postgres/check/host.ts";
+import type { PostgresOptions } from "../../../../../agent/engine/postgres/options.ts";
+import { failing, judge } from "../../../../../agent/engine/requirements.ts";
+
+test.each([
+  ["fails is a fault", "exit 1", "fail", /set bin_directory/],
+  ["is slow is not", "exec sleep 60", "warning", /^could not be checked: .* timed out$/],
+])("a program that %s", async (_, script, level, detail) => {
+  const binDirectory = mkdtempSync(join(tmpdir(), "interrex-program-"));
+  onTestFinished(() => rmSync(binDirectory, { recursive: true }));
+  writeFileSync(join(binDirectory, "postgres"), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
+  const rows = HOST.filter(({ code }) => code === "server-program");
+  expect(await judge(rows, { binDirectory } as PostgresOptions, failing)).toMatchObject([
+    { level, detail: expect.stringMatching(detail) },
+  ]);
+});

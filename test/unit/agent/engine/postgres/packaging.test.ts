@@ -1,0 +1,77 @@
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { packagedCluster, readEnvironment } from "../../../../../agent/engine/postgres/files/packaging.ts";
+import { settingIn, settingsFiles } from "../../../../../agent/engine/postgres/files/setting-files.ts";
+
+let directory: string;
+
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), "interrex-packaging-"));
+});
+afterEach(() => rmSync(directory, { recursive: true }));
+
+function write(path: string, ...lines: string[]): string {
+  const whole = join(directory, path);
+  mkdirSync(join(whole, ".."), { recursive: true });
+  writeFileSync(whole, `${lines.join("\n")}\n`);
+  return whole;
+}
+
+describe("a cluster of Debian's package", () => {
+  const places = () => ({ clusters: join(directory, "etc"), common: join(directory, "common") });
+
+  test("is found by its data directory, by another path too", () => {
+    mkdirSync(join(directory, "data"));
+    symlinkSync(join(directory, "data"), join(directory, "link"));
+    write("etc/15/other/postgresql.conf", "data_directory = '/nowhere'");
+    const configFile = write("etc/15/main/postgresql.conf", `data_directory = '${join(directory, "link")}'`);
+    const found = { version: "15", name: "main", configFile };
+    expect(packagedCluster(join(directory, "data"), places())).toEqual({ ...found, environmentFile: null });
+    const common = write("common/environment");
+    expect(packagedCluster(join(directory, "data"), places())).toEqual({ ...found, environmentFile: common });
+    const environmentFile = write("etc/15/main/environment");
+    expect(packagedCluster(join(directory, "data"), places())).toEqual({ ...found, environmentFile });
+    expect(packagedCluster(directory, places())).toBeNull();
+  });
+
+  test("is none where there is no such package", () => {
+    expect(packagedCluster(directory, places())).toBeNull();
+  });
+
+  test("has an environment in the words of its file", () => {
+    const path = write("environment", "# a comment", "TZ = UTC", "Path='/a b:/c'  # more", "EMPTY = ''", "BAD = a b");
+    expect(readEnvironment(path)).toEqual({ TZ: "UTC", Path: "/a b:/c", EMPTY: "" });
+  });
+});
+
+describe("the files of a configuration", () => {
+  test("count in the order in which they are read", () => {
+    write("conf.d/20-b.conf", "port = 3", "work_mem = 3");
+    write("conf.d/10-a.conf", "port = 2", "include = '../more/more.conf'");
+    write("conf.d/.hidden.conf", "port = 9");
+    write("conf.d/README", "port = 9");
+    write("more/more.conf", "fsync = off");
+    const main = write(
+      "postgresql.conf",
+      "port = 1",
+      "include_dir = 'conf.d'",
+      "include_if_exists 'none'",
+      "work_mem = 1",
+    );
+    const files = settingsFiles(main);
+    expect(["port", "work_mem", "fsync", "nothing"].map((name) => settingIn(files, name))).toEqual([
+      "3",
+      "1",
+      "off",
+      null,
+    ]);
+    expect(settingsFiles(join(directory, "nowhere.conf"))).toEqual([]);
+  });
+
+  test("end where one includes itself", () => {
+    const main = write("postgresql.conf", "include 'postgresql.conf'", "port = 1");
+    expect(settingIn(settingsFiles(main), "port")).toBe("1");
+  });
+});

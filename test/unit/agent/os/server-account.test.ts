@@ -1,0 +1,85 @@
+/** What a program of the server's has from the agent, and what not. */
+import { spawn, spawnSync } from "node:child_process";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { accountNamed } from "../../../../agent/os/account.ts";
+import { commandOf } from "../../../../agent/engine/postgres/host/programs.ts";
+import { serverProcesses } from "../../../../agent/os/processes.ts";
+import { withOomScore } from "../../../../agent/os/priority.ts";
+
+const AGENT = new URL("../../../../agent/", import.meta.url).href;
+const ORDER = "/proc/self/oom_score_adj";
+
+let directory: string;
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), "interrex-account-"));
+});
+afterEach(() => rmSync(directory, { recursive: true, force: true }));
+
+test("an account is known by its name, with its home", () => {
+  expect(accountNamed("root")).toMatchObject({ uid: 0, gid: 0, name: "root", home: "/root" });
+  expect(() => accountNamed("nobody-of-that-name")).toThrow("getent");
+});
+
+test("another account has its own home, and nothing of the agent's that is not named", () => {
+  process.env["INTERREX_TEST_TOKEN"] = "secret";
+  try {
+    const account = { uid: 7, gid: 8, name: "server", home: "/srv/home" };
+    const { file, args, env } = commandOf({ dataDirectory: directory, runAs: account }, "/bin/true", ["-x"]);
+    expect(file).toMatch(/setpriv$/);
+    expect(args.slice(0, 4)).toEqual(["--reuid=7", "--regid=8", "--init-groups", "--"]);
+    expect(args.slice(-2)).toEqual(["/bin/true", "-x"]);
+    expect(env).toMatchObject({ HOME: "/srv/home", USER: "server", LOGNAME: "server" });
+    expect(env).not.toHaveProperty("INTERREX_TEST_TOKEN");
+    const own = commandOf({ dataDirectory: directory, runAs: null }, "/bin/true", ["-x"]);
+    expect(own).toMatchObject({ file: "/bin/true", args: ["-x"], env: { HOME: process.env["HOME"] } });
+    expect(own.env).not.toHaveProperty("INTERREX_TEST_TOKEN");
+  } finally {
+    delete process.env["INTERREX_TEST_TOKEN"];
+  }
+});
+
+test("a process that takes on the account counts as the server that it is about to be, and no other does", async () => {
+  mkdirSync(join(directory, "data"));
+  const start = (program: string) => {
+    const { args } = commandOf({ dataDirectory: directory, runAs: { uid: 7, gid: 8 } }, program, []);
+    // The shell that would become the program waits instead.
+    const words = args.slice(args.indexOf("-c") + 1).map((word) => word.replace(/exec .*/, "read line; :"));
+    return spawn("/bin/sh", ["-c", ...words], { cwd: join(directory, "data"), stdio: ["pipe", "ignore", "ignore"] });
+  };
+  const [server, other] = [start("/usr/lib/postgresql/15/bin/postgres"), start("/usr/lib/postgresql/15/bin/pg_rewind")];
+  try {
+    expect(serverProcesses(join(directory, "data"))).toEqual([server.pid]);
+  } finally {
+    for (const each of [server, other]) {
+      const ended = new Promise((resolve) => each.once("exit", resolve));
+      each.stdin.end();
+      await ended;
+    }
+  }
+});
+
+const maySpare = spawnSync("sh", ["-c", `echo -500 > ${ORDER}`], { stdio: "ignore" }).status === 0;
+
+test("an agent that is spared when memory runs out spares no program for that, and a server if it may", () => {
+  const program = `
+    import { spawnSync } from "node:child_process";
+    import { readFileSync, writeFileSync } from "node:fs";
+    const { withOomScore } = await import("${AGENT}os/priority.ts");
+    if (${maySpare}) writeFileSync("${ORDER}", "-500");
+    const order = () => Number(spawnSync("cat", ["${ORDER}"], { encoding: "utf8" }).stdout);
+    const orders = [withOomScore(false, order), withOomScore(true, order), Number(readFileSync("${ORDER}", "utf8"))];
+    process.stdout.write(JSON.stringify(orders));`;
+  const { stdout } = spawnSync(process.execPath, ["--no-warnings", "--input-type=module", "-e", program], {
+    encoding: "utf8",
+  });
+  expect(JSON.parse(stdout)).toEqual(maySpare ? [0, -900, -500] : [0, 0, 0]);
+});
+
+test("an agent that may spare nobody starts its programs all the same, and keeps its place", () => {
+  const before = readFileSync(ORDER, "utf8");
+  expect(withOomScore(true, () => "started")).toBe("started");
+  expect(readFileSync(ORDER, "utf8")).toBe(before);
+});

@@ -1,0 +1,52 @@
+/** What an agent lets out of its server's configuration, and how often. Spec: ALIKE-1 */
+import { expect, test } from "vitest";
+import type { Reading } from "../../../agent/engine/reading.ts";
+import { profileOf, ProfileWatch } from "../../../agent/member/profile.ts";
+
+const RULE = { type: "host", databases: ["all"], users: ["all"], address: "all", method: "ldap" };
+const READING: Reading = {
+  engine: "postgres",
+  version: "180000",
+  values: new Map([
+    ["timezone", "UTC"],
+    ["app.key", "hunter2"],
+  ]),
+  chosen: [],
+  needed: [],
+  rules: [{ ...RULE, options: ["ldapserver=directory", "ldapbindpasswd=hunter2"] }],
+};
+
+test("a secret leaves the host only as a hash that depends on the key", () => {
+  const [first, same, other] = ["one", "one", "two"].map((key) => profileOf(READING, key));
+  expect(JSON.stringify(first)).not.toContain("hunter2");
+  expect(first).toEqual(same);
+  expect(first?.values["timezone"]).toBe("UTC");
+  expect(first?.values["app.key"]).not.toBe(other?.values["app.key"]);
+  expect(first?.rules[0]?.options).toEqual(["ldapserver=directory", expect.stringMatching(/^ldapbindpasswd=hmac:/)]);
+});
+
+/** Gives a watch its order, and resolves when it has news. */
+function watching(reading: Reading) {
+  return new Promise<ProfileWatch>((resolve) => {
+    const watch = new ProfileWatch({ readProfile: async () => reading }, () => resolve(watch));
+    watch.hear({ profile: { id: 7, digest: "" }, peerKey: "one" });
+  });
+}
+
+test("one poll brings the profile, and another only if the coordinator has had it and lost it", async () => {
+  const watch = await watching(READING);
+  const hear = (digest: string) => watch.hear({ profile: { id: 7, digest }, peerKey: "one" });
+  const { digest, profile } = watch.report();
+  expect(profile).toEqual(profileOf(READING, "one"));
+  hear("");
+  expect(watch.report()).toEqual({ id: 7, digest });
+  hear(digest);
+  expect(watch.report()).toEqual({ id: 7, digest });
+  hear("");
+  expect(watch.report()).toEqual({ id: 7, digest, profile });
+});
+
+test("a profile that would make the coordinator refuse the poll is reported as a failure", async () => {
+  const watch = await watching({ ...READING, values: new Map([["x".repeat(300), ""]]) });
+  expect(watch.report()).toEqual({ id: 7, digest: "", failure: expect.any(String) });
+});

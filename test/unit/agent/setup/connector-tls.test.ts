@@ -1,0 +1,65 @@
+/** What setup's flags for kept sessions and their TLS make of the connector's table. */
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, expect, test } from "vitest";
+import { zConnector } from "../../../../agent/config/keys.ts";
+import type { Table } from "../../../../agent/tools/setup/config-text.ts";
+import { clientTlsNotes, withKeeping } from "../../../../agent/tools/setup/connector-tls.ts";
+import { parseSetup } from "../../../../cli/commands/agent-setup.ts";
+import { EXPIRED, GOOD } from "../certificates.ts";
+
+const directory = mkdtempSync(join(tmpdir(), "interrex-setup-tls-"));
+afterAll(() => rmSync(directory, { recursive: true }));
+
+function written(name: string, text: string): string {
+  writeFileSync(join(directory, name), text);
+  return join(directory, name);
+}
+
+const FILES = { tlsCert: written("cert.pem", GOOD.cert), tlsKey: written("key.pem", GOOD.key) };
+const ENDING = { keep_sessions: true, client_tls: "terminate" };
+const PASSING = { keep_sessions: true, password_file: "/passwords" };
+const OWN = { ...ENDING, tls_cert_file: FILES.tlsCert, tls_key_file: FILES.tlsKey };
+
+type Typed = Record<string, string | true>;
+const after = (before: Table, options: Typed) => withKeeping(before, parseSetup({ operands: ["setup"], options }));
+
+test.each<[Table, Typed, Table]>([
+  [{}, { keepSessions: true }, ENDING],
+  [{}, { keepSessions: "/passwords" }, PASSING],
+  [PASSING, { keepSessions: true }, { ...PASSING, ...ENDING }],
+  [PASSING, { clientTls: "require" }, { ...PASSING, client_tls: "require" }],
+  [{ ...ENDING, client_tls: "require" }, { keepSessions: true }, { ...ENDING, client_tls: "require" }],
+  [ENDING, { tlsName: "db.example,10.0.0.9" }, { ...ENDING, tls_names: "db.example, 10.0.0.9" }],
+  [{ ...ENDING, tls_names: "db.example" }, { tlsName: "none" }, ENDING],
+  [{ ...ENDING, tls_names: "db.example" }, FILES, OWN],
+  [OWN, { tlsCert: "none" }, ENDING],
+  [OWN, { clientTls: "passthrough", keepSessions: "/passwords" }, { ...PASSING, client_tls: "passthrough" }],
+])("%j with %j is a table that the agent takes", (before, typed, wanted) => {
+  expect(after(before, typed)).toEqual(wanted);
+  expect(zConnector.safeParse({ port: 6432, ...wanted }).error).toBeUndefined();
+});
+
+test.each<[Table, Typed, string]>([
+  [{}, { clientTls: "terminate" }, "give --keep-sessions, too"],
+  [{}, { clientTls: "on" }, "--client-tls is 'on'"],
+  [ENDING, { clientTls: "passthrough" }, "give --keep-sessions FILE"],
+  [PASSING, FILES, "give --client-tls terminate, too"],
+  [ENDING, { tlsCert: FILES.tlsCert }, "belong together"],
+  [ENDING, { ...FILES, tlsKey: written("other.pem", EXPIRED.cert) }, "is not the key of"],
+  [ENDING, { tlsName: "db.example:6432" }, "--tls-name has 'db.example:6432'"],
+  [ENDING, { tlsName: "," }, "--tls-name has ','"],
+  [OWN, { tlsName: "db.example" }, "--tls-cert none"],
+])("%j with %j is refused: %s", (before, typed, said) => {
+  expect(() => after(before, typed)).toThrow(said);
+});
+
+test("the plan speaks of clients when they are to see another's certificate, and only then", () => {
+  const notes = (before: Table, next: Table) =>
+    clientTlsNotes({ top: {}, tables: { connector: before } }, { top: {}, tables: { connector: next } }).join(" ");
+  expect(notes(ENDING, OWN)).toContain(`the CA of ${FILES.tlsCert}`);
+  expect(notes(OWN, ENDING)).toContain("rex router ca");
+  expect(notes(ENDING, PASSING)).toContain("TLS will end in the server");
+  expect(notes(ENDING, { ...ENDING, client_tls: "require" }) + notes({}, PASSING)).toBe("");
+});

@@ -1,0 +1,75 @@
+/** What follows a host to another address, and what passes to the host that replaces it. Spec: HOSTS-3, HOSTS-4 */
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { standbysAwaited } from "#shared/domain/standby-names.ts";
+import { zAgentKeys } from "#shared/protocol/wire.ts";
+import { keysToPassOn } from "../../../../agent/member/inherited-config.ts";
+import { thisHost } from "../../../../agent/tools/setup/host.ts";
+import { inherit } from "../../../../agent/tools/setup/inherit.ts";
+import { movedTo } from "../../../../agent/tools/setup/new-address.ts";
+import { makeTempdir } from "../../../support/harness/tempdir.ts";
+
+const HOST = thisHost("rex");
+
+function keysOf(text: string) {
+  const file = join(makeTempdir(), "agent.toml");
+  writeFileSync(file, text);
+  return zAgentKeys.parse(keysToPassOn(file));
+}
+
+test("what listened on the old address moves, and a virtual address stays", () => {
+  const tables = {
+    server: { host: "10.0.0.1" },
+    monitoring: { host: "10.0.0.1", port: 9187 },
+    connector: { host: "10.0.0.100", tls_names: "10.0.0.1, 10.0.0.11" },
+  };
+  expect(movedTo(tables, "10.0.0.2")).toEqual({
+    server: { host: "10.0.0.2" },
+    monitoring: { host: "10.0.0.2", port: 9187 },
+    connector: { host: "10.0.0.100", tls_names: "10.0.0.2, 10.0.0.11" },
+  });
+});
+
+test("a router's connector on loopback stays there", () => {
+  const tables = { connector: { host: "127.0.0.1" }, monitoring: { host: "10.0.0.1" } };
+  expect(movedTo(tables, "10.0.0.2")).toEqual({ ...tables, monitoring: { host: "10.0.0.2" } });
+});
+
+test("no token, proxy or command is told to the coordinator", () => {
+  const keys = keysOf(`token = "secret"\nproxy = "http://u:secret@p"\n[server]\nbackup_tool = "command"
+backup_command = "x --password secret"\nbackup_restore_command = "secret"\n[hooks]\non_role_change = "/secret"`);
+  expect(JSON.stringify(keys)).not.toContain("secret");
+  const { values, tasks } = inherit(HOST, { keys, hasTimer: false });
+  expect(values.tables).toEqual({});
+  expect(tasks[0]?.lines).toEqual([
+    'server.backup_tool = "command"',
+    "server.backup_command = ...",
+    "server.backup_restore_command = ...",
+    "hooks.on_role_change = ...",
+  ]);
+});
+
+test("a new host takes no command, and no key whose file it lacks, whatever it is told", () => {
+  const keys = {
+    "server.clone_command": "true",
+    "server.rebuild": "clone",
+    "connector.port": 6432,
+    "connector.keep_sessions": true,
+    "connector.password_file": "/no/such/file",
+  };
+  expect(inherit(HOST, { keys, hasTimer: false }).values.tables).toEqual({
+    server: { rebuild: "clone" },
+    connector: { port: 6432 },
+  });
+});
+
+test.each([
+  ["", 0],
+  ["a, b", 1],
+  ["ANY 2 (a, b)", 2],
+  ["2(a,b)", 2],
+  ["*", 1],
+])("'%s' waits for %i standbys", (names, count) => {
+  expect(standbysAwaited(names)).toBe(count);
+});

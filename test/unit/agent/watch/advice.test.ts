@@ -1,0 +1,22 @@
+/** An agent that only watches gives no advice that would undo the other manager's work. */
+import { expect, test } from "vitest";
+import { lineOf, warning } from "../../../../agent/engine/requirements.ts";
+import { whileWatched } from "../../../../agent/engine/watcher.ts";
+
+const shown = (code: string) => whileWatched(lineOf({ code }, warning("found", "ALTER SYSTEM ...")));
+
+test("the manager's synchronous standbys are left alone", () => {
+  expect(shown("own-standby-names")).toMatchObject({
+    level: "warning",
+    detail: expect.stringMatching(/^found: leave/),
+  });
+  expect(JSON.stringify(shown("own-standby-names"))).not.toContain("ALTER SYSTEM");
+});
+
+test.each(["rewinding-from", "rewind-rights", "replication-account"])("%s is left to the takeover", (code) => {
+  expect(shown(code)).toMatchObject({ level: "ok", detail: "found; `rex agent setup --take-over` sees to that" });
+});
+
+test("other advice stays", () => {
+  expect(shown("archive-timeout")).toMatchObject({ level: "warning", remedy: "ALTER SYSTEM ..." });
+});

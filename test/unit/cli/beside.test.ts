@@ -1,0 +1,95 @@
+/** What is said beside the status screen. */
+import { describe, expect, it } from "vitest";
+import type { Status } from "#shared/protocol/api.ts";
+import { renderBeside } from "../../../cli/render/problems.ts";
+import { RECOVERED, router } from "./statuses.ts";
+
+const WIDTH = 83;
+const SYNC: Status["durability"] = { mode: "sync", goal: "sync", k: 1, members: ["db2", "db3"], settled: true };
+
+function durable(patch: Partial<Status["durability"]>): string {
+  return renderBeside({ ...RECOVERED, durability: { ...SYNC, ...patch } }, WIDTH);
+}
+
+it("is nothing of a founded dataservice that promises nothing of its commits", () => {
+  expect(renderBeside(RECOVERED, WIDTH)).toBe("");
+});
+
+it("is what the bootstrap waits for", () => {
+  const founding = { waitsFor: [], obstacle: "primary-not-running", members: ["db1"], detail: "start db1" } as const;
+  const unfounded = { ...RECOVERED, founding: { ...founding, waitsFor: [], members: ["db1"] }, durability: SYNC };
+  expect(renderBeside(unfounded, WIDTH)).toBe("Not founded yet: start db1.\n");
+});
+
+it("is who acknowledges, and whether anybody does", () => {
+  expect(durable({})).toBe("Durability: sync, 1 of db2, db3 must acknowledge every commit.\n");
+  expect(durable({ settled: false })).toContain("may still need other members");
+  expect(durable({ k: 0, members: [] })).toContain("no replica acknowledges: a failover may lose commits");
+});
+
+// Spec: WATCH-3
+it("is no claim while commits are not observed to wait", () => {
+  expect(durable({ doubt: { kind: "broken", detail: "on db1, fsync is off" } })).toBe(
+    "Durability: sync is not in effect, and a failover may lose commits: on db1, fsync is off.\n",
+  );
+  expect(durable({ doubt: { kind: "unseen", detail: "there is no primary" } })).toBe(
+    "Durability: sync is configured, but cannot be confirmed now: there is no primary.\n",
+  );
+});
+
+it("is what the durability is being changed to, until that is done", () => {
+  expect(durable({ mode: "async", k: 0, members: [], settled: false })).toBe(
+    "Durability: async; it is being changed to sync.\n",
+  );
+  expect(durable({ goal: "async" })).toContain("it is being changed to async");
+  expect(durable({ mode: "async", goal: "async", k: 0, members: [], settled: false })).toContain("still protected");
+});
+
+describe("what is wrong", () => {
+  const wrong = { member: "db1", code: "dataserver-stopped", detail: "The server of db1 is stopped." };
+
+  it("stands in a sentence each, with what to type below it", () => {
+    const problems = [
+      { ...wrong, remedy: "Type `datasource db1 recover` to have it back." },
+      { ...wrong, detail: "db2: it passes by itself", remedy: "" },
+    ];
+    expect(renderBeside({ ...RECOVERED, problems }, WIDTH)).toBe(
+      [
+        "",
+        "PROBLEMS:",
+        "* The server of db1 is stopped.",
+        "  Type `datasource db1 recover` to have it back.",
+        "* db2: it passes by itself",
+        "",
+      ].join("\n"),
+    );
+  });
+
+  it("is folded to the terminal, and no command is broken", () => {
+    const remedy = "To have it back as a replica, type `datasource db1 recover --force`, and wait.";
+    const text = renderBeside({ ...RECOVERED, problems: [{ ...wrong, remedy }] }, 44);
+    expect(text.split("\n").slice(3)).toEqual([
+      "  To have it back as a replica, type",
+      "  `datasource db1 recover --force`, and",
+      "  wait.",
+      "",
+    ]);
+  });
+
+  it("comes before what is promised of commits, and lets no foreign text move the cursor", () => {
+    const problems = [{ ...wrong, detail: "db1: \u001b[2J\nFATAL", remedy: "" }];
+    expect(renderBeside({ ...RECOVERED, problems, durability: SYNC }, WIDTH)).toBe(
+      "\nPROBLEMS:\n* db1: \\u001b[2J\\u000aFATAL\n\nDurability: sync, 1 of db2, db3 must acknowledge every commit.\n",
+    );
+  });
+});
+
+it("names the sessions that a switch would cut, apart from the problems", () => {
+  const wouldCut = [{ reason: "locks", count: 2, detail: "they hold locks\u001B[2J", remedy: "Release them." }];
+  const routers = [{ ...router("db1", 1, 2), keepsSessions: true, wouldCut }];
+  const text = renderBeside({ ...RECOVERED, routers }, 200);
+  expect(text).toMatch(
+    /^\nSESSIONS:\n\* A switch would cut 2 sessions through db1: they hold locks.*\n {2}Release them\.\n$/,
+  );
+  expect(text).not.toContain("\u001B");
+});

@@ -1,0 +1,56 @@
+/** How `rex coordinator check` judges what no healthy coordinator shows. */
+import { expect, test } from "vitest";
+import { checkBeganWallMs, checkName, type Opening, type TimedPoll } from "#shared/domain/coordinator-check.ts";
+import { checkSettings, DEFAULT_SETTINGS, findConflicts, SETTING_KEYS, typedName } from "#shared/domain/settings.ts";
+import type { Played } from "../../../cli/check/play.ts";
+import { judge } from "../../../cli/check/verdict.ts";
+
+const opening = (member: string, epoch: number): Opening => ({ member, epoch, atMs: epoch * 1_000 });
+const [FIRST, SECOND] = [opening("db1", 1), opening("db2", 2)];
+
+function lineOf(code: string, played: Partial<Played>) {
+  const failovers: Played["failovers"] = [{ fault: "server-killed", atMs: 1_500, from: FIRST, to: SECOND }];
+  const good = { polls: [], openings: [FIRST, SECOND], violations: new Set<string>(), stream: null, missed: null };
+  return judge({ ...good, failovers, ...played }, DEFAULT_SETTINGS).find((line) => line.code === code);
+}
+
+function pollsOf(...groups: [count: number, tookMs: number][]): TimedPoll[] {
+  const poll = { member: "db1", isFirst: false, sentMs: 0, leaseEpoch: null, failure: null };
+  return groups.flatMap(([count, tookMs]) => Array.from({ length: count }, () => ({ ...poll, tookMs })));
+}
+
+test.each<[string, Partial<Played>]>([
+  ["at the same time", { violations: new Set(["db1 and db2 held leases at the same time"]) }],
+  ["an epoch did not grow", { openings: [FIRST, opening("db2", 1)] }],
+  ["not exactly one successor", { openings: [FIRST, SECOND, opening("db3", 3)] }],
+  ["no member succeeded", { missed: "no member succeeded db2 within 35.5 s" }],
+])("the succession fails: %s", (detail, played) => {
+  expect(lineOf("succession", {})?.verdict).toBe("ok");
+  expect(lineOf("succession", played)).toMatchObject({ verdict: "failed", detail: expect.stringContaining(detail) });
+});
+
+test.each([
+  ["ok", pollsOf([100, 300])],
+  ["warning", pollsOf([100, 301])],
+  ["warning", pollsOf([95, 10], [5, 501])],
+  ["failed", pollsOf([94, 10], [6, 501])],
+])("polls are judged %s", (verdict, polls) => {
+  expect(lineOf("poll", { polls })?.verdict).toBe(verdict);
+});
+
+test("the remedy is a timing where one fits, and otherwise settings that agree with each other", () => {
+  expect(lineOf("poll", { polls: pollsOf([20, 550]) })?.remedy).toContain("`rex set timing distant`");
+  const remedy = lineOf("poll", { polls: pollsOf([20, 1_700]) })?.remedy;
+  const named = SETTING_KEYS.flatMap((key) => {
+    const value = new RegExp(` ${typedName(key)} (\\d+)`).exec(remedy ?? "")?.[1];
+    return value === undefined ? [] : [[key, Number(value)] as const];
+  });
+  const settings = { ...DEFAULT_SETTINGS, ...Object.fromEntries(named) };
+  expect(settings.pollTimeoutMs).toBe(3_000);
+  expect([...checkSettings(settings), ...findConflicts(settings)]).toEqual([]);
+});
+
+test("only a check's own name has a time at which it is swept", () => {
+  expect(checkBeganWallMs(checkName(1_800_000_000_000, "3fa2"))).toBe(1_800_000_000_000);
+  expect(["alpha", "rex-check", "rex-check-2026"].map(checkBeganWallMs)).toEqual([Number.NaN, Number.NaN, Number.NaN]);
+});

@@ -1,0 +1,100 @@
+/** The file of a backup, the folder that it seeds, and which pair a standby's link keeps. */
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { gzipSync } from "node:zlib";
+import { expect, onTestFinished, test } from "vitest";
+import { mirrored, type Pair } from "#shared/domain/standby.ts";
+import type { Side } from "#shared/protocol/copies.ts";
+import { secretsOf } from "../../../selfhost/runtime/secrets.ts";
+import { readPair, seedFolder } from "../../../selfhost/runtime/seeding.ts";
+import { pairInForce } from "../../../selfhost/runtime/standby.ts";
+import { type Backup, backupText, readBackup } from "../../../cli/copies/backup-file.ts";
+
+const at = (host: string) => ({ url: `https://${host}`, ca: null });
+const SECRETS = { secret: "a-secret-that-is-long", adminToken: "a-token-that-is-long", authority: null };
+const tables = { tokens: { columns: ["label"], rows: [["Jürgen"]], kept: [] } };
+const BACKUP: Backup = {
+  interrexBackup: 1,
+  madeAt: "2026-01-01T00:00:00.000Z",
+  coordinator: at("mon1"),
+  ...SECRETS,
+  dataservices: [{ dataservice: "alpha", creation: "", mac: "", migration: 7, since: "", cursor: "", tables }],
+};
+const TEXT = backupText(BACKUP);
+
+function folder(): string {
+  const path = mkdtempSync(join(tmpdir(), "interrex-copies-"));
+  onTestFinished(() => rmSync(path, { recursive: true }));
+  return path;
+}
+
+function read(content: string | Buffer) {
+  const path = join(folder(), "backup.json");
+  writeFileSync(path, content);
+  return readBackup(path);
+}
+
+test.each([
+  ["indented, with CRLF", JSON.stringify(JSON.parse(TEXT), null, 2).replaceAll("\n", "\r\n")],
+  ["with a byte order mark", `\uFEFF${TEXT}`],
+  ["as UTF-16", Buffer.from(`\uFEFF${TEXT}`, "utf16le")],
+])("a backup is the same %s", async (_, content) => {
+  expect(await read(content)).toEqual(BACKUP);
+});
+
+test.each([
+  ["is empty", ""],
+  ["is truncated", TEXT.slice(0, -40)],
+  ["is damaged", TEXT.replace("Jürgen", "Jurgen")],
+  ["is compressed", gzipSync(TEXT)],
+  ["of a later version", TEXT.replace(":1,", ":2,")],
+])("a backup is refused: %s", async (why, content) => {
+  await expect(read(content)).rejects.toMatchObject({
+    parts: { code: "invalid-backup", detail: expect.stringContaining(why) },
+  });
+});
+
+test("a folder takes the secrets of a backup, but keeps those of another coordinator", () => {
+  const [empty, used] = [folder(), folder()];
+  for (const id of [1, 2]) seedFolder(empty, { ...SECRETS, standby: { id, other: at("mon1") } }, "https://mon2");
+  expect(secretsOf(empty, {}).secret).toBe(SECRETS.secret);
+  expect(readPair(empty, null)).toMatchObject({ id: 1, own: at("mon2"), other: at("mon1") });
+  const { secret } = secretsOf(used, {});
+  expect(() => seedFolder(used, { ...SECRETS, standby: null }, "https://mon2")).toThrow("another secret");
+  expect(readFileSync(join(used, "secrets.json"), "utf8")).toContain(secret);
+});
+
+test.each([
+  ["https://mon1", "on another host"],
+  ["https://127.0.0.1", "give --host"],
+  ["https://0.0.0.0", "give --host"],
+])("no standby of mon1 is set up at %s", (url, remedy) => {
+  expect(() => seedFolder(folder(), { ...SECRETS, standby: { id: 1, other: at("mon1") } }, url)).toThrow(remedy);
+});
+
+const PAIR: Pair = { id: 5, own: at("mon2"), other: at("mon1"), isEnded: false };
+const side = (role: Side["role"], pair: Pair): Side => ({
+  role,
+  pair,
+  number: 0,
+  version: 1,
+  creation: "",
+  cursor: "",
+});
+
+test.each([
+  ["had another standby before", "deciding", { id: 4, other: at("mon3") }, { id: 5, isEnded: false }],
+  ["has removed this one", "deciding", { id: 6, isEnded: true }, { id: 6, isEnded: true }],
+  ["has another by now", "deciding", { id: 6, other: at("mon3") }, { id: 6, isEnded: true }],
+  [
+    "has given the dataservice away",
+    "superseded",
+    { id: 6, other: at("mon3"), isEnded: true },
+    { id: 6, isEnded: true },
+  ],
+  ["keeps it after a move", "deciding", { id: 6, other: at("mon3"), isEnded: true }, { id: 7, isEnded: false }],
+] as const)("the pair, if the first coordinator %s", (_, role, stored, expected) => {
+  const sides = { own: side("superseded", PAIR), other: side(role, { ...mirrored(PAIR), ...stored }) };
+  expect(pairInForce(PAIR, sides)).toEqual({ ...PAIR, ...expected });
+});

@@ -1,0 +1,54 @@
+/** `--location`, against a coordinator whose answers the test writes. */
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterEach, expect, onTestFinished, test, vi } from "vitest";
+import * as way from "#shared/net/way.ts";
+import { problem } from "#shared/protocol/errors.ts";
+import { backupText } from "../../../cli/copies/backup-file.ts";
+import { runWords } from "../../../cli/run.ts";
+import { freshState, type Screen } from "../../../cli/session.ts";
+
+const [OLD, NEW] = ["https://old.test", "https://new.test"];
+const SECRETS = { secret: "secret", authority: null };
+
+afterEach(() => vi.restoreAllMocks());
+
+/** Neither coordinator has a dataservice. */
+async function typed(...words: string[]) {
+  const asked: { url: string; body: string }[] = [];
+  vi.spyOn(way, "fetchBy").mockImplementation(async (to, path, { body }) => {
+    asked.push({ url: way.urlOf(to, path).href, body: body ?? "" });
+    if (path === "/v1/secrets") return Response.json(SECRETS);
+    return Response.json(problem("unknown-dataservice", "there is none"), { status: 404 });
+  });
+  let said = "";
+  const print = (text: string) => (said += text);
+  const screen = { write: print, note: print, ask: null } as unknown as Screen;
+  const environment = { REX_URL: NEW, REX_TOKEN: "token", HOME: "/nonexistent" };
+  const how = { input: "command-line", signal: new AbortController().signal } as const;
+  await runWords({ screen, state: freshState(), environment, flags: { yes: true } }, words, how);
+  return { said, asked };
+}
+
+test.each([
+  ["weur", false],
+  ["sam", true],
+  ["afr", true],
+  ["me", true],
+])("%s is sent, and warned of: %s", async (place, isWarned) => {
+  const { said, asked } = await typed("create", "alpha", "--members", "a,b", "--primary", "a", "--location", place);
+  expect(JSON.parse(asked[0]?.body ?? "")).toMatchObject({ location: place });
+  expect(said.includes(`WARNING: --location ${place}`)).toBe(isWarned);
+});
+
+test.each([[["--move"]], [["--force"]], [[]]])("restore %j gives it in the first request for a name", async (flags) => {
+  const directory = mkdtempSync(join(tmpdir(), "rex-location-"));
+  onTestFinished(() => rmSync(directory, { recursive: true }));
+  const file = join(directory, "backup.json");
+  const copy = { dataservice: "alpha", creation: "c", mac: "m", migration: 8, since: "", cursor: "", tables: {} };
+  const head = { interrexBackup: 1, madeAt: "2026-01-01T00:00:00.000Z", coordinator: { url: OLD, ca: null } } as const;
+  writeFileSync(file, backupText({ ...head, adminToken: "token", ...SECRETS, dataservices: [copy] }));
+  const { asked } = await typed("coordinator", "restore", file, ...flags, "--location", "oc");
+  expect(asked.find(({ url }) => url.startsWith(NEW) && url.includes("alpha"))?.url).toMatch(/[?&]location=oc$/);
+});

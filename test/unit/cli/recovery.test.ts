@@ -1,0 +1,42 @@
+/** What `backup restore` makes of its words before it looks at any backup. */
+import { expect, test } from "vitest";
+import { runWords } from "../../../cli/run.ts";
+import { freshState, type Screen } from "../../../cli/session.ts";
+
+async function backup(...words: string[]): Promise<{ status: number; said: string }> {
+  let said = "";
+  const print = (text: string) => (said += text);
+  const screen = { write: print, note: print } as unknown as Screen;
+  const how = { input: "command-line", signal: new AbortController().signal } as const;
+  const status = await runWords({ screen, state: freshState(), environment: {}, flags: {} }, ["backup", ...words], how);
+  return { status, said };
+}
+
+const restore = (to: string, ...more: string[]) =>
+  backup("restore", "--to", to, "--into", "/var/tmp/recovered", "--agent-config", "/dev/null", ...more);
+
+test.each([
+  ["2025-03-14 09:26 CET", "2025-03-14 08:26:00 UTC"],
+  ["2025/03/14 01:26:53 PM UTC", "2025-03-14 13:26:53 UTC"],
+  ["2025-03-14 08:26:53.042", "2025-03-14 08:26:53.042 UTC"],
+  ["2025-03-14 09:26:53.042117+01", "2025-03-14 08:26:53.042117 UTC"],
+])("'%s' is said back as %s", async (typed, understood) => {
+  const { said } = await restore(typed);
+  expect(said).toContain(`COMMITTED BEFORE ${understood}\n`);
+  expect(said).toContain("give --stanza");
+});
+
+test.each([
+  [["04/03/27"], "(usage)"],
+  [["2025-03-14 09:26 IST"], "Asia/Kolkata"],
+  [["2025-10-26 02:30 Europe/Berlin"], "twice"],
+  [["2099-01-01 00:00"], "in the future"],
+  [["2025-03-14", "09:26"], "in quotes"],
+  [["latest", "--detach"], "--detach does not apply"],
+])("--to %j is refused", async ([to = "", ...more], why) => {
+  expect(await restore(to, ...more)).toMatchObject({ status: 1, said: expect.stringContaining(why) });
+});
+
+test("an option of a restore makes no backup", async () => {
+  expect(await backup("--to", "latest")).toMatchObject({ status: 1, said: expect.stringContaining("belongs to") });
+});

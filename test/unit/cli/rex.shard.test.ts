@@ -1,0 +1,922 @@
+import { execFileSync } from "node:child_process";
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { delimiter, join } from "node:path";
+import { afterAll, afterEach, beforeEach, describe, expect, it } from "vitest";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
+import { toleranceOf } from "#shared/domain/tolerance.ts";
+import type { OperationStatus } from "#shared/protocol/api.ts";
+import { USER_AGENT } from "#shared/domain/version.ts";
+import type { Readiness } from "#shared/protocol/readiness.ts";
+import { refuse, removeCache, rex, startApi, TOKEN, type ApiServer, type RexOptions } from "./api.ts";
+import { RECOVERED } from "./statuses.ts";
+
+const SCREEN = readFileSync(new URL("screens/81-recovered.txt", import.meta.url), "utf8");
+
+let api: ApiServer;
+let home: string;
+
+beforeEach(async () => {
+  api = await startApi(structuredClone(RECOVERED));
+  home = mkdtempSync(join(tmpdir(), "rex-"));
+});
+
+afterEach(async () => {
+  await api.close();
+  rmSync(home, { recursive: true, force: true });
+});
+
+afterAll(removeCache);
+
+/** `rex` as an operator with a token and nothing else. */
+function run(args: string[], options: RexOptions = {}) {
+  return rex(args, { home, ...options, environment: { REX_URL: api.url, REX_TOKEN: TOKEN, ...options.environment } });
+}
+
+function operation(
+  state: OperationStatus["state"],
+  transcript: string[],
+  given: Partial<OperationStatus> = {},
+): OperationStatus {
+  const ended = state === "running" ? null : Date.UTC(2026, 0, 1, 0, 0, 1, 250);
+  return {
+    op: 7,
+    kind: "failover",
+    requestedBy: "operator",
+    state,
+    code: "",
+    startedWallMs: Date.UTC(2026, 0, 1),
+    endedWallMs: ended,
+    transcript,
+    ...given,
+  };
+}
+
+function firstError(err: string): { code: string; detail: string; remedy: string } {
+  return (JSON.parse(err) as { error: { code: string; detail: string; remedy: string } }).error;
+}
+
+describe("ls", () => {
+  it("writes the known bytes into a pipe, for the dataservice that the token names", async () => {
+    expect(await run(["ls"])).toEqual({ status: 0, out: SCREEN, err: "" });
+    expect(api.requests).toEqual(["GET /v1/dataservices/alpha"]);
+    expect([...api.userAgents]).toEqual([USER_AGENT.console]);
+  });
+
+  it("writes the status with --json, before or after the command", async () => {
+    const after = await run(["ls", "--json"]);
+    expect(JSON.parse(after.out)).toEqual(RECOVERED);
+    expect(await run(["--json", "ls"])).toEqual(after);
+    expect(after.out.split("\n")).toHaveLength(2);
+  });
+
+  it("shows one member, and what is wrong with it and with the dataservice", async () => {
+    const wrong = { code: "x", remedy: "" };
+    api.status.problems = [
+      { ...wrong, member: null, detail: "Of all." },
+      { ...wrong, member: "db1", detail: "Of db1." },
+      { ...wrong, member: "db2", detail: "Of db2." },
+    ];
+    const { out, err } = await run(["ls", "db2"]);
+    expect(SCREEN).toContain(out);
+    expect(out.split("\n").slice(0, 2)[1]).toMatch(/^\|db2\(/);
+    expect(err).toBe("\nPROBLEMS:\n* Of all.\n* Of db2.\n");
+    expect(JSON.parse((await run(["ls", "db2", "--json"])).out)).toMatchObject({
+      datasources: [{ member: "db2" }],
+      problems: [{ detail: "Of all." }, { detail: "Of db2." }],
+    });
+    expect((await run(["ls", "db9"])).err).toContain("its members are db1, db2, db3");
+    expect((await run(["ls", "db1", "db2"])).err).toContain("usage: ls [MEMBER]");
+  });
+
+  it("tells that the dataservice is not bootstrapped yet, beside the screen", async () => {
+    api.status.founded = false;
+    const detail = "waiting for reports of db2";
+    api.status.founding = { waitsFor: ["db2"], obstacle: null, members: [], detail };
+    const { out, err } = await run(["ls"]);
+    expect(out).toBe(SCREEN);
+    expect(err).toContain("Not founded yet: waiting for reports of db2.");
+  });
+
+  it("reads a newer coordinator's status and refuses one that is wrong", async () => {
+    api.override = () => ({ status: 200, body: { ...RECOVERED, novelty: 1 } });
+    expect((await run(["ls"])).out).toBe(SCREEN);
+    api.override = () => ({ status: 200, body: { ...RECOVERED, epoch: "three" } });
+    const { status, err } = await run(["ls", "--json"]);
+    expect(status).toBe(1);
+    expect(firstError(err)).toMatchObject({ code: "unexpected-answer" });
+    expect(err).toContain("epoch");
+  });
+});
+
+describe("words", () => {
+  it("are understood in either case, and names and values stay as they were typed", async () => {
+    for (const name of ["LS", "Ls"]) expect((await run([name, "DB2"])).out).toBe((await run(["ls", "db2"])).out);
+    expect((await run(["LS", "-l"])).out).toBe(SCREEN);
+    serveNobody();
+    expect((await run(["Datasource", "DB2", "CONNECTIONS"])).out).toBe("0\n");
+    expect((await run(["help", "SWITCH"])).out).toContain("usage: switch [to MEMBER");
+    await run(["SWITCH", "TO", "DB2"]);
+    expect(api.requests).toContain('POST /v1/dataservices/alpha/commands {"command":"switch","to":"db2"}');
+  });
+
+  function serveNobody(): void {
+    for (const datasource of api.status.datasources) datasource.connections = { created: 0, active: 0 };
+  }
+});
+
+describe("failures", () => {
+  it("prints a refusal with its code and remedy and exits with 1", async () => {
+    const { status, out, err } = await run(["ls"], { environment: { REX_TOKEN: "rex_operator_alpha_k1_wrong" } });
+    expect([status, out]).toEqual([1, ""]);
+    expect(err).toMatch(/^ERROR: the token is not known \(unauthorized\)\n {2}give a valid token/);
+    expect(err).not.toContain("wrong");
+  });
+
+  it("tells an unreachable coordinator from a slow one and from something else", async () => {
+    const closed = await startApi(RECOVERED);
+    await closed.close();
+    expect((await run(["--url", closed.url, "ls"])).err).toContain("cannot be reached (ECONNREFUSED)");
+    api.override = () => null;
+    const slow = await run(["ls", "--timeout", "0.2", "--json"]);
+    expect(firstError(slow.err)).toMatchObject({ code: "timed-out", retryable: true });
+    api.override = () => ({ status: 502, body: "<html>" });
+    expect(firstError((await run(["ls", "--json"])).err)).toMatchObject({ code: "unexpected-answer", retryable: true });
+  });
+
+  it("names the limit of a Cloudflare account", async () => {
+    api.override = () => ({ status: 429, body: "error code: 1027" });
+    const { err } = await run(["ls", "--json"]);
+    expect(firstError(err)).toMatchObject({ code: "coordinator-unavailable", retryable: true });
+    expect(err).toMatch(/free plan.*Workers Paid/s);
+  });
+
+  it("warns that an unanswered command may have been carried out", async () => {
+    api.override = () => null;
+    const { err } = await run(["failover", "--yes", "--timeout", "0.2"]);
+    expect(err).toContain("the command may still have been carried out");
+  });
+});
+
+describe("settings", () => {
+  it("come from the configuration file, after the environment, after the flags", async () => {
+    mkdirSync(join(home, ".config"));
+    writeFileSync(join(home, "token"), `${TOKEN}\n`);
+    writeFileSync(
+      join(home, ".config", "rex.toml"),
+      `url = "${api.url}"\nservice = "beta"\ntoken_file = "${join(home, "token")}"\n`,
+    );
+    const bare = (args: string[], environment: Record<string, string> = {}) => rex(args, { home, environment });
+    expect((await bare(["ls"])).err).toContain("there is no GET /v1/dataservices/beta");
+    expect((await bare(["ls"], { REX_SERVICE: "gamma" })).err).toContain("/v1/dataservices/gamma");
+    expect((await bare(["ls", "--service", "alpha"], { REX_SERVICE: "gamma" })).out).toBe(SCREEN);
+    expect((await bare(["ls", "--token", "x"])).err).toContain("unauthorized");
+  });
+
+  it("are refused by key and value, never by quoting a line that may hold the token", async () => {
+    const config = join(home, "rex.toml");
+    writeFileSync(config, 'urls = "x"\n');
+    expect((await run(["ls", "--config", config])).err).toContain("unknown key 'urls'");
+    writeFileSync(config, 'token = "hush\n');
+    const { err } = await run(["ls", "--config", config]);
+    expect(err).toContain("(line 1)");
+    expect(err).not.toContain("hush");
+    expect((await run(["ls", "--config", join(home, "none.toml")])).err).toContain("ENOENT");
+  });
+
+  it("never quote a token: neither one that is malformed, nor one that was typed in the wrong place", async () => {
+    const file = join(home, "both-lines");
+    writeFileSync(file, `Token k2 created. It is shown this once:\n${TOKEN}\n`);
+    for (const flags of [[], ["--json"]]) {
+      const { status, err } = await run(["ls", "--token-file", file, ...flags]);
+      expect([status, api.requests]).toEqual([1, []]);
+      expect(err).toContain("give the token alone");
+      expect(err).not.toContain("sesame");
+      const misplaced = await run(["ls", TOKEN, ...flags]);
+      expect(misplaced.err).toContain("rex_operator_...");
+      expect(misplaced.err).not.toContain("sesame");
+    }
+  });
+
+  it("are needed only by commands that ask the coordinator", async () => {
+    expect((await rex(["ls"], { home })).err).toContain("--service, REX_SERVICE");
+    expect((await rex(["ls", "--service", "alpha"], { home })).err).toContain("--url, REX_URL");
+    expect((await rex(["help"], { home })).out).toMatch(/^ *failover .*promote/m);
+    expect((await rex(["help", "events"], { home })).out).toContain("--follow");
+    expect((await rex(["events", "--help"], { home })).out).toContain("--follow");
+    expect((await rex(["--version"], { home })).out).toMatch(/^[0-9]+\.[0-9]+\.[0-9]+\n$/);
+  });
+});
+
+describe("failover", () => {
+  it("gives the command and prints the transcript as it grows", async () => {
+    api.operation = [
+      operation("running", ["SELECTED SLAVE: db3@alpha"]),
+      operation("running", ["SELECTED SLAVE: db3@alpha"]),
+      operation("succeeded", ["SELECTED SLAVE: db3@alpha", "FAILOVER TO 'db3' WAS COMPLETED"]),
+    ];
+    expect(await run(["failover", "to", "db3", "--yes"])).toEqual({
+      status: 0,
+      out: "SELECTED SLAVE: db3@alpha\nFAILOVER TO 'db3' WAS COMPLETED\n",
+      err: "",
+    });
+    expect(api.requests[0]).toBe('POST /v1/dataservices/alpha/commands {"command":"failover","to":"db3"}');
+    expect(api.requests.slice(1)).toEqual(Array(2).fill("GET /v1/dataservices/alpha/operations/7?waitMs=250"));
+  });
+
+  it("asks nobody without a terminal: it refuses, and sends nothing", async () => {
+    const { status, err } = await run(["failover"], { input: "y\n" });
+    expect(status).toBe(1);
+    expect(err).toContain("add --yes");
+    expect(api.requests).toEqual([]);
+  });
+
+  it("exits with 1 and the operation's code when the operation failed", async () => {
+    api.operation = [
+      operation("running", []),
+      operation("failed", ["NO\u001b[31m ELIGIBLE SLAVE"], { code: "no-candidate" }),
+    ];
+    const { status, out, err } = await run(["failover", "--yes"]);
+    expect([status, out]).toEqual([1, "NO\\u001b[31m ELIGIBLE SLAVE\n"]);
+    expect(err).toContain("operation 7 (failover) failed: no-candidate");
+  });
+
+  it("writes the ended operation as the one document with --json", async () => {
+    const ended = operation("failed", ["A"], { code: "no-candidate" });
+    api.operation = [operation("running", []), ended];
+    const { status, out, err } = await run(["failover", "--yes", "--json"]);
+    expect(status).toBe(1);
+    expect(JSON.parse(out)).toEqual(ended);
+    expect(firstError(err).code).toBe("operation-failed");
+  });
+
+  it("continues following while the coordinator is away for a moment", async () => {
+    api.operation = [operation("running", []), operation("succeeded", ["DONE"])];
+    let absences = 2;
+    api.override = (request) =>
+      request.startsWith("GET") && absences-- > 0 ? refuse("coordinator-unavailable", "restarting") : undefined;
+    expect(await run(["failover", "--yes"])).toMatchObject({ status: 0, out: "DONE\n" });
+  });
+
+  it("stops following at the deadline and says where to look", async () => {
+    api.operation = [operation("running", [])];
+    api.override = (request) =>
+      request.startsWith("GET") ? { status: 200, body: operation("running", []) } : undefined;
+    const { status, err } = await run(["failover", "--yes", "--wait", "0.3"]);
+    expect(status).toBe(1);
+    expect(err).toContain(
+      "has not ended within 0.3 s; it continues (operation-still-running)\n  see it with `rex operations 7`",
+    );
+  });
+
+  it("leaves the operation to the coordinator when it is interrupted", async () => {
+    api.operation = [operation("running", ["STARTED"])];
+    api.override = (request) =>
+      request.startsWith("GET") ? { status: 200, body: operation("running", ["STARTED"]) } : undefined;
+    const { status, err } = await run(["failover", "--yes"], { interruptAt: "STARTED" });
+    expect(status).toBe(1);
+    expect(err).toContain("operation 7 (failover) continues without this console");
+  });
+});
+
+describe("datasource", () => {
+  it.each([
+    ["fail", "DataSource 'db2@alpha' set to FAILED"],
+    ["shun", "DataSource 'db2' set to SHUNNED"],
+    ["welcome", "DataSource 'db2@alpha' is now OFFLINE"],
+    ["online", "DataSource 'db2@alpha' is now ONLINE"],
+    ["offline", "DataSource 'db2@alpha' is now OFFLINE"],
+    ["recover", "RECOVERY OF 'db2@alpha' WAS SUCCESSFUL"],
+  ] as const)("%s says what its operation told", async (action, line) => {
+    api.operation = [operation("succeeded", [line], { kind: `datasource-${action}` })];
+    expect(await run(["datasource", "db2", action, "--yes"])).toEqual({ status: 0, out: `${line}\n`, err: "" });
+    expect(api.requests).toEqual([
+      `POST /v1/dataservices/alpha/commands {"command":"datasource-${action}","member":"db2"}`,
+    ]);
+  });
+
+  it("asks before failing and welcoming, and not before the others", async () => {
+    for (const action of ["fail", "welcome"])
+      expect((await run(["datasource", "db2", action])).err).toContain(`'datasource db2 ${action}' is an expert-level`);
+    expect(api.requests).toEqual([]);
+    api.operation = [operation("succeeded", [], { kind: "datasource-shun" })];
+    expect(await run(["datasource", "db2", "shun"])).toMatchObject({ status: 0 });
+  });
+
+  it("passes the coordinator's refusal on", async () => {
+    api.override = () => refuse("unknown-member", "member is 'db9'; the members are db1, db2, db3");
+    const { status, err } = await run(["datasource", "db9", "fail", "--yes"]);
+    expect(status).toBe(1);
+    expect(err).toContain("ERROR: member is 'db9'; the members are db1, db2, db3 (unknown-member)");
+  });
+});
+
+describe("switch and recover", () => {
+  it("follow their operation by requests that wait for its end", async () => {
+    const lines = ["SET POLICY: AUTOMATIC => MAINTENANCE", "SWITCH TO 'db3@alpha' WAS SUCCESSFUL"];
+    const running = operation("running", lines.slice(0, 1), { kind: "switch" });
+    api.operation = [running, running, operation("succeeded", lines, { kind: "switch" })];
+    expect(await run(["switch", "to", "db3"])).toEqual({ status: 0, out: `${lines.join("\n")}\n`, err: "" });
+    expect(api.requests).toEqual([
+      'POST /v1/dataservices/alpha/commands {"command":"switch","to":"db3"}',
+      "GET /v1/dataservices/alpha/operations/7?waitMs=250",
+      "GET /v1/dataservices/alpha/operations/7?waitMs=250",
+    ]);
+  });
+
+  it("end with the failure's code and what to do", async () => {
+    api.operation = [
+      operation("failed", ["DATA SERVICE 'alpha' DOES NOT HAVE AN ACTIVE PRIMARY"], {
+        kind: "recover",
+        code: "no-active-primary",
+      }),
+    ];
+    const { status, out, err } = await run(["recover"]);
+    expect([status, out]).toEqual([1, "DATA SERVICE 'alpha' DOES NOT HAVE AN ACTIVE PRIMARY\n"]);
+    expect(err).toContain("operation 7 (recover) failed: no-active-primary");
+    expect(err).toContain("`rex ls` says why, and what to run");
+  });
+});
+
+describe("set", () => {
+  const POLICY = operation("succeeded", [], { kind: "set-policy" });
+
+  it("policy says which it is now, in either case of the word", async () => {
+    api.operation = [POLICY, POLICY];
+    const done = { status: 0, out: "policy mode is now MAINTENANCE\n", err: "" };
+    expect(await run(["set", "policy", "maintenance"])).toEqual(done);
+    expect(await run(["set", "policy", "MAINTENANCE"])).toEqual(done);
+    const request = 'POST /v1/dataservices/alpha/commands {"command":"set-policy","policy":"maintenance"}';
+    expect(api.requests).toEqual([request, request]);
+    api.operation = [POLICY];
+    expect(JSON.parse((await run(["set", "policy", "manual", "--json"])).out)).toEqual(POLICY);
+  });
+
+  it("durability sends how many are to acknowledge, and tells what became of it", async () => {
+    const DURABILITY = operation("succeeded", ["'alpha' IS ASYNCHRONOUS"], { kind: "set-durability" });
+    api.operation = [DURABILITY, DURABILITY, DURABILITY];
+    expect(await run(["set", "durability", "async"])).toEqual({
+      status: 0,
+      out: "'alpha' IS ASYNCHRONOUS\n",
+      err: "",
+    });
+    await run(["set", "durability", "sync"]);
+    await run(["set", "durability", "SYNC", "2", "degrade"]);
+    expect(api.requests.map((request) => request.split("commands ")[1])).toEqual([
+      '{"command":"set-durability","durability":"async"}',
+      '{"command":"set-durability","durability":"sync","sync":{"k":1,"onLoss":"block"}}',
+      '{"command":"set-durability","durability":"sync","sync":{"k":2,"onLoss":"degrade"}}',
+    ]);
+    for (const words of [["async", "1"], ["sync", "0"], ["sync", "lazy"], ["both"], []]) {
+      expect((await run(["set", "durability", ...words])).err).toContain("is not understood");
+    }
+    expect(api.requests).toHaveLength(3);
+  });
+
+  it("force lasts for the session and travels with the commands that take it", async () => {
+    const done = (kind: OperationStatus["kind"]) => operation("succeeded", [], { kind });
+    api.operation = [done("datasource-welcome"), done("datasource-recover"), done("datasource-shun")];
+    const script = [
+      "expert; set force true; datasource db3 welcome; datasource db3 recover",
+      "set force false; datasource db3 shun",
+    ];
+    expect(await run(["-e", script.join(";")])).toEqual({ status: 0, out: "FORCE: true\nFORCE: false\n", err: "" });
+    expect(api.requests.map((request) => request.split("commands ")[1])).toEqual([
+      '{"command":"datasource-welcome","member":"db3","force":true}',
+      '{"command":"datasource-recover","member":"db3","force":true}',
+      '{"command":"datasource-shun","member":"db3"}',
+    ]);
+  });
+
+  it("force makes every command expert-level", async () => {
+    const { status, out, err } = await run(["-e", "set force true; switch"]);
+    expect([status, out]).toEqual([1, "FORCE: true\n"]);
+    expect(err).toContain("'switch' is an expert-level command");
+    expect(api.requests).toEqual([]);
+  });
+
+  it("--force does the same for one command, and asks too", async () => {
+    expect((await run(["datasource", "db1", "shun", "--force"])).err).toContain("add --yes");
+    expect(api.requests).toEqual([]);
+    api.operation = [operation("succeeded", [], { kind: "failover" })];
+    expect((await run(["failover", "--force", "--yes"])).status).toBe(0);
+    expect(api.requests).toEqual(['POST /v1/dataservices/alpha/commands {"command":"failover","force":true}']);
+  });
+});
+
+describe("members and ping", () => {
+  beforeEach(() => {
+    const [first, second] = api.status.datasources;
+    if (!first || !second) throw new Error("the picture has three members");
+    first.endpoint = { host: "10.0.0.11", port: 5432 };
+    second.manager = { state: "stopped" };
+    second.endpoint = null;
+  });
+
+  it("and `ls` name the versions beside their screens: when asked, and when they differ", async () => {
+    const screens = async (...words: string[]) => [await run(["ls", ...words]), await run(["members", ...words])];
+    const before = await screens();
+    const withNote = (note: string) => before.map((each) => ({ ...each, err: each.err + note }));
+    api.status.coordinator.version = "0.3.0";
+    for (const { manager } of api.status.datasources) manager.version = "0.3.0";
+    expect(await screens()).toEqual(before);
+    expect(await screens("-l")).toEqual(withNote("Versions: coordinator 0.3.0; agents 0.3.0 on db1, db2, db3.\n"));
+    api.status.datasources[1]!.manager.version = "0.2.0";
+    expect(await screens()).toEqual(withNote("Versions: coordinator 0.3.0; agents 0.3.0 on db1, db3; 0.2.0 on db2.\n"));
+  });
+
+  it("show who is there", async () => {
+    expect((await run(["members"])).out).toBe(
+      "alpha/db1(ONLINE)/10.0.0.11:5432\nalpha/db2(STOPPED)\nalpha/db3(ONLINE)/127.0.0.1:5432\n",
+    );
+    expect((await run(["ping"])).out).toBe(
+      "HOST db1/10.0.0.11: ALIVE\nHOST db2: NOT REACHABLE\nHOST db3/127.0.0.1: ALIVE\n",
+    );
+    expect(JSON.parse((await run(["ping", "--json"])).out)).toMatchObject({
+      hosts: [{ host: "db1", address: "10.0.0.11", isAlive: true }, { host: "db2", isAlive: false }, {}],
+    });
+    expect(JSON.parse((await run(["members", "--json"])).out)).toMatchObject({ members: [{ member: "db1" }, {}, {}] });
+  });
+});
+
+describe("events and operations", () => {
+  beforeEach(() => {
+    api.events = [
+      { id: 1, wallMs: Date.UTC(2026, 0, 1, 13, 0, 0, 5), kind: "founded", data: { primary: "db1", how: "adopt" } },
+      {
+        id: 2,
+        wallMs: Date.UTC(2026, 0, 1, 13, 0, 1),
+        kind: "datasource-changed",
+        data: { to: "shunned", reason: { kind: "failed-over-to", to: "db3" }, member: "db1" },
+      },
+      {
+        id: 3,
+        wallMs: Date.UTC(2026, 0, 1, 13, 0, 2),
+        kind: "command-result",
+        data: { detail: "no space\u001b[2J", members: ["db1", "db2"], op: 7 },
+      },
+    ];
+  });
+
+  it("prints a line each, over all pages", async () => {
+    expect((await run(["events"])).out.split("\n")).toEqual([
+      "1 2026-01-01 13:00:00.005 UTC founded how=adopt primary=db1",
+      "2 2026-01-01 13:00:01.000 UTC datasource-changed member=db1 reason=failed-over-to(to=db3) to=shunned",
+      '3 2026-01-01 13:00:02.000 UTC command-result detail="no space\\u001b[2J" members=[db1,db2] op=7',
+      "",
+    ]);
+    expect((await run(["events", "--after", "2"])).out).toMatch(/^3 /);
+  });
+
+  it("writes one JSON line an event and follows until interrupted", async () => {
+    let asked = 0;
+    api.override = (request) => {
+      if (request.includes("after=3") && ++asked === 1) api.events.push({ id: 4, wallMs: 0, kind: "late", data: {} });
+      return undefined;
+    };
+    const { status, out } = await run(["events", "--follow", "--json"], { interruptAt: '"late"' });
+    expect(status).toBe(0);
+    expect(
+      out
+        .trim()
+        .split("\n")
+        .map((line) => (JSON.parse(line) as { id: number }).id),
+    ).toEqual([1, 2, 3, 4]);
+  });
+
+  it("lists the operations and shows one with its transcript", async () => {
+    api.operation = [operation("failed", ["A", "B"], { code: "no-candidate" })];
+    const line = "7 failover operator failed(no-candidate) 2026-01-01 00:00:00.000 UTC (1.250 s)\n";
+    expect((await run(["operations"])).out).toBe(line);
+    expect((await run(["operations", "7"])).out).toBe(`${line}  A\n  B\n`);
+    expect(JSON.parse((await run(["operations", "--json"])).out)).toEqual({ operations: api.operation });
+    expect((await run(["operations", "8"])).status).toBe(1);
+    api.operation = [operation("failed", [], { code: "no-candidate", by: "operator:0123:Anna Berg" })];
+    expect((await run(["operations"])).out).toBe(line.replace("\n", " by Anna Berg\n"));
+  });
+
+  it("lists the older operations too, which come in pages", async () => {
+    const page = (op: number, next: number | null) => ({
+      status: 200,
+      body: { operations: [operation("succeeded", [], { op })], next },
+    });
+    api.override = (request) => (request.includes("cursor=7") ? page(6, null) : page(7, 7));
+    const numbers = (out: string) => out.split("\n").map((line) => line.split(" ")[0]);
+    expect(numbers((await run(["operations"])).out)).toEqual(["7", ""]);
+    expect(numbers((await run(["operations", "--all"])).out)).toEqual(["7", "6", ""]);
+  });
+});
+
+describe("watch", () => {
+  it("writes each changed screen once into a pipe, through an absence, until interrupted", async () => {
+    let asked = 0;
+    api.override = () => {
+      asked += 1;
+      if (asked === 3) return refuse("coordinator-unavailable", "restarting");
+      if (asked === 5) api.status = { ...api.status, policy: "maintenance" };
+      return undefined;
+    };
+    const { status, out, err } = await run(["watch", "--interval", "0.02"], { interruptAt: "MAINTENANCE" });
+    expect(status).toBe(0);
+    expect(out).toBe(SCREEN + SCREEN.replace("AUTOMATIC", "MAINTENANCE"));
+    expect(err).toContain("coordinator-unavailable");
+  });
+
+  it("ends at a failure that waiting cannot cure", async () => {
+    api.override = () => refuse("forbidden", "this token is another dataservice's");
+    expect(await run(["watch"])).toMatchObject({ status: 1, out: "" });
+  });
+});
+
+describe("create", () => {
+  it("creates the dataservice and shows the tokens", async () => {
+    const args = ["create", "beta", "--members", "db1,db2", "--primary", "db1", "--routers", "app1"];
+    const { status, out } = await run(args);
+    expect(status).toBe(0);
+    expect(out).toContain("  db1  rex_agent_beta_db1_s3cret\n  db2  rex_agent_beta_db2_s3cret\n");
+    expect(api.requests).toEqual([
+      'POST /v1/dataservices {"name":"beta","members":[{"name":"db1"},{"name":"db2"}],"primary":"db1","routers":["app1"]}',
+    ]);
+    expect(JSON.parse((await run([...args, "--json"])).out)).toMatchObject({ name: "beta" });
+    await run([...args, "--auto-rejoin"]);
+    expect(api.requests.at(-1)).toMatch(/"autoRejoin":true\}$/);
+  });
+});
+
+describe("settings", () => {
+  it("shows what is in force, and what each is for", async () => {
+    const { out } = await run(["settings"]);
+    expect(out).toMatch(/^`set NAME VALUE` changes these:\n {2}auto_rejoin +false {2}whether failed members/);
+    expect(out).toMatch(/\n {2}ttl_ms +12000 {2}how long a lease runs/);
+    expect(JSON.parse((await run(["settings", "--json"])).out)).toEqual(api.settings);
+  });
+
+  it("says which settings contradict others, though the dataservice was created with them", async () => {
+    api.settings = { ...api.settings, silentMs: 1_500 };
+    expect((await run(["settings"])).err).toBe(
+      "WARNING: silent_ms is 1500: use at least 3000: two polls and their timeouts must fit, or members fail between two polls\n",
+    );
+    expect((await run(["settings", "--json"])).err).toBe("");
+  });
+
+  it.each([["auto_rejoin"], ["autoRejoin"], ["AUTO-REJOIN"]])("is changed as %s", async (name) => {
+    expect(await run(["set", name, "True"])).toEqual({ status: 0, out: "auto_rejoin is now true\n", err: "" });
+    expect(api.requests).toEqual(['PATCH /v1/dataservices/alpha/settings {"autoRejoin":true}']);
+  });
+
+  it("tells an old dataservice of the new timing, which also raises its timeouts", async () => {
+    api.settings = MEDIUM_SETTINGS;
+    const tolerance = toleranceOf(MEDIUM_SETTINGS, "async", []);
+    api.override = (request) => (request.includes("/tolerance") ? { status: 200, body: tolerance } : undefined);
+    expect((await run(["settings"])).out).toContain("`set timing default`");
+    expect(JSON.parse((await run(["settings", "--json"])).out)).toEqual({ ...api.settings, tolerance });
+    expect((await run(["set", "timing", "default"])).out).toContain("promote_ms is now 20000\n");
+  });
+
+  it("sets a timing in one change, and names it", async () => {
+    const { out, err } = await run(["set", "timing", "FAST"]);
+    expect(out).toContain("ttl_ms is now 1800\n");
+    expect(err).toMatch(/tolerates 0\.65 s[^]*can lose 1\.8 s of commits/);
+    expect((await run(["settings"])).out).toContain("The timing is fast");
+  });
+
+  it("changes a number, and refuses what is none before anybody is asked", async () => {
+    expect((await run(["set", "stall_ms", "20000"])).out).toBe("stall_ms is now 20000\n");
+    expect(JSON.parse((await run(["set", "budget", "9", "--json"])).out)).toMatchObject({ budget: 9, stallMs: 20_000 });
+    api.requests = [];
+    expect((await run(["set", "budget", "many"])).err).toContain("budget is 'many'");
+    expect((await run(["set", "auto_rejoin", "maybe"])).err).toContain("give true or false");
+    expect((await run(["set", "no_such_setting", "1"])).err).toContain("there is no setting 'no_such_setting'");
+    expect((await run(["set", "ttl", "5000"])).err).toMatch(/without a unit.*did you mean 'ttl_ms'\?/s);
+    expect((await run(["set", "timming", "fast"])).err).toContain("did you mean 'timing'?");
+    expect((await run(["set", "budget", "1", "stall_ms"])).err).toContain("usage: set");
+    expect(api.requests).toEqual([]);
+  });
+
+  it("changes several at once, and names them as they are typed when they contradict each other", async () => {
+    expect((await run(["set", "ttl_ms", "20000", "poll_ms", "6000"])).out).toBe(
+      "ttl_ms is now 20000\npoll_ms is now 6000\n",
+    );
+    expect(api.requests).toEqual(['PATCH /v1/dataservices/alpha/settings {"ttlMs":20000,"pollMs":6000}']);
+    api.override = () => refuse("invalid-settings", "pollMs: this conflicts with ttlMs, which is 5000");
+    expect((await run(["set", "poll_ms", "6000"])).err).toContain("poll_ms: this conflicts with ttl_ms, which is 5000");
+  });
+});
+
+describe("token", () => {
+  it("writes a new one's text alone to the output, once", async () => {
+    expect(await run(["token", "create", "viewer", "--label", "grafana"])).toEqual({
+      status: 0,
+      out: "rex_viewer_alpha_k2_s3cret\n",
+      err: "Token k2 created. It is shown this once:\n",
+    });
+    expect((await run(["token", "create", "agent", "--host", "db1"])).out).toBe("rex_agent_alpha_k2_s3cret\n");
+    expect(api.requests).toEqual([
+      'POST /v1/dataservices/alpha/tokens {"kind":"viewer","label":"grafana"}',
+      'POST /v1/dataservices/alpha/tokens {"kind":"agent","host":"db1"}',
+    ]);
+  });
+
+  it("lists and revokes", async () => {
+    api.tokens = [
+      { id: "k1", kind: "agent", host: "db1", label: null, createdWallMs: Date.UTC(2026, 0, 1) },
+      { id: "k2", kind: "operator", host: null, label: null, createdWallMs: Date.UTC(2026, 0, 2) },
+    ];
+    expect((await run(["token", "ls"])).out).toBe(
+      "k1 agent db1 2026-01-01 00:00:00.000 UTC\nk2 operator - 2026-01-02 00:00:00.000 UTC\n",
+    );
+    expect(JSON.parse((await run(["token", "ls", "--json"])).out)).toEqual({ tokens: api.tokens });
+    expect(await run(["token", "revoke", "k2"])).toEqual({ status: 0, out: "Token k2 revoked\n", err: "" });
+    expect(api.requests.at(-1)).toBe("DELETE /v1/dataservices/alpha/tokens/k2");
+    expect((await run(["token", "revoke", "k3"])).status).toBe(1);
+    api.tokens = [{ id: "k2", kind: "agent", host: "db1", label: null, createdWallMs: 0 }];
+    const last = await run(["token", "revoke", "k2"]);
+    expect(last).toMatchObject({ status: 0, err: expect.stringContaining("the last token of db1") });
+  });
+});
+
+describe("webhook", () => {
+  it("writes a new one's secret alone to the output, once", async () => {
+    const args = ["webhook", "create", "https://example.com/hook", "--events", "failover-completed, failover-aborted"];
+    expect(await run(args)).toEqual({
+      status: 0,
+      out: "whsec_s3cret\n",
+      err: "Webhook w1 created. Its secret is shown this once:\n",
+    });
+    expect(api.requests).toEqual([
+      'POST /v1/dataservices/alpha/webhooks {"url":"https://example.com/hook","events":["failover-completed","failover-aborted"]}',
+    ]);
+  });
+
+  it("lists and deletes", async () => {
+    api.webhooks = [
+      { id: "w1", url: "https://example.com/hook", events: null, createdWallMs: Date.UTC(2026, 0, 1) },
+      { id: "w2", url: "https://example.com/b", events: ["founded", "late"], createdWallMs: Date.UTC(2026, 0, 1) },
+    ];
+    expect((await run(["webhook", "ls"])).out).toBe(
+      [
+        "w1 https://example.com/hook all 2026-01-01 00:00:00.000 UTC",
+        "w2 https://example.com/b founded,late 2026-01-01 00:00:00.000 UTC",
+        "",
+      ].join("\n"),
+    );
+    expect(await run(["webhook", "delete", "w1"])).toEqual({ status: 0, out: "Webhook w1 deleted\n", err: "" });
+    expect(api.requests.at(-1)).toBe("DELETE /v1/dataservices/alpha/webhooks/w1");
+  });
+
+  it("shows which are disabled, and which speak to Slack", async () => {
+    const createdWallMs = Date.UTC(2026, 0, 1);
+    const slack = {
+      id: "w1",
+      url: "https://hooks.slack.com/x",
+      events: null,
+      createdWallMs,
+      template: "slack",
+    } as const;
+    api.webhooks = [{ ...slack, disabledWallMs: createdWallMs }];
+    expect((await run(["webhook", "ls"])).out).toBe(
+      "w1 https://hooks.slack.com/x slack 2026-01-01 00:00:00.000 UTC DISABLED since 2026-01-01 00:00:00.000 UTC\n",
+    );
+    expect((await run(["webhook", "enable", "w1"])).out).toBe("Webhook w1 enabled\n");
+  });
+
+  it("lists deliveries, and sends dead ones again", async () => {
+    const delivery = {
+      n: 17,
+      eventId: 9,
+      type: "founded",
+      state: "dead",
+      tries: 83,
+      createdWallMs: Date.UTC(2026, 0, 1),
+      nextTryWallMs: null,
+      endedWallMs: Date.UTC(2026, 0, 4),
+      lastError: "answered 500",
+    } as const;
+    const delivered = { ...delivery, n: 16, state: "delivered", tries: 1, lastError: null } as const;
+    api.deliveries = { pending: [], delivered: [delivered], dead: [delivery] };
+    expect((await run(["webhook", "deliveries", "w1"])).out).toBe(
+      [
+        "16 founded delivered 2026-01-01 00:00:00.000 UTC",
+        "17 founded dead 2026-01-01 00:00:00.000 UTC (83 tries: answered 500)",
+        "",
+      ].join("\n"),
+    );
+    expect((await run(["webhook", "retry", "w1"])).out).toBe("2 deliveries are sent again\n");
+    expect((await run(["webhook", "retry", "w1", "17"])).out).toBe("1 delivery is sent again\n");
+    expect(JSON.parse((await run(["webhook", "retry", "w1", "--json"])).out)).toEqual({ retried: 2 });
+  });
+
+  it("creates one for PagerDuty, which needs no secret", async () => {
+    const url = "https://events.pagerduty.com/v2/enqueue";
+    expect(await run(["webhook", "create", url, "--routing-key", "0123456789abcdef"])).toEqual({
+      status: 0,
+      out: "",
+      err: "Webhook w1 created. See `webhook deliveries w1`.\n",
+    });
+    expect(api.requests.at(-1)).toBe(
+      `POST /v1/dataservices/alpha/webhooks {"url":"${url}","routingKey":"0123456789abcdef"}`,
+    );
+  });
+});
+
+describe("scripts", () => {
+  const FAIL = operation("succeeded", ["DataSource 'db2@alpha' set to FAILED"], { kind: "datasource-fail" });
+
+  it("run from a file and from -e, with comments, expert mode and exit", async () => {
+    api.operation = [FAIL];
+    const input = "# by hand\nexpert ; datasource db2 fail # the second\n\nls\nexit\nls\n";
+    expect(await run([], { input })).toEqual({
+      status: 0,
+      out: `DataSource 'db2@alpha' set to FAILED\n${SCREEN}`,
+      err: "",
+    });
+    api.operation = [FAIL];
+    expect((await run(["-e", "expert; datasource db2 fail; ls"])).out).toBe(
+      `DataSource 'db2@alpha' set to FAILED\n${SCREEN}`,
+    );
+  });
+
+  it("stop at the first failure with status 1", async () => {
+    const { status, out, err } = await run(["-e", "ls; datasource db2 fail; ls"]);
+    expect([status, out]).toEqual([1, SCREEN]);
+    expect(err).toContain("needs-confirmation");
+    expect(api.requests).toEqual(["GET /v1/dataservices/alpha"]);
+  });
+
+  it("stop at a word that is no command there", async () => {
+    expect(await run([], { input: "agent\nls\n" })).toMatchObject({ status: 1, out: "" });
+  });
+});
+
+/** A Node that reads no TypeScript by itself, where the machine has one. */
+const oldNode = (process.env["PATH"] ?? "")
+  .split(delimiter)
+  .map((folder) => join(folder, "node"))
+  .find(
+    (path) =>
+      existsSync(path) &&
+      Number(execFileSync(path, ["--version"], { encoding: "utf8", timeout: 5_000 }).slice(1).split(".")[0]) < 24,
+  );
+
+describe.skipIf(oldNode === undefined)("under an old Node", () => {
+  it("runs by tsx, with its status, signals and streams", async () => {
+    const node = oldNode as string;
+    expect(await run(["ls"], { node })).toEqual({ status: 0, out: SCREEN, err: "" });
+    expect((await run([], { node, input: "ls\nphysical\n" })).status).toBe(1);
+    expect(await run(["watch"], { node, interruptAt: "CONNECTIONS" })).toMatchObject({ status: 0 });
+  });
+
+  it("says the remedy where there is none", () => {
+    const entry = join(home, "rex.mjs");
+    writeFileSync(entry, readFileSync(new URL("../../../cli/rex.mjs", import.meta.url)));
+    writeFileSync(join(home, "main.ts"), "");
+    const attempt = () =>
+      execFileSync(oldNode as string, [entry, "ls"], { encoding: "utf8", stdio: "pipe", timeout: 10_000 });
+    expect(attempt).toThrow(/rex needs Node 24 or newer; this is Node [0-9.]+\.\n.*npm install/);
+  });
+});
+
+describe("why and validate", () => {
+  const FINDING = { member: "db3", code: "silent", detail: "db3 is not reporting.", remedy: "Start its agent." };
+  const READINESS: Readiness = {
+    dataservice: "alpha",
+    ready: true,
+    successor: "db2",
+    code: "",
+    detail: "If db1 fails now, db2 takes over.",
+    remedy: "",
+    members: [
+      { member: "db1", verdict: "primary", code: "", detail: "db1 is the primary.", remedy: "" },
+      { member: "db2", verdict: "successor", code: "", detail: "db2 is the first to take over.", remedy: "" },
+      { ...FINDING, verdict: "excluded" },
+    ],
+    findings: [],
+    warnings: [],
+  };
+
+  function answer(readiness: Readiness): void {
+    api.override = (line) =>
+      line === "GET /v1/dataservices/alpha/readiness" ? { status: 200, body: readiness } : undefined;
+  }
+
+  it("say what a failover would do with all members, or with one", async () => {
+    answer(READINESS);
+    const all = await run(["why"]);
+    expect(all).toMatchObject({ status: 0, err: "" });
+    expect(all.out).toBe(
+      "If db1 fails now, db2 takes over.\n\n* db1 is the primary.\n* db2 is the first to take over.\n* db3 is not reporting.\n  Start its agent.\n",
+    );
+    expect((await run(["why", "db3"])).out).toContain("* db3 is not reporting.");
+    expect((await run(["why", "db3"])).out).not.toContain("db2 is the first");
+    const unknown = await run(["why", "db9", "--json"]);
+    expect(firstError(unknown.err).remedy).toBe("its members are db1, db2, db3");
+  });
+
+  it("advise a timing without failing", async () => {
+    answer({ ...READINESS, tolerance: toleranceOf(MEDIUM_SETTINGS, "sync", []) });
+    expect(await run(["validate"])).toMatchObject({ status: 0, out: expect.stringContaining("`set timing default`") });
+  });
+
+  it("end with status 0 only if nothing would stop or hurt a failover", async () => {
+    answer(READINESS);
+    expect(await run(["validate"])).toEqual({
+      status: 0,
+      out: "alpha is ready for a failover. If db1 fails now, db2 takes over.\n",
+      err: "",
+    });
+    answer({ ...READINESS, ready: false, findings: [FINDING] });
+    expect(await run(["validate"])).toEqual({
+      status: 1,
+      out: "* db3 is not reporting.\n  Start its agent.\n",
+      err: "",
+    });
+    const { status, out } = await run(["validate", "--json"]);
+    expect([status, JSON.parse(out)]).toMatchObject([1, { ready: false, findings: [FINDING] }]);
+  });
+
+  it("say that an older coordinator knows nothing of the hosts' checks", async () => {
+    answer({ ...READINESS, warnings: undefined });
+    expect(await run(["validate"])).toMatchObject({
+      status: 0,
+      out: expect.stringContaining("\nWARNINGS:\n* No host was checked"),
+    });
+  });
+});
+
+describe("connections and routers", () => {
+  const CONNECTOR = { name: "connector@app1", host: "app1", pid: 16_305, state: "online", created: 12 } as const;
+
+  function serve(active: number): void {
+    api.status.routers = [{ ...CONNECTOR, active, targets: [{ member: "db2", created: 12, active }] }];
+    for (const datasource of api.status.datasources) {
+      datasource.connections = { created: 12, active: datasource.member === "db2" ? active : 0 };
+    }
+  }
+
+  it("are counted for a member, also by connector", async () => {
+    serve(10);
+    expect((await run(["datasource", "db2", "connections"])).out).toBe("10\n");
+    expect((await run(["datasource", "db2", "connections", "-l"])).out).toBe("10\nconnector@app1[16305] (10)\n");
+    expect((await run(["datasource", "db9", "connections"])).err).toContain("its members are");
+  });
+
+  it("are drained: the command returns when the last session has ended", async () => {
+    serve(1);
+    api.operation = [operation("succeeded", ["DataSource 'db2@alpha' set to SHUNNED"], { kind: "datasource-shun" })];
+    let asked = 0;
+    api.override = (line) => {
+      if (line === "GET /v1/dataservices/alpha" && (asked += 1) > 1) serve(0);
+      return undefined;
+    };
+    const { status, out } = await run(["datasource", "db2", "drain", "30"]);
+    expect([status, out]).toEqual([0, "DataSource 'db2@alpha' set to SHUNNED\nNO CONNECTIONS ARE LEFT ON 'db2'\n"]);
+    expect(api.requests[0]).toContain('{"command":"datasource-shun","member":"db2","drainMs":30000}');
+    expect(asked).toBe(2);
+  });
+
+  it.each([["app1"], ["connector@app1"], ["connector@app1[16305]"], ["*"]])("router %s offline", async (typed) => {
+    serve(1);
+    let asked = 0;
+    api.override = (line) => {
+      if (line.startsWith("PATCH")) return { status: 200, body: { order: "offline" } };
+      // The connector has heard of the order when it reports so.
+      if ((asked += 1) > 2) api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0 }];
+      return undefined;
+    };
+    const { status, out } = await run(["router", typed, "offline"]);
+    expect([status, out]).toEqual([0, "Router 'connector@app1' is now OFFLINE\n"]);
+    expect(api.requests).toContain('PATCH /v1/dataservices/alpha/routers/app1 {"order":"offline"}');
+    expect(api.requests.at(-1)).toBe("GET /v1/dataservices/alpha");
+  });
+
+  it.each([["router app1"], ["datasource db2"]])("%s drain says that sessions remain", async (target) => {
+    serve(3);
+    api.override = (line) => (line.startsWith("PATCH") ? { status: 200, body: { order: "drain" } } : undefined);
+    const drain = (...flags: string[]) => {
+      api.operation = [operation("succeeded", [], { kind: "datasource-shun" })];
+      return run(["--wait", "1", ...target.split(" "), "drain", ...flags]);
+    };
+    const err = expect.stringMatching(/is not drained: 3 sessions remain/);
+    expect(await drain()).toMatchObject({ status: 0, err });
+    expect(await drain("--strict")).toMatchObject({ status: 1, err });
+    serve(0);
+    api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0 }];
+    expect(await drain("--strict")).toMatchObject({ status: 0, err: "" });
+  });
+
+  it("router app1 drain does not take a silent connector for a drained one", async () => {
+    serve(1);
+    api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0 }];
+    const answer = { status: 200, body: { order: "drain" }, headers: { "Interrex-Unconfirmed": "app1" } };
+    api.override = (line) => (line.startsWith("PATCH") ? answer : undefined);
+    expect(await run(["router", "app1", "drain"])).toMatchObject({
+      out: "Router 'connector@app1' is now to be OFFLINE, and has not reported that yet\n",
+      err: expect.stringContaining("WARNING: not confirmed by app1."),
+    });
+    expect(await run(["--json", "router", "app1", "drain"])).toMatchObject({
+      out: '{"hosts":["app1"],"order":"drain","isDrained":false}\n',
+      err: '{"unconfirmed":["app1"]}\n',
+    });
+    expect(await run(["router", "app1", "drain", "--strict"])).toMatchObject({ status: 1 });
+  });
+});

@@ -1,0 +1,36 @@
+/** Files with lines for pg_hba.conf, as people bring them. */
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, expect, test } from "vitest";
+import { readRules } from "../../../cli/rules-file.ts";
+
+const LINES = ["# Büro", "host\tshop app 10.0.0.0/8 scram-sha-256"];
+const directory = mkdtempSync(join(tmpdir(), "rules-"));
+afterAll(() => rmSync(directory, { recursive: true }));
+
+function read(bytes: Buffer | string): Promise<string[]> {
+  writeFileSync(join(directory, "rules"), bytes);
+  return readRules(join(directory, "rules"));
+}
+
+test.each<[string, Buffer | string]>([
+  ["no last line break", LINES.join("\n")],
+  ["CRLF and a byte order mark", `\ufeff${LINES.join("\r\n")}\r\n\r\n`],
+  ["UTF-16 of PowerShell", Buffer.from(`\ufeff${LINES.join("\r\n")}\r\n`, "utf16le")],
+  ["UTF-16 without a mark", Buffer.from(LINES.join("\n"), "utf16le")],
+  ["UTF-16, big-endian", Buffer.from(`\ufeff${LINES.join("\n")}`, "utf16le").swap16()],
+])("%s", async (_, bytes) => {
+  expect(await read(bytes)).toEqual(LINES);
+});
+
+test.each<[string, Buffer | string]>([
+  ["has no rule", ""],
+  ["has no rule", "# only a comment\n"],
+  ["is not text in UTF-8", Buffer.from(LINES.join("\n"), "latin1")],
+  ["is larger than", "x".repeat(200_000)],
+  ["has more than 500 lines", "x\n".repeat(501)],
+  ["characters in line 2", `x\n${"x".repeat(1_001)}`],
+])("a file that %s is refused", async (why, bytes) => {
+  await expect(read(bytes)).rejects.toThrow(why);
+});

@@ -1,0 +1,52 @@
+/** docs/operate/monitoring.md, the alerts and the dashboard speak of the metrics that there are, and of all of them. */
+import { readFileSync } from "node:fs";
+import { describe, expect, test } from "vitest";
+import { METRICS as OF_AGENTS } from "../../../agent/member/monitoring/metrics.ts";
+import { CHECKS } from "../../../agent/member/monitoring/checks.ts";
+import { METRICS as OF_COORDINATOR } from "../../../worker/http/metrics.ts";
+
+const ROOT = new URL("../../../", import.meta.url);
+const read = (path: string): string => readFileSync(new URL(path, ROOT), "utf8");
+const PAGE = read("docs/operate/monitoring.md") + read("docs/reference/metrics.md");
+const NAMES = new Set([...OF_COORDINATOR, ...OF_AGENTS].map(({ name }) => name));
+
+/** What stands between backticks in the first cells of a section's tables. */
+function firstCells(heading: string): string[] {
+  const [, rest = ""] = PAGE.split(new RegExp(`^#+ ${heading}$`, "m"));
+  const [section = ""] = rest.split(/^#+ /m);
+  const cells = [...section.matchAll(/^\| (`[^|]*`) \|/gm)].map(([, cell = ""]) => cell);
+  return cells.flatMap((cell) => [...cell.matchAll(/`([^`]+)`/g)].map(([, word = ""]) => word));
+}
+
+function sorted(words: Iterable<string>): string[] {
+  return [...new Set(words)].toSorted();
+}
+
+describe("the manual of monitoring", () => {
+  test("has every metric, and no other", () => {
+    const coordinators = firstCells("The coordinator's metrics").filter((word) => word.startsWith("interrex_"));
+    expect(sorted(coordinators)).toEqual(sorted(OF_COORDINATOR.map(({ name }) => name)));
+    expect(sorted(firstCells("The agents' metrics"))).toEqual(sorted(OF_AGENTS.map(({ name }) => name)));
+  });
+
+  test("has every alert with its severity, and no other", () => {
+    const rules = [...read("monitoring/alerts.yml").matchAll(/- alert: (\w+)[^]*?severity: (\w+)/g)];
+    expect(rules.length).toBeGreaterThan(10);
+    expect(sorted(firstCells("Alerts"))).toEqual(sorted(rules.map(([, name = ""]) => name)));
+    expect(rules.filter(([, name, severity]) => !PAGE.includes(`| \`${name}\` | ${severity} |`))).toEqual([]);
+  });
+
+  test("has every path that load balancers may ask, and no other", () => {
+    const paths = firstCells("Load balancers").map((path) => path.split("?")[0] ?? "");
+    expect(sorted(paths)).toEqual(sorted(CHECKS));
+  });
+});
+
+test.each(["monitoring/alerts.yml", "monitoring/dashboard.json", "test/unit/monitoring/alerts.test.yml"])(
+  "%s asks for metrics that exist",
+  (path) => {
+    const asked = read(path).match(/\binterrex_\w+/g) ?? [];
+    expect(asked.length).toBeGreaterThan(10);
+    expect(asked.filter((name) => !NAMES.has(name.replace(/_(?:sum|count)$/, "")))).toEqual([]);
+  },
+);

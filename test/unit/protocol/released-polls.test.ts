@@ -1,0 +1,23 @@
+/** Polls of released agents are understood, and what those agents accept as a reply is known. */
+import { describe, expect, test } from "vitest";
+import { zPoll } from "#shared/protocol/wire.ts";
+import { readExchanges, RELEASED, replySchema } from "../../fixtures/released/read.ts";
+
+describe.each(RELEASED)("version %s", (version) => {
+  const exchanges = readExchanges(version);
+
+  test("every recorded poll is parsed with all that it says", () => {
+    for (const { poll } of exchanges) expect(zPoll.parse(poll)).toMatchObject(poll);
+  });
+
+  test("its agents accept the recorded replies, and none with a field, a command or a policy they do not know", () => {
+    const schema = replySchema(version);
+    const accepts = (reply: unknown): boolean => schema.safeParse(reply).success;
+    for (const { reply } of exchanges) expect(accepts(reply)).toBe(true);
+    const reply = exchanges.find((exchange) => exchange.reply.lease !== null)?.reply;
+    expect(accepts({ ...reply, news: 1 })).toBe(false);
+    expect(accepts({ ...reply, lease: { ...reply?.lease, news: 1 } })).toBe(false);
+    expect(accepts({ ...reply, commands: [{ kind: "news", id: "1", op: 1, epoch: 1, deadlineMs: 1 }] })).toBe(false);
+    expect(accepts({ ...reply, policy: "news" })).toBe(false);
+  });
+});

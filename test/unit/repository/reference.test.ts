@@ -1,0 +1,232 @@
+/** docs/reference/ says what the tables of the code say. `npm run docs` rewrites its generated parts. */
+import { globSync, readFileSync } from "node:fs";
+import { basename, join } from "node:path";
+import { expect, test } from "vitest";
+import type * as z from "zod";
+import { type CommandRow, OPERATOR_CHANGES, OPERATOR_COMMANDS, POSTCONDITIONS } from "#shared/domain/commands.ts";
+import { BOOTSTRAP_PROBLEMS, COORDINATOR_PROBLEMS, FORECASTS, RISKS } from "#shared/domain/problems/dataservice.ts";
+import { problemOf, type Row } from "#shared/domain/problems/declare.ts";
+import { MEMBER_PROBLEMS, REFUSALS, STATES } from "#shared/domain/problems/members.ts";
+import { OUTAGES, PRIMARY_PROBLEMS } from "#shared/domain/problems/primary.ts";
+import { ERRANT_PROBLEMS, SERVER_PROBLEMS, UNLOGGED_PROBLEMS } from "#shared/domain/problems/servers.ts";
+import { CONFIG_PROBLEMS } from "#shared/domain/problems/config.ts";
+import { STREAM_PROBLEMS } from "#shared/domain/problems/streams.ts";
+import { SETTINGS, typedName } from "#shared/domain/settings.ts";
+import { lostHostMs, secondsText, type Timing, TIMING_NAMES, TIMINGS, toleranceMs } from "#shared/domain/timing.ts";
+import type { DatasourceStatus } from "#shared/protocol/api.ts";
+import { ERRORS } from "#shared/protocol/errors.ts";
+import { TOPICS } from "#shared/protocol/event-filter.ts";
+import { TABLES, zConfig } from "../../../agent/config/keys.ts";
+import { type CommandSpec, usageOf } from "../../../cli/commands/command.ts";
+import { COMMANDS } from "../../../cli/commands/table.ts";
+import { renderCommandHelp } from "../../../cli/render/help.ts";
+import { reasonText } from "../../../cli/render/reason.ts";
+import { pagesBeside } from "../../../packaging/manual.ts";
+import { EVENTS } from "../../../worker/object/events.ts";
+import { ROOT } from "../../support/runner/suites.ts";
+import { BACKUP_WARNINGS, SITE_PROBLEMS } from "#shared/domain/problems/disasters.ts";
+import { DIFFERENCES } from "#shared/domain/problems/differences.ts";
+import { ADOPTION_PROBLEMS, WATCH_PROBLEMS } from "#shared/domain/problems/watch.ts";
+
+const code = (text: string): string => `\`${text}\``;
+
+function table(head: string[], rows: string[][]): string {
+  const line = (cells: string[]): string => `| ${cells.map((cell) => cell.replaceAll("|", "\\|")).join(" | ")} |`;
+  return [line(head), `|${"---|".repeat(head.length)}`, ...rows.map(line)].join("\n");
+}
+
+function problems(rows: Record<string, Row>, nameOf = code): string {
+  const lines = Object.entries(rows).map(([name, { note, example, severity: rule }]) => {
+    const { severity, detail, remedy } = problemOf(rows, name, example as never);
+    return [nameOf(name), typeof rule === "string" ? severity : `${severity} here`, `${detail} ${remedy}`.trim(), note];
+  });
+  return table(["code", "severity", "what it says, for example", "note"], lines);
+}
+
+function stateOnScreen(cause: string): string {
+  if (cause === "offline") return `${code(cause)}: \`OFFLINE\``;
+  const datasource = { member: "db2", reason: { kind: cause, to: "db2" }, cause } as unknown as DatasourceStatus;
+  return `${code(cause)}: ${code(`(${reasonText(datasource, "alpha")})`)}`;
+}
+
+const FOR_SETUP = new Set([
+  "create",
+  "adopt",
+  "delete",
+  "member",
+  "token",
+  "webhook",
+  "agent",
+  "coordinator",
+  "restored",
+  "takeover",
+]);
+
+const FOR_RECOVERY = new Set(["datasource", "replicator", "site", "backup", "backups"]);
+
+function commands(specs: CommandSpec[]): string {
+  const sections = specs.map(
+    (spec) =>
+      `## ${spec.name}\n\n\`\`\`\n${renderCommandHelp(spec).replace(`usage: ${usageOf(spec)}`, usageOf(spec))}\`\`\``,
+  );
+  return sections.join("\n\n");
+}
+
+function keys(schema: z.ZodObject): string {
+  const rows = Object.entries<z.ZodType>(schema.shape).filter(([key]) => !TABLES[key] || schema !== zConfig);
+  const lines = rows.map(([key, type]) => {
+    const { success, data } = type.safeParse(undefined);
+    return [code(key), success ? (JSON.stringify(data) ?? "") : "required", type.description ?? "undefined"];
+  });
+  return table(["key", "default", "meaning"], lines);
+}
+
+const COMMON_SETTINGS = [
+  "autoRejoin",
+  "autoRebuild",
+  "transactionWaitMs",
+  "maxLatencyMs",
+  "maxLossBytes",
+  "maxLossTransactions",
+  "siteFailover",
+  "syncSite",
+  "maxBackupAgeMs",
+  "verifyBackupEveryMs",
+  "allowedDifferences",
+];
+const TIMING_SETTINGS = Object.keys(TIMINGS.fast);
+
+function settings(names: string[]): string {
+  return table(
+    ["setting", "type", "default", "at least", "changed", "meaning"],
+    Object.entries(SETTINGS)
+      .filter(([key]) => names.includes(key))
+      .map(([key, row]) => [
+        code(typedName(key)),
+        row.type,
+        JSON.stringify(row.default),
+        String(row.min ?? ""),
+        row.anyTime ? "at any time" : "between operations",
+        row.meaning,
+      ]),
+  );
+}
+
+function byDurability(msOf: typeof toleranceMs, timing: Timing): string {
+  return `${secondsText(msOf(timing, "async"))} / ${secondsText(msOf(timing, "sync"))}`;
+}
+
+const DECISIONS = "docs/internals/decisions/README.md";
+
+const PARTS: Record<string, () => string> = {
+  commands: () => commands(COMMANDS.filter(({ name }) => !FOR_SETUP.has(name) && !FOR_RECOVERY.has(name))),
+  "commands-recovery": () => commands(COMMANDS.filter(({ name }) => FOR_RECOVERY.has(name))),
+  "commands-setup": () => commands(COMMANDS.filter(({ name }) => FOR_SETUP.has(name))),
+  "settings-common": () => settings(COMMON_SETTINGS),
+  "settings-timing": () => settings(TIMING_SETTINGS),
+  timings: () =>
+    table(
+      [
+        "`rex set timing`",
+        "tolerates, async / sync",
+        "waits for a lost host, async / sync",
+        "window of asynchronous loss",
+      ],
+      Object.entries(TIMINGS).map(([name, timing]) => [
+        code(name),
+        byDurability(toleranceMs, timing),
+        byDurability(lostHostMs, timing),
+        secondsText(timing.ttlMs),
+      ]),
+    ),
+  "timing-values": () =>
+    table(
+      ["setting", ...TIMING_NAMES.map(code)],
+      TIMING_SETTINGS.map((key) =>
+        [code(typedName(key))].concat(TIMING_NAMES.map((name) => String(TIMINGS[name][key as keyof Timing]))),
+      ),
+    ),
+  settings: () =>
+    settings(Object.keys(SETTINGS).filter((key) => ![...COMMON_SETTINGS, ...TIMING_SETTINGS].includes(key))),
+  decisions: () =>
+    pagesBeside(DECISIONS)
+      .map(({ title, path }) => `- [${title}](${basename(path)})`)
+      .join("\n"),
+  "agent-toml": () =>
+    Object.entries<z.ZodType>(zConfig.shape).reduce(
+      (text, [name, { description }]) =>
+        TABLES[name] ? `${text}\n\n## [${name}]\n\n${description}\n\n${keys(TABLES[name])}` : text,
+      keys(zConfig),
+    ),
+  outages: () => problems(OUTAGES),
+  primary: () => problems(PRIMARY_PROBLEMS),
+  coordinator: () => problems(COORDINATOR_PROBLEMS),
+  states: () => problems(STATES, stateOnScreen),
+  members: () => problems({ ...MEMBER_PROBLEMS, ...CONFIG_PROBLEMS }),
+  streams: () => problems(STREAM_PROBLEMS),
+  refusals: () => problems(REFUSALS),
+  servers: () => problems({ ...SERVER_PROBLEMS, ...ERRANT_PROBLEMS, ...UNLOGGED_PROBLEMS }),
+  watched: () => problems(WATCH_PROBLEMS),
+  adoption: () => problems(ADOPTION_PROBLEMS),
+  bootstrap: () => problems(BOOTSTRAP_PROBLEMS),
+  forecasts: () => problems(FORECASTS),
+  risks: () => problems({ ...RISKS, ...DIFFERENCES }),
+  sites: () => problems(SITE_PROBLEMS),
+  backups: () => problems(BACKUP_WARNINGS),
+  events: () => {
+    const kinds = (topic: string, isInternal: boolean) =>
+      Object.entries(EVENTS).flatMap(([kind, row]) =>
+        row[0] === topic && row.length > 2 === isInternal ? code(kind) : [],
+      );
+    return table(
+      ["topic", "kinds", "internal kinds"],
+      TOPICS.map((topic) => [code(topic), kinds(topic, false).join(", "), kinds(topic, true).join(", ")]),
+    );
+  },
+  "operator-commands": () =>
+    table(
+      ["command", "fields", "what it does", "when it has succeeded"],
+      Object.entries<CommandRow>(OPERATOR_COMMANDS).map(([name, { takes, summary, ensures }]) => [
+        code(name),
+        takes.map(code).join(", "),
+        summary,
+        ensures.map((each) => POSTCONDITIONS[each]).join(" "),
+      ]),
+    ),
+  "operator-changes": () =>
+    table(
+      ["in the console", "when it has succeeded"],
+      Object.values(OPERATOR_CHANGES).map(({ typed, ensures }) => [
+        code(typed),
+        ensures.map((each) => POSTCONDITIONS[each]).join(" "),
+      ]),
+    ),
+  errors: () =>
+    table(
+      ["code", "status", "retryable", "title"],
+      Object.entries(ERRORS).map(([name, { status, retryable, title }]) => [
+        code(name),
+        String(status),
+        retryable ? "yes" : "",
+        title,
+      ]),
+    ),
+};
+
+const GENERATED = /<!-- generated: ([\w-]+) -->[^]*?<!-- end -->/g;
+const PAGES = globSync(["docs/reference/*.md", DECISIONS, "README.md", "docs/operate/switching.md"], { cwd: ROOT });
+const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
+
+test.each(PAGES)("%s is current", async (path) => {
+  const page = read(path).replaceAll(
+    GENERATED,
+    (_, name: string) => `<!-- generated: ${name} -->\n\n${PARTS[name]?.()}\n\n<!-- end -->`,
+  );
+  expect(page).not.toMatch(/\bundefined\b/);
+  await expect(page).toMatchFileSnapshot(join(ROOT, path));
+});
+
+test("every table has a page", () => {
+  const shown = PAGES.flatMap((path) => [...read(path).matchAll(GENERATED)].map(([, name]) => name));
+  expect(new Set(shown)).toEqual(new Set(Object.keys(PARTS)));
+});

@@ -1,0 +1,92 @@
+/** docs/reference/requirements.md lists the tables of requirements as the code has them. `npm run docs` rewrites it. */
+import { readFileSync } from "node:fs";
+import { expect, test } from "vitest";
+import { withCode } from "#shared/protocol/released-checks.ts";
+import { HOST_REQUIREMENTS } from "../../../agent/tools/check/check.ts";
+import { ANSWERS, EMPTY, FIRST, type OwnChecks, PROGRAM, RUNNING } from "../../../agent/engine/binlog/check.ts";
+import { limitRows } from "../../../agent/engine/binlog/limits.ts";
+import { BACKUP_PROGRAM } from "../../../agent/backup/mariadb/driver.ts";
+import { MARIADB_CHECKS } from "../../../agent/engine/mariadb/check.ts";
+import { CLONE_LOADED } from "../../../agent/backup/mysql/driver.ts";
+import { MYSQL_CHECKS } from "../../../agent/engine/mysql/check.ts";
+import { MARIADB_CONDITIONS } from "../../../agent/engine/mariadb/conditions.ts";
+import { MYSQL_CONDITIONS } from "../../../agent/engine/mysql/conditions.ts";
+import { PGBACKREST } from "../../../agent/backup/postgres/check.ts";
+import { POSTGRES_REQUIREMENTS } from "../../../agent/engine/postgres/check/check.ts";
+import { POSTGRES_CONDITIONS } from "../../../agent/engine/postgres/conditions.ts";
+import { AT_SETUP } from "../../../agent/tools/setup/postgres/requirements.ts";
+import { type Declared, failing, judge, lineOf, well } from "../../../agent/engine/requirements.ts";
+
+type Rows = readonly Declared[];
+
+function watched({ everyProbe, periodic }: Record<"everyProbe" | "periodic", Rows>): Record<string, Rows> {
+  return { "The conditions, which the agent also watches": [...everyProbe, ...periodic] };
+}
+
+function checked(engine: "mariadb" | "mysql", { empty, running }: OwnChecks): Record<string, Rows> {
+  return {
+    "The running server": [ANSWERS, ...FIRST, ...running, ...RUNNING],
+    "Its variables": limitRows(engine),
+    "A host without data": [EMPTY, PROGRAM, ...empty],
+  };
+}
+
+/** By their headings. */
+const TABLES: Record<string, Record<string, Rows>> = {
+  "Every host": HOST_REQUIREMENTS,
+  PostgreSQL: {
+    ...POSTGRES_REQUIREMENTS,
+    ...watched(POSTGRES_CONDITIONS),
+    pgBackRest: PGBACKREST,
+    "Setup, where the check cannot judge yet": AT_SETUP,
+  },
+  MariaDB: { ...checked("mariadb", MARIADB_CHECKS), ...watched(MARIADB_CONDITIONS), Backups: [BACKUP_PROGRAM] },
+  MySQL: { ...checked("mysql", MYSQL_CHECKS), ...watched(MYSQL_CONDITIONS), Backups: [CLONE_LOADED] },
+};
+const GROUPS = Object.values(TABLES).flatMap((table) => Object.values(table));
+const REFERENCE = new URL("../../../docs/reference/", import.meta.url).pathname;
+const NOTES = { meets: " Setup arranges it.", stops: " Setup refuses to go on without it." };
+
+function rowOf({ code, line = code, must, setup }: Declared): string {
+  const name = line === code || line === "*" ? "" : `\`${line}\``;
+  return `| \`${code}\` | ${name} | ${must.replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase()).replace(/\.?$/, ".")}${setup ? NOTES[setup] : ""} |\n`;
+}
+
+function groupOf([facts, rows]: [string, Rows]): string {
+  return `\n| ${facts} | line | what must hold |\n|---|---|---|\n${rows.map(rowOf).join("")}`;
+}
+
+test("the page has the rows of the code", async () => {
+  const page = `${REFERENCE}requirements.md`;
+  const [introduction] = readFileSync(page, "utf8").split("\n## ");
+  const sections = Object.entries(TABLES).map(
+    ([title, table]) => `\n## ${title}\n${Object.entries(table).map(groupOf).join("")}`,
+  );
+  await expect(introduction + sections.join("")).toMatchFileSnapshot(page);
+});
+
+test("a code stands for one row of its group", () => {
+  for (const rows of GROUPS) {
+    const codes = rows.map(({ code }) => code);
+    expect(codes.filter((code, at) => codes.indexOf(code) !== at || !/^[a-z][a-z\d-]*$/.test(code))).toEqual([]);
+  }
+});
+
+test.each(["fail", "warning"] as const)("a %s repeats the same problems as that of a released agent", (level) => {
+  const lines = GROUPS.flat().map((row) => lineOf(row, { level, found: "", subject: "db2" }));
+  const known = lines.filter(({ name }) => withCode({ name, level }).sameAs.length > 0);
+  expect(known.length).toBeGreaterThan(5);
+  expect(known).toMatchObject(known.map(({ name }) => withCode({ name, level })));
+});
+
+test("a row that cannot be judged says so, and the others count", async () => {
+  const rows = [
+    { code: "broken", must: "", judge: () => Promise.reject(new Error("no answer")) },
+    { code: "absent", must: "", judge: () => [] },
+    { code: "each", line: "slot *", must: "", judge: () => ({ ...well("kept"), subject: "$&" }) },
+  ];
+  expect(await judge(rows, null, failing)).toEqual([
+    { code: "broken", name: "broken", ok: false, level: "fail", detail: "could not be checked: no answer" },
+    { code: "each", name: "slot $&", subject: "$&", ok: true, level: "ok", detail: "kept" },
+  ]);
+});

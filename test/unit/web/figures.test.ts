@@ -1,0 +1,50 @@
+/** What a member's card says. */
+import { expect, it } from "vitest";
+import type { EngineName, Position } from "#shared/domain/position.ts";
+import type { DatasourceStatus } from "#shared/protocol/api.ts";
+import { figuresOf, stateOf } from "../../../worker/web/format.ts";
+import { datasource, status } from "../cli/statuses.ts";
+
+function figures(given: Partial<DatasourceStatus>): Record<string, string> {
+  const member = datasource("db1", given);
+  return Object.fromEntries(figuresOf(member, status({ datasources: [member] })));
+}
+
+const at = (engine: EngineName): Position => ({ engine, systemId: "1", timeline: 1, lsn: "0/3000060", history: [] });
+
+it.each([
+  ["postgres", "PostgreSQL", "0/3000060"],
+  ["mariadb", "MariaDB", "transaction 50331744"],
+  ["mysql", "MySQL", "transaction 50331744"],
+] as const)(
+  "a server of %s is called by its name, and its log has the positions that it knows",
+  (engine, title, place) => {
+    const online = { state: "online", engine, version: "10.11.6" } as const;
+    expect(figures({ dataserver: online, position: at(engine) })).toMatchObject({
+      [title]: "10.11.6",
+      Position: place,
+    });
+    expect(figures({ dataserver: { ...online, state: "unknown" } })).toMatchObject({
+      [title]: "does not answer",
+      Position: "unknown",
+    });
+  },
+);
+
+it("names the version of an agent while it reports", () => {
+  expect(figures({ manager: { state: "online", version: "0.2.0" } })["Agent"]).toBe("0.2.0");
+  expect(figures({ manager: { state: "stopped", version: "0.2.0" } })["Agent"]).toBe("not reporting");
+});
+
+it.each<[string, Partial<DatasourceStatus>]>([
+  ["ONLINE", {}],
+  ["SILENT", { manager: { state: "stopped" } }],
+  ["STOPPED", { dataserver: { state: "stopped", engine: "postgres", version: "" } }],
+  ["NO ANSWER", { dataserver: { state: "unknown", engine: "postgres", version: "" } }],
+  ["UNKNOWN", { isUnknown: true }],
+  ["FAILED", { state: "failed", manager: { state: "stopped" } }],
+])("a member is shown as %s by what is observed", (word, given) => {
+  const member = datasource("db1", given);
+  expect(stateOf(member, status({ datasources: [member] })).word).toBe(word);
+  expect("In this state for" in figures(given)).toBe(word === "ONLINE" || word === "FAILED");
+});

@@ -1,0 +1,146 @@
+/** What the page offers: each command as the console types it, and none that forces anything. */
+import { describe, expect, it } from "vitest";
+import { problemOf } from "#shared/domain/problems/declare.ts";
+import { MEMBER_PROBLEMS } from "#shared/domain/problems/members.ts";
+import { zOperatorCommand, type Status } from "#shared/protocol/api.ts";
+import type { IncidentLine } from "#shared/protocol/incidents.ts";
+import { lossLines } from "../../../worker/web/losses.ts";
+import { memberOrders, orderOf, serviceOrders } from "../../../worker/web/orders.ts";
+import { summarize, verdictOf } from "../../../worker/web/verdict.ts";
+import { datasource, FAILOVER_ABORTED, router, status } from "../cli/statuses.ts";
+
+const HEALTHY = status({
+  datasources: [datasource("db1", { role: "primary", writable: true }), datasource("db2", {}), datasource("db3", {})],
+});
+const SHUNNED = status({
+  datasources: [
+    datasource("db1", { role: "primary" }),
+    datasource("db2", { state: "shunned", reason: { kind: "manually-shunned" } }),
+    datasource("db3", { state: "offline" }),
+  ],
+});
+const words = (orders: { words: string }[]) => orders.map((order) => order.words);
+
+describe("the page offers", () => {
+  it("for a healthy dataservice to move the primary, and to take replicas out", () => {
+    expect(words(serviceOrders(HEALTHY))).toEqual(["switch"]);
+    expect(words(memberOrders("db1", HEALTHY))).toEqual([]);
+    expect(words(memberOrders("db2", HEALTHY))).toEqual(["switch to db2", "datasource db2 shun"]);
+  });
+
+  it("to bring back who is out", () => {
+    expect(words(memberOrders("db2", SHUNNED))).toEqual(["datasource db2 recover", "datasource db2 welcome"]);
+    expect(words(memberOrders("db3", SHUNNED))).toEqual(["datasource db3 online", "datasource db3 shun"]);
+    expect(words(serviceOrders(SHUNNED))).toEqual(["switch", "recover"]);
+  });
+
+  it("a failover where there is no primary", () => {
+    expect(words(serviceOrders(FAILOVER_ABORTED))).toEqual(["failover", "recover"]);
+  });
+
+  it("commands that the coordinator knows, each with what it will do", () => {
+    const typed = ["switch", "switch to db2", "failover", "failover to db2", "recover", "set policy manual"];
+    const verbs = ["recover", "online", "shun", "welcome"].map((verb) => `datasource db2 ${verb}`);
+    for (const each of [...typed, ...verbs]) {
+      const order = orderOf(each, HEALTHY);
+      expect(order?.words).toBe(each);
+      expect(order?.effects.join(" ")).toMatch(/\w/);
+      const command = zOperatorCommand.parse(order?.command);
+      expect("force" in command && command.force).toBe(false);
+    }
+  });
+
+  it.each([
+    "failover --force",
+    "datasource db9 recover",
+    "datasource db2 provision",
+    "datasource MEMBER shun",
+    "set policy none",
+    "switch db2",
+    "select pg_wal_replay_resume()",
+    "restored",
+    "",
+  ])("no button for `%s`", (text) => {
+    expect(orderOf(text, HEALTHY)).toBeNull();
+  });
+});
+
+const problem = (code: string, member: string | null = null) => ({ code, member, detail: "", remedy: "" });
+
+describe("the first line of the page", () => {
+  it.each<[string, string, Partial<Status>]>([
+    ["good", "Clients can write to db1", {}],
+    ["good", "Clients can write to db1", { problems: [problem("disk-full", "db2")] }],
+    ["bad", "Writes to db1 may hang", { problems: [problem("commits-wait")] }],
+    ["bad", "Nobody can write", { problems: [problem("primary-not-writable", "db1")] }],
+    ["bad", "No member is reporting to the coordinator", { problems: [problem("no-member-heard", null)] }],
+    ["busy", "This is the standby coordinator", { coordinator: { ...HEALTHY.coordinator, standing: "standby" } }],
+    ["bad", "The standby cannot take over: writes may have stopped", { problems: [problem("standby-waits")] }],
+    ["busy", "Writes may have stopped: db1 is silent", { problems: [problem("primary-silent", "db1")] }],
+    ["busy", "The primary is being moved", { operation: { op: 2, kind: "switch", step: "draining" } }],
+    ["busy", "Clients wait for a new primary", { primary: null, problems: [problem("failover-under-way")] }],
+    ["bad", "Nobody can write", { primary: null, problems: [problem("no-candidate")] }],
+    ["busy", "alpha has not started yet", { founded: false, primary: null }],
+  ])("is %s: %s", (tone, headline, given) => {
+    expect(verdictOf({ ...HEALTHY, ...given })).toEqual({ tone, headline });
+  });
+});
+
+it("the question before a switch names the sessions that this switch would cut", () => {
+  const cut = { reason: "locks", detail: "they hold locks", remedy: "Release them." };
+  const wouldCut = [
+    { ...cut, count: 2 },
+    { ...cut, count: 5, target: "db3" },
+  ];
+  const kept = { ...HEALTHY, routers: [{ ...router("app1", 1, 7), keepsSessions: true, wouldCut }] };
+  const cutBy = (typed: string) => orderOf(typed, kept)?.effects.filter((effect) => effect.includes("would cut"));
+  expect(cutBy("switch to db2")).toEqual([
+    "A switch would cut 2 sessions through app1: they hold locks (locks). Release them.",
+  ]);
+  expect([cutBy("switch to db3")?.length, cutBy("switch")?.length]).toEqual([2, 2]);
+});
+
+describe("what was lost", () => {
+  const { example } = MEMBER_PROBLEMS["writes-lost"];
+  const withLoss = (facts: object): Status => ({
+    ...HEALTHY,
+    problems: [problemOf(MEMBER_PROBLEMS, "writes-lost", { ...example, ...facts } as never)],
+  });
+  const incident = (verdict: string, toWallMs: number | null) => ({ toWallMs, loss: { verdict } }) as IncidentLine;
+
+  it.each<[object, string, string]>([
+    [{}, "bad", "Writes were lost on db1: 2 commits"],
+    [{ causes: ["it was reset"] }, "bad", "Writes were lost on db1: 2 commits. Its log may not hold them all"],
+    [
+      { reports: ["a clone. It had 3 errant transactions: 0-1-7"] },
+      "bad",
+      "Writes were lost on db1: 3 errant transactions",
+    ],
+    [{ losses: ["5 bytes", "7 bytes"] }, "bad", "Writes were lost on db1: 5 bytes, and 7 bytes"],
+    [
+      { losses: ["an unknown amount"], reports: [], isCertain: false },
+      "warn",
+      "Writes may have been lost on db1: an unknown amount",
+    ],
+  ])("is one line, also in the overview and after a harmless incident: %j", (facts, tone, text) => {
+    expect(lossLines(withLoss(facts), incident("none", null))).toEqual([{ tone, text }]);
+    expect(summarize(withLoss(facts))).toMatchObject({ tone, headline: `Clients can write to db1. ${text}` });
+  });
+
+  it("in an earlier incident is not taken for the loss of an outage that goes on", () => {
+    const outage = { ...incident("unknown", null), oldPrimary: "db3" };
+    expect(lossLines(withLoss({}), outage).map(({ text }) => text)).toEqual([
+      "Not known yet whether writes were lost in this incident",
+      "Earlier: Writes were lost on db1: 2 commits",
+    ]);
+  });
+
+  it("is otherwise the verdict on the last incident, for a day", () => {
+    const now = { ...HEALTHY, wallMs: 100_000_000 };
+    expect(lossLines(now, incident("none", 99_820_000))).toEqual([
+      { tone: "good", text: "Nothing was lost in the incident 3 min ago" },
+    ]);
+    expect(lossLines(now, incident("unknown", null))).toMatchObject([{ tone: "warn" }]);
+    expect(lossLines(now, incident("certain", 0))).toEqual([]);
+  });
+});

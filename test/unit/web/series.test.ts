@@ -1,0 +1,31 @@
+/** What the charts draw. */
+import { describe, expect, it } from "vitest";
+import type { Sample } from "#shared/protocol/api.ts";
+import { logGrowth, successionTimes } from "../../../worker/web/series.ts";
+
+const sample = (seconds: number, logBytes: number | null, primary: string | null = "db1"): Sample => ({
+  wallMs: seconds * 1_000,
+  primary,
+  logBytes,
+  latencyMs: {},
+});
+
+describe("the growth of the log", () => {
+  it("is what was written in between, for each second", () => {
+    expect(logGrowth([sample(0, 100), sample(10, 5_100), sample(12, 5_100)])).toEqual([null, 500, 0]);
+  });
+
+  it.each([
+    ["without a primary", sample(10, null, null)],
+    ["on another primary", sample(10, 900, "db2")],
+    ["after a pause", sample(100, 900)],
+    ["at the same moment", sample(0, 900)],
+  ])("is unknown %s", (_, next) => {
+    expect(logGrowth([sample(0, 100), next])).toEqual([null, null]);
+  });
+});
+
+it("marks when another member is the primary, and not when the same one is back", () => {
+  const primaries = [null, "db1", null, "db1", null, "db2", "db2", "db1"];
+  expect(successionTimes(primaries.map((primary, index) => sample(index, 0, primary)))).toEqual([5_000, 7_000]);
+});

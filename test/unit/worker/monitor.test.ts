@@ -1,0 +1,39 @@
+/** The token that reads all dataservices. Spec: TOKEN-1 */
+import { expect } from "vitest";
+import { macsOf } from "../../../worker/auth/mac.ts";
+import { callerOf, monitorToken } from "../../../worker/auth/token.ts";
+import { it } from "./fixtures.ts";
+import { ask, CREATE, refusedWith, send } from "./service.ts";
+import { ALPHA, subscribe, WEBHOOKS } from "./subscriber.ts";
+
+it("lists, reads and scrapes, and can neither change anything nor get a secret", async ({ service }) => {
+  const { token } = await (await ask("/v1/monitor-token", { body: {} })).json<{ token: string }>();
+  await ask("/v1/dataservices", { body: { ...CREATE, name: "beta" } });
+  expect(await (await ask("/metrics", { token })).text()).toMatch(/dataservice="alpha"[^]*dataservice="beta"/);
+  for (const path of ["/v1/dataservices", ALPHA, `${ALPHA}/incidents`])
+    expect((await ask(path, { token })).status).toBe(200);
+  const { box } = await subscribe();
+  expect(await (await ask(WEBHOOKS, { token })).text()).not.toContain(box);
+  for (const [method, path, body] of [
+    ["POST", "/v1/dataservices", { ...CREATE, name: "gamma" }],
+    ["POST", "/v1/monitor-token", {}],
+    ["GET", "/v1/copies/alpha"],
+    ["GET", `${ALPHA}/hosts/db1`],
+    ["POST", `${ALPHA}/tokens`, { kind: "operator" }],
+    ["POST", `${ALPHA}/commands`, { command: "switch" }],
+    ["DELETE", `${ALPHA}?confirm=alpha&force=true`],
+  ] as const)
+    await refusedWith(await ask(path, { token, method, body }), "forbidden");
+  await service.members.db1.speak(async (poll, own) => {
+    await refusedWith(await send(poll, token), "forbidden");
+    await refusedWith(await ask("/v1/monitor-token", { token: own, body: {} }), "forbidden");
+    return send(poll, own);
+  });
+});
+
+it("ends with the administrator's token", () => {
+  const macs = macsOf("secret");
+  const header = `Bearer ${monitorToken(macs, "old")}`;
+  expect(callerOf(header, ["new", "old"], macs)).toEqual({ kind: "monitor" });
+  expect(callerOf(header, ["new"], macs)).toBeNull();
+});
