@@ -6,7 +6,7 @@ import type { ErrorCode, Problem } from "#shared/protocol/errors.ts";
 
 export interface Refused extends Pick<Problem, "code" | "detail" | "coordinator" | "loss"> {
   ok: false;
-  /** The route signs this as `fenceOrder`. */
+  /** The agent must fence its server. The HTTP route turns this flag into a signed `fenceOrder`. */
   mustFence?: true;
 }
 
@@ -16,21 +16,21 @@ export function refuse(code: ErrorCode, detail: string): Refused {
   return { ok: false, code, detail };
 }
 
-/** Which part of a list is asked for. */
+/** Selects one page of a list. */
 export interface PageRequest {
-  /** `next` of the page before; undefined for the first. */
+  /** The `next` value of the previous page, or undefined for the first page. */
   cursor?: number | undefined;
   limit: number;
 }
 
-/** Makes a page of `rows`, which are up to one more than were asked for: if that one is there, there is a next page. */
+/** Builds a page from `rows`. The caller fetches `limit + 1` rows, so an extra row means that there is a next page. */
 export function pageOf<T>(rows: T[], limit: number, numberOf: (row: T) => number): { page: T[]; next: number | null } {
   const page = rows.slice(0, limit);
   const last = page.at(-1);
   return { page, next: rows.length > limit && last !== undefined ? numberOf(last) : null };
 }
 
-/** A change to tokens or webhooks that an operator asked for. The cluster's state machine takes no part in it. */
+/** The context of an operator's change to tokens or webhooks. Such changes bypass the cluster's state machine. */
 export interface Change<Store> {
   store: Store;
   dataservice: string;

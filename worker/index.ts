@@ -1,8 +1,8 @@
 /**
- * The Worker: the HTTP API in front of the Durable Objects, one for each dataservice.
+ * The Worker: the HTTP API in front of the Durable Objects, of which there is one for each dataservice.
  *
- * Requests are refused here if that takes no object: those with forged tokens, and those that are too large or do not
- * match the schema. So only callers with a token reach an object, and it stores nothing before its dataservice is
+ * The Worker rejects whatever it can without an object: forged tokens, and requests that are too large or do not match
+ * the schema. So only callers with a token reach an object, and an object stores nothing before its dataservice is
  * created.
  */
 import { OpenAPIHono } from "@hono/zod-openapi";
@@ -40,7 +40,7 @@ export { Registry } from "./object/registry.ts";
 
 const BODY_LIMIT_BYTES = 262_144;
 
-/** A copy is passed on to its object unread. */
+/** The body of a copy is streamed to its Durable Object without being read here. */
 const isCopy = (path: string): boolean => /^\/v1\/copies\/[^/]+$/.test(path);
 
 const DOCUMENT = {

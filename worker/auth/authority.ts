@@ -9,14 +9,20 @@ import { type Keyring, seedOf } from "./keyring.ts";
 
 const TITLE = "Interrex dataservice CA";
 const DAY_MS = 86_400_000;
-/** For so long a stolen host's certificate stays good, and a coordinator may be away. */
+/**
+ * This is a trade-off: a stolen host's certificate stays valid for this long, and connectors survive a coordinator
+ * outage of at most this length.
+ */
 const VALID_MS = 45 * DAY_MS;
-/** Clients whose clocks are behind must accept it too. */
+/** Certificates are backdated so that clients whose clocks are behind accept them too. */
 const BACKDATED_MS = 7 * DAY_MS;
 /** The SubjectPublicKeyInfo of a P-256 key: the algorithm, and an uncompressed point. */
 const P256_KEY = /^3059301306072a8648ce3d020106082a8648ce3d03010703420004[0-9a-f]{128}$/;
 
-/** The next CA follows the present one, as soon as it is announced. */
+/**
+ * Returns the current CA's certificate as PEM, followed by the next CA's once that has been announced. The fingerprint
+ * is the current CA's.
+ */
 export function authorityCertificate(macs: Macs, dataservice: string, keyring: Keyring): AuthorityCertificate {
   const seeds = new Set([
     keyring.seeds["connector-ca"],
@@ -28,7 +34,7 @@ export function authorityCertificate(macs: Macs, dataservice: string, keyring: K
   return { certificate: all.join(""), fingerprint: createHash("sha256").update(encoded).digest("hex") };
 }
 
-/** As PEM. */
+/** Issues a server certificate for a host's connector, and returns it as PEM. */
 export function connectorCertificate(
   macs: Macs,
   { dataservice, host, wallMs, keyring }: { dataservice: string; host: string; wallMs: number; keyring: Keyring },
@@ -42,13 +48,13 @@ export function connectorCertificate(
     );
   }
   const issuer = derivedIssuer(macs.authoritySeed(dataservice, seedOf(keyring, "connector-ca")), TITLE);
-  // With its space the common name is no host's name, for clients that compare it.
+  // The space keeps the common name from matching any host name, in case a client compares the two.
   const connector = { name: `connector ${host}`, publicKey };
   const validity = { fromMs: wallMs - BACKDATED_MS, untilMs: wallMs + VALID_MS };
   return { ok: true, value: issueServer(issuer, connector, request.names, validity) };
 }
 
-/** The bytes go into the certificate as they are, so they must be a key and nothing more. */
+/** The bytes are copied into the certificate unchanged, so they must be exactly one key with no extra data. */
 function isP256Key(key: Buffer): boolean {
   if (!P256_KEY.test(key.toString("hex"))) return false;
   try {

@@ -1,29 +1,35 @@
 /**
- * What a dataservice's keys are made of besides the Worker's secret, and the rotation that is under way. A key needs both, so
- * neither a stolen secret nor a copy of the storage alone gives one that was rotated.
+ * The seeds from which a dataservice's keys are derived, and the state of the current key rotation. A rotated key needs
+ * both its seed and the Worker's secret, so neither a stolen secret nor a copy of the storage reveals it alone.
  */
 import { randomBytes } from "node:crypto";
 import type { DataserviceSecret, RotationStage, Trust } from "#shared/domain/secrets.ts";
 
 export interface Keyring {
-  /** Changes with everything that the hosts must confirm. Random, because a standby may continue from an earlier one. */
+  /**
+   * Changes with every change that the hosts must confirm. It is random rather than a counter, because a standby may
+   * continue from an earlier revision.
+   */
   revision: string;
-  /** The event that a standby's copy must include before anything builds on the last change. */
+  /** The number of the event that the standby's copy must include before anything may rely on the last change. */
   event: number;
   /** A key without a seed has never been rotated. */
   seeds: Partial<Record<DataserviceSecret, string>>;
-  /** That of the connectors' next CA, which clients can be given beforehand. */
+  /** The seed of the connectors' next CA. Clients can be given that CA's certificate before the rotation. */
   announcedSeed: string | null;
   trust: Trust | null;
   rotation: {
     stage: RotationStage;
     secrets: DataserviceSecret[];
     seeds: Keyring["seeds"];
-    /** The ids of the agents' tokens at its beginning. */
+    /** The ids of the agent tokens that existed when the rotation began. */
     tokens: string[];
     by: string;
   } | null;
-  /** Asked for when the hosts already knew the new ones. One of these hosts may have been shut out since. */
+  /**
+   * A rotation that is queued behind the current one. It was requested after the hosts had learned the new secrets, and
+   * one of those hosts may have lost its access since.
+   */
   next: { secrets: DataserviceSecret[]; by: string } | null;
 }
 
@@ -58,13 +64,16 @@ export function newSeed(): string {
   return randomBytes(16).toString("hex");
 }
 
-/** The seed of a key as it is in use. */
+/** Returns the seed that is in use for `secret`. During a rotation that is the new seed from the stage `used` on. */
 export function seedOf({ seeds, rotation }: Keyring, secret: DataserviceSecret): string | undefined {
   const isUsed = rotation?.stage === "used" || rotation?.stage === "retired";
   return (isUsed ? rotation.seeds[secret] : undefined) ?? seeds[secret];
 }
 
-/** The keyring in which these secrets will be replaced, by ones that no host knows yet. `tokens`: the ids of all agents' tokens. */
+/**
+ * Returns a keyring that schedules these secrets for replacement by values that no host knows yet. `tokens` holds the
+ * ids of all agent tokens.
+ */
 export function withRotation(
   keyring: Keyring,
   asked: { secrets: readonly DataserviceSecret[]; by: string },

@@ -5,10 +5,10 @@
 import { createHmac, hkdfSync, timingSafeEqual, createCipheriv, createDecipheriv, randomBytes } from "node:crypto";
 import { voucherOfText, voucherText, type Voucher } from "#shared/domain/voucher.ts";
 
-/** Hexadecimal digits of a whole MAC. */
+/** The length of an untruncated MAC, in hexadecimal digits. */
 const MAC_DIGITS = 64;
 
-/** Each purpose has a key of its own, so that a MAC that was made for one is not accepted for another. */
+/** Each purpose has its own key, so that a MAC made for one purpose is not accepted for another. */
 type Purpose =
   | "token"
   | "version"
@@ -20,29 +20,32 @@ type Purpose =
   | "connector-ca"
   | "label";
 
-/** A `seed` is what a rotation has added to a key. */
+/**
+ * The MACs and keys that are derived from the Worker's secret. A `seed` is the random value that a rotation has mixed
+ * into a key.
+ */
 export interface Macs {
-  /** The MAC of a token's public part: the last 24 digits of its text. */
+  /** The MAC of a token's public part. It forms the last 24 digits of the token. */
   token(publicPart: string): string;
   /** The secret part of the monitor's token. */
   monitor(adminToken: string): string;
   /** A signed summary of the dataservice's state. Members keep it and send it back with their polls. */
   voucher(dataservice: string, voucher: Voucher): string;
-  /** The summary that a member sent back; null if it was not signed with this secret. */
+  /** Verifies and parses a voucher that a member sent back. Returns null if it was not signed with this secret. */
   vouched(dataservice: string, text: string): Voucher | null;
   /** Proves to an agent that the lease of this epoch has ended. */
   leaseEnded(dataservice: string, epoch: number): string;
-  /** Proves to every copy of this coordinator that one of them has taken this number. */
+  /** Proves to every copy of this coordinator that one of them has claimed this installation number. */
   installation(dataservice: string, number: number): string;
   /** Shows that a copy comes from a coordinator with this secret. */
   copy(dataservice: string): string;
   /** The key with which the agents of a dataservice authenticate each other, 64 hexadecimal digits. */
   peerKey(dataservice: string, seed?: string): string;
-  /** The password of the login that `rex agent setup --join` makes for replicas, 32 hexadecimal digits. */
+  /** The password of the replication login that `rex agent setup --join` creates, 32 hexadecimal digits. */
   replicationPassword(dataservice: string, seed?: string): string;
-  /** What the key of the CA that signs the connectors' certificates is made of, 64 hexadecimal digits. */
+  /** The seed for the key of the CA that signs the connectors' certificates, 64 hexadecimal digits. */
   authoritySeed(dataservice: string, seed?: string): string;
-  /** 64 hexadecimal digits that stand for a seed, and do not reveal it. */
+  /** A keyed hash of a seed, 64 hexadecimal digits. It identifies the seed without revealing it. */
   label(seed: string): string;
 }
 
@@ -75,7 +78,7 @@ export function macsOf(secret: string): Macs {
       const isOurs = equalInConstantTime(signed.slice(0, MAC_DIGITS), mac("version", [dataservice, text]));
       return isOurs ? voucherOfText(text) : null;
     },
-    // MySQL takes no longer one for a replica.
+    // MySQL limits a replica's password to 32 characters.
     replicationPassword: (dataservice, seed) => seeded("replication", dataservice, seed).slice(0, 32),
     authoritySeed: (dataservice, seed) => seeded("connector-ca", dataservice, seed),
     leaseEnded: (dataservice, epoch) => mac("lease-ended", [dataservice, epoch]),
@@ -85,7 +88,7 @@ export function macsOf(secret: string): Macs {
   };
 }
 
-/** Compares two texts in a time that does not depend on where they differ. */
+/** Compares two strings in a time that does not depend on where they differ. */
 export function equalInConstantTime(a: string, b: string): boolean {
   const left = Buffer.from(a);
   const right = Buffer.from(b);
@@ -102,11 +105,11 @@ const TAG_BYTES = 16;
 
 export interface Seal {
   close: (text: string) => string;
-  /** Throws when the text was closed with another secret, or was changed. */
+  /** Throws if the text was encrypted with another secret, or was modified. */
   open: (sealed: string) => string;
 }
 
-/** The key is derived from the Worker's secret, which no object stores. */
+/** Returns an AES-GCM cipher whose key is derived from the Worker's secret. No Durable Object stores that secret. */
 export function sealOf(secret: string): Seal {
   const key = Buffer.from(hkdfSync("sha256", secret, "interrex", "seal", 32));
   return {

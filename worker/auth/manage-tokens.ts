@@ -1,4 +1,4 @@
-/** Creating and revoking tokens, and how many can be valid at once. */
+/** Creates and revokes tokens, and limits how many can be valid at once. */
 import type { TokenCreated, TokenLine, TokenSpec } from "#shared/protocol/api.ts";
 import { refuse, type Answer, type Refused, type Change } from "../answer.ts";
 import { type TokenEvent, newToken } from "./token.ts";
@@ -6,12 +6,12 @@ import type { Macs } from "./mac.ts";
 import type { StoredToken, TokenTable } from "./token-table.ts";
 import { type KeyringTable, withRotation } from "./keyring.ts";
 
-/** The token in use, and the one that replaces it. */
+/** A host may have two tokens: the one in use, and its replacement. */
 const MAX_OF_A_HOST = 2;
 /** The limit for operators' and viewers' tokens together. */
 const MAX_OF_PEOPLE = 100;
 
-/** How long a join line outlasts its host's last word that it is cloning. */
+/** How long a join line stays valid after its host last reported that it is cloning. */
 const JOINING_MS = 1_800_000;
 
 type TokenChange = Change<{
@@ -20,7 +20,10 @@ type TokenChange = Change<{
   appendEvent: (event: TokenEvent, wallMs: number) => void;
 }>;
 
-/** Creates a token; only the answer holds its text. `hosts` are those that an agent may speak for. Spec: TOKEN-1 */
+/**
+ * Creates a token. Its text appears only in the result, and is never stored. `hosts` lists the hosts for which an agent
+ * token may be created. Spec: TOKEN-1
+ */
 export function createToken(
   { store, dataservice, by, wallMs }: TokenChange,
   spec: TokenSpec,
@@ -43,7 +46,10 @@ export function createToken(
   return { ok: true, value: { id: token.id, kind: spec.kind, ...owner, createdWallMs: wallMs, token: text } };
 }
 
-/** Makes an agent's token that of a join line: void after this time, unless an agent has polled with it. Spec: TOKEN-8 */
+/**
+ * Turns an agent token into the token of a join line: it expires after `inMs`, unless an agent has polled with it by
+ * then. Spec: TOKEN-8
+ */
 export function expireToken({ store, dataservice, wallMs }: TokenChange, id: string, inMs: number): Answer<TokenLine> {
   const token = store.tokens.find(id);
   if (token?.kind !== "agent")
@@ -53,13 +59,15 @@ export function expireToken({ store, dataservice, wallMs }: TokenChange, id: str
   return { ok: true, value: tokenLine({ ...token, expiresWallMs }) };
 }
 
-/** Keeps a valid join line from expiring during its host's clone. Spec: TOKEN-8 */
+/** Keeps a valid join line from expiring while its host is cloning. Spec: TOKEN-8 */
 export function extendJoin(tokens: TokenTable, id: string, wallMs: number): void {
   const endWallMs = Math.floor(wallMs) + JOINING_MS;
   if ((tokens.find(id)?.expiresWallMs ?? Infinity) < endWallMs) tokens.setExpiry(id, endWallMs);
 }
 
-/** Whoever held an agent's token knows the peer key, so that is replaced. Spec: TOKEN-7 */
+/**
+ * Revokes a token. Whoever held an agent token also knows the peer key, so revoking one rotates that key. Spec: TOKEN-7
+ */
 export function revokeToken({ store, dataservice, by, wallMs }: TokenChange, id: string): Answer<TokenLine> {
   const token = store.tokens.find(id);
   if (!token) return refuse("unknown-token", `token: '${id}' is not a live token of '${dataservice}': list the tokens`);
@@ -73,7 +81,7 @@ export function revokeToken({ store, dataservice, by, wallMs }: TokenChange, id:
   return { ok: true, value: tokenLine(token) };
 }
 
-/** What may be shown of a token. */
+/** Returns the fields of a token that the API may show. */
 export function tokenLine({ id, kind, host, label, createdWallMs, expiresWallMs }: StoredToken): TokenLine {
   return { id, kind, host, label, createdWallMs, ...(expiresWallMs !== undefined && { expiresWallMs }) };
 }

@@ -6,10 +6,13 @@
 import { refuse, type Refused } from "../answer.ts";
 import type { Caller } from "./token.ts";
 
-/** A console of the first release that follows an operation asks 40 times a second at first, then 10 times. */
+/**
+ * This leaves room for a console of the first release, which follows an operation with 40 requests a second at first,
+ * and then 10.
+ */
 const PER_SECOND = 50;
 const BURST = 500;
-/** After this time a token that was refused may ask again. */
+/** A client that was rate-limited may retry after this many seconds. */
 export const RETRY_AFTER_S = 1;
 
 interface Bucket {
@@ -17,11 +20,14 @@ interface Bucket {
   atMs: number;
 }
 
-/** One bucket of requests for each token. It fills again with time. */
+/** A token-bucket rate limiter, with one bucket for each API token. */
 export class RequestRate {
   readonly #buckets = new Map<string, Bucket>();
 
-  /** Takes one request from the bucket of a valid token; refuses when that is empty. Spec: TOKEN-4 */
+  /**
+   * Counts one request against the caller's bucket, and refuses it if the bucket is empty. The caller's token must be
+   * valid. Spec: TOKEN-4
+   */
   refuse(caller: Caller, nowMs: number): Refused | null {
     if (caller.kind === "admin" || (caller.kind === "token" && caller.token.kind === "agent")) return null;
     const id = caller.kind === "token" ? caller.token.id : caller.kind;

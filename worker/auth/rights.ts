@@ -3,7 +3,10 @@ import { refuse, type Refused } from "../answer.ts";
 import { type ForbiddenEvent, isSameToken, type Caller, type TokenKind } from "./token.ts";
 import type { StoredToken, TokenTable } from "./token-table.ts";
 
-/** `manage` is about tokens and webhooks. `administer` is deleting or copying the dataservice, which no token may. */
+/**
+ * `manage` covers tokens and webhooks. `administer` covers deleting and copying the dataservice, which only the
+ * administrator may do.
+ */
 export type Right = "read" | "command" | "manage" | "poll" | "administer";
 
 /** Spec: TOKEN-1 */
@@ -15,7 +18,7 @@ const RIGHTS: Record<TokenKind, readonly Right[]> = {
 
 export const ONLY_READS = "the monitor's token can only read dataservices and metrics";
 
-/** The event log gets at most one refusal of a token in this time, because refused clients keep trying. */
+/** The event log records at most one refusal for each token in this interval, because refused clients keep retrying. */
 const FORBIDDEN_EVERY_MS = 60_000;
 
 export interface RightsOptions {
@@ -27,14 +30,17 @@ export interface RightsOptions {
 
 export class Rights {
   readonly #options: RightsOptions;
-  /** When the event log last got a refusal of a token, by the token's id. */
+  /** When a refusal was last written to the event log, by token id. */
   readonly #recordedMs = new Map<string, number>();
 
   constructor(options: RightsOptions) {
     this.#options = options;
   }
 
-  /** Why `caller` may not do this; null when it may. Spec: ID-1, TOKEN-1 */
+  /**
+   * Returns a refusal if the caller's token is invalid or does not have this right, and null otherwise.
+   * Spec: ID-1, TOKEN-1
+   */
   refuse(caller: Caller, right: Right): Refused | null {
     if (caller.kind === "admin") return null;
     if (caller.kind === "monitor") return right === "read" ? null : refuse("forbidden", ONLY_READS);
@@ -55,7 +61,7 @@ export class Rights {
     return refuse("forbidden", `token ${caller.token.id} is of kind '${stored.kind}', which has no right to ${right}`);
   }
 
-  /** An agent speaks for its own host only. Spec: ID-1, TOKEN-3 */
+  /** An agent may act only for its own host. Spec: ID-1, TOKEN-3 */
   refuseHost(caller: Caller, host: string): Refused | null {
     if (caller.kind === "admin") return null;
     if (caller.kind === "monitor") return refuse("forbidden", ONLY_READS);
@@ -69,7 +75,7 @@ export class Rights {
     );
   }
 
-  /** The caller's name in the event log. Its token must be valid. Spec: TOKEN-2 */
+  /** Returns the caller's name for the event log. The caller's token must be valid. Spec: TOKEN-2 */
   nameOf(caller: Caller): string {
     if (caller.kind !== "token") return caller.kind;
     const { kind, id } = caller.token;

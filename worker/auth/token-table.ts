@@ -4,15 +4,18 @@ import type { PresentedToken, TokenKind } from "./token.ts";
 export interface StoredToken {
   id: string;
   kind: TokenKind;
-  /** The host that an agent's token speaks for; null for people's tokens. */
+  /** The host that an agent token belongs to. It is null for operator and viewer tokens. */
   host: string | null;
-  /** The name that people gave it. */
+  /** An optional name that the token's creator chose. */
   label: string | null;
   sha256: string;
   createdWallMs: number;
-  /** Of a join line's token, until an agent has polled with it. */
+  /** Set only on the token of a join line, until an agent has polled with it. */
   expiresWallMs?: number;
-  /** Until it has replaced the token `id`. It is made again from `seed` for each offer. */
+  /**
+   * Set while this token is waiting to replace the token `id`. Its text is derived again from `seed` each time it is
+   * offered to the agent.
+   */
   successorOf?: { id: string; seed: string };
 }
 
@@ -49,12 +52,12 @@ export class TokenTable {
     );
   }
 
-  /** Its successor ends with it: whoever held the token may have been given that. */
+  /** Also removes the token's successor, because whoever held the token may already have received the successor. */
   remove(id: string): void {
     this.#sql.exec("DELETE FROM tokens WHERE id = ? OR replaces = ?", id, id);
   }
 
-  /** A successor becomes a token of its own. */
+  /** Turns a successor into an ordinary token. */
   confirm(id: string): void {
     this.#sql.exec("UPDATE tokens SET replaces = NULL, seed = NULL WHERE id = ?", id);
   }
@@ -68,7 +71,7 @@ export class TokenTable {
     return row ? tokenOf(row) : null;
   }
 
-  /** Also those of successors. */
+  /** Includes successors. */
   idsOfAgents(): string[] {
     return this.#sql
       .exec<TokenRow>("SELECT id FROM tokens WHERE kind = 'agent'")
@@ -81,7 +84,7 @@ export class TokenTable {
     return row ? tokenOf(row) : null;
   }
 
-  /** Oldest first. A successor counts as the token that it replaces. */
+  /** Lists the tokens, oldest first. Successors are left out, because each counts as the token that it replaces. */
   list(): StoredToken[] {
     return this.#sql
       .exec<TokenRow>("SELECT * FROM tokens WHERE replaces IS NULL ORDER BY created_wall_ms, id")

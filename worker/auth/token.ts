@@ -1,9 +1,9 @@
 /**
- * The text of a token: how it is made, and how one that a request presents is recognised.
+ * Creates tokens, and parses and verifies the token of a request.
  *
- * A token is `rex_<kind>_<dataservice>_<id>_<secret>`. The last 24 digits of the secret are a MAC over all before them,
- * so the Worker refuses forged tokens by itself, without waking a Durable Object. The object then compares the token's
- * SHA-256, which is all that it stores of it.
+ * A token is `rex_<kind>_<dataservice>_<id>_<secret>`. The last 24 digits of the secret are a MAC over everything
+ * before them, so the Worker rejects forged tokens by itself, without waking a Durable Object. The object then compares
+ * the token's SHA-256 hash. It never stores the token's text.
  */
 import { createHash, randomBytes } from "node:crypto";
 import { isName } from "#shared/domain/names.ts";
@@ -13,7 +13,7 @@ import type { Right } from "./rights.ts";
 const TOKEN_KINDS = ["operator", "viewer", "agent"] as const;
 export type TokenKind = (typeof TOKEN_KINDS)[number];
 
-/** A token as a request presented it, its MAC already checked. */
+/** A token from a request, after its MAC has been verified. */
 export interface PresentedToken {
   kind: TokenKind;
   dataservice: string;
@@ -21,13 +21,19 @@ export interface PresentedToken {
   sha256: string;
 }
 
-/** The administrator's token is a secret of the Worker and may do everything. The monitor's reads all dataservices. */
+/**
+ * Who sent a request. The administrator's token is a Worker secret, and may do everything. The monitor's token may read
+ * all dataservices.
+ */
 export type Caller = ({ kind: "admin" } | { kind: "monitor" } | { kind: "token"; token: PresentedToken }) & {
-  /** It wants no answer from a standby's copy. */
+  /** The caller accepts a response only from the deciding coordinator, not from a standby's copy. */
   wantsDeciding?: true;
 };
 
-/** Makes a token. Its text is stored nowhere. With a `seed` it can be made again, for a reply that was lost. Spec: TOKEN-1 */
+/**
+ * Creates a token, whose text is not stored anywhere. With a `seed` the result is deterministic, so the same token can
+ * be sent again if a reply was lost. Spec: TOKEN-1
+ */
 export function newToken(
   macs: Macs,
   kind: TokenKind,
@@ -43,12 +49,15 @@ export function newToken(
 
 const MONITOR_PREFIX = "rex_monitor_";
 
-/** Derived, and so valid as long as that administrator's token is, also at a standby. Spec: TOKEN-1 */
+/**
+ * The monitor's token is derived from the administrator's, so it is valid exactly as long as that token is, at a
+ * standby too. Spec: TOKEN-1
+ */
 export function monitorToken(macs: Macs, adminToken: string): string {
   return MONITOR_PREFIX + macs.monitor(adminToken);
 }
 
-/** The text of the token in an `Authorization` header, unchecked; null where there is none. */
+/** Returns the unverified bearer token of an `Authorization` header, or null if there is none. */
 export function bearerOf(header: string | undefined): string | null {
   return /^Bearer +(\S+) *$/i.exec(header ?? "")?.[1] ?? null;
 }
@@ -110,7 +119,7 @@ interface TokenChanged extends AboutToken {
   by: string;
 }
 
-/** `stage`: `asked`, a stage that begins, or `ended`. */
+/** `stage` is `asked`, the name of the stage that begins, or `ended`. */
 export interface RotationEvent {
   kind: "rotation";
   stage: string;

@@ -11,7 +11,7 @@ import { missingSecret, type App } from "./env.ts";
 import { HttpProblem } from "./problems.ts";
 import { adminTokensOf } from "./own-secrets.ts";
 
-/** Any valid token will do: the route itself looks to the scope. */
+/** Accepts any valid token. The route must check the token's scope itself. */
 export const identified: MiddlewareHandler<App> = async (c, next) => {
   c.set("caller", identify(c));
   return next();
@@ -38,7 +38,7 @@ function identify(c: Context<App>): Caller {
   return c.req.header(DECIDING_HEADER) === undefined ? caller : { ...caller, wantsDeciding: true };
 }
 
-/** Kept between requests, because deriving the keys takes time. */
+/** Cached between requests, because deriving the keys takes time. */
 let derived: { secret: string; macs: Macs } | null = null;
 
 export function macsFor(secret: string): Macs {

@@ -13,14 +13,17 @@ export interface Env extends CoordinatorEnv {
   ADMIN_TOKEN: string;
   /** For backups: the key and certificate of a self-hosted coordinator's own CA. */
   AUTHORITY?: string;
-  /** Self-hosted: also accepted, after a rotation was interrupted. */
+  /** Self-hosted only: a second administrator's token, which is accepted after an interrupted rotation. */
   OTHER_ADMIN_TOKEN?: string;
-  /** Self-hosted: the process that changes its token and its CA, and the key that it asks for. */
+  /**
+   * Self-hosted only: the process that changes the coordinator's administrator token and CA. `KEEPER_KEY` authenticates
+   * requests to it.
+   */
   KEEPER?: Fetcher;
   KEEPER_KEY?: string;
 }
 
-/** What Hono knows of a request's context: `authenticated` sets the caller. */
+/** The type of Hono's request context. The middleware `authenticate` sets the caller. */
 export interface App {
   Bindings: Env;
   Variables: { caller: Caller };
@@ -29,7 +32,10 @@ export interface App {
 /** Shorter secrets could be guessed. */
 const SECRET_MIN_LENGTH = 16;
 
-/** Why this Worker cannot authenticate anybody; null if it can. Names the missing secret, and never shows its value. */
+/**
+ * Returns why this Worker cannot authenticate anybody, or null if it can. The message names the secret, and never shows
+ * its value.
+ */
 export function missingSecret(env: Env): string | null {
   for (const name of ["ADMIN_TOKEN", "SECRET"] as const) {
     if ((env[name]?.length ?? 0) < SECRET_MIN_LENGTH) {

@@ -1,10 +1,10 @@
-/** The answer to a request whose parameters or body do not match the schema of its route. */
+/** Builds the error response for a request whose parameters or body do not match the schema of its route. */
 import type { Context } from "hono";
 import type { z } from "zod";
 import { withoutSecrets } from "#shared/domain/secret-text.ts";
 import { HttpProblem } from "./problems.ts";
 
-/** A name or a value is shown up to this length. */
+/** Names and values in error messages are truncated to this length. */
 const SHOWN_LENGTH = 80;
 
 type Validation = { target: string } & ({ success: true } | { success: false; error: z.ZodError });
@@ -44,7 +44,7 @@ async function inputOf(target: string, c: Context): Promise<unknown> {
   }
 }
 
-/** Words an issue that the schema found: the field's path, its value, and what is allowed. */
+/** Describes a schema violation: the field's path, its value, and what is allowed. */
 function issueDetail(issue: z.core.$ZodIssue, input: unknown): string {
   const path = issue.code === "unrecognized_keys" ? [...issue.path, issue.keys[0] ?? ""] : issue.path;
   const field = path.length === 0 ? "the whole body" : path.map((key) => shortened(String(key))).join(".");
@@ -71,7 +71,7 @@ function shown(value: unknown): string {
   return shortened(text);
 }
 
-/** What a caller has sent, as an answer may repeat it. */
+/** Removes secrets from a caller's input and truncates it, so that a response can quote it. */
 export function shortened(text: string): string {
   const safe = withoutSecrets(text);
   return safe.length > SHOWN_LENGTH ? `${safe.slice(0, SHOWN_LENGTH)}...` : safe;

@@ -10,7 +10,9 @@ import type { Tolerance } from "#shared/domain/tolerance.ts";
 import type { Backlog } from "../webhooks/outbox.ts";
 import type { BackupSummary } from "#shared/domain/backup.ts";
 
-/** What is known of a dataservice; `measured` is null when its object did not answer. */
+/**
+ * The data from which a dataservice's metrics are computed. `measured` is null if its Durable Object did not respond.
+ */
 export interface MeasuredDataservice {
   dataservice: string;
   measured: { status: Status; measures: Measures; tolerance: Tolerance; webhooks: Backlog } | null;
@@ -18,7 +20,7 @@ export interface MeasuredDataservice {
 
 type Measured = NonNullable<MeasuredDataservice["measured"]>;
 type Labels = Record<string, string>;
-/** A sample without the label of its dataservice. */
+/** Computes a metric's samples, without the `dataservice` label. */
 type Read = (measured: Measured) => readonly Sample[];
 
 const UP: Metric<MeasuredDataservice> = {
@@ -114,7 +116,7 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   gauge("member_sync", "Whether the replica is in the set that can acknowledge commits.", ({ status }) =>
     ofMembers(status, ({ member }) => status.durability.mode === "sync" && status.durability.members.includes(member)),
   ),
-  // An engine whose log counts something else has metrics of other names.
+  // Engines measure their log in different units, and each unit has its own metric names.
   ...LOG_UNITS.flatMap((unit) => [
     gauge(`member_log_position_${unit}`, "The member's position in its WAL or binary log, as a number.", ({ status }) =>
       ofMembers(status, ({ position }) =>
@@ -268,7 +270,7 @@ function gauge(name: string, help: string, read: Read): Metric<MeasuredDataservi
   return metric("gauge", name, help, read);
 }
 
-/** Missing until a host names a backup tool. */
+/** The backup gauges have no samples until a host has a backup tool configured. */
 function ofBackups(
   rows: [name: string, help: string, read: (backups: BackupSummary) => number | boolean | null][],
 ): Metric<MeasuredDataservice>[] {
@@ -309,7 +311,7 @@ function ofMembers(status: Status, valueOf: (member: DatasourceStatus) => number
   });
 }
 
-/** A server that does not answer its agent may still serve its clients. */
+/** A server that does not respond to its agent may still be serving its clients. */
 function mayServeWrites({ manager, dataserver, writable }: DatasourceStatus): boolean {
   return manager.state === "online" && (writable || dataserver.state === "unknown");
 }
@@ -318,7 +320,9 @@ function isSeenOnline({ state, manager }: DatasourceStatus): boolean {
   return state === "online" && manager.state === "online";
 }
 
-/** One sample for each code and member: a member can have one problem in several ways. */
+/**
+ * Returns one sample for each pair of code and member, because a member can have several problems with the same code.
+ */
 function problemsOf({ problems = [] }: Status, more: (problem: (typeof problems)[number]) => Labels): Sample[] {
   const labels = new Map<string, Labels>();
   for (const problem of problems.toReversed()) {

@@ -1,11 +1,13 @@
-/** Limits how deep a body is nested: whatever walks a value that is deep enough runs out of stack. */
+/**
+ * Limits the nesting depth of a request body, because recursive code would overflow the stack on a deeply nested value.
+ */
 import type { MiddlewareHandler } from "hono";
 import { HttpProblem } from "./problems.ts";
 
-/** No body of the API is half as deep. */
+/** This is more than twice the depth of any valid request body. */
 const MAX_DEPTH = 32;
 
-/** The size of the body must have been limited before. */
+/** This reads the whole body, so it must run after the size limit. */
 export const shallowBody: MiddlewareHandler = async (c, next) => {
   if (c.req.raw.body !== null && isTooDeep(await c.req.text())) {
     const detail = `the whole body: it is nested more than ${MAX_DEPTH} deep: send what /docs describes`;

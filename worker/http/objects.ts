@@ -1,4 +1,4 @@
-/** The Durable Objects that answer a request. */
+/** Finds and calls the Durable Objects that handle a request. */
 import { createHash } from "node:crypto";
 import type { Context } from "hono";
 import { type Create, UNCONFIRMED_HEADER } from "#shared/protocol/api.ts";
@@ -7,21 +7,30 @@ import type { ChangeName, Coordinator } from "../object/coordinator.ts";
 import type { Registry } from "../object/registry.ts";
 import type { App } from "./env.ts";
 
-/** How long an answer waits for the hosts to confirm a request. It outlasts the default wait, and suits clients with a timeout of 5 s. */
+/**
+ * How long a response waits for the hosts to confirm a change. It is longer than the state machine's default wait for
+ * confirmations (4 s), and short enough for clients with a timeout of 5 s.
+ */
 export const CONFIRMATION_WAIT_MS = 4_500;
 
-/** The object of a dataservice. The platform must not repeat a failed call: an old poll would then arrive late. */
+/**
+ * Returns the stub of a dataservice's Durable Object. Platform retries are off, because a retry would deliver an old
+ * poll late.
+ */
 export function coordinator(
   c: Context<App>,
   dataservice: string,
-  /** The region in which the platform creates the object, which never moves. */
+  /** The region in which the platform creates the object. An object never moves afterwards. */
   location?: Create["location"],
 ): DurableObjectStub<Coordinator> {
   const placed = location === undefined ? {} : { locationHint: location };
   return c.env.COORDINATOR.getByName(dataservice, { ...placed, retry: { maxRetries: 0 } });
 }
 
-/** Asks an object for a change, and names the hosts that have not confirmed it. With an `Idempotency-Key` it is made only once. */
+/**
+ * Sends a change to a Durable Object, and lists the hosts that have not confirmed it in a response header. With an
+ * `Idempotency-Key`, the change is applied only once.
+ */
 export async function makeChange<K extends ChangeName>(
   c: Context<App>,
   stub: DurableObjectStub<Coordinator>,
@@ -29,7 +38,7 @@ export async function makeChange<K extends ChangeName>(
   ...args: Parameters<Coordinator[K]>
 ): Promise<ReturnType<Coordinator[K]>> {
   const asked = { name, args, keyed: await keyedOf(c), waitMs: CONFIRMATION_WAIT_MS };
-  // The types of a stub have no room for `unknown`.
+  // The RPC types of a stub cannot express `unknown`.
   const object = stub as unknown as Pick<Coordinator, "change">;
   const { answer, unconfirmed } = await object.change(c.var.caller, asked);
   if (unconfirmed.length > 0) c.header(UNCONFIRMED_HEADER, unconfirmed.join(", "));

@@ -1,11 +1,13 @@
 /**
- * A released console ignores a field that it does not know, but refuses a whole response for an unknown value of a field that it
- * knows. So such values are left out for it.
+ * Adapts responses for older consoles. A released console ignores unknown fields, but rejects the whole response if a
+ * known field has an unknown value. Such values are therefore left out.
  */
 import type { Context } from "hono";
 import type { Status, WebhookLine } from "#shared/protocol/api.ts";
 
-/** Whether the request comes from a console before version 0.`minor`. The first release does not name itself. */
+/**
+ * Whether the request comes from a console older than version 0.`minor`. The first release does not identify itself.
+ */
 function isConsoleBefore(c: Context, minor: number): boolean {
   const [, found] = /^interrex-console\/0\.(\d+)\./.exec(c.req.header("User-Agent") ?? "") ?? [];
   return found !== undefined && Number(found) < minor;
@@ -18,7 +20,7 @@ export function webhookFor<Webhook extends WebhookLine>(c: Context, webhook: Web
 
 export function statusFor(c: Context, status: Status): Status {
   const { founding } = status;
-  // These consoles print only the sentence.
+  // These consoles print only the explanatory sentence, so they lose nothing without the code.
   const isUnknown = founding?.obstacle === "host-only-watches" && isConsoleBefore(c, 4);
   return isUnknown ? { ...status, founding: { ...founding, obstacle: null } } : status;
 }

@@ -1,6 +1,6 @@
 /**
- * The coordinator's own secrets as they are now. A self-hosted one has them changed by the process that owns its folder, and
- * continues without a restart: workerd runs this module once for all requests.
+ * The current values of the coordinator's own secrets. A self-hosted coordinator asks the process that owns its
+ * directory to change them. It needs no restart, because workerd shares this module's state between all requests.
  */
 import type { OwnSecrets, OwnSecretsChange } from "#shared/protocol/rotation.ts";
 import type { Env } from "./env.ts";
@@ -16,7 +16,7 @@ export function authorityOf(env: Env): string | null {
   return changed.authority ?? (env.AUTHORITY || null);
 }
 
-/** Throws a HttpProblem. Spec: TOKEN-9 */
+/** Throws an `HttpProblem` if the change is not possible. Spec: TOKEN-9 */
 export async function changeOwnSecrets({ KEEPER, KEEPER_KEY }: Env, change: OwnSecretsChange): Promise<OwnSecrets> {
   if (!KEEPER)
     throw new HttpProblem(

@@ -1,4 +1,4 @@
-/** What `scripts/build/web.mjs` makes. */
+/** The types of the module that `scripts/build/web.mjs` generates. */
 declare module "#status-page" {
   /** The whole page, with its script and style. */
   export const PAGE: string;

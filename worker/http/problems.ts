@@ -1,6 +1,6 @@
 /**
- * How a failed request is answered: with problem details (RFC 9457) that say what was wrong, with which value, and what
- * to do. Handlers and middleware throw a `HttpProblem`; `problemOf` turns it, and every other error, into the response.
+ * Turns failures into problem details (RFC 9457) that say what was wrong, with which value, and what to do. Handlers
+ * and middleware throw an `HttpProblem`, and `errorToResponse` converts it, like every other error, into the response.
  */
 import type { Context } from "hono";
 import { HTTPException } from "hono/http-exception";
@@ -10,10 +10,10 @@ import { problem, type ErrorCode, type Problem } from "#shared/protocol/errors.t
 import type { Answer } from "../answer.ts";
 import { RETRY_AFTER_S } from "../auth/request-rate.ts";
 
-/** What some refusals say besides their code and detail. */
+/** The fields that some refusals have besides their code and detail. */
 type Extras = Pick<Problem, "coordinator" | "loss" | "fenceOrder">;
 
-/** Ends a request with the problem of this code. */
+/** Thrown to end a request with the problem that has this code. */
 export class HttpProblem extends Error {
   readonly code: ErrorCode;
   readonly extras: Extras;
@@ -26,14 +26,13 @@ export class HttpProblem extends Error {
   }
 }
 
-/** The value of an object's answer; throws its refusal. */
+/** Returns the value of a Durable Object's result, or throws its refusal as an `HttpProblem`. */
 export function valueOf<T>(answer: Answer<T>): T {
   if (answer.ok) return answer.value;
   const { ok: _, code, detail, ...extras } = answer;
   throw new HttpProblem(code, detail, extras);
 }
 
-/** The response to a request that ended with `error`. */
 export function problemOf(error: Error, c: Context): Response {
   if (error instanceof HttpProblem) return problemResponse(c, error.code, error.message, error.extras);
   if (error instanceof SyntaxError || (error instanceof HTTPException && error.status < 500)) {
@@ -43,7 +42,8 @@ export function problemOf(error: Error, c: Context): Response {
       "the whole body: it is not JSON: send one JSON object as application/json",
     );
   }
-  // Any other error comes from the Durable Object or the way to it. What the request has done is then unknown.
+  // Any other error comes from the Durable Object or the connection to it, so it is unknown whether the request took
+  // effect.
   console.error(JSON.stringify({ message: "request failed", path: c.req.path, error: String(error) }));
   const limit = accountLimitIn(error.message);
   if (limit !== null) return problemResponse(c, "coordinator-unavailable", `${limit}: ${ACCOUNT_LIMIT_REMEDY}`);

@@ -1,4 +1,4 @@
-/** Which report a webhook sends with an event. */
+/** Finds the incident report that a webhook sends along with an event. */
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";
 import type { Incident } from "#shared/protocol/incidents.ts";
@@ -8,10 +8,13 @@ import type { Doubt } from "./record.ts";
 import { reportIncident } from "./report.ts";
 import { FOLLOWED, type IncidentTable } from "./table.ts";
 
-/** A problem is resolved within this time of its end. Another one needs longer to be raised and resolved. */
+/**
+ * The event `problem-resolved` follows the end of a doubt within this time. Raising and resolving a different problem
+ * would take longer.
+ */
 const JUST_NOW_MS = 18_000;
 
-/** A report that cannot be made does not hold the event back. */
+/** Returns the report to attach to `event`, if any. An error while building the report does not hold back the event. */
 export function attachedIncident(table: IncidentTable, event: LoggedEvent, state: ClusterState): Incident | undefined {
   const { wallMs } = state.live;
   const found = attempt("incident", () => {
@@ -21,7 +24,7 @@ export function attachedIncident(table: IncidentTable, event: LoggedEvent, state
   return (found.ok && found.value) || undefined;
 }
 
-/** The incident that the event ends, or the one whose loss it settles. */
+/** Returns the id of the incident that the event ends, or whose possible data loss it settles. */
 function incidentIdOf(table: IncidentTable, event: LoggedEvent, wallMs: number): number | undefined {
   if (["primary-opened", "failover-completed", "switch-completed"].includes(event.kind)) return table.list(1)[0]?.id;
   if (event.kind !== "problem-resolved" || event.code !== "writes-lost") return undefined;

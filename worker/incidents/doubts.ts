@@ -1,13 +1,19 @@
-/** Records in an incident what may have been lost, also long after its end. These functions change the record. Spec: INCIDENT-2 */
+/**
+ * Tracks an incident's doubts, which are writes that may have been lost. Tracking continues long after the incident has
+ * ended. These functions mutate the record. Spec: INCIDENT-2
+ */
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { withoutStatements } from "#shared/domain/errant.ts";
 import type { Loss } from "#shared/domain/loss.ts";
 import type { Doubt, IncidentRecord } from "./record.ts";
 
-/** A client that has stayed with the old primary writes there within this time. Later writes belong to no incident. */
+/**
+ * A client that is still connected to the old primary writes there within this time. Later writes are not attributed to
+ * any incident.
+ */
 const LATE_WRITES_MS = 60_000;
 
-/** Only an election or a switch vouches for a successor. */
+/** Records how sure it is that the new primary has all writes. Only an election or a switch gives any assurance. */
 export function noteSuccessor(
   record: IncidentRecord,
   { epoch, member }: { epoch: number; member: string },
@@ -24,23 +30,26 @@ export function noteSuccessor(
   if (state.live.hosts[member]?.poll.server?.position?.own !== undefined) record.hadOwnWrite = true;
 }
 
-/** Positions do not show what filters have left out. */
+/** Whether the member has replication filters. Log positions do not reveal what filters have left out. */
 export function hasFilters({ live }: ClusterState, member: string): boolean {
   return live.hosts[member]?.poll.server?.health.troubles.some(({ code }) => code === "replication-filters") ?? false;
 }
 
-/** Adds a doubt for a loss that the machine has stored in this step. */
+/** Adds a doubt for a loss that the state machine has stored in this step. */
 export function noteNewLoss(record: IncidentRecord, member: string, before: ClusterState, state: ClusterState): void {
   const was = before.durable.members[member];
   const loss = findLoss(record, { member }, state);
   if (!loss || was?.lostWrites?.includes(loss)) return;
   if (record.doubts.some((doubt) => doubt.member === member && doubt.end === undefined)) return;
-  // A replica's own writes belong to no incident.
+  // Writes that were made directly on a replica are not attributed to an incident that has ended.
   if (was?.role === "primary" || record.toWallMs === null)
     record.doubts.push({ member, amount: loss.amount, foundWallMs: loss.wallMs });
 }
 
-/** Follows each open doubt's own loss. A member can have others, from earlier and later incidents. */
+/**
+ * Updates each open doubt from the loss that it refers to. A member can have other losses, from earlier and later
+ * incidents.
+ */
 export function followDoubts(record: IncidentRecord, before: ClusterState, { state, events }: ClusterStep): void {
   for (const doubt of record.doubts.filter(({ end }) => end === undefined)) {
     const [was, is] = [before.durable.members[doubt.member], state.durable.members[doubt.member]];
@@ -56,7 +65,7 @@ export function followDoubts(record: IncidentRecord, before: ClusterState, { sta
       const isByOperator = events.some(({ kind }) =>
         ["loss-acknowledged", "member-removed", "host-replaced", "coordinator-restated"].includes(kind),
       );
-      // The list is limited, so a newer loss can displace it.
+      // A member's list of losses has a maximum length, so a newer loss can push this one out without disproving it.
       const isDisplaced = is?.lostWrites?.length === was?.lostWrites?.length;
       doubt.end = isByOperator || isDisplaced ? "closed" : "disproved";
       doubt.endedWallMs = state.live.wallMs;
@@ -66,7 +75,10 @@ export function followDoubts(record: IncidentRecord, before: ClusterState, { sta
   }
 }
 
-/** A privileged client of MariaDB can go on writing on the old primary, although that is read-only. */
+/**
+ * Records writes on the old primary after the failover. A privileged MariaDB client can keep writing there, although
+ * the server is read-only.
+ */
 export function noteLateWrites(record: IncidentRecord, member: string, { durable, live }: ClusterState): void {
   const { server, incarnation = "" } = live.hosts[member]?.poll ?? {};
   const errant = server?.health.errant;
@@ -78,7 +90,10 @@ export function noteLateWrites(record: IncidentRecord, member: string, { durable
     record.lateWrites = { count: errant.count, toWallMs: live.wallMs, incarnation };
 }
 
-/** Without `foundWallMs`, returns the member's newest loss if that was found during or after the incident. */
+/**
+ * Finds the member's loss that was found at `foundWallMs`. Without `foundWallMs`, returns its newest loss that was
+ * found during or after the incident.
+ */
 function findLoss(
   { fromWallMs }: IncidentRecord,
   { member, foundWallMs }: Pick<Doubt, "member" | "foundWallMs">,

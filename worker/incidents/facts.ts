@@ -1,4 +1,7 @@
-/** What each step of the machine adds to an incident, also long after its end. These functions change the record. */
+/**
+ * Adds the facts from each step of the state machine to an incident's record, even long after the incident has ended.
+ * These functions mutate the record.
+ */
 import { engineOf } from "#shared/core/cluster/engines.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { isLogReset } from "#shared/core/cluster/identity/lost-log.ts";
@@ -10,9 +13,9 @@ import type { IncidentRecord, Span } from "./record.ts";
 import type { Obstacle } from "./writability.ts";
 
 const MAX_STEPS = 40;
-/** Polls date the growth of a log only to within this time. */
+/** Polls reveal when a log grew only to within this margin. */
 const UNCERTAIN_MS = 1_200;
-/** Their sentences hold nothing that a client has sent. */
+/** The events that appear in the timeline. Their texts contain nothing that a client has sent. */
 const IN_TIMELINE: ReadonlySet<LogEvent["kind"]> = new Set([
   "operator-command",
   "sessions-purged",
@@ -41,7 +44,10 @@ const PROOFS: Record<string, string> = {
   asserted: "an operator vouches for that",
 };
 
-/** `last`: the state at the primary's last poll while clients could write, or else the first that this coordinator has. */
+/**
+ * Creates the record of a new incident. `last` is the state at the primary's last poll while clients could write, or
+ * else the earliest state that this coordinator has.
+ */
 export function beginRecord(
   id: number,
   { cause, sinceAt, isAtMost }: Obstacle,
@@ -52,7 +58,7 @@ export function beginRecord(
   const { reigns, settings } = last.durable;
   const { member = "", epoch = 0, mintedWallMs = 0 } = reigns.findLast(({ opened }) => opened) ?? {};
   const hosts = Object.values(last.live.hosts);
-  // The position in a poll is of the probe before it.
+  // The position in a poll comes from the probe before it, so it can be older than the poll.
   const marginMs = settings.pollMs + settings.pollTimeoutMs;
   const fresh = hosts.flatMap(({ poll, replay }) =>
     replay?.epoch === epoch && replay.freshAt !== null
@@ -82,7 +88,7 @@ export function beginRecord(
   };
 }
 
-/** For the incident under way. */
+/** Adds the events of this step to the incident that is in progress. */
 export function noteEvents(record: IncidentRecord, { state, events }: ClusterStep): void {
   const { wallMs } = state.live;
   const add = (text: string): void => addStep(record, wallMs, text);
@@ -95,7 +101,7 @@ export function noteEvents(record: IncidentRecord, { state, events }: ClusterSte
       if (event.epoch === record.epoch && event.cause === "found-in-recovery") record.found = "read-only";
       add(`${event.member} can no longer write: ${PROOFS[event.proof] ?? event.proof}.`);
     }
-    // The machine knows the cause better than the first symptom did.
+    // The state machine's cause is more accurate than the one that was derived from the first symptom.
     const isCause = event.kind === "failover-started" || event.kind === "primary-fencing";
     if (
       isCause &&
@@ -112,17 +118,24 @@ export function noteEvents(record: IncidentRecord, { state, events }: ClusterSte
   if (refusal) record.refusal ??= refusal.detail;
 }
 
-/** After the coordinator's absence, a member says until when clients have written. */
+/**
+ * After a coordinator outage the start of an incident is only an estimate. This moves it to the last write that a
+ * member reports.
+ */
 export function noteLastWrite(record: IncidentRecord, { durable, live }: ClusterState): void {
   const { poll, sentAt = 0 } = Object.values(live.hosts).find(({ handledAt }) => handledAt === live.at) ?? {};
   if (poll?.logGrewMsAgo === undefined || !record.isAtMost || poll.epochSeen > record.epoch) return;
-  // A synchronous primary's log also grows by commits that wait.
+  // A synchronous primary's log also grows from commits that still wait for acknowledgement, so its growth does not
+  // prove that clients could write.
   if (poll.host === record.member && durable.durability === "sync") return;
   const wallMs = Math.round(live.wallMs - (live.at - sentAt) - poll.logGrewMsAgo);
   if (wallMs > record.fromWallMs) moveStart(record, wallMs);
 }
 
-/** Makes an incident that has ended cover the time in which the log stood still. Clients may have been able to write in a part of it. */
+/**
+ * Extends a finished incident to cover the time in which the log did not grow. Clients may have been able to write
+ * during part of that time.
+ */
 export function widenRecord(record: IncidentRecord, { fromWallMs, toWallMs }: Span): void {
   const endWallMs = record.toWallMs ?? toWallMs;
   const isOrdered = /^(?:switch|operator)/.test(record.cause);
@@ -154,7 +167,9 @@ export function endRecord(record: IncidentRecord, { durable: { reigns }, live: {
   if (epoch !== record.epoch) record.fencedWallMs ??= wallMs;
 }
 
-/** What the old primary's agent says, which may be hours later. Spec: INCIDENT-3 */
+/**
+ * Records what the old primary's agent reports about the cause. That report may arrive hours later. Spec: INCIDENT-3
+ */
 export function noteEvidence(record: IncidentRecord, { state: { live }, events }: ClusterStep): void {
   if (events.some((event) => event.kind === "host-replaced" && event.host === record.member)) record.wasReplaced = true;
   const host = live.hosts[record.member];

@@ -1,26 +1,35 @@
 /**
- * Follows the end of the primary's WAL or binary log, as its members report it. The log of a busy server grows between any two polls.
- * If it stands still, clients cannot write, or have nothing to write: only a disturbance at the same time tells these apart.
- * Spec: INCIDENT-1
+ * Tracks the end of the primary's WAL or binary log, as the members report it. The log of a busy server grows between
+ * any two polls. If it stops growing, clients either cannot write or have nothing to write. Only a disturbance at the
+ * same time tells the two apart. Spec: INCIDENT-1
  */
 import type { ClusterState, LiveHost } from "#shared/core/cluster/state.ts";
 import { positionNumber } from "#shared/domain/position.ts";
 import type { Cause } from "./record.ts";
 
-/** A poll is late this long after its time. */
+/** A poll counts as late when it is overdue by this much. */
 export const LATE_MS = 1_000;
-/** An agent notices a commit that hangs within this time. */
+/** An agent notices a hanging commit within this time. */
 export const NOTICE_MS = 4_000;
-/** A log that has grown for so long is that of a busy server. */
+/** A log that has grown continuously for this long belongs to a busy server. */
 const STEADY_MS = 2_500;
-/** A log that is seen not to grow for so long stands still. */
+/** A log that is seen not to grow for this long counts as idle. */
 const STILL_MS = 800;
-/** Clients that have waited are back this long after the last sign of a disturbance. Otherwise they have nothing to write. */
+/**
+ * Blocked clients resume writing within this time of the last sign of a disturbance. A longer pause means that they
+ * have nothing to write.
+ */
 const RETURN_MS = 20_000;
-/** For so long a pause without a disturbance shows how long the applications pause by themselves. */
+/**
+ * A pause without a disturbance is remembered for this long, as a measure of how long the applications pause by
+ * themselves.
+ */
 const USUAL_PAUSE_MS = 60_000;
 
-/** A time in which a busy server's log stood still during a disturbance. All times are in `at`. */
+/**
+ * A period in which a busy server's log did not grow during a disturbance. The times are on the state machine's clock,
+ * `at`.
+ */
 export interface Stall {
   fromAt: number;
   toAt: number;
@@ -28,12 +37,12 @@ export interface Stall {
 }
 
 export class LogActivity {
-  /** The last time in which the log grew without a pause. `isExact`: whether `toAt` is more than a lower bound. */
+  /** The latest period in which the log grew without a pause. If `isExact` is false, `toAt` is only a lower bound. */
   readonly growth = { fromAt: -Infinity, toAt: -Infinity, seenAt: -Infinity, isExact: true };
-  /** How far the log reaches, and when a member was last seen to have no more. */
+  /** The end of the log, and when a member last confirmed that it ends there. */
   #end = { epoch: 0, position: 0, checkedAt: -Infinity };
   #isStill = true;
-  /** From the end of steady growth until it is steady again. */
+  /** The current pause. It lasts from the end of steady growth until growth is steady again. */
   #pause: { fromAt: number; disturbance: Disturbance | null } | null = null;
   #disturbance: Disturbance | null = null;
   #usualPause = { ms: 0, at: -Infinity };
@@ -43,7 +52,10 @@ export class LogActivity {
     return this.growth.toAt - this.growth.fromAt >= STEADY_MS;
   }
 
-  /** Returns the stall that the last poll has ended. It is returned again, and may get longer, until the log grows steadily. */
+  /**
+   * Returns the stall that ended with the last poll, or null. Later polls report the same stall again, possibly longer,
+   * until the log grows steadily.
+   */
   takeStall(): Stall | null {
     const stall = this.#stall;
     this.#stall = null;
@@ -58,7 +70,7 @@ export class LogActivity {
     else if (at - pause.fromAt <= NOTICE_MS) pause.disturbance = { at, cause };
   }
 
-  /** Takes in the poll of a member whose log is the primary's, or follows it. */
+  /** Processes a poll from the primary, or from a replica that follows the primary's log. */
   notePoll({ durable, live: { at } }: ClusterState, { poll, sentAt }: LiveHost): void {
     if (!poll.server?.position || poll.server.report.state !== "running") return;
     const [position, { epoch, settings }] = [positionNumber(poll.server.position), durable];
@@ -92,14 +104,15 @@ export class LogActivity {
     const fromAt = this.#isStill ? grewAt : this.growth.fromAt;
     Object.assign(this.growth, { fromAt, toAt: grewAt, seenAt, isExact });
     this.#isStill = false;
-    // A single record can be the server's own.
+    // A single log record may come from the server itself, so it does not end the pause.
     if (!this.#pause || grewAt - fromAt < STILL_MS / 2) return;
     const { fromAt: pausedAt, disturbance } = this.#pause;
     if (this.wasSteady) this.#pause = null;
     const ms = fromAt - pausedAt;
     const usualMs = seenAt - this.#usualPause.at <= USUAL_PAUSE_MS ? this.#usualPause.ms : 0;
     if (ms <= usualMs) return;
-    // TCP doubles its wait after each lost packet, so clients can wait as long again as a disturbance has lasted.
+    // TCP doubles its retransmission timeout after each lost packet, so after a disturbance clients can stay blocked
+    // for as long as it lasted.
     const isExplained = disturbance && fromAt - disturbance.at <= disturbance.at - pausedAt + NOTICE_MS;
     if (isExplained) this.#stall = { fromAt: pausedAt, toAt: fromAt, cause: disturbance.cause };
     else if (this.wasSteady) this.#usualPause = { ms, at: seenAt };

@@ -1,4 +1,4 @@
-/** Puts into words what an incident has lost. Spec: INCIDENT-2 */
+/** Describes, for people, which writes an incident has lost or may have lost. Spec: INCIDENT-2 */
 import { sentence } from "#shared/domain/problems/declare.ts";
 import { utcDateAndTime } from "#shared/domain/utc.ts";
 import { personOf } from "#shared/protocol/event-filter.ts";
@@ -7,7 +7,7 @@ import type { Doubt, IncidentRecord, Span } from "./record.ts";
 
 type LossReport = IncidentLine["loss"];
 
-/** PostgreSQL flushes a commit within three times `wal_writer_delay`, which is 10 s at most. */
+/** PostgreSQL flushes an asynchronous commit within three times `wal_writer_delay`, whose maximum is 10 s. */
 const MAX_UNFLUSHED_MS = 30_000;
 
 const ASSURANCES = {
@@ -16,11 +16,11 @@ const ASSURANCES = {
   "whole-log": "the next primary has the old one's WAL or binary log to its end",
 };
 
-/** PostgreSQL shows no session's own settings to another. */
+/** PostgreSQL does not show one session's own settings to another session. */
 const UNSEEN_SESSIONS =
   " That does not cover a session that lowered synchronous_commit for itself, which Interrex cannot see.";
 
-/** `%` stands for the old primary. */
+/** `%` is replaced by the old primary's name. */
 const RISKS: Record<NonNullable<IncidentRecord["risk"]>, string> = {
   asynchronous: "commits were asynchronous, and the end of the log of % was not known",
   unprotected: "some commits may not have waited for a replica",
@@ -53,7 +53,7 @@ export function describeLoss(record: IncidentRecord): LossReport {
 function describeLostLog(record: IncidentRecord, successor: string, fencedWallMs: number): LossReport {
   const { member, safeWallMs, freshWallMs, assurance, risk, doubts } = record;
   const open = doubts.filter(({ end }) => end !== "disproved");
-  // A switch stops the server in good order, which flushes every commit.
+  // A switch shuts the server down cleanly, which flushes every commit.
   const exception = record.engine === "postgres" && !record.cause.startsWith("switch") ? UNSEEN_SESSIONS : "";
   if (open.length === 0 && doubts.length > 0)
     return nothingLost(`${member} has returned, with nothing that the primary lacks`, exception);
@@ -81,7 +81,7 @@ function nothingLost(why: string, exception = ""): LossReport {
   return { verdict: "none", window: null, text: `Nothing was lost: ${why}.${exception}` };
 }
 
-/** A further loss replaces "nothing was lost", and follows any other text. */
+/** Adds a further loss to a report. Its text replaces "nothing was lost", and is appended to any other text. */
 function extend(report: LossReport, more: LossReport): LossReport {
   if (report.verdict === "none") return more;
   return { verdict: more.verdict, window: more.window ?? report.window, text: `${report.text} ${more.text}` };
@@ -92,7 +92,7 @@ function describeSequel({ member, rebuild, acknowledgedBy }: Doubt): string {
   return acknowledgedBy ? `${rebuilt} The loss was acknowledged by ${personOf(acknowledgedBy)}.` : rebuilt;
 }
 
-/** The text has whole seconds. */
+/** Rounds the span outwards to whole seconds, because the text shows no fractions. */
 function inWholeSeconds(fromWallMs: number, toWallMs: number): Span {
   return { fromWallMs: Math.floor(fromWallMs / 1_000) * 1_000, toWallMs: Math.ceil(toWallMs / 1_000) * 1_000 };
 }

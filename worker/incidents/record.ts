@@ -1,4 +1,4 @@
-/** What is stored of an incident. `report.ts` puts it into words. */
+/** The stored form of an incident. `report.ts` turns it into text. */
 import type { FailoverCause } from "#shared/core/cluster/events.ts";
 import type { EngineName, LogAmount } from "#shared/domain/position.ts";
 import type { ServerExit } from "#shared/domain/server-exit.ts";
@@ -10,21 +10,24 @@ export interface Span {
   toWallMs: number;
 }
 
-/** A former primary that may have had writes which its successor lacks. */
+/** An old primary that may have had writes which its successor does not have. */
 export interface Doubt {
   member: string;
   amount: LogAmount | null;
-  /** `wallMs` of the member's `Loss`, which it follows. */
+  /** The `wallMs` of the member's `Loss`. It identifies the loss that this doubt tracks. */
   foundWallMs?: number;
-  /** Why the member's log may lack some of them. */
+  /** Why the member's log may be missing some of those writes. */
   cause?: string;
-  /** `disproved`: it has returned with nothing of its own. `closed`: it will not be compared any more. */
+  /**
+   * `disproved`: the member has returned, and has no writes that the primary does not have. `closed`: it will not be
+   * compared with the primary any more.
+   */
   end?: "disproved" | "closed";
   endedWallMs?: number;
-  /** The member was rebuilt or replaced, so its return shows nothing more. */
+  /** The member was rebuilt or replaced, so its return cannot reveal what was lost. */
   isDataGone?: boolean;
   acknowledgedBy?: string | undefined;
-  /** How it was rebuilt, and what that has saved. */
+  /** How the member was rebuilt, and what the rebuild has saved of its data. */
   rebuild?: string;
 }
 
@@ -32,49 +35,53 @@ export interface IncidentRecord {
   id: number;
   fromWallMs: number;
   toWallMs: number | null;
+  /** The duration is only an upper bound: clients may have been able to write during part of it. */
   isAtMost: boolean;
   cause: Cause;
-  /** Who has given the command. */
+  /** Who gave the command that started the incident. */
   by?: string | undefined;
-  /** The primary before it, and its epoch. */
+  /** The primary before the incident. `epoch` is its epoch. */
   member: string;
   epoch: number;
   engine?: EngineName;
   successor: string | null;
-  /** When the last term as primary ended in it; null if none did. */
+  /** When a reign last ended during the incident, or null if none did. */
   fencedWallMs: number | null;
   /** For each replica, a time before which it had all of the primary's commits. */
   freshWallMs: Record<string, number>;
-  /** For any other member: when the epoch began. */
+  /** The fallback for members that are not in `freshWallMs`: the time at which the epoch began. */
   safeWallMs: number;
   /** Why the successor has every acknowledged commit, unless there are doubts. */
   assurance: "switch" | "synchronous" | "whole-log" | null;
-  /** Why the successor may lack acknowledged commits. */
+  /** Why the successor may be missing acknowledged commits. */
   risk?: "asynchronous" | "unprotected" | "unobserved" | "forced";
   doubts: Doubt[];
   /** The old or the new primary, if it has replication filters. */
   filteredOn?: string;
-  /** The successor was promoted by force, with something that was written on it as a replica. */
+  /** The successor was promoted by force, although it had a write that was made on it while it was a replica. */
   hadOwnWrite?: boolean;
-  /** What clients wrote on the old primary after its term, and when its agent last reported more. */
+  /**
+   * The transactions that clients wrote on the old primary after its reign, and when its agent last reported an
+   * increase.
+   */
   lateWrites?: { count: number; toWallMs: number; incarnation: string };
-  /** Of the primary's host. Null once its agent has been heard again. */
+  /** The boot id of the old primary's host, to detect a reboot. It becomes null once its agent has reported again. */
   bootId: string | null;
   hasRebooted?: boolean;
-  /** Another host has taken the name. Its polls are no evidence. */
+  /** Another host has taken over the member's name, so polls under that name are no evidence about this incident. */
   wasReplaced?: boolean;
   hasAgentRestarted?: boolean;
   exit?: ServerExit;
   wasDiskFull?: boolean;
-  /** What the primary's agent has found, and has fenced its server for. */
+  /** What the primary's agent found, and why it fenced its server. */
   found?: "read-only" | "log-reset";
-  /** The sentence of the problem for which the primary refused writes. */
+  /** The description of the problem that made the primary refuse writes. */
   refusal?: string;
-  /** The coordinator has ordered the fence. */
+  /** The coordinator ordered the fencing. */
   isFencedByOrder?: boolean;
-  /** Why no promises have extended the primary's lease. */
+  /** Why the primary's lease was not extended by the replicas' promises. */
   missingPromise?: string;
-  /** `open`: on the primary, through connectors. */
+  /** `open` counts the sessions that were open on the primary through connectors. */
   sessions: { open: number; terminated?: number; moved?: number };
   timeline: { atMs: number; text: string }[];
 }

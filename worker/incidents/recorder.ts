@@ -1,4 +1,7 @@
-/** Watches the machine's steps, and records each time without writes. No decision depends on it. Spec: INCIDENT-1 */
+/**
+ * Observes the state machine's steps, and records an incident for each period in which clients could not write. No
+ * decision depends on these records. Spec: INCIDENT-1
+ */
 import { membersHeardAt } from "#shared/core/cluster/datasources.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { followDoubts, noteLateWrites, noteNewLoss } from "./doubts.ts";
@@ -8,18 +11,18 @@ import type { IncidentRecord } from "./record.ts";
 import { FOLLOWED, type IncidentTable } from "./table.ts";
 import { type Obstacle, pauseMs, Writability } from "./writability.ts";
 
-/** Beyond the time between two polls. */
+/** A silence of all members counts as a gap in observation once it exceeds the poll interval by this much. */
 const GAP_MS = 4_000;
-/** A replica that connects anew is without its stream for a moment. */
+/** Shorter commit waits are ignored, because a replica that reconnects is briefly not streaming. */
 const MIN_WAIT_MS = 1_000;
-/** Polls cannot tell a shorter time with or without writes from their own delays. */
+/** Shorter periods with or without writes cannot be told from the delays of the polls themselves. */
 const MIN_STALL_MS = 1_500;
 
 export class IncidentRecorder {
   readonly #table: IncidentTable;
   readonly #askerOf: (op: number) => string | undefined;
   #writability = new Writability();
-  /** The newest first; null until they are read. */
+  /** The cached records, newest first. It is null until they are loaded. */
   #records: IncidentRecord[] | null = null;
   #isRecording = false;
   #lastWritable: ClusterState | null = null;
@@ -29,19 +32,21 @@ export class IncidentRecorder {
     this.#askerOf = askerOf;
   }
 
-  /** To be called when a transaction has failed, or the storage was replaced. */
+  /** Drops the cached state. Call this after a transaction has failed, or the storage was replaced. */
   reload(): void {
     [this.#records, this.#lastWritable, this.#writability] = [null, null, new Writability()];
   }
 
-  /** In the step's transaction, before its events are stored. At rest it writes nothing. */
+  /**
+   * Call this inside the step's transaction, before its events are stored. It writes nothing while the cluster is idle.
+   */
   observe(before: ClusterState, step: ClusterStep): void {
     const { state } = step;
     if (state.durable.phase.kind === "founding" || state.durable.installation.supersededBy !== null) return;
     if (!this.#records)
       [this.#records, this.#isRecording] = [this.#table.list(FOLLOWED), this.#table.gaps().length > 0];
     const records = this.#records;
-    // After a takeover `at` counts from 0 again.
+    // After a coordinator takeover, the clock `at` starts from 0 again.
     if (state.live.originAt !== before.live.originAt) this.#writability = new Writability();
     if (this.#isRecording) this.#noteGap(before, step);
     const verdict = this.#writability.judge(before, state);
@@ -57,7 +62,10 @@ export class IncidentRecorder {
     if (stall && records[0]?.toWallMs !== null) this.#noteStall(records, stall, state);
   }
 
-  /** A connector can report that its sessions are gone before the primary's poll is late. */
+  /**
+   * Keeps the state of the primary's own last poll, and not of any later step, because a connector can report that its
+   * sessions are gone before the primary's poll is overdue.
+   */
   #noteWritable(state: ClusterState): void {
     const { phase, epoch } = state.durable;
     const isHeard = phase.kind === "reigning" && state.live.hosts[phase.primary]?.handledAt === state.live.at;
@@ -74,7 +82,10 @@ export class IncidentRecorder {
     this.#add(records, record);
   }
 
-  /** Clients can wait for longer than a symptom lasts, and without one. That shows only when they write again. */
+  /**
+   * Records a stall of the log. Clients can be blocked for longer than a symptom lasts, or with no symptom at all, and
+   * that only shows when they write again.
+   */
   #noteStall(records: IncidentRecord[], { fromAt, toAt, cause }: Stall, state: ClusterState): void {
     const wallOf = (at: number): number => Math.round(state.live.wallMs - (state.live.at - at));
     const [newest, previous] = records;
@@ -119,7 +130,7 @@ export class IncidentRecorder {
         this.#change(fall, (record) => noteEvidence(record, step));
       if (state.live.hosts[member]?.poll.server?.health.errant)
         this.#change(fall, (record) => noteLateWrites(record, member, state));
-      // An election also doubts a successor whose promotion has failed.
+      // An election also raises a doubt about a successor whose promotion has failed.
       const isElection = events.some(({ kind }) => kind === "candidate-chosen");
       if (state.durable !== before.durable)
         this.#change(isElection ? open : fall, (record) => noteNewLoss(record, member, before, state));
@@ -129,19 +140,23 @@ export class IncidentRecorder {
     if (isWritable) this.#change(open, (record) => endRecord(record, state));
   }
 
-  /** Whether clients may have written during this incident: the log has kept growing, or nobody was heard for a while. */
+  /** Whether clients may have written during this incident: the log kept growing, or no member reported for a while. */
   #mayHaveWritten({ fromWallMs }: IncidentRecord, before: ClusterState, state: ClusterState): boolean {
     const { fromAt, toAt } = this.#writability.log.growth;
     const beganAt = state.live.at - (state.live.wallMs - fromWallMs);
     return toAt - Math.max(fromAt, beganAt) >= MIN_STALL_MS || state.live.at - membersHeardAt(before) > pauseMs(state);
   }
 
-  /** The first poll after the coordinator's own absence, or after that of all members. */
+  /**
+   * Records a gap in observation at the first poll after an outage of the coordinator, or after a silence of all
+   * members.
+   */
   #noteGap(before: ClusterState, { state, events }: ClusterStep): void {
     const { at, wallMs, hosts } = state.live;
     const heardAt = membersHeardAt(before);
     if (membersHeardAt(state) <= heardAt) return;
-    // A new instance asks the agent, unless that is new too. A standby's copy of the lease is older than its last renewal.
+    // A restarted coordinator takes the length of the gap from the agent, unless that has restarted too. The lease is
+    // only the fallback, because a standby's copy of it is older than its last renewal.
     const { poll } = Object.values(hosts).find(({ handledAt }) => handledAt === at) ?? {};
     const isNewAgent = events.some(({ kind }) => kind === "agent-started");
     const awayMs = isNewAgent ? wallMs - (before.lease?.grantedWallMs ?? wallMs) : (poll?.unansweredMs ?? 0);

@@ -1,4 +1,4 @@
-/** Puts the stored incidents into words, for the API and for webhooks. */
+/** Turns the stored incidents into reports, for the API and for webhooks. */
 import { sentence } from "#shared/domain/problems/declare.ts";
 import { DAY_MS } from "#shared/domain/tolerance.ts";
 import type { ExitSign } from "#shared/domain/server-exit.ts";
@@ -12,7 +12,7 @@ import { FOLLOWED, INCIDENTS_KEPT, type IncidentTable } from "./table.ts";
 
 const AVAILABILITY_MS = 30 * DAY_MS;
 
-/** `%` stands for the primary. */
+/** `%` is replaced by the primary's name. */
 const CAUSES: Record<Cause, string> = {
   "server-died": "The server of % stopped",
   "stopped-by-host": "The host of % stopped its server",
@@ -49,7 +49,7 @@ const PLANNED: ReadonlySet<Cause> = new Set([
   "operator-shunned",
 ]);
 
-/** These say more than the cause, which does not tell who has stopped the server. */
+/** These texts replace that of the cause, which does not say who stopped the server. */
 const FINDINGS: Record<NonNullable<IncidentRecord["found"]>, [cause: string, evidence: string]> = {
   "read-only": [
     "The server of % was found read-only, so its agent fenced it",
@@ -87,7 +87,10 @@ export function listIncidents(table: IncidentTable, wallMs: number): Incidents {
   };
 }
 
-/** Null if there is no such incident. Without `id` the newest. `problems`: those that stand now. */
+/**
+ * Returns the report of incident `id`, or of the newest without `id`. Returns null if there is no such incident.
+ * `problems` are the cluster's current problems.
+ */
 export function reportIncident(
   table: IncidentTable,
   { id, wallMs, problems = [] }: { id?: number | undefined; wallMs: number; problems: Status["problems"] },

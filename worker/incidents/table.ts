@@ -1,8 +1,8 @@
-/** The stored incidents, and the times in which the coordinator heard no member. */
+/** Stores the incidents, and the gaps in observation during which no member reported to the coordinator. */
 import type { IncidentRecord, Span } from "./record.ts";
 
 export const INCIDENTS_KEPT = 1_000;
-/** So many of the newest are still corrected. */
+/** This many of the newest incidents are still updated when new facts arrive. */
 export const FOLLOWED = 50;
 const GAPS_KEPT = 200;
 
@@ -13,7 +13,7 @@ export class IncidentTable {
     this.#sql = sql;
   }
 
-  /** The newest first. */
+  /** Lists incidents, newest first. */
   list(limit = INCIDENTS_KEPT, upTo = Number.MAX_SAFE_INTEGER): IncidentRecord[] {
     const rows = this.#sql.exec<{ body: string }>(
       "SELECT body FROM incidents WHERE id <= ? ORDER BY id DESC LIMIT ?",
@@ -23,7 +23,10 @@ export class IncidentTable {
     return rows.toArray().map(({ body }) => JSON.parse(body) as IncidentRecord);
   }
 
-  /** By `event_id` a standby gets only those that may have changed. */
+  /**
+   * Also stores the id of the newest event as `event_id`, so that a standby is sent only the incidents that may have
+   * changed.
+   */
   save(record: IncidentRecord): void {
     const insert =
       "INSERT OR REPLACE INTO incidents (id, body, event_id) SELECT ?, ?, coalesce(max(id), 0) FROM events";
@@ -31,7 +34,7 @@ export class IncidentTable {
     this.#sql.exec("DELETE FROM incidents WHERE id <= ?", record.id - INCIDENTS_KEPT);
   }
 
-  /** The oldest first. That one ends when the recording began, as far as it is kept. */
+  /** Lists the gaps, oldest first. The end of the first gap is the start of the recorded history that is still kept. */
   gaps(): Span[] {
     const select = "SELECT from_wall_ms AS fromWallMs, to_wall_ms AS toWallMs FROM unobserved ORDER BY n";
     return this.#sql.exec<Pick<Span, keyof Span>>(select).toArray();

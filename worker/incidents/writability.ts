@@ -1,7 +1,7 @@
 /**
- * Whether clients can write, as far as the coordinator can tell, and since when they cannot. An agent that is late proves nothing.
- * But if the WAL or binary log has grown steadily, and stops growing just then, writes have stopped too.
- * Spec: INCIDENT-1
+ * Determines whether clients can write, as far as the coordinator can tell, and since when they cannot. A late poll
+ * alone proves nothing. But if the WAL or binary log was growing steadily and stops at the same moment, writes have
+ * stopped too. Spec: INCIDENT-1
  */
 import { isHolding } from "#shared/core/cluster/operations/switchover.ts";
 import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";
@@ -11,7 +11,7 @@ import type { Cause } from "./record.ts";
 
 const HANGING_MS = 2_000;
 
-/** Times are in `at`. */
+/** Why clients cannot write, and since when. The time is on the state machine's clock, `at`. */
 export interface Obstacle {
   cause: Cause;
   sinceAt: number;
@@ -21,18 +21,18 @@ export interface Obstacle {
 interface Symptom {
   cause: Cause;
   sinceAt: number;
-  /** Whether it means by itself that nobody can write. */
+  /** Whether this symptom alone proves that nobody can write. */
   isProof: boolean;
-  /** Some clients may still write. */
+  /** Some clients may still be able to write. */
   isAtMost?: boolean;
 }
 
 export class Writability {
   readonly log = new LogActivity();
-  /** Since writes were last seen to be possible. */
+  /** What may have blocked writes since they were last seen to be possible. */
   #suspected: Obstacle | null = null;
 
-  /** The coordinator has heard nobody since then. */
+  /** Records that no member has reported to the coordinator since `fromAt`. */
   noteGap(fromAt: number): void {
     this.#suspected ??= { cause: "no-primary", sinceAt: fromAt, isAtMost: true };
   }
@@ -47,7 +47,8 @@ export class Writability {
     const symptom =
       primary === null || !isHeard ? null : (primarySymptom(state, primary) ?? replicasSymptom(state, primary));
     const polled = members(state).find(({ poll }) => poll !== before.live.hosts[poll.host]?.poll);
-    // A synchronous primary's log also grows by commits that wait. Its replicas' logs show what was acknowledged.
+    // A synchronous primary's log also grows from commits that still wait for acknowledgement. Only its replicas' logs
+    // show what was acknowledged.
     const trustsPrimary = durability !== "sync" || symptom?.cause === "commits-wait";
     if (polled && (polled.poll.host === primary ? trustsPrimary : isFollowing(polled, primary)))
       this.log.notePoll(state, polled);
@@ -70,7 +71,7 @@ export class Writability {
     const isGrowing = state.live.at - growth.seenAt <= pauseMs(state);
     const isDated = wasSteady && growth.isExact && growth.toAt >= sinceAt - NOTICE_MS;
     const earliestAt = Math.max(growth.toAt, Math.min(sinceAt, since.sinceAt));
-    // A primary that nobody hears may serve its clients, unless its commits wait for replicas.
+    // A primary that does not report may still serve its clients, unless its commits wait for replicas.
     const isUnheard = cause === "agent-silent" || cause === "unresponsive";
     const isAtMost = isUnheard ? !isDated || state.durable.durability !== "sync" : !isDated && since.isAtMost;
     const isEnded = isProof && (cause === "server-died" || cause === "commits-wait" || cause === "writes-refused");
@@ -81,7 +82,9 @@ export class Writability {
   }
 }
 
-/** Why there is no open primary, or a switch holds its clients; null if neither is so. */
+/**
+ * Returns why there is no open primary, or "switch" while a switch holds the clients. Returns null if neither applies.
+ */
 function whyClosed(state: ClusterState): Cause | null {
   const { phase, plan } = state.durable;
   if (plan?.kind === "switch" && isHolding(plan.step) && !isOpenOn(state, plan.target)) return "switch";

@@ -1,21 +1,22 @@
 /**
- * When the platform wakes the object although no request comes.
+ * Manages the Durable Object's alarm, which wakes it when no request arrives.
  *
  * The alarm is a backstop: every poll advances the state machine's time, so no operation depends on it. Setting it
- * costs a write. At rest it fires only to review the problems, which finds that all members are silent, and for deliveries to
- * webhooks. An alarm that is too early stays set until it fires, or until a delivery has ended. Then it is set for what is due next.
+ * costs a write. While the cluster is idle it fires only for webhook deliveries, and to review the problems, which
+ * detects that all members are silent. An alarm that is too early stays set until it fires or a delivery ends. It is
+ * then set for whatever is due next.
  */
 import { nextDeadline } from "#shared/core/cluster/step.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import type { Store } from "./store.ts";
 
-/** While an alarm is handled, the next one is already set for this much later, in case the handling fails. */
+/** While an alarm is being handled, the next one is already set this far ahead, in case the handler fails. */
 const BACKSTOP_MS = 60_000;
-/** The platform says that alarms can be this late. One that is even later counts as lost. */
+/** The platform documents that alarms can be this late. An alarm that is even later counts as lost. */
 const LATENESS_MS = 60_000;
-/** How much too late an alarm may be set. A recomputed deadline differs by the time that the poll took. */
+/** An alarm may stay set this much too late, because a recomputed deadline differs by the time that the poll took. */
 const SLACK_MS = 1_000;
-/** How much too early an alarm may stay set. */
+/** An alarm may stay set this much too early. */
 const EARLY_MS = 10_000;
 /** The alarm's name among the stored timers. */
 const TIMER = "tick";
@@ -23,7 +24,7 @@ const TIMER = "tick";
 export class Alarm {
   readonly #storage: DurableObjectStorage;
   readonly #store: Store;
-  /** When the alarm will fire, wall time; null if none is set. */
+  /** The wall time at which the alarm will fire, or null if none is set. */
   #setMs: number | null;
 
   constructor(storage: DurableObjectStorage, store: Store) {
@@ -38,14 +39,14 @@ export class Alarm {
     if (mustSet(this.#setMs, dueMs, wallMs)) this.#set(dueMs);
   }
 
-  /** Must be called first when the alarm fires, so that no failure can leave the object without one. */
+  /** Call this first when the alarm fires, so that no failure can leave the object without an alarm. */
   setBackstop(wallMs: number): void {
     this.#set(wallMs + BACKSTOP_MS);
   }
 
   /**
-   * Postpones an alarm that would wake the object in vain, until `dueMs`; null clears it. One that is only a little too
-   * early stays set: setting the next costs as much as waking.
+   * Postpones the alarm to `dueMs` if it would wake the object needlessly, or clears it if `dueMs` is null. An alarm
+   * that is only slightly early stays set, because setting it again costs as much as waking.
    */
   postpone(dueMs: number | null): void {
     if (dueMs === null) this.#clear();
@@ -67,8 +68,8 @@ export class Alarm {
 }
 
 /**
- * The wall time by which the object must be awake: for the state machine, or for one of `othersMs`. Null if it has nothing to do
- * before the next request. Spec: POLL-7
+ * Returns the wall time by which the object must wake, for the state machine or for one of `othersMs`. Returns null if
+ * it has nothing to do before the next request. Spec: POLL-7
  */
 export function dueAt(state: ClusterState, othersMs: readonly (number | null)[]): number | null {
   const deadline = isAtRest(state) ? null : nextDeadline(state);

@@ -1,9 +1,10 @@
 /**
- * Stores the answers to requests with an `Idempotency-Key`. A client that got no answer sends the same request again. It gets
- * the stored answer, and nothing is changed a second time.
+ * Stores the responses to requests with an `Idempotency-Key`. When a client repeats a request because it got no
+ * response, it gets the stored response, and the change is not applied again.
  *
- * The answer is written in the same event as the change, so the platform keeps both or neither. It is encrypted, because it
- * can contain a new token. A second line of JSON says what the hosts must confirm; the rows of earlier versions have none.
+ * The response is written in the same Durable Object event as the change, so the platform keeps both or neither. It is
+ * encrypted, because it can contain a new token. A second line of JSON says what the hosts must confirm. Rows from
+ * earlier versions do not have that line.
  */
 import type { Wait } from "#shared/core/cluster/confirmations.ts";
 import { refuse, type Answer, type Refused } from "../answer.ts";
@@ -13,10 +14,10 @@ import type { Made } from "./dataservice.ts";
 const KEPT_MS = 86_400_000;
 const MAX_KEPT = 1_000;
 
-/** A request that is to count once. */
+/** A request with an `Idempotency-Key`, which must take effect only once. */
 export interface KeyedRequest {
   key: string;
-  /** A hash of all that the request asks for. */
+  /** A hash of the request's method, path and body. */
   fingerprint: string;
 }
 
@@ -35,7 +36,7 @@ export class AnsweredRequests {
     this.#seal = seal;
   }
 
-  /** The answer that the same request of this caller has got; null for a new request. */
+  /** Returns the stored result of this caller's earlier request with the same key, or null if the request is new. */
   find(caller: string, { key, fingerprint }: KeyedRequest, wallMs: number): Made<Answer<unknown>> | null {
     const [row] = this.#sql
       .exec<{ fingerprint: string; answer: string }>(

@@ -1,7 +1,10 @@
 import { type Answer, refuse } from "../answer.ts";
 import { StaleInstance } from "./store.ts";
 
-/** After a failure nothing has changed: the last stored state stays in force. Spec: ID-11 */
+/**
+ * Runs `change`, and turns an exception into a refusal. After a failure nothing has changed: the last stored state
+ * stays in force. Spec: ID-11
+ */
 export function attempt<T>(event: string, change: () => T): Answer<T> {
   try {
     return { ok: true, value: change() };

@@ -1,11 +1,11 @@
 /**
- * The Durable Object of one dataservice: it answers the Worker's requests. It checks what the caller may do, makes the
- * change, and answers when that is stored. What the cluster should do is decided by the state machine in
- * `shared/core/cluster`.
+ * The Durable Object of one dataservice, which handles the Worker's requests. It checks the caller's rights, applies
+ * the change, and responds once the change is stored. The state machine in `shared/core/cluster` decides what the
+ * cluster should do.
  *
- * After the platform has replaced an object, requests can still reach the old one. So every answer that carries
- * authority comes with a write: the platform withholds the answer when that write fails. And because not every platform
- * does, each transaction also checks that no other instance has started.
+ * After the platform has replaced an object, requests can still reach the old instance. So every response that carries
+ * authority comes with a write, and the platform withholds the response if that write fails. Not every platform does
+ * so, which is why each transaction also checks that no other instance has started.
  */
 import { DurableObject } from "cloudflare:workers";
 import type { HostChange } from "#shared/domain/host-change.ts";
@@ -119,7 +119,7 @@ export interface CoordinatorEnv {
   SECRET: string;
   /** The name that screens show for this coordinator. */
   COORDINATOR_NAME: string;
-  /** Tells a self-hosted coordinator from its copies. Cloudflare makes none. */
+  /** Identifies where a self-hosted coordinator runs, to tell it from copies of itself. Cloudflare makes no copies. */
   PLACE?: string;
   /** The site of a self-hosted coordinator; empty if nobody has named it. */
   SITE?: string;
@@ -129,10 +129,10 @@ export interface CoordinatorEnv {
   LOG_FORMAT?: LogFormat;
 }
 
-/** A token that may only read must not keep the hosts busy with checks. */
+/** The minimum time between host checks that a read-only token may request, so that it cannot keep the hosts busy. */
 const VIEWER_CHECK_GAP_MS = 10_000;
 
-/** What can be asked for with an `Idempotency-Key`. */
+/** The methods that can be called with an `Idempotency-Key`. */
 export type ChangeName =
   | "create"
   | "command"
@@ -204,7 +204,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (isSetUp(ctx.storage.sql)) this.#load(() => {});
   }
 
-  /** Creates the dataservice. Only the answer holds the agents' tokens. */
+  /** Creates the dataservice. The agents' tokens appear only in the result, and are never stored. */
   create(create: Create): Answer<Created> {
     if (this.#dataservice) {
       return refuse("dataservice-exists", `dataservice '${create.name}' exists: choose another name`);
@@ -222,7 +222,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return { ok: true, value: { name: create.name, tokens, ...warningsOf(create) } };
   }
 
-  /** Makes a change as the method of this name does, and waits at most `waitMs` for the hosts to confirm it. */
+  /** Calls the method `name` with `args`, and waits at most `waitMs` for the hosts to confirm the change. */
   async change(caller: Caller, { name, args, keyed, waitMs }: AskedChange): Promise<Confirmed<Answer<unknown>>> {
     const change = (): Answer<unknown> => (this[name] as (...given: unknown[]) => Answer<unknown>).apply(this, args);
     const make = () => this.#dataservice?.make(change) ?? { answer: change(), wait: null };
@@ -230,7 +230,10 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return this.#dataservice?.confirm(made, waitMs) ?? { answer: made.answer, unconfirmed: [] };
   }
 
-  /** The same request is answered the same again, after the same confirmation, and changes nothing. */
+  /**
+   * Applies a change at most once. A repeated request gets the stored result, waits for the same confirmation, and
+   * changes nothing.
+   */
   #once(caller: Caller, request: KeyedRequest, make: () => Made<Answer<unknown>>): Made<Answer<unknown>> {
     const by = caller.kind === "token" ? caller.token.id : caller.kind;
     const earlier = this.#dataservice && this.#answered.find(by, request, this.#clock.read().wallMs);
@@ -242,12 +245,12 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const made = make();
     if (!made.answer.ok) return made;
     const kept = { value: made.answer.value, wait: made.wait, wallMs: this.#clock.last.wallMs };
-    // The change is made, also if its answer cannot be stored. The log then says why.
+    // The change stands even if its result cannot be stored. The failure is then logged.
     this.#dataservice?.write(() => this.#answered.add(by, request, kept));
     return made;
   }
 
-  /** Answers an agent's poll. */
+  /** Handles an agent's poll. */
   poll(caller: Caller, poll: Poll, userAgent = ""): Answer<Reply> {
     const found = this.#find(caller, "poll");
     if (!found.ok) return explainRefusal(found, this.#dataservice?.state, poll);
@@ -270,7 +273,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     };
   }
 
-  /** For charts and heartbeats. No poll may fail because of them. */
+  /** Takes samples for the charts, and sends heartbeats. A failure in either must not fail the poll. */
   #observe(state: ClusterState): void {
     try {
       this.#samples.observe(state.live.wallMs, () => statusOf(state, this.env.COORDINATOR_NAME));
@@ -303,7 +306,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
       : found;
   }
 
-  /** Issues a certificate for a host's connector, to whoever may speak for that host. Spec: TOKEN-6 */
+  /** Issues a certificate for a host's connector. The caller must be allowed to act for that host. Spec: TOKEN-6 */
   certify(caller: Caller, host: string, request: CertificateRequest): Answer<string> {
     const known = this.host(caller, host);
     if (!known.ok) return known;
@@ -315,12 +318,13 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
       wallMs: known.value.wallMs,
       keyring: this.#store.keyring.read(),
     };
-    // An instance that was replaced may not know that the token is revoked.
+    // This runs as a write, which fails on a replaced instance. Such an instance may not know that the token was
+    // revoked.
     const done = found.value.write(() => connectorCertificate(this.#macs, about, request));
     return done.ok ? done.value : done;
   }
 
-  /** Notes that a host is about to restart its agent. */
+  /** Records that a host is about to restart its agent. */
   announceRestart(caller: Caller, host: string): Answer<null> {
     const found = this.#find(caller, "poll");
     if (!found.ok) return found;
@@ -354,7 +358,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   status(caller: Caller, { withAccepts = false } = {}): Answer<Status> {
     const found = this.#find(caller, "read");
     if (!found.ok) return found;
-    // Time passes first. A dataservice at rest has no alarm, so nothing else would notice that all members are silent.
+    // The clock is advanced first. An idle dataservice has no alarm, so nothing else would notice that all members are
+    // silent.
     const done = found.value.step({ kind: "tick" });
     if (!done.ok) return done;
     const { state } = done.value;
@@ -365,12 +370,12 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
       found.value.problems,
     );
     const value = this.#versions.addTo(withTransactions(status, this.#store, state));
-    // The status must not fail because a trial has thrown.
+    // The status must not fail because the dry run of a command has thrown.
     const accepted = withAccepts && attempt("trial of commands", () => acceptedCommands(state));
     return { ok: true, value: accepted && accepted.ok ? { ...value, accepts: accepted.value } : value };
   }
 
-  /** What monitoring wants to know. */
+  /** Returns the data for the Prometheus metrics. */
   measure(caller: Caller): Answer<{ status: Status; measures: Measures; tolerance: Tolerance; webhooks: Backlog }> {
     const found = this.#find(caller, "read");
     if (!found.ok) return found;
@@ -402,14 +407,14 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return { ok: true, value: productionOf(done.value.state, surroundingsOf(this.#store, !!this.env.PLACE)) };
   }
 
-  /** How each member is configured otherwise than the primary. */
+  /** Returns how each member's configuration differs from the primary's. */
   differences(caller: Caller): Answer<Differences> {
     const found = this.#find(caller, "read");
     const done = found.ok ? found.value.step({ kind: "tick" }) : found;
     return done.ok ? { ok: true, value: differencesView(done.value.state) } : done;
   }
 
-  /** Has every host checked again. `readiness` shows when they have reported. */
+  /** Asks every host to run its checks again. `readiness` shows when they have reported. */
   requestChecks(caller: Caller): Answer<null> {
     const found = this.#find(caller, "read");
     const request = { kind: "check", gapMs: mayManage(caller) ? 0 : VIEWER_CHECK_GAP_MS } as const;
@@ -418,7 +423,10 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return done.ok ? { ok: true, value: null } : done;
   }
 
-  /** Takes what the check of an agent of protocol version 3 has found. False if that check is no longer waited for. */
+  /**
+   * Accepts the check results of an agent that speaks protocol version 3. Returns false if that check is no longer
+   * awaited.
+   */
   reportCheck(caller: Caller, host: string, run: JobRun): Answer<boolean> {
     const found = this.#find(caller, "poll");
     if (!found.ok) return found;
@@ -461,7 +469,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return found.ok ? { ok: true, value: hostsOf(found.value.state.durable) } : found;
   }
 
-  /** Adds, changes or removes a host. Only the answer holds the token of a new one. */
+  /** Adds, changes or removes a host. The token of a new host appears only in the result. */
   changeHosts(caller: Caller, change: HostChange): Answer<string | null> {
     const found = this.#find(caller, "manage");
     if (!found.ok) return found;
@@ -470,7 +478,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return changeHosts(options, change);
   }
 
-  /** With the backups, what can be recovered. */
+  /** Lists the jobs of one kind. For backups, the result also says what can be recovered from the archive. */
   jobs(caller: Caller, kind: ListedKind): Answer<{ jobs: Backup[] } & Pick<BackupList, "archive">> {
     const found = this.#find(caller, "read");
     const done = found.ok ? found.value.step({ kind: "tick" }) : found;
@@ -479,7 +487,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return { ok: true, value: { jobs: listOf(state, kind), ...(kind === "backup" && archiveSummary(state)) } };
   }
 
-  /** Begins a job, or cancels the one of its kind that is under way, and returns it. */
+  /** Starts a job, or cancels the running job of that kind, and returns the job. */
   requestJob(caller: Caller, request: ListedRequest): Answer<Backup> {
     const found = this.#find(caller, "command");
     const done = found.ok ? found.value.step({ kind: "job", request, by: this.#rights.nameOf(caller) }) : found;
@@ -502,7 +510,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return found.ok ? this.#operation(found.value, op) : found;
   }
 
-  /** The operation when it has ended, or as it is after `waitMs`. */
+  /** Returns the operation once it has ended, or in its current state after `waitMs`. */
   async awaitOperation(caller: Caller, op: number, waitMs: number): Promise<Answer<OperationStatus>> {
     const found = this.#find(caller, "read");
     if (!found.ok) return found;
@@ -520,7 +528,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return { ok: true, value: { events: events.map(shownTo(caller)), last } };
   }
 
-  /** The events after `after`, and then each as it happens. */
+  /** Streams the events after `after`, and then each new event as it happens. */
   eventStream(caller: Caller, after: number): Answer<ReadableStream<Uint8Array>> {
     const found = this.#find(caller, "read");
     if (!found.ok) return found;
@@ -535,7 +543,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
       : status;
   }
 
-  /** Without `id` the newest. */
+  /** Returns the report of incident `id`, or of the newest incident without `id`. */
   incident(caller: Caller, id?: number): Answer<Incident | null> {
     const status = this.status(caller);
     if (!status.ok) return status;
@@ -575,11 +583,15 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return this.#manage(caller, (change) => expireToken(change, id, inMs));
   }
 
-  /** How far a rotation is. With `request` one begins first. Whom the agents trust is the administrator's to say. */
+  /**
+   * Returns the progress of the secret rotation, after starting one if `request` is given. Only the administrator may
+   * change whom the agents trust.
+   */
   rotation(caller: Caller, request: RotationRequest | null): Answer<Rotation> {
     const found = this.#find(caller, request?.trust ? "administer" : "read");
     if (!found.ok) return found;
-    // The replicas' password is in the servers. Spec: TRIAL-1
+    // The replication password is stored in the database servers, which must not be changed while they are only
+    // watched. Spec: TRIAL-1
     if (request?.secrets.includes("replication") && isWatched(found.value.state)) {
       const { code, detail } = onlyWatched(found.value.state);
       return refuse(code, `replication: ${detail}. The other secrets can be named and replaced`);
@@ -623,14 +635,17 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return this.#manage(caller, (change) => retryDeliveries(change, webhook));
   }
 
-  /** What the other coordinator of a pair needs to know of this one. With `pairing` this one hears of the other first. */
+  /**
+   * Returns what the other coordinator of a pair needs to know about this one. If `pairing` is given, the other's state
+   * is processed first.
+   */
   side(caller: Caller, pairing: Pairing | null): Answer<Side> {
     const found = this.#find(caller, "administer");
     if (!found.ok) return found;
     return pairing ? this.#copies.pair(found.value, pairing) : { ok: true, value: this.#copies.sideOf(found.value) };
   }
 
-  /** What has changed since an earlier copy, as soon as anything has, or after `waitMs`. */
+  /** Returns the changes since an earlier copy. It waits for a change for at most `waitMs`. */
   async giveCopy(caller: Caller, since: string, waitMs: number): Promise<Answer<ReadableStream<Uint8Array>>> {
     const before = this.#find(caller, "administer");
     if (!before.ok) return before;
@@ -639,7 +654,10 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return found.ok ? streamOf(this.#copies.give(found.value, since)) : found;
   }
 
-  /** A standby's events are the other's, so it records none. */
+  /**
+   * Records that the coordinator was backed up. A standby records nothing, because its event log is a copy of the other
+   * coordinator's.
+   */
   noteBackup(caller: Caller): Answer<void> {
     const found = this.#find(caller, "administer");
     if (!found.ok) return found;
@@ -649,7 +667,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return referral ?? found.value.write(() => this.#store.appendEvent(event, this.#clock.read().wallMs));
   }
 
-  /** The Worker lets only the administrator ask for this. */
+  /** Stores a copy. There is no check of rights here, because the Worker lets only the administrator call this. */
   async takeCopy(name: string, text: ReadableStream<Uint8Array> | null, purpose: CopyPurpose): Promise<Answer<Side>> {
     const copy = await copyIn(text, name);
     if (!copy.ok) return copy;
@@ -681,7 +699,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return { ok: true, value: deletion };
   }
 
-  /** Never throws: the platform gives up an alarm that fails too often. */
+  /** This never throws, because the platform drops an alarm that fails too often. */
   override alarm(): void {
     try {
       this.#dataservice?.wake();
@@ -690,7 +708,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     }
   }
 
-  /** Brings the tables up to date, creates the dataservice if need be, and loads it: all in one transaction. */
+  /** Migrates the tables, runs `create`, and loads the dataservice, all in one transaction. */
   #load(create: () => void): Dataservice {
     const { storage } = this.ctx;
     const dataservice = storage.transactionSync(() => {
@@ -710,7 +728,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return dataservice;
   }
 
-  /** The dataservice, if the caller has this right. */
+  /** Returns the dataservice if the caller has this right, and a refusal otherwise. */
   #find(caller: Caller, right: Right): Answer<Dataservice> {
     if (!this.#dataservice) {
       return refuse(
@@ -720,7 +738,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     }
     this.#dataservice.logStart();
     const refused = this.#rights.refuse(caller, right) ?? this.#rate.refuse(caller, this.#clock.read().wallMs);
-    // What is changed in a copy would be overwritten.
+    // A standby refers these requests to the other coordinator, because a change to its copy would be overwritten.
     const isForOther = isStandby(this.#dataservice.state) && (caller.wantsDeciding === true || right === "manage");
     return refused ?? (isForOther ? this.#dataservice.referral : null) ?? { ok: true, value: this.#dataservice };
   }

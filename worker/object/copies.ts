@@ -1,4 +1,4 @@
-/** What the object does for its standby, for a move and for a backup: it gives copies, and takes them. */
+/** Exports and imports copies of a dataservice's storage, for a standby coordinator, a move or a backup. */
 import { isStandby } from "#shared/core/cluster/identity/installation.ts";
 import { copyOf, mayCopy, operated, standingOf } from "#shared/core/cluster/identity/standby.ts";
 import type { DurableState } from "#shared/core/cluster/state.ts";
@@ -9,7 +9,10 @@ import { cursorOf, eventIn, NEWEST_MIGRATION, readTables, writeTables } from "./
 import type { Dataservice } from "./dataservice.ts";
 import type { Store } from "./store.ts";
 
-/** `follow`: as a standby. `restore`: from a backup, and it takes over. `replace`: the same, in place of one that is in use. */
+/**
+ * `follow`: this coordinator stores the copy as a standby. `restore`: it restores a backup and takes over. `replace`:
+ * like `restore`, but it may overwrite a dataservice that is in use.
+ */
 export type CopyPurpose = "follow" | "restore" | "replace";
 
 interface CopiesOptions {
@@ -18,15 +21,15 @@ interface CopiesOptions {
   macs: Macs;
   place: string | null;
   wallMs: () => number;
-  /** Loads the dataservice that `write` stores, in one transaction. */
+  /** Runs `write`, and loads the dataservice that it has stored, in one transaction. */
   load: (write: () => void) => Dataservice;
 }
 
 export class Copies {
   readonly #options: CopiesOptions;
-  /** The last copy that was taken, and the installation that it was of. */
+  /** The cursor of the last imported copy, and the number of the installation that it came from. */
   #held = { cursor: "", number: 0 };
-  /** The last event in the copy that the standby has said it holds. */
+  /** The id of the last event in the copy that the standby has confirmed. */
   copiedEvent = 0;
 
   constructor(options: CopiesOptions) {
@@ -39,7 +42,10 @@ export class Copies {
     return { ...standing, creation, pair: state.durable.pair ?? null, cursor: isHeld ? this.#held.cursor : "" };
   }
 
-  /** The numbers of another dataservice of this name mean nothing here. */
+  /**
+   * The other coordinator's state is ignored if it has a different dataservice of the same name, because its
+   * installation numbers mean nothing here.
+   */
   pair(dataservice: Dataservice, { pair, other }: Pairing): Answer<Side> {
     const done = dataservice.step({
       kind: "paired",
@@ -49,7 +55,10 @@ export class Copies {
     return done.ok ? { ok: true, value: this.sideOf(dataservice) } : done;
   }
 
-  /** Settles when there is something newer than `since` that must not wait, or after `ms`. */
+  /**
+   * Resolves when the copy with the cursor `since` is out of date, or after `ms`. While it waits, only a change of the
+   * durable state or a new event ends the wait.
+   */
   async untilChanged(dataservice: Dataservice, since: string, ms: number): Promise<void> {
     const { storage, store } = this.#options;
     const cursor = cursorOf(storage.sql, dataservice.state);
@@ -65,7 +74,7 @@ export class Copies {
     return { ...head, ...readTables(storage.sql, state, since) };
   }
 
-  /** Stores a copy, all of it or nothing. Spec: STANDBY-1, STORAGE-1 */
+  /** Stores a copy atomically. Spec: STANDBY-1, STORAGE-1 */
   take(present: Dataservice | null, copy: Copy, purpose: CopyPurpose): Answer<Side> {
     const refused = this.#refuse(present, copy, purpose);
     if (refused) return refused;
@@ -76,7 +85,7 @@ export class Copies {
       else taken = this.#options.load(write);
     } catch (error) {
       if (error instanceof Outdated) return refuse("wrong-state", "the copy does not come from the active coordinator");
-      // A parser's message may quote a secret.
+      // The JSON parser's message may quote a secret.
       const why = error instanceof SyntaxError ? "a row is not JSON" : String(error);
       return refuse(
         "invalid-request",
@@ -130,7 +139,10 @@ export class Copies {
 
 class Outdated extends Error {}
 
-/** A backup may be restored anywhere, so its addresses do not count. The takeover must pass the number that was in use here. */
+/**
+ * Prepares a backup's state for use here. Its pair addresses are dropped, because a backup may be restored anywhere.
+ * The takeover must choose an installation number above the one that was in use here.
+ */
 function restored(backup: DurableState, own: DurableState | null): DurableState {
   const { pair: _, ...copied } = backup;
   if (!own) return copied;

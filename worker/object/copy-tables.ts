@@ -1,18 +1,21 @@
-/** Reads the tables of a dataservice as a `Copy`, whole or since an earlier one, and writes them. */
+/** Reads the tables of a dataservice into a `Copy`, in full or incrementally, and writes a `Copy` into them. */
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import type { Copy } from "#shared/protocol/copies.ts";
 import { migrate, MIGRATIONS } from "./migrations.ts";
 
 export const NEWEST_MIGRATION = MIGRATIONS.at(-1)?.id ?? 0;
 
-/** At rest only the lease changes. It is copied after so many extensions. */
+/** While the cluster is idle only the lease changes. It is copied once in this many extensions. */
 const LEASES_A_COPY = 32;
 
-/** What a cursor holds. The first three say whose history it is of. */
+/** The fields of a cursor. The first three identify the history that it belongs to. */
 const MARKS = ["creation", "generation", "installation", "version", "lease", "event", "op", "answer", "ended"] as const;
 type Marks = Record<(typeof MARKS)[number], number | string>;
 
-/** A table that grows has a key, and says which of its rows may have changed. Any other is copied whole. */
+/**
+ * The tables to copy. A growing table has a key, and a condition that selects the rows that may have changed. A table
+ * with null is always copied in full.
+ */
 const TABLES: Record<string, { key: string; changed: string; by: (keyof Marks)[] } | null> = {
   state: null,
   lease: null,
@@ -31,7 +34,7 @@ const TABLES: Record<string, { key: string; changed: string; by: (keyof Marks)[]
   answered_requests: { key: "n", changed: "wall_ms >= ?", by: ["answer"] },
 };
 
-/** Names what is stored now. */
+/** Returns a cursor that identifies what is stored now. */
 export function cursorOf(sql: SqlStorage, { durable, lease }: ClusterState): string {
   const stored = sql
     .exec<Pick<Marks, "creation" | "generation" | "event" | "answer" | "ended">>(
@@ -45,7 +48,7 @@ export function cursorOf(sql: SqlStorage, { durable, lease }: ClusterState): str
     installation: durable.installation.number,
     version: durable.version,
     lease: Math.floor((lease?.serial ?? 0) / LEASES_A_COPY),
-    // A change of the configuration outlasts operations that begin after it.
+    // A configuration change can still be running after later operations have begun.
     op: Math.min(durable.operation?.op ?? durable.op, durable.config?.change?.op ?? Infinity),
   };
   return MARKS.map((name) => marks[name]).join("_");
@@ -55,12 +58,18 @@ function isSameHistory(asked: string, cursor: string): boolean {
   return asked.startsWith(`${cursor.split("_", 3).join("_")}_`);
 }
 
-/** The last event in the copy with the cursor `asked`; null if that is of another history than `cursor`. */
+/**
+ * Returns the id of the last event in the copy with the cursor `requested`, or null if that belongs to another history
+ * than `cursor`.
+ */
 export function eventIn(asked: string, cursor: string): number | null {
   return isSameHistory(asked, cursor) ? Number(asked.split("_")[MARKS.indexOf("event")]) : null;
 }
 
-/** What has changed since the copy with the cursor `asked`. Everything, if that is of another history. */
+/**
+ * Returns what has changed since the copy with the cursor `requested`, or everything if that belongs to another
+ * history.
+ */
 export function readTables(
   sql: SqlStorage,
   state: ClusterState,
@@ -89,7 +98,10 @@ function rangesOf(sql: SqlStorage, table: string, key: string): [number, number]
   return ranges;
 }
 
-/** Call it in a transaction. A whole copy is written into the tables of its version, which are then brought up to date. */
+/**
+ * Call this in a transaction. A full copy is written into tables with the schema of its own version, which are then
+ * migrated.
+ */
 export function writeTables(sql: SqlStorage, copy: Copy, now: { generation: number; wallMs: number }): void {
   if (copy.since === "") {
     for (const name of [...Object.keys(TABLES), "meta", "timers", "samples", "migrations"])

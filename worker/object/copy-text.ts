@@ -1,16 +1,16 @@
 /**
- * A copy as a stream of JSON. An isolate of Cloudflare has 128 MB for the Worker and all its objects, so a copy is held only once, as
- * rows in its object, and never as one text.
+ * Serializes and parses a copy as a stream of JSON. A Cloudflare isolate has 128 MB for the Worker and all its objects,
+ * so a copy is held in memory only once, as rows, and never as one string.
  */
 import { type Copy, MAX_COPY_BYTES, zCopy } from "#shared/protocol/copies.ts";
 import { withoutSecrets } from "#shared/domain/secret-text.ts";
 import { type Answer, refuse } from "../answer.ts";
 
 const PIECE_CHARS = 65_536;
-/** That of a value in a row. */
+/** The nesting depth of a value in a row, which is the deepest part of a copy. */
 const MAX_DEPTH = 5;
 
-/** Refuses a copy that no coordinator would take. */
+/** Returns the copy as a stream, or a refusal if it is larger than any coordinator would accept. */
 export function streamOf(copy: Copy): Answer<ReadableStream<Uint8Array>> {
   let bytes = 0;
   for (const piece of piecesOf(copy)) bytes += piece.length;
@@ -46,7 +46,7 @@ function* piecesOf({ tables, ...head }: Copy): Generator<Uint8Array, void> {
   yield encoder.encode(`${text}}}`);
 }
 
-/** Reads the copy of the dataservice `name`. The size of the body must have been limited before. */
+/** Reads the copy of the dataservice `name`. The caller must already have limited the size of the body. */
 export async function copyIn(body: ReadableStream<Uint8Array> | null, name: string): Promise<Answer<Copy>> {
   const parser = new PiecewiseParser();
   let parsed: unknown;
@@ -55,7 +55,7 @@ export async function copyIn(body: ReadableStream<Uint8Array> | null, name: stri
     for await (const bytes of body ?? []) parser.add(decoder.decode(bytes, { stream: true }));
     parsed = parser.end();
   } catch (error) {
-    // A parser's message may quote a secret.
+    // The JSON parser's message may quote a secret.
     if (error instanceof SyntaxError)
       return refuse("invalid-request", "the whole body: it is not a copy in JSON: send what /docs describes");
     throw error;
@@ -70,12 +70,15 @@ export async function copyIn(body: ReadableStream<Uint8Array> | null, name: stri
   return refuse("invalid-request", `dataservice: '${copy.dataservice}' is not '${name}': a copy keeps its name`);
 }
 
-/** Parses JSON whose bulk is in arrays: their elements as they come, and the rest at the end. Throws a SyntaxError. */
+/**
+ * A streaming parser for JSON whose bulk is in arrays. It parses array elements as they arrive, and the rest at the
+ * end. It throws a `SyntaxError` for invalid input.
+ */
 class PiecewiseParser {
-  /** The text outside of arrays. In place of each array it has one with its index in `#lists`. */
+  /** The text outside of arrays. Each array is replaced by `[i]`, where `i` is its index in `#lists`. */
   #frame = "";
   readonly #lists: unknown[][] = [];
-  /** What was read, and is neither parsed nor in `#frame`. */
+  /** Text that has been read, but is neither parsed nor in `#frame` yet. */
   #pending = "";
   /** The array that is being read, and the depth of its elements. */
   #open: { list: unknown[]; depth: number } | null = null;

@@ -1,4 +1,4 @@
-/** Checks the settings of a dataservice, at its creation and when they are changed. */
+/** Validates a new dataservice and builds its first state, and validates later changes of its settings. */
 import { DEFAULT_SYNC_POLICY, bootstrapState, type DurableState } from "#shared/core/cluster/state.ts";
 import {
   checkSettings,
@@ -13,8 +13,8 @@ import { settingsAfter } from "#shared/core/cluster/settings.ts";
 import { refuse, type Refused } from "../answer.ts";
 
 /**
- * Why this dataservice cannot be created; null when it can. Each detail names the field, its value and the remedy.
- * Spec: LEASE-9
+ * Returns why this dataservice cannot be created, or null if it can. Each detail names the field, its value and the
+ * remedy. Spec: LEASE-9
  */
 export function refuseCreation(create: Create): Refused | null {
   const members = create.members.map((member) => member.name);
@@ -48,7 +48,10 @@ export function refuseCreation(create: Create): Refused | null {
     : null;
 }
 
-/** Says which settings contradict each other. They are accepted all the same, as the first release does. Spec: SETTING-1 */
+/**
+ * Returns warnings for settings that contradict each other. Such settings are still accepted, because the first release
+ * accepts them. Spec: SETTING-1
+ */
 export function warningsOf(create: Create): Pick<Created, "warnings"> {
   const warnings = findConflicts(settingsOf(create)).map(({ key, value, remedy }) => ({
     code: "settings-conflict",
@@ -67,13 +70,16 @@ export function settingsOf(create: Create): Settings {
   return settingsAfter(defaults, withRoomForMargin(defaults, create.settings));
 }
 
-/** The leases of `default` and `distant`, and what they were in version 0.4.0. */
+/** Maps the lease durations of the timings `default` and `distant` to their values in version 0.4.0. */
 const EARLIER_TTL_MS = new Map([
   [TIMINGS.default.ttlMs, 5_000],
   [TIMINGS.distant.ttlMs, 10_000],
 ]);
 
-/** A margin of nearly an hour fits only beside the earlier lease, and then gets that. Spec: SETTING-1 */
+/**
+ * A margin of nearly an hour is valid only with the shorter lease of version 0.4.0. In that case this adds the shorter
+ * lease to the change. Spec: SETTING-1
+ */
 export function withRoomForMargin(settings: Settings, change: SettingsChange): SettingsChange {
   const ttlMs = EARLIER_TTL_MS.get(settings.ttlMs);
   if (change.ttlMs !== undefined || ttlMs === undefined) return change;
@@ -82,7 +88,10 @@ export function withRoomForMargin(settings: Settings, change: SettingsChange): S
   return !isValid(change) && isValid(shorter) ? shorter : change;
 }
 
-/** What would contradict others if it had the default of version 0.4.0. That version refuses no later change because of it. */
+/**
+ * Returns the conflicts that these settings would have with the defaults of version 0.4.0. That version does not refuse
+ * later changes because of them, so this one must not either.
+ */
 function earlierConflicts(settings: Settings): SettingProblem[] {
   const keys = (["silentMs", "suspicionMs"] as const).filter((key) => settings[key] === DEFAULT_SETTINGS[key]);
   return findConflicts({ ...settings, ...Object.fromEntries(keys.map((key) => [key, MEDIUM_SETTINGS[key]])) });
@@ -104,7 +113,10 @@ export function firstState(create: Create, wallMs: number): DurableState {
   });
 }
 
-/** Why the settings would contradict each other after this change; null if they would not. Spec: SETTING-1 */
+/**
+ * Returns a refusal if this change would make the settings invalid or contradictory, and null otherwise.
+ * Spec: SETTING-1
+ */
 export function refuseSettingsChange(durable: Pick<DurableState, "settings">, change: SettingsChange): Refused | null {
   const before = new Set(
     [...problemsOf(durable.settings), ...earlierConflicts(durable.settings)].map(({ key }) => key),

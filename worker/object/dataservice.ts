@@ -1,8 +1,9 @@
 /**
- * The dataservice as this instance of the object holds it in memory, and the only way to change it.
+ * The in-memory state of the dataservice in this instance of the Durable Object, and the only way to change it.
  *
- * Every change is one transaction. If it fails, or if another instance has started since, nothing has changed in the
- * storage or here. After a change, the deliveries that are due are started, and the alarm is set for what is due later.
+ * Every change is one transaction. If it fails, or if another instance has started since, neither the storage nor the
+ * memory changes. After a change, the webhook deliveries that are due are started, and the alarm is set for whatever is
+ * due later.
  */
 import {
   awaitedBy,
@@ -43,7 +44,7 @@ export interface DataserviceOptions {
 
 export interface Made<T> {
   answer: T;
-  /** Null if the hosts have no part in the change. */
+  /** What the hosts must confirm, or null if the change does not involve them. */
   wait: Wait | null;
 }
 
@@ -67,13 +68,12 @@ export class Dataservice {
   readonly #waits = new Waits();
   readonly #shell: CoordinatorShell;
   #isStartLogged = false;
-  /** What the hosts must confirm of the last request that had a part for them, and was no operation. */
+  /** What the hosts must confirm of the last request that involved them and was not an operation. */
   #wait: Wait | null = null;
 
   /**
-   * Loads what is stored, and makes this instance the one that may write. Call it in a transaction, and `startDue`
-   * after it.
-   * Spec: ID-8, LEASE-5
+   * Loads the stored state, and makes this instance the only one that may write. Call it in a transaction, and call
+   * `startDue` afterwards. Spec: ID-8, LEASE-5
    */
   constructor({ storage, store, clock, place, site, allowInsecureWebhooks }: DataserviceOptions) {
     this.#storage = storage;
@@ -132,14 +132,14 @@ export class Dataservice {
     return this.#instance.creation;
   }
 
-  /** The refusal of a coordinator that knows which other one decides; null at any other. */
+  /** A refusal that refers the caller to the other coordinator of the pair, if that one decides. Otherwise null. */
   get referral(): Refused | null {
     const { pair, installation } = this.state.durable;
     const answer = pair && installation.supersededBy !== null && superseded(this.state);
     return answer && answer.kind === "refused" ? { ok: false, ...answer.refusal, coordinator: pair.other } : null;
   }
 
-  /** Continues on the copy that `write` stores. If that throws, nothing has changed. */
+  /** Switches to the copy that `write` stores. If `write` throws, nothing has changed. */
   replace(write: () => void): void {
     const replace = (): void => {
       this.#transaction(write);
@@ -155,9 +155,8 @@ export class Dataservice {
   }
 
   /**
-   * Writes the start of this instance to the event log, once. To be called with each request, and not with the alarm:
-   * each retry of a webhook can start the object, and would cause the next event for that webhook.
-   * Spec: HOOK-2
+   * Writes the start of this instance to the event log, once. Call it for each request, but not for the alarm: each
+   * retry of a webhook can start the object, and would then create yet another event for that webhook. Spec: HOOK-2
    */
   logStart(): void {
     if (this.#isStartLogged) return;
@@ -169,8 +168,8 @@ export class Dataservice {
   }
 
   /**
-   * Passes one event to the state machine, and stores what it changes. Returns the machine's refusal as one. `also` writes
-   * what else belongs to the change, in the same transaction, unless the machine refuses.
+   * Passes one event to the state machine, and stores the changes. If the machine refuses the event, this returns a
+   * refusal. Otherwise `also` runs in the same transaction, to write whatever else belongs to the change.
    */
   step(request: ClusterRequest, also?: () => void): Answer<ClusterStep> {
     const before = this.state;
@@ -200,26 +199,26 @@ export class Dataservice {
     return answer.kind === "refused" ? (this.referral ?? { ok: false, ...answer.refusal }) : done;
   }
 
-  /** Makes a change, and says what the hosts must confirm of it. */
+  /** Runs `change`, and returns its result together with what the hosts must confirm. */
   make<T>(change: () => T): Made<T> {
     const before = this.#wait;
     const answer = change();
     return { answer, wait: this.#wait === before ? null : this.#wait };
   }
 
-  /** Waits at most `ms` for the hosts that have a part in a change. Spec: COMMAND-2 */
+  /** Waits at most `ms` for the hosts that are involved in a change to confirm it. Spec: COMMAND-2 */
   async confirm<T>({ answer, wait }: Made<T>, ms: number): Promise<Confirmed<T>> {
     if (wait === null) return { answer, unconfirmed: [] };
     await this.until(() => isAnswered(this.state, wait), Math.min(ms, longestWaitMs(this.state)));
     return { answer, unconfirmed: unconfirmedHosts(this.state, wait) };
   }
 
-  /** Settles when `hasHappened`, which is asked after each change, or after `ms`. */
+  /** Resolves when `hasHappened` returns true, or after `ms`. It is checked after each change. */
   until(hasHappened: () => boolean, ms: number): Promise<void> {
     return this.#waits.until(hasHappened, ms);
   }
 
-  /** Makes a change in which the state machine takes no part. */
+  /** Runs a transaction that does not involve the state machine. */
   write<T>(change: () => T): Answer<T> {
     const done = attempt("change", () => this.#transaction(change));
     if (!done.ok) return done;
@@ -229,8 +228,8 @@ export class Dataservice {
   }
 
   /**
-   * Called when the alarm fires. At rest the state machine gets no event: a coordinator that hears nobody may itself be cut off, and must
-   * not count that time against the members. Spec: PROBLEM-3
+   * Called when the alarm fires. While the cluster is idle the state machine gets no tick: a coordinator that receives
+   * no polls may itself be cut off, and must not count that time against the members. Spec: PROBLEM-3
    */
   wake(): void {
     this.#alarm.setBackstop(this.#clock.read().wallMs);
@@ -246,7 +245,7 @@ export class Dataservice {
    * Spec: HOOK-2
    */
   startDue(): void {
-    // The other coordinator has the same outbox.
+    // The deciding coordinator has the same outbox, and delivers it.
     if (this.referral) return;
     try {
       this.#deliverer.deliverDue();
@@ -258,7 +257,10 @@ export class Dataservice {
     if (dueMs !== null) this.#alarm.wakeBy(dueMs, this.#clock.last.wallMs);
   }
 
-  /** To be called after each poll: a coordinator that hears nobody is as good as gone. Spec: HOOK-5 */
+  /**
+   * Call this after each poll. Heartbeats depend on polls because a coordinator that receives none is as useless as one
+   * that is down. Spec: HOOK-5
+   */
   sendHeartbeats(): void {
     const [{ outbox }, { wallMs }] = [this.#store, this.#clock.last];
     if (this.referral || Math.abs(wallMs - this.#heartbeatMs) < HEARTBEAT_EVERY_MS) return;
@@ -271,7 +273,8 @@ export class Dataservice {
   }
 
   /**
-   * Called before the dataservice is deleted. Refuses if this instance may not write, else aborts all deliveries.
+   * Call this before the dataservice is deleted. It aborts all deliveries, or refuses if this instance may no longer
+   * write.
    */
   close(): Answer<void> {
     const done = attempt("change", () => this.#transaction(() => {}));
@@ -284,7 +287,10 @@ export class Dataservice {
     return dueAt(this.state, [this.#deliverer.dueMs(), this.problems.dueMs(this.state, this.#clock.last)]);
   }
 
-  /** A review that fails does not fail the request, and the next one makes up for it. Only the active coordinator of a pair reviews. */
+  /**
+   * A failed review does not fail the request, and the next review catches up. Only the active coordinator of a pair
+   * reviews.
+   */
   #review(review: () => void): void {
     if (!this.referral) attempt("review", review);
   }
@@ -301,7 +307,7 @@ export class Dataservice {
 export class Waits {
   readonly #checks = new Set<() => void>();
 
-  /** Settles when `hasHappened`, which is asked now and at each `check`; after `ms` at the latest. */
+  /** Resolves when `hasHappened` returns true, or after `ms`. It is checked at once, and at each call of `check`. */
   until(hasHappened: () => boolean, ms: number): Promise<void> {
     return new Promise((resolve) => {
       const end = (): void => {

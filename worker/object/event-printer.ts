@@ -1,10 +1,10 @@
-/** Writes the events for people into the log of a self-hosted coordinator, after they are on disk. */
+/** Prints the events that matter to operators to the log of a self-hosted coordinator, once they are on disk. */
 import { isOfCheck } from "#shared/domain/coordinator-check.ts";
 import { logLine, type LogFormat, type LogLevel } from "#shared/domain/coordinator-log.ts";
 import { eventLine, type LoggedEvent, type StoredEvent } from "./events.ts";
 import type { Store } from "./store.ts";
 
-/** Clients cannot write, or commits may be lost. */
+/** These events mean that clients cannot write, or that commits may be lost. */
 const ERRORS: ReadonlySet<LoggedEvent["kind"]> = new Set([
   "failover-aborted",
   "possible-loss",
@@ -44,12 +44,12 @@ const WARNINGS: ReadonlySet<LoggedEvent["kind"]> = new Set([
   "webhook-disabled",
 ] as const);
 
-/** Far more than one request or alarm brings. */
+/** This is far more than one request or alarm produces. */
 const MAX_AT_ONCE = 1_000;
 
 interface PrinterOptions {
   format: LogFormat;
-  /** Of the dataservice; undefined when it has been deleted. */
+  /** Returns the name of the dataservice, or undefined if it has been deleted. */
   name: () => string | undefined;
   store: Store;
   /** Resolves when everything that was written so far is on disk. */
@@ -65,11 +65,11 @@ export class EventPrinter {
     this.#options = options;
   }
 
-  /** An event was appended, in a transaction that may still be rolled back. */
+  /** Call this when an event was appended. Its transaction may still be rolled back, so printing is deferred. */
   announce(): void {
     if (this.#options.format === "off" || this.#firstId !== null) return;
     const firstId = (this.#firstId = this.#options.store.lastEvent());
-    // What keeps them from being read or stored is reported by the request that has brought them.
+    // If the events cannot be read or stored, the request that produced them reports the error.
     setTimeout(() => void this.#print(firstId).catch(() => {}), 0);
   }
 
@@ -86,7 +86,7 @@ export class EventPrinter {
     const { id, wallMs, kind, data, text, topic, isInternal } = eventLine(stored);
     if (text === undefined || isInternal === true) return [];
     const dataservice = name() ?? "deleted";
-    // The failovers of a check must alarm nobody.
+    // The failovers that `rex coordinator check` causes must not alarm anybody.
     const level = isOfCheck(dataservice)
       ? "info"
       : (levelOf(stored.event) ?? (topic === "members" ? "info" : "notice"));

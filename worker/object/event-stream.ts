@@ -1,26 +1,28 @@
-/** One live stream of the event log: server-sent events for one client. */
+/** Streams the event log to clients as server-sent events. */
 import type { EventLine } from "#shared/protocol/api.ts";
 import type { Store } from "./store.ts";
 import { eventLine, type StoredEvent } from "./events.ts";
 
 /** Something is sent at least this often, so that both sides notice a broken connection. */
 const HEARTBEAT_MS = 15_000;
-/** After so many heartbeats without an event the stream ends: an object with an open stream cannot sleep. */
+/**
+ * The stream ends after this many heartbeats without an event, because an object with an open stream cannot hibernate.
+ */
 const MAX_HEARTBEATS = 4;
-/** A client that takes nothing for so long is gone. */
+/** A client that reads nothing for this long is considered gone. */
 const STALLED_MS = 30_000;
-/** Events that are read at once. */
+/** How many events are read from storage at a time. */
 const PAGE = 100;
-/** How soon a browser comes back by itself. */
+/** How soon a browser reconnects by itself. */
 const RETRY_MS = 1_000;
 
 export interface EventStreamOptions {
   store: Pick<Store, "events">;
   /** Only events after this one are sent. */
   after: number;
-  /** Whether its client may still read. */
+  /** Whether the client still has the right to read. */
   isAllowed: () => boolean;
-  /** An event as its client may see it. */
+  /** Removes from an event what this client may not see. */
   shown: (event: StoredEvent) => StoredEvent;
   /** Resolves when everything that was written so far is on disk. */
   persisted: () => Promise<void>;
@@ -46,7 +48,7 @@ export class EventStream {
     this.#sentId = options.after;
   }
 
-  /** To be called when an event was appended, also in its transaction. */
+  /** Call this when an event was appended. It is safe to call inside the event's transaction. */
   announce(): void {
     this.#hasNews = true;
     this.#wake();
@@ -76,7 +78,10 @@ export class EventStream {
     }
   }
 
-  /** Sends the next events; answers whether there were any. No client may see an event that a crash could still undo. */
+  /**
+   * Sends the next events, and returns whether there were any. It waits until they are on disk, because no client may
+   * see an event that a crash could still undo.
+   */
   async #sendNews(): Promise<boolean> {
     this.#hasNews = false;
     const { events } = this.#options.store.events(this.#sentId, PAGE);
@@ -89,7 +94,7 @@ export class EventStream {
     return true;
   }
 
-  /** Waits for the next event; answers false when a heartbeat is due before it. */
+  /** Waits for the next event. Returns false if a heartbeat is due first. */
   #untilNews(): Promise<boolean> {
     return new Promise((resolve) => {
       const timer = setTimeout(() => resolve(false), HEARTBEAT_MS);
@@ -121,10 +126,10 @@ function messageOf(event: EventLine): string {
 
 // The live streams of a dataservice's event log.
 //
-// Each stream reads the log by itself, from the event that its client has seen last. So a client that comes back with
-// that number misses nothing and gets nothing twice, and one that reads slowly holds up nobody else.
+// Each stream reads the log by itself, starting after the last event that its client has seen. So a client that
+// reconnects with that id misses nothing and gets nothing twice, and a slow client does not delay the others.
 
-/** With more than these at once, the oldest ends: its client is gone, as a rule, or else it comes back. */
+/** Beyond this many streams the oldest is closed. Its client is usually gone, and otherwise reconnects. */
 const MAX_STREAMS = 50;
 
 export class EventStreams {
@@ -136,14 +141,15 @@ export class EventStreams {
     this.#options = options;
   }
 
-  /** A stream of the events after `after`, until its client may read no longer. Spec: TOKEN-1 */
+  /** Opens a stream of the events after `after`. It ends when the client loses the right to read. Spec: TOKEN-1 */
   open(after: number, client: Pick<EventStreamOptions, "isAllowed" | "shown">): ReadableStream<Uint8Array> {
     const [oldest] = this.#open;
     if (oldest && this.#open.size >= MAX_STREAMS) {
       oldest.end();
       this.#open.delete(oldest);
     }
-    // A number above the newest comes from a log that was deleted or put back since: this one is sent from its start.
+    // An id above the newest one comes from a log that has since been deleted or restored. The client then gets the
+    // current log from its start.
     const { last } = this.#options.store.events(after, 1);
     const stream = new EventStream({ ...this.#options, after: after > last ? 0 : after, ...client });
     this.#open.add(stream);
@@ -151,7 +157,7 @@ export class EventStreams {
     return stream.readable;
   }
 
-  /** To be called when an event was appended, also in its transaction. */
+  /** Call this when an event was appended. It is safe to call inside the event's transaction. */
   announce(): void {
     for (const stream of this.#open) stream.announce();
   }

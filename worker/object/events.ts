@@ -1,4 +1,4 @@
-/** Every kind of event in the event log: its topic, whether only developers need it, and its sentence. */
+/** Every kind of event in the event log, with its topic, its text, and whether only developers need it. */
 import { cutText } from "#shared/domain/kept-sessions.ts";
 import { sessionLines, transactionLines } from "#shared/domain/transactions.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
@@ -41,7 +41,7 @@ export interface StoredEvent {
 type Kind = LoggedEvent["kind"];
 type Row<E> = [topic: Topic, sentence: (event: E) => string, internal?: typeof INTERNAL];
 
-/** A step of the protocol, which the console and the page show only when asked. */
+/** Marks a step of the protocol, which the console and the status page show only on request. */
 const INTERNAL = "internal";
 
 const STANDBY_NEWS = { current: "has a current copy", missing: "has no current copy", removed: "was removed" };
@@ -51,7 +51,7 @@ const seconds = (ms: number): string => `${Math.round(ms / 100) / 10} s`;
 const words = (code: string): string => code.replaceAll("-", " ");
 const who = ({ by }: { by: string }): string => personOf(by);
 
-/** The command as it is typed in the console, without its values. */
+/** Formats the command as it is typed in the console, without its values. */
 function typed({ command, member, force, site, acceptLoss }: Commanded): string {
   const [first, second] = command.split("-");
   const target = site === undefined ? (member === null ? "" : ` to ${member}`) : ` to site ${site}`;
@@ -416,7 +416,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "webhook-disabled": ["operators", (e) => `The webhook to ${e.origin} was disabled: ${e.why}.`],
 };
 
-/** The kinds that a webhook can ask for. */
+/** The event kinds to which a webhook can subscribe. */
 export const EVENT_KINDS: readonly string[] = Object.keys(EVENTS);
 
 /** Spec: TOKEN-2 */
@@ -429,12 +429,12 @@ export function refusedEvent(
   return { kind: "operator-refused", command: command.kind, member, by, force, code, ...siteFieldsOf(command) };
 }
 
-/** An event for a caller who may not manage webhooks. */
+/** Hides a webhook's origin in an event, for a caller who may not manage webhooks. */
 export function withoutOrigin(stored: StoredEvent): StoredEvent {
   return "origin" in stored.event ? { ...stored, event: { ...stored.event, origin: HIDDEN } } : stored;
 }
 
-/** An event as the API shows it. One of a kind that only an earlier version knew has no sentence. */
+/** Converts an event to its API form. An event whose kind only an earlier version knew has no text. */
 export function eventLine({ id, wallMs, event }: StoredEvent): EventLine {
   const { kind, ...data } = event;
   if (!Object.hasOwn(EVENTS, kind)) return { id, wallMs, kind, data };

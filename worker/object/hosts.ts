@@ -1,4 +1,7 @@
-/** What the object does for hosts: adding and removing them, their view of it, and signed replies. */
+/**
+ * The Durable Object's work for hosts: adding and removing them, building their view of the dataservice, and signing
+ * replies.
+ */
 import { randomBytes } from "node:crypto";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import type { DurableState, ClusterState, ReplyBody } from "#shared/core/cluster/state.ts";
@@ -33,7 +36,9 @@ export interface HostChangeOptions {
   by: string;
 }
 
-/** Answers the new host's token; null where the change needs none. Spec: HOSTS-1, TOKEN-1 */
+/**
+ * Applies a change to the hosts. Returns the new host's token, or null if the change needs none. Spec: HOSTS-1, TOKEN-1
+ */
 export function changeHosts(
   { dataservice, store, macs, clock, by }: HostChangeOptions,
   change: HostChange,
@@ -51,8 +56,8 @@ export function changeHosts(
 }
 
 /**
- * Tells an agent why its token is dead. It then turns readers away, and on a replaced host it ends its replication.
- * Spec: HOSTS-3, CHECK-2
+ * Tells an agent why its token is no longer valid. The agent then rejects readers, and on a replaced host it also stops
+ * replication. Spec: HOSTS-3, CHECK-2
  */
 export function explainRefusal(refused: Refused, state: ClusterState | undefined, poll: Poll): Refused {
   if (refused.code !== "unauthorized" || !state) return refused;
@@ -67,7 +72,10 @@ export function explainRefusal(refused: Refused, state: ClusterState | undefined
   );
 }
 
-/** Revokes the token `id` and bars its host, if it is the last of an agent; null for any other token. Spec: TOKEN-5 */
+/**
+ * If `id` is the last valid token of a host's agent, revokes it and bars the host. Returns null for any other token.
+ * Spec: TOKEN-5
+ */
 export function revokeLastToken(
   { dataservice, store, clock, by }: HostChangeOptions,
   id: string,
@@ -113,7 +121,8 @@ export function hostViewOf(
   const peerKey = macs.peerKey(durable.dataservice, seedOf(keyring, "peer-key"));
   const engine = Object.values(live.hosts).find(({ poll }) => poll.server)?.poll.server?.engine;
   const { legacy, startCount, streamTag: reported } = durable.identities[host] ?? {};
-  // Another host had this name, and was replaced or removed. Spec: HOSTS-3
+  // The name belonged to another host that was replaced or removed, so the new host gets a stream tag of its own.
+  // Spec: HOSTS-3
   const streamTag = startCount === 0 && isBarred({ durable }, host) ? randomBytes(3).toString("hex") : reported;
   const primary = isWatched(state) ? observedPrimary(state) : "primary" in durable.phase ? durable.phase.primary : null;
   const more = {
@@ -138,7 +147,7 @@ export function signedReply(macs: Macs, dataservice: string, body: ReplyBody): O
   return { ...reply, mac, leaseEnded, ...(signed && { installation: signed }) };
 }
 
-/** The number of the installation that a poll names; 0 if it was not signed with this secret. Spec: ONE-2 */
+/** Returns the installation number in a poll, or 0 if it was not signed with this secret. Spec: ONE-2 */
 export function signedNumber(macs: Macs, { dataservice, installation }: Poll): number {
   if (!installation) return 0;
   const { number, mac } = installation;

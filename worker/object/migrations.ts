@@ -1,6 +1,6 @@
 /**
- * The tables of an object's database, as an ordered list of steps. A step that was released is never edited: a change
- * is a new step. The table `migrations` says which steps have been applied.
+ * The schema of a Durable Object's database, as an ordered list of migrations. A released migration is never edited:
+ * every change is a new one. The table `migrations` records which have been applied.
  */
 
 export interface Migration {
@@ -14,11 +14,11 @@ export const MIGRATIONS: readonly Migration[] = [
     id: 1,
     name: "first tables",
     statements: [
-      // `generation` names the instance that may write: each start of the object takes the next number.
+      // `generation` identifies the instance that may write. Each start of the object takes the next number.
       "CREATE TABLE meta (id INTEGER PRIMARY KEY CHECK (id = 1), generation INTEGER NOT NULL)",
       "CREATE TABLE state (id INTEGER PRIMARY KEY CHECK (id = 1), body TEXT NOT NULL)",
-      // At rest only this row is written. Each answer that carries authority increments `confirmations`, so that it
-      // always comes with a write.
+      // While the cluster is idle, only this row is written. Each response that carries authority increments
+      // `confirmations`, so that it always comes with a write.
       "CREATE TABLE lease (id INTEGER PRIMARY KEY CHECK (id = 1), body TEXT, confirmations INTEGER NOT NULL)",
       "CREATE TABLE reigns (epoch INTEGER PRIMARY KEY, body TEXT NOT NULL)",
       "CREATE TABLE events (id INTEGER PRIMARY KEY, wall_ms INTEGER NOT NULL, body TEXT NOT NULL)",
@@ -33,9 +33,11 @@ export const MIGRATIONS: readonly Migration[] = [
     name: "labels of tokens, webhooks",
     statements: [
       "ALTER TABLE tokens ADD COLUMN label TEXT",
-      // `events` is a JSON list of kinds, null for all. The secret signs messages, so it cannot be stored as a hash.
+      // `events` is a JSON list of event kinds, or null for all. The secret signs messages, so it cannot be stored as a
+      // hash.
       "CREATE TABLE webhooks (id TEXT PRIMARY KEY, url TEXT NOT NULL, events TEXT, secret TEXT NOT NULL, created_wall_ms INTEGER NOT NULL) WITHOUT ROWID",
-      // The outbox. A row is written with its event and holds the whole body, so that every try sends the same.
+      // The outbox. A row is written together with its event and holds the whole body, so that every attempt sends the
+      // same message.
       "CREATE TABLE deliveries (n INTEGER PRIMARY KEY, webhook TEXT NOT NULL, event_id INTEGER NOT NULL, type TEXT NOT NULL, body TEXT NOT NULL, state TEXT NOT NULL, tries INTEGER NOT NULL, created_wall_ms INTEGER NOT NULL, next_try_wall_ms INTEGER, ended_wall_ms INTEGER, last_error TEXT)",
       "CREATE INDEX deliveries_of_webhook ON deliveries (webhook, state, n)",
     ],
@@ -70,10 +72,11 @@ export const MIGRATIONS: readonly Migration[] = [
   {
     id: 6,
     name: "ids of messages that differ after a restore",
-    // Waiting deliveries keep their id: their receiver may have them already.
+    // Pending deliveries keep their id, because their receiver may already have them.
     statements: ["ALTER TABLE deliveries ADD COLUMN id_suffix TEXT NOT NULL DEFAULT ''"],
   },
-  // No table changes. An earlier version would decide although members have not confirmed it, so it must refuse this storage.
+  // This changes no table. It makes earlier versions refuse this storage, because they would make decisions before the
+  // members have confirmed the installation.
   { id: 7, name: "the installation in the state", statements: [] },
   // Version 0.3.0 would ignore what later versions add to the state, so it must refuse this storage.
   {
@@ -106,14 +109,14 @@ export const MIGRATIONS: readonly Migration[] = [
   { id: 11, name: "the state of version 0.6.0", statements: [] },
 ];
 
-/** Whether this object has tables. Only reads, because a write would make the platform store the object. */
+/** Whether this object has tables. This only reads, because a write would make the platform persist the object. */
 export function isSetUp(sql: SqlStorage): boolean {
   return sql.exec("SELECT 1 FROM sqlite_master WHERE type = 'table' AND name = 'migrations'").toArray().length > 0;
 }
 
 /**
- * Applies the missing steps in order, and returns their number. Call it in a transaction. Throws when the storage is
- * newer than this code: old code must not write into tables that it does not know.
+ * Applies the missing migrations in order, and returns how many there were. Call it in a transaction. It throws if the
+ * storage is newer than this code, because old code must not write into tables that it does not know.
  */
 export function migrate(sql: SqlStorage, migrations: readonly Migration[], wallMs: number): number {
   sql.exec(

@@ -1,4 +1,4 @@
-/** Operations between the HTTP API's form and the state machine's. */
+/** Converts commands and operations between the form of the HTTP API and that of the state machine. */
 import {
   DEFAULT_SYNC_POLICY,
   type OperatorRequest,
@@ -20,7 +20,7 @@ export function requestOf(command: OperatorCommand): OperatorRequest {
   const { command: kind, force: _, ...fields } = { force: false, ...command };
   if (command.command === "set-durability") return { kind: command.command, sync: syncOf(command) };
   if (kind === "coordinator-takeover") return { kind, random: Math.random() };
-  // The machine has null for a member that the coordinator is to choose.
+  // The state machine expects null for a member that the coordinator should choose.
   const takes = commandRow(kind)?.takes ?? [];
   return {
     kind,
@@ -30,12 +30,12 @@ export function requestOf(command: OperatorCommand): OperatorRequest {
   } as OperatorRequest;
 }
 
-/** How many replicas must acknowledge a commit; null for asynchronous durability. */
+/** Returns how many replicas must acknowledge a commit, or null for asynchronous durability. */
 function syncOf({ durability, sync }: DurabilityChange): SyncPolicy | null {
   return durability === "async" ? null : (sync ?? DEFAULT_SYNC_POLICY);
 }
 
-/** Why a command contradicts itself; null if it does not. */
+/** Returns a refusal if the command contradicts itself, and null otherwise. */
 export function refuseCommand(command: OperatorCommand): Refused | null {
   if ("site" in command && command.site !== undefined && command.to !== undefined)
     return refuse("invalid-request", "to, site: both are given: name a member or a site");
@@ -43,7 +43,7 @@ export function refuseCommand(command: OperatorCommand): Refused | null {
   return refuse("invalid-request", "sync: it means nothing with durability 'async': leave it out, or ask for 'sync'");
 }
 
-/** Whether the operator overrides the guards that this command names. */
+/** Whether the operator has asked to override the command's safety checks. */
 export function isForced(command: OperatorCommand): boolean {
   return "force" in command && command.force;
 }
@@ -69,7 +69,7 @@ export function operationStatus(
   };
 }
 
-/** Adds the transactions that a switch waits for. Only its transcript keeps them. */
+/** Adds to the status the open transactions that a switch is waiting for. They are stored only in its transcript. */
 export function withTransactions(status: Status, store: Pick<Store, "transcript">, { durable }: ClusterState): Status {
   const { plan } = durable;
   const stage = plan?.kind === "switch" ? stageOf(plan.step)?.kind : undefined;
@@ -79,10 +79,10 @@ export function withTransactions(status: Status, store: Pick<Store, "transcript"
   return { ...status, operation: { ...status.operation, transactions: { count: named.count, oldest: named.oldest } } };
 }
 
-/** How many operations are searched, the newest first. Older failures no longer matter. */
+/** Only this many of the newest operations are searched, because older failures no longer matter. */
 const OPERATIONS_READ = 10;
 
-/** Newest first; empty if every member is ONLINE. */
+/** Lists the recent failed recoveries, newest first. The list is empty if every member is ONLINE. */
 export function failedRecoveries(
   store: Pick<Store, "operations" | "transcript">,
   { durable }: ClusterState,

@@ -8,7 +8,7 @@ import { attachedIncident } from "../incidents/attached.ts";
 import { failedRecoveries } from "./operations.ts";
 import type { Store } from "./store.ts";
 
-/** Agents poll 50 times a second in an operation. */
+/** Reviews are throttled, because agents poll 50 times a second during an operation. */
 const MIN_REVIEW_GAP_MS = 1_000;
 
 export class ProblemWatch implements Beside {
@@ -28,23 +28,29 @@ export class ProblemWatch implements Beside {
     return this.#raised;
   }
 
-  /** To be called when the storage was replaced by a copy. */
+  /** Call this after the storage was replaced by a copy. */
   reload(): void {
     this.#raised = this.#store.raised();
   }
 
-  /** Writes only if there is an event. */
+  /** Reviews the problems if that is due. It writes only if the review produces an event. */
   afterStep({ state, events }: ClusterStep, now: Time): void {
     const isDue = Math.abs(now.wallMs - this.#raised.reviewedWallMs) >= MIN_REVIEW_GAP_MS;
     if (isDue || events.some(({ kind }) => kind === "primary-opened")) this.#review(state, now, false);
   }
 
-  /** Also stores what waits to be raised: while no request comes, each alarm may start another instance. */
+  /**
+   * Reviews the problems, and also stores those that are not raised yet. While no request arrives, each alarm may start
+   * a new instance, which would otherwise forget them.
+   */
   atAlarm(state: ClusterState, now: Time): void {
     this.#review(state, now, true);
   }
 
-  /** When the alarm must fire for the next review; null if only a request can bring news. Spec: PROBLEM-3 */
+  /**
+   * Returns when the alarm must fire for the next review, or null if only a request can change anything.
+   * Spec: PROBLEM-3
+   */
   dueMs(state: ClusterState, now: Time): number | null {
     const { phase, watch } = state.durable;
     const isIdle = (phase.kind === "founding" && !watch?.primary) || isSilenceRaised(this.#raised, seenAt(state, now));
@@ -67,8 +73,9 @@ export class ProblemWatch implements Beside {
 }
 
 /**
- * The state as it looks now, without a step: silence must change no member's state here (Spec: STATE-8). An instance that the alarm has
- * just started would otherwise excuse a silent primary for one poll interval, each time.
+ * Returns the state with its clock advanced to now, without a step, because silence must not change any member's state
+ * here (Spec: STATE-8). The clock is at least one poll interval, or else each instance that the alarm starts would
+ * excuse a silent primary for that long again.
  */
 function seenAt(state: ClusterState, { at, wallMs }: Time): ClusterState {
   const { live, durable } = state;

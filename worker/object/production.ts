@@ -1,4 +1,4 @@
-/** What `validate` needs from the tables beside the state machine. */
+/** Collects what `validate` needs from the tables that are outside of the state machine. */
 import type { Surroundings } from "#shared/core/cluster/production.ts";
 import { type Problem, problemOf } from "#shared/domain/problems/declare.ts";
 import { BACKUP_WARNINGS } from "#shared/domain/problems/disasters.ts";
@@ -6,10 +6,13 @@ import { mayBeTeams } from "#shared/domain/teams.ts";
 import type { LoggedEvent } from "./events.ts";
 import type { Store } from "./store.ts";
 
-/** Heartbeats are a minute apart. */
+/** Heartbeats are a minute apart, so a gap this long means that one was missed. */
 const MISSED_HEARTBEAT_MS = 90_000;
 
-/** After these, agents hold tokens that an earlier backup lacks. An agent exchanges the token of its join line. */
+/**
+ * After these events, agents hold tokens that an earlier backup does not have, so restoring it would lock them out.
+ * That includes a joining agent, which exchanges the token of its join line.
+ */
 const LOCKING_OUT: LoggedEvent["kind"][] = [
   "host-replaced",
   "member-added",
@@ -18,7 +21,7 @@ const LOCKING_OUT: LoggedEvent["kind"][] = [
   "token-created",
 ];
 
-/** What a restored coordinator does not learn from the members. */
+/** These events make a backup outdated, because a restored coordinator does not learn of them from the members. */
 const OUTDATING: LoggedEvent["kind"][] = [
   ...LOCKING_OUT,
   "config-ended",
@@ -33,7 +36,7 @@ const OUTDATING: LoggedEvent["kind"][] = [
   "webhook-deleted",
 ];
 
-/** For plain `validate`. */
+/** Returns the warning about an outdated coordinator backup that `validate` shows even without `--production`. */
 export function coordinatorBackupWarnings(store: Store): Problem[] {
   const last = store.newestEvent(["coordinator-backed-up"]);
   if (!last || (store.newestEvent(LOCKING_OUT)?.id ?? 0) <= last.id) return [];
@@ -47,7 +50,8 @@ export function surroundingsOf(store: Store, isSelfHosted: boolean): Surrounding
     .map(({ id, url, template }) => {
       const { pending, delivered, dead } = store.outbox.deliveries(id, { limit: 1 });
       const hasMessages = pending.length + delivered.length + dead.length > 0;
-      // Each heartbeat replaces one that has failed, so only the gap since the last good one shows that failure.
+      // Each heartbeat replaces one that has failed, so only the gap since the last delivered heartbeat reveals the
+      // failure.
       const gapMs = (pending[0]?.createdWallMs ?? 0) - (delivered[0]?.createdWallMs ?? 0);
       const hasMissedOne = template === "heartbeat" && gapMs > MISSED_HEARTBEAT_MS;
       return {

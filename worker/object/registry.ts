@@ -1,8 +1,9 @@
 /**
- * The Durable Object that lists the dataservices, because a Worker cannot list its objects. Nothing depends on it.
+ * The Durable Object that lists the dataservices, because a Worker cannot enumerate its objects. No dataservice depends
+ * on it.
  *
- * A name is added before its dataservice is created, and removed after that is deleted. So every dataservice is listed.
- * After a failure in between, a listed dataservice may not exist; deleting it again removes the name. A creation and a
+ * A name is added before its dataservice is created, and removed after that is deleted, so every dataservice is listed.
+ * After a failure in between, a listed dataservice may not exist. Deleting it again removes the name. A creation and a
  * deletion can overlap, so both add the name once more afterwards if the dataservice exists.
  */
 import { DurableObject } from "cloudflare:workers";
@@ -19,7 +20,7 @@ const MIGRATIONS: readonly Migration[] = [
     name: "first tables",
     statements: [
       "CREATE TABLE dataservices (name TEXT PRIMARY KEY, created_wall_ms INTEGER NOT NULL) WITHOUT ROWID",
-      // The event log of a dataservice is deleted with it, so this is the only record of who did that.
+      // A dataservice's event log is deleted with it, so this is the only record of who deleted it.
       "CREATE TABLE deletions (id INTEGER PRIMARY KEY, name TEXT NOT NULL, wall_ms INTEGER NOT NULL, by TEXT NOT NULL, had_primary TEXT)",
     ],
   },
@@ -49,7 +50,8 @@ export class Registry extends DurableObject<unknown> {
   remove(name: string, deletion: Deletion | null): void {
     this.ctx.storage.transactionSync(() => {
       this.#sql.exec("DELETE FROM dataservices WHERE name = ?", name);
-      // Checks would push the deletions out that a standby goes by.
+      // The temporary dataservices of `rex coordinator check` are not recorded, because they would push out the real
+      // deletions that a standby relies on.
       if (!deletion || isOfCheck(name)) return;
       const { deletedWallMs, by, hadPrimary } = deletion;
       const { id } = this.#sql
@@ -65,7 +67,10 @@ export class Registry extends DurableObject<unknown> {
     });
   }
 
-  /** The dataservices of checks are listed apart, so that metrics, backups, standbys and consoles pass them over. */
+  /**
+   * The temporary dataservices of `rex coordinator check` are listed separately, so that metrics, backups, standbys and
+   * consoles skip them.
+   */
   list(ofChecks = false): Dataservices {
     const dataservices = this.#sql
       .exec<{ name: string; createdWallMs: number }>(

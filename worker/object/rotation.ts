@@ -1,8 +1,8 @@
 /**
- * Replaces the secrets of a dataservice's hosts. For each the old and the new one are valid until every host has confirmed the new
- * one, and the standby has its copy. Polls drive it, so it needs no console, and outlasts failovers and restarts. The cluster's
- * machine takes no part: no decision rests on it.
- * Spec: TOKEN-7
+ * Rotates the secrets of a dataservice's hosts. The old and the new secret are both valid until every host has
+ * confirmed the new one, and the standby coordinator has a copy of it. Polls drive the rotation, so it needs no
+ * console, and survives failovers and restarts. The cluster's state machine is not involved, and no decision depends on
+ * it. Spec: TOKEN-7
  */
 import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
 import { promisedUntil } from "#shared/core/cluster/lease/promises.ts";
@@ -21,9 +21,12 @@ import { type Caller, newToken, type RotationEvent } from "../auth/token.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Store } from "./store.ts";
 
-/** A host that restarts its agent is not away. */
+/** The minimum silence after which a host counts as away, so that a restart of its agent does not count. */
 const MIN_AWAY_MS = 10_000;
-/** A check or a setup on the host may have read the old token just before its agent replaced it. */
+/**
+ * The old token stays valid for this long, because a check or a setup on the host may have read it just before the
+ * agent replaced it.
+ */
 const TOKEN_GRACE_MS = 5_000;
 const BY = "rotation";
 
@@ -31,20 +34,20 @@ interface RotationsOptions {
   store: Store;
   macs: Macs;
   wallMs: () => number;
-  /** The last event that the standby is known to have. */
+  /** Returns the id of the last event that the standby is known to have. */
   copiedEvent: () => number;
 }
 
 export class Rotations {
   readonly #options: RotationsOptions;
-  /** When each successor was first used, by its id. */
+  /** When each successor token was first used, by token id. */
   readonly #usedMs = new Map<string, number>();
 
   constructor(options: RotationsOptions) {
     this.#options = options;
   }
 
-  /** To be called in a transaction. */
+  /** Call this in a transaction. */
   request({ secrets, trust, announceConnectorCa }: RotationRequest, by: string): Answer<null> {
     const { store } = this.#options;
     let keyring = store.keyring.read();
@@ -63,7 +66,7 @@ export class Rotations {
     return { ok: true, value: null };
   }
 
-  /** Without any host that polls, a rotation continues only here. */
+  /** Returns the rotation's progress. It also advances the rotation, which nothing else does while no host polls. */
   view(dataservice: Dataservice): Rotation {
     const { state } = dataservice;
     if (isDeciding(state)) this.#advance(dataservice);
@@ -80,7 +83,9 @@ export class Rotations {
     };
   }
 
-  /** Takes in a poll that was admitted. A write that fails is tried again at the next one. */
+  /**
+   * Processes an accepted poll, and returns the secrets for its reply. A write that fails is retried at the next poll.
+   */
   hear(dataservice: Dataservice, caller: Caller, poll: Poll): { peerKey: string; secrets?: SecretsOrder } {
     const { store, macs } = this.#options;
     const { state, name } = dataservice;
@@ -99,7 +104,7 @@ export class Rotations {
     return { peerKey, secrets: { ...order, ...(token !== undefined && { token }) } };
   }
 
-  /** A token gets a successor in a rotation, and when it is that of a join line. Spec: TOKEN-8 */
+  /** Creates a successor for the token during a rotation, or if it is the token of a join line. Spec: TOKEN-8 */
   #reviewToken(dataservice: Dataservice, token: StoredToken, { host, protocol }: Poll): void {
     const { store, macs } = this.#options;
     if (token.successorOf) this.#finishExchange(dataservice, token.id, token.successorOf.id);
@@ -107,7 +112,7 @@ export class Rotations {
     const old = keyring.rotation?.secrets.includes("tokens") ? keyring.rotation.tokens : [];
     const isJoining = token.expiresWallMs !== undefined;
     if (!isJoining && old.length === 0) return;
-    // An agent that is exchanging its token may poll with either.
+    // An agent that is exchanging its token may poll with the old one or the new one.
     const other = token.successorOf?.id ?? store.tokens.successorOf(token.id)?.id;
     const unused = old.filter((id) => id !== token.id && id !== other && store.tokens.find(id)?.host === host);
     const isDue = protocol >= KNOWS_SECRETS && (isJoining || old.includes(token.id)) && other === undefined;
@@ -147,7 +152,10 @@ export class Rotations {
     store.appendEvent({ kind: "token-revoked", token: id, tokenKind: "agent", host, label: null, by: BY }, wallMs());
   }
 
-  /** An agent keeps only its newest token, so a standby that may take over must know that first. */
+  /**
+   * Returns the successor token to offer to an agent, if any. An agent keeps only its newest token, so a standby that
+   * may take over must know that token first.
+   */
   #offerFor(state: ClusterState, keyring: Keyring, id: string): string | undefined {
     const { store, macs } = this.#options;
     const seed = store.tokens.successorOf(id)?.successorOf?.seed;
@@ -164,9 +172,10 @@ export class Rotations {
     const { rotation, next } = keyring;
     if (!rotation) return;
     const { secrets, by } = rotation;
-    // The peer key comes with every reply, so nobody is locked out who misses its change.
+    // A rotation of the peer key alone does not wait for absent hosts: that key comes with every reply, so a host that
+    // misses the change is not locked out.
     const isPatient = secrets.some((secret) => secret !== "peer-key");
-    // But a primary that gets no reply accepts writes only while its peers accept its key.
+    // The exception is a primary that gets no replies. It accepts writes only while its peers accept its key.
     const { phase } = state.durable;
     const alone = "primary" in phase && promisedUntil(state) !== null ? phase.primary : null;
     const waits = this.#waits(state, keyring);
@@ -193,7 +202,7 @@ export class Rotations {
     return !isInForce(durable.pair) || this.#options.copiedEvent() >= event;
   }
 
-  /** A host without a token is told nothing, so it is not waited for. */
+  /** Lists the hosts that the rotation waits for. A host without a token gets no secrets, so it is not waited for. */
   #waits(state: ClusterState, { revision, rotation }: Keyring): Rotation["waitsFor"] {
     const { store } = this.#options;
     const tokens = store.tokens.list();
@@ -230,7 +239,7 @@ function orderOf(keyring: Keyring, macs: Macs, durable: ClusterState["durable"],
   };
 }
 
-/** It is also given after a rotation, for a member that has missed that. */
+/** The password is also sent after a rotation has ended, for a member that has missed it. */
 function passwordOrderOf(keyring: Keyring, macs: Macs, name: string): PasswordOrder | null {
   const [seed, former] = [seedOf(keyring, "replication"), keyring.seeds.replication];
   if (seed === undefined) return null;

@@ -1,17 +1,18 @@
 /**
- * What the charts of the status page begin with: somebody who opens it after an alert wants to see the time before.
- * The last hour is kept in memory and copied to one row each minute. The last week is a ring of rows.
+ * Keeps the history for the charts of the status page, because somebody who opens it after an alert wants to see what
+ * came before. The last hour is kept in memory, and saved to one row each minute. The last week is a ring buffer of
+ * rows.
  */
 import type { Sample, Status } from "#shared/protocol/api.ts";
 import { sampleOf } from "#shared/protocol/sample.ts";
 
 const EVERY_MS = 10_000;
-/** Those of an hour. */
+/** One hour of samples. */
 const MAX_SAMPLES = 360;
 const WEEK_MS = 7 * 86_400_000;
-/** Those of five minutes. */
+/** Each row of the week summarizes five minutes of samples. */
 const PER_ROW = 30;
-/** Those of a minute. Cloudflare bills each written row, so a restart may lose that many. */
+/** The hour is saved once a minute, because Cloudflare bills each written row. A restart may lose this many samples. */
 const PER_COPY = 6;
 /** The row that holds the last hour. The week's slots begin at 0. */
 const HOUR_SLOT = -1;
@@ -20,7 +21,7 @@ export class Samples {
   readonly #sql: SqlStorage;
   /** Runs a change of the storage in a transaction. */
   readonly #write: (change: () => void) => void;
-  /** Null until the stored copy is read. */
+  /** The samples of the last hour, or null until they are loaded from storage. */
   #taken: Sample[] | null = null;
   #count = 0;
 
@@ -29,7 +30,7 @@ export class Samples {
     this.#write = write;
   }
 
-  /** To be called often: takes a sample when one is due, and stores what is due. */
+  /** Call this often. It takes a sample when one is due, and saves rows when they are due. */
   observe(wallMs: number, status: () => Status): void {
     const before = this.#load();
     const sinceMs = wallMs - (before.at(-1)?.wallMs ?? -Infinity);
@@ -47,12 +48,12 @@ export class Samples {
     this.#store(Math.floor((sample.wallMs % WEEK_MS) / (PER_ROW * EVERY_MS)), { ...sample, latencyMs });
   }
 
-  /** To be called when the dataservice is deleted. */
+  /** Call this when the dataservice is deleted. */
   clear(): void {
     this.#taken = null;
   }
 
-  /** Those of the hour before `wallMs`, oldest first. */
+  /** Returns the samples of the hour before `wallMs`, oldest first. */
   list(wallMs: number): Sample[] {
     return this.#load().filter((sample) => sample.wallMs > wallMs - MAX_SAMPLES * EVERY_MS);
   }

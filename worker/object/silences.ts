@@ -1,8 +1,7 @@
 /**
- * Measures how late each host's polls come, and stores its longest silence of each day. A poll that comes late is no proof:
- * the coordinator may have been away, or its clock set. So a silence counts only if the host's own clocks show it, or if another
- * host was heard on time throughout.
- * Spec: SETTING-6
+ * Measures how late each host's polls arrive, and stores the host's longest silence of each day. A late poll alone
+ * proves nothing, because the coordinator may have been down, or its clock may have been set. So a silence counts only
+ * if the host's own clocks show it, or if another host polled on time throughout. Spec: SETTING-6
  */
 import { isSameStart } from "#shared/core/cluster/identity/duplicate-agents.ts";
 import type { ClusterRequest } from "#shared/core/cluster/shell.ts";
@@ -21,14 +20,17 @@ import {
 } from "#shared/domain/tolerance.ts";
 import type { Store, StoredSilences } from "./store.ts";
 
-/** One lost poll can be anybody's fault. The next one follows within this time. */
+/** A single lost poll can be either side's fault. The next poll follows within this time. */
 const LOST_POLL_MS = 2_000;
 
 export class Silences {
   readonly #store: Store;
   readonly #transaction: (change: () => void) => void;
   #stored: Map<HostName, StoredSilences>;
-  /** Since when all polls of a host have come on time, in `at`. Missing while they are refused. */
+  /**
+   * Since when all polls of a host have arrived on time, on the state machine's clock. A host is missing here while its
+   * polls are refused.
+   */
   readonly #onTimeSince = new Map<HostName, number>();
 
   constructor(store: Store, transaction: (change: () => void) => void) {
@@ -37,20 +39,20 @@ export class Silences {
     this.#stored = store.silences();
   }
 
-  /** To be called when the storage was replaced by a copy. */
+  /** Call this after the storage was replaced by a copy. */
   reload(): void {
     this.#stored = this.#store.silences();
     this.#onTimeSince.clear();
   }
 
-  /** Of a poll, writes only a host's first one and a day's longest silence so far. */
+  /** A poll causes a write only if it is the host's first, or ends the host's longest silence of the day so far. */
   afterStep(before: ClusterState, request: ClusterRequest, { state, answer, events }: ClusterStep): void {
     for (const event of events) {
       if (event.kind === "member-removed") this.#forget(event.member);
       if (event.kind === "host-replaced" || event.kind === "router-removed") this.#forget(event.host);
     }
     if (request.kind !== "poll") return;
-    // A poll that comes again leaves the state as it is.
+    // A duplicate poll leaves the state unchanged, and is ignored.
     if (answer.kind === "reply" && state !== before) this.#hear(before, request.poll, state);
     if (answer.kind === "refused" && answer.refusal.code !== "stale-poll") this.#onTimeSince.delete(request.poll.host);
   }
@@ -85,12 +87,12 @@ export class Silences {
     this.#record(host, ms > leastMs && !isOutage ? Math.round(ms / 100) * 100 : 0, wallMs);
   }
 
-  /** For how long after `fromAt` some host was heard on time without a break. */
+  /** Returns for how long after `fromAt` some host kept polling on time without a break. */
   #witnessedMs({ durable: { settings }, live }: ClusterState, fromAt: number, at: number): number {
     const ends = Object.entries(live.hosts).map(([name, other]) => {
       const sinceAt = this.#onTimeSince.get(name) ?? Infinity;
       if (sinceAt > fromAt || other.handledAt <= fromAt + settings.pollTimeoutMs) return fromAt;
-      // Polls that a coordinator has held up arrive together, so the last moments prove nothing by themselves.
+      // Polls that the coordinator itself has delayed arrive together, so the last moments alone prove nothing.
       if (at - fromAt < LOST_POLL_MS && at - other.handledAt < settings.pollTimeoutMs) return fromAt;
       return at <= dueAt(other) + settings.pollTimeoutMs ? at : other.handledAt;
     });
@@ -119,23 +121,29 @@ function dueAt({ handledAt, reply }: LiveHost): number {
   return handledAt + (reply?.nextPollMs ?? 0);
 }
 
-/** How long the host has waited for the last reply. If it has given up, it polls when it likes, and not as it was told. */
+/**
+ * Returns how long the host waited for the last reply, or Infinity if it gave up. A host that gave up polls on its own
+ * schedule, and not as it was told.
+ */
 function replyMs(last: LiveHost, { nonce, nonceClocks }: Poll): number {
   return nonceClocks && nonce === last.reply?.nonce ? nonceClocks.monoMs - last.poll.clocks.monoMs : Infinity;
 }
 
-/** How much longer than it was told the agent has waited between a reply and its next poll, by clocks that nobody can set. */
+/**
+ * Returns by how much the agent exceeded its assigned interval between a reply and its next poll, measured by clocks
+ * that nobody can set.
+ */
 function stoodStillMs({ durable }: ClusterState, poll: Poll, last: LiveHost | undefined): number {
   const { clocks, nonceClocks, unansweredMs = 0 } = poll;
   if (!nonceClocks || (poll.protocol < KNOWS_UNANSWERED && last?.poll.seq !== poll.seq - 1)) return 0;
-  // This agent has not taken the last reply, and its clocks are of an earlier one.
+  // The agent did not accept the last reply, so its clock readings belong to an earlier one.
   if (last && last.reply?.nonce !== poll.nonce) return 0;
   const toldMs =
     last?.reply?.nextPollMs ?? Math.max(durable.settings.pollMs, durable.identities[poll.host]?.slowPollMs ?? 0);
   return Math.max(clocks.monoMs - nonceClocks.monoMs, clocks.bootMs - nonceClocks.bootMs) - unansweredMs - toldMs;
 }
 
-/** What a clock that was far ahead has dated is dropped too. */
+/** This also drops silences that are dated in the future, by a clock that was far ahead. */
 function recent(silences: readonly Silence[], wallMs: number): Silence[] {
   return silences.filter(({ endedWallMs }) => endedWallMs > wallMs - SILENCES_KEPT_MS && endedWallMs < wallMs + DAY_MS);
 }

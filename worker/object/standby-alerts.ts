@@ -1,8 +1,8 @@
 /**
- * What a standby itself tells the webhooks: that it cannot take over, and the end of problems that its successor never knew. Each copy
- * replaces its events and its outbox, so these messages are stored beside the tables. They need no alarm: until they are delivered,
- * either agents or the exchange of copies keep calling.
- * Spec: PROBLEM-6
+ * The webhook messages that a standby coordinator sends itself: that it cannot take over, and that problems have ended
+ * which its successor never knew about. Each copy overwrites the standby's events and outbox, so these messages are
+ * stored outside of those tables. They need no alarm, because agents or the exchange of copies keep calling until they
+ * are delivered. Spec: PROBLEM-6
  */
 import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
 import { installationProblem } from "#shared/core/cluster/problems/dataservice.ts";
@@ -15,7 +15,7 @@ import type { StoredWebhook } from "../webhooks/webhook-table.ts";
 import type { Store } from "./store.ts";
 
 const KEY = "standby-alerts";
-/** As for any critical problem. Members turn to the standby a few seconds apart. */
+/** The same delay as for any critical problem. Members turn to the standby a few seconds apart. */
 const RAISE_AFTER_MS = 15_000;
 
 interface Pending extends Pick<Message, "id" | "body"> {
@@ -25,7 +25,7 @@ interface Pending extends Pick<Message, "id" | "body"> {
 }
 
 interface Stored {
-  /** `standby-waits`, until it is resolved. */
+  /** The problem `standby-waits`, from when it is raised until it is resolved. */
   raised: ProblemEvent | null;
   /** Oldest first. */
   pending: Pending[];
@@ -43,10 +43,10 @@ interface StandbyAlertsOptions {
 
 export class StandbyAlerts {
   readonly #options: StandbyAlertsOptions;
-  /** The webhooks to which a message is under way. */
+  /** The webhooks to which a message is being sent. */
   readonly #sending = new Set<string>();
   #stored: Stored;
-  /** Since when it waits without news of the other coordinator, in `at`. */
+  /** Since when the standby has been waiting without news from the other coordinator, on the state machine's clock. */
   #waitingSince: number | null = null;
 
   constructor(options: StandbyAlertsOptions) {
@@ -55,7 +55,7 @@ export class StandbyAlerts {
   }
 
   afterStep(request: ClusterRequest, state: ClusterState): void {
-    // An active coordinator reports the hosts that it misses.
+    // While either coordinator is active, that one reports the missing hosts itself.
     const isAnyActive = isDeciding(state) || (request.kind === "paired" && request.other?.role === "deciding");
     const problem = isAnyActive ? null : installationProblem(state);
     const { raised } = this.#stored;
@@ -69,7 +69,7 @@ export class StandbyAlerts {
     this.#sendDue();
   }
 
-  /** Runs `replace`, which stores a copy, and resolves the problems whose events that has erased. */
+  /** Runs `replace`, which stores a copy, and then resolves the problems whose events the copy has erased. */
   resolveErased(replace: () => void): void {
     const { store } = this.#options;
     const open = Object.values(store.raised().entries).flatMap(({ raised }) => {

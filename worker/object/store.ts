@@ -1,6 +1,6 @@
 /**
- * What the Durable Object of a dataservice stores, as rows of its SQLite database. It decides nothing. Methods that
- * write must be called in the transaction of their event.
+ * The storage of a dataservice's Durable Object, as rows of its SQLite database. It makes no decisions. Methods that
+ * write must be called inside the transaction of their event.
  */
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { NONE_RAISED, type Raised } from "#shared/core/cluster/problems/raised.ts";
@@ -23,24 +23,27 @@ const EVENTS_BATCH = 100;
 export const OPERATIONS_KEPT = 1_000;
 
 /**
- * One start of the object. Generations count its starts, from 1 for each creation: a dataservice can be deleted and
- * created again in the same object.
+ * Identifies one start of the object. `generation` counts the starts, from 1 for each `creation`, because a dataservice
+ * can be deleted and created again in the same object.
  */
 export interface Instance {
   creation: string;
   generation: number;
 }
 
-/** `by`: who has asked for it, as the event log names them. Missing where nobody has, and before version 0.3. */
+/**
+ * `by` is who requested the operation, as named in the event log. It is missing for automatic operations, and for those
+ * from before version 0.3.
+ */
 export type StoredOperation = OperationRecord & { by?: string };
 
 export interface StoredSilences {
-  /** When the host was first heard. */
+  /** When the host first reported. */
   sinceWallMs: number;
   silences: Silence[];
 }
 
-/** Another instance of the object has started since this one, which may no longer write. */
+/** Thrown when a newer instance of the object has started, so that this one may no longer write. */
 export class StaleInstance extends Error {
   constructor(own: Instance, stored: Instance) {
     super(
@@ -72,7 +75,7 @@ export class Store {
     this.incidents = new IncidentTable(sql);
   }
 
-  /** The first rows of a new dataservice. */
+  /** Inserts the first rows of a new dataservice. */
   create(durable: DurableState): void {
     this.#write("INSERT INTO meta (id, generation, creation) VALUES (1, 0, hex(randomblob(16)))");
     this.#write("INSERT INTO lease (id, body, confirmations) VALUES (1, NULL, 0)");
@@ -107,7 +110,7 @@ export class Store {
     };
   }
 
-  /** Writes what a step changed. `incidentOf` gives what webhooks get with an event. */
+  /** Writes what a step has changed. `findIncident` returns the incident report that webhooks get with an event. */
   save(
     before: { durable: DurableState; lease: LeaseRecord | null },
     step: ClusterStep,
@@ -138,7 +141,7 @@ export class Store {
     this.#onEvent();
   }
 
-  /** Events after `after`, oldest first, and the newest id there is. */
+  /** Returns the events after `after`, oldest first, and the id of the newest event in the log. */
   events(after: number, limit: number): { events: StoredEvent[]; last: number } {
     const events = this.#sql
       .exec<{ id: number; wall_ms: number; body: string }>(
@@ -160,7 +163,7 @@ export class Store {
     return (row && this.events(row.id - 1, 1).events[0]) ?? null;
   }
 
-  /** The newest `problem-raised` of this cause. */
+  /** Returns the newest `problem-raised` event with this cause. */
   lastRaising(cause: string): Omit<StoredEvent, "event"> | null {
     const [row] = this.#sql.exec<{ id: number; wallMs: number }>(
       `SELECT id, wall_ms AS wallMs FROM events
@@ -216,7 +219,7 @@ export class Store {
     this.#write("DELETE FROM silences WHERE host = ?", host);
   }
 
-  /** When the named timer is due, wall time; null when it is not set. */
+  /** Returns the wall time at which the named timer is due, or null if it is not set. */
   timer(name: string): number | null {
     const [row] = this.#sql.exec<{ due: number }>("SELECT due_wall_ms AS due FROM timers WHERE name = ?", name);
     return row?.due ?? null;
@@ -246,7 +249,7 @@ export class Store {
     }
   }
 
-  /** `asker` has given the command of this step. An operation that it merely ends keeps its own. */
+  /** `requester` gave the command of this step. An operation that the command merely ends keeps its own requester. */
   #saveOperation(record: OperationRecord, asker: string | undefined): void {
     const { by } = this.operation(record.op) ?? { by: record.requestedBy === "operator" ? asker : undefined };
     this.#write(

@@ -1,5 +1,5 @@
 /**
- * Completes the state that an earlier version has stored. Fields are only ever added, so it is enough to give each new
+ * Upgrades the state that an earlier version has stored. Fields are only ever added, so it is enough to give each new
  * field the value that describes how the earlier version behaved.
  */
 import {
@@ -21,7 +21,7 @@ import { settingsAfter } from "#shared/core/cluster/settings.ts";
 /** The state as it is stored: reigns have rows of their own. */
 export type StoredState = Omit<DurableState, "reigns">;
 
-/** Formats 1 and 2 kept `autoRejoin` beside the settings. */
+/** Formats 1 and 2 stored `autoRejoin` outside of the settings. */
 export function upgraded({ autoRejoin = false, ...stored }: StoredState & { autoRejoin?: boolean }): StoredState {
   return {
     ...stored,
@@ -60,10 +60,10 @@ const NEW_IN_LEASE = {
   // Agents of earlier versions have no lease firewall, and do not report where their state is located.
   hasLeaseDoor: false,
   place: null,
-  // Earlier versions count all bytes before a position as records.
+  // Earlier versions count all bytes before a position as log records, and none as padding.
   paddingBytes: 0,
   grantedWallMs: 0,
-  // The present setting counts if it is larger.
+  // Zero is safe, because the current setting is used if it is larger.
   marginMs: 0,
 };
 
@@ -91,13 +91,16 @@ function upgradedPhase(phase: Phase): Phase {
   }
 }
 
-/** An earlier version ends a recovery as soon as its member streams, however much that has replayed. */
+/** Earlier versions end a recovery as soon as the member streams, regardless of how much it has replayed. */
 function upgradedPlan(plan: Plan | null): Plan | null {
   if (plan?.kind !== "recover" || plan.step.kind !== "following" || "until" in plan.step) return plan;
   return { ...plan, step: { kind: "following", until: null, isRebuilt: false } };
 }
 
-/** An agent that cannot read one command refuses the whole reply, with its lease. So such a command is dropped. */
+/**
+ * Drops a command that cannot be upgraded, because an agent that cannot parse one command rejects the whole reply,
+ * including its lease.
+ */
 function upgradedCommands({ commands, plan }: StoredState): Record<string, Command> {
   return Object.fromEntries(
     Object.entries(commands).flatMap(([member, command]) => {
@@ -115,8 +118,8 @@ function upgradedCommand(command: Command, plan: Plan | null): Command | null {
 type ShutCommand = Extract<Command, { kind: "shut" }>;
 
 /**
- * Adds the successor, which earlier versions left out of this command: the target of the switch. Null if that switch is
- * over, because the command is then useless.
+ * Adds the successor, which earlier versions left out of this command. It is the target of the switch. Returns null if
+ * that switch is over, because the command is then useless.
  */
 function withSuccessor(command: Omit<ShutCommand, "heir">, plan: Plan | null): ShutCommand | null {
   return plan?.kind === "switch" && plan.op === command.op ? { ...command, heir: plan.target } : null;

@@ -5,11 +5,13 @@ const KEY = "interrex-token";
 export interface Access {
   token: string;
   kind: "administrator" | "monitor" | "operator" | "viewer" | "agent";
-  /** The dataservice of the token; null for the administrator's and the monitor's, which open all. */
+  /**
+   * The token's dataservice. It is null for the administrator's and the monitor's tokens, which cover all dataservices.
+   */
   dataservice: string | null;
 }
 
-/** What the text of a token says about itself. Whether it is valid, only the coordinator knows. */
+/** Reads the kind and the dataservice from a token's text. Only the coordinator can tell whether the token is valid. */
 export function accessOf(token: string): Access {
   if (token.startsWith("rex_monitor_")) return { token, kind: "monitor", dataservice: null };
   const [, kind, dataservice] = /^rex_(operator|viewer|agent)_([a-z0-9.-]+)_/.exec(token) ?? [];

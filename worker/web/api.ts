@@ -1,4 +1,7 @@
-/** The coordinator's HTTP API, as the page asks it: relative to the page's own address, with the token in a header. */
+/**
+ * The status page's client for the coordinator's HTTP API. URLs are relative to the page's own address, and the token
+ * is sent in a header.
+ */
 import type { Dataservices, Events, OperationStatus, Samples, Status } from "#shared/protocol/api.ts";
 import type { Problem } from "#shared/protocol/errors.ts";
 import type { EventLog } from "#shared/protocol/follow-events.ts";
@@ -6,7 +9,7 @@ import type { CommandRequest } from "../../cli/client.ts";
 import { streamText } from "../../cli/stream-text.ts";
 
 const ANSWER_MS = 8_000;
-/** The coordinator sends something every 15 s. */
+/** The event stream counts as broken after this silence. The coordinator sends a heartbeat every 15 s. */
 const SILENT_MS = 45_000;
 const ASK_EVERY_MS = 1_000;
 
@@ -25,16 +28,16 @@ export class Refused extends Error {
 
 export interface Api {
   dataservices: () => Promise<Dataservices>;
-  /** `withAccepts` also asks which commands would work, which costs the coordinator more. */
+  /** `withAccepts` also asks which commands would work, which is more work for the coordinator. */
   status: (service: string, withAccepts?: boolean) => Promise<Status>;
   events: (service: string, after: number, limit: number) => Promise<Events>;
   samples: (service: string) => Promise<Samples>;
   /** Any other resource of a dataservice. */
   read: <T>(service: string, path: string) => Promise<T>;
-  /** Gives a command; answers the operation that carries it out. */
+  /** Sends a command, and returns the operation that carries it out. */
   command: (service: string, command: CommandRequest) => Promise<OperationStatus>;
   operation: (service: string, op: number) => Promise<OperationStatus>;
-  /** The events as they happen, until `signal` ends them. */
+  /** The live event log, until `signal` is aborted. */
   eventLog: (service: string, signal: AbortSignal) => EventLog;
 }
 
@@ -86,7 +89,7 @@ export function createApi(token: string): Api {
   };
 }
 
-/** In words that people read: the refusal of the coordinator, or that it does not answer. */
+/** Returns a message for people: the coordinator's refusal, or that it does not respond. */
 export function messageOf(error: unknown): string {
   return error instanceof Refused ? error.message : "The coordinator does not answer.";
 }

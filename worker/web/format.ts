@@ -1,4 +1,4 @@
-/** Numbers and times as people read them. */
+/** Formats numbers, times and member states for the status page. */
 import { positionNumber, unitOf, type EngineName, type Position } from "#shared/domain/position.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
@@ -23,23 +23,29 @@ export function bytes(count: number): string {
   return `${value.toFixed(unit === 0 || value >= 10 ? 0 : 1)} ${units[unit]}`;
 }
 
-/** `06:08:47`. All times are in UTC, because those in the coordinator's sentences are. */
+/** `06:08:47`. All times are in UTC, like those in the coordinator's messages. */
 export function timeOfDay(wallMs: number): string {
   return utcDateAndTime(wallMs).slice(11);
 }
 
-/** `06:08:47 UTC`, with the date when it is not today. It is the same in every language, so that `events --since` can read it. */
+/**
+ * `06:08:47 UTC`, with the date if it is not today. The format ignores the locale, so that `events --since` can parse
+ * it.
+ */
 export function clock(wallMs: number, fraction = ""): string {
   const isToday = utcDateAndTime(wallMs).startsWith(utcDateAndTime(Date.now()).slice(0, 10));
   return `${isToday ? timeOfDay(wallMs) : utcDateAndTime(wallMs)}${fraction} UTC`;
 }
 
-/** The same with milliseconds. */
+/** Like `formatClock`, with milliseconds. */
 export function exactClock(wallMs: number): string {
   return clock(wallMs, `.${String(Math.trunc(wallMs % 1_000)).padStart(3, "0")}`);
 }
 
-/** The word on a member's card, and its colour. A member stays ONLINE in MAINTENANCE, or until its lease ends, even if it is dead. */
+/**
+ * Returns the state label on a member's card, and its colour. The stored state is not enough, because a dead member
+ * stays ONLINE in MAINTENANCE, or until its lease ends.
+ */
 export function stateOf(datasource: DatasourceStatus, { problems = [] }: Status): { word: string; tone: string } {
   const { member, state, status, isUnknown, manager, dataserver } = datasource;
   if (isUnknown) return { word: "UNKNOWN", tone: "warn" };
@@ -67,14 +73,14 @@ export function figuresOf(datasource: DatasourceStatus, status: Status): [string
   else if (manager.version !== undefined) figures.splice(3, 0, ["Agent", manager.version]);
   if (role === "replica") figures.unshift(["Lag", latencyMs === null ? "unknown" : duration(latencyMs)]);
   if (lease?.member === member) figures.unshift(["Lease", leaseText(lease)]);
-  // The time is that of the stored state, which says nothing about when a member stopped or fell silent.
+  // The time belongs to the stored state, so it is hidden when the card shows another state, such as STOPPED or SILENT.
   const isAsStored = stateOf(datasource, status).word === datasource.state.toUpperCase();
   return figures.filter(([name]) => isAsStored || name !== "In this state for");
 }
 
 const SERVER_WORDS = { stopped: "stopped", unknown: "does not answer" };
 
-/** As the server's own administrators write it: only PostgreSQL has LSNs. */
+/** Formats a position as the engine's administrators write it. Only PostgreSQL has LSNs. */
 function placeOf(position: Position): string {
   return unitOf(position.engine) === "bytes" ? position.lsn : `transaction ${positionNumber(position)}`;
 }
@@ -84,13 +90,13 @@ function leaseText({ leftMs }: NonNullable<Status["lease"]>): string {
   return leftMs === 0 ? "over" : `${(leftMs / 1_000).toFixed(1)} s left`;
 }
 
-/** Causes that `reason` replaces with older ones. */
+/** Texts for newer causes, for which the field `reason` only has an older, less exact kind. */
 const NEWER: Record<string, string> = {
   "not-replicating": "gets nothing from the primary",
   "log-removed": "the primary has deleted the changes that it needs",
 };
 
-/** Null if there is no reason. */
+/** Describes why a member is in its state, or returns null if there is no reason. */
 export function reasonOf({ reason, cause = "" }: DatasourceStatus): string | null {
   if (Object.hasOwn(NEWER, cause)) return NEWER[cause] ?? null;
   switch (reason.kind) {

@@ -1,25 +1,25 @@
-/** What the page shows of one dataservice, kept up to date for as long as somebody looks at it. */
+/** Keeps the status page's data for one dataservice up to date while the page is visible. */
 import type { EventLine, Sample, Status } from "#shared/protocol/api.ts";
 import { followEvents } from "#shared/protocol/follow-events.ts";
 import { sampleOf } from "#shared/protocol/sample.ts";
 import { messageOf, Refused, type Api } from "./api.ts";
 import { isMoving } from "./orders.ts";
 
-/** How often the status is asked for, beside each event: as a rule, and while clients may be waiting. */
+/** How often the status is polled: normally, and while clients may be waiting. Each event triggers a request too. */
 const CALM_MS = 2_000;
 const BUSY_MS = 400;
-/** So many events are fetched at first, and with each request for older ones. */
+/** This many events are fetched at first, and with each request for older ones. */
 const EVENTS_PAGE = 1_000;
-/** What the charts show. */
+/** The time range of the charts. */
 const SAMPLES_KEPT_MS = 3_600_000;
-/** In less time the positions that agents report say little of how fast the log grows. */
+/** Over a shorter interval, the positions that agents report say little about how fast the log grows. */
 const SAMPLE_EVERY_MS = 5_000;
 
 export interface Snapshot {
   status: Status | null;
   /** When the status was received; null before the first one. */
   heardWallMs: number | null;
-  /** Why there is nothing newer; null while all is well. */
+  /** Why the last request failed, or null if it succeeded. */
   trouble: string | null;
   /** Oldest first. */
   events: EventLine[];
@@ -42,10 +42,10 @@ export class Live {
   readonly #api: Api;
   readonly #service: string;
   readonly #changed: (snapshot: Snapshot) => void;
-  /** Called when the token is valid no longer. */
+  /** Called when the token is no longer valid. */
   readonly #refused: (reason: string) => void;
   #snapshot: Snapshot = EMPTY;
-  /** Ends everything that is under way; null while nobody looks. */
+  /** Aborts all running requests. It is null while the page is hidden. */
   #session: AbortController | null = null;
   #timer: ReturnType<typeof setTimeout> | undefined;
   #isAsking = false;
@@ -69,7 +69,7 @@ export class Live {
     void this.#follow(this.#session.signal);
   }
 
-  /** Asks for nothing more: an open stream keeps the coordinator awake. */
+  /** Stops all requests, because an open stream keeps the coordinator's Durable Object awake. */
   stop(): void {
     this.#session?.abort();
     this.#session = null;
@@ -89,7 +89,9 @@ export class Live {
     }
   }
 
-  /** At most one request is under way. What happened during it is asked for after it. */
+  /**
+   * Fetches the status. At most one request runs at a time, and a call during a request causes another one after it.
+   */
   async #askStatus(): Promise<void> {
     if (!this.#session) return;
     if (this.#isAsking) {
@@ -117,19 +119,21 @@ export class Live {
     const { samples } = this.#snapshot;
     const sinceMs = sample.wallMs - (samples.at(-1)?.wallMs ?? -Infinity);
     if (Math.abs(sinceMs) < SAMPLE_EVERY_MS) return samples;
-    // The coordinator's clock was set back: what was measured before has later times.
+    // A negative difference means that the coordinator's clock was set back, so the earlier samples have later times
+    // and are dropped.
     return sinceMs < 0 ? [sample] : lately([...samples, sample]);
   }
 
-  /** What was measured before the page was opened, or while nobody looked at it. */
+  /** Fetches the samples from before the page was opened, or from while it was hidden. */
   async #askSamples(): Promise<void> {
     try {
       const { samples } = await this.#api.samples(this.#service);
-      // Two samples of the same poll would show no writes.
+      // Local samples that are too close to the fetched ones are dropped, because two samples of the same poll would
+      // show no writes.
       const next = (samples.at(-1)?.wallMs ?? 0) + SAMPLE_EVERY_MS;
       this.#show({ samples: lately([...samples, ...this.#snapshot.samples.filter(({ wallMs }) => wallMs >= next)]) });
     } catch {
-      // The charts begin now, then. What is wrong is said when the status cannot be had.
+      // The charts then start now. The status request reports the error if it fails too.
     }
   }
 
@@ -138,7 +142,7 @@ export class Live {
       for await (const events of followEvents(this.#api.eventLog(this.#service, signal), await this.#firstEvent())) {
         if (signal.aborted) return;
         const known = this.#snapshot.events;
-        // Smaller numbers than before are of a new log.
+        // Ids that are smaller than before belong to a new event log.
         const isNewLog = (events[0]?.id ?? Infinity) <= (known.at(-1)?.id ?? 0);
         this.#show({ events: isNewLog ? events : [...known, ...events] });
         void this.#askStatus();
@@ -146,12 +150,12 @@ export class Live {
     } catch (error) {
       if (signal.aborted) return;
       this.#fail(error);
-      // The log continues by itself once it is followed: this was the question where to begin.
+      // `followEvents` reconnects by itself, so what failed was the request for the starting point.
       setTimeout(() => void (signal.aborted || this.#follow(signal)), CALM_MS);
     }
   }
 
-  /** The number after which the events are wanted. */
+  /** Returns the id after which to fetch events. */
   async #firstEvent(): Promise<number> {
     const seen = this.#snapshot.events.at(-1)?.id;
     if (seen !== undefined) return seen;
@@ -170,7 +174,7 @@ export class Live {
 
   #show(change: Partial<Snapshot>): void {
     this.#snapshot = { ...this.#snapshot, ...change };
-    // A late answer would make Hono draw a view again that the visitor has left.
+    // A late response would make Hono render a view again that the visitor has left.
     if (this.#session) this.#changed(this.#snapshot);
   }
 }

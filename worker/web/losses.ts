@@ -1,4 +1,4 @@
-/** What was lost, in one line that a phone shows without scrolling. */
+/** Summarizes lost writes in one line, which a phone can show without scrolling. */
 import type { Status } from "#shared/protocol/api.ts";
 import type { IncidentLine } from "#shared/protocol/incidents.ts";
 import { duration } from "./format.ts";
@@ -10,9 +10,12 @@ interface LossLine {
   text: string;
 }
 
-/** Agents of all versions count lost commits only in the text of their report. A count that is not found is left out. */
+/**
+ * Agents of all versions report the number of lost commits only in the text of their report. If this pattern does not
+ * match, the number is left out.
+ */
 const COUNT = /(?:at least )?\d+ (?:commit|errant transaction)s?\b/;
-/** An older incident is no news. */
+/** Older incidents are not shown. */
 const RECENT_MS = 86_400_000;
 
 const VERDICTS: Record<IncidentLine["loss"]["verdict"], LossLine> = {
@@ -22,19 +25,23 @@ const VERDICTS: Record<IncidentLine["loss"]["verdict"], LossLine> = {
   certain: { tone: "bad", text: "Writes were lost" },
 };
 
-/** For the problem `writes-lost`. */
+/** Summarizes the problem `writes-lost`. */
 export function describeLoss({ severity, facts = {} }: ProblemLine): LossLine {
   const list = (name: string): string[] => [facts[name] ?? []].flat().map(String);
   const { tone, text } = VERDICTS[severity === "critical" ? "certain" : "possible"];
   const counts = list("reports").flatMap((report) => COUNT.exec(report)?.[0] ?? []);
   const losses = list("losses");
-  // Counts say more than bytes of log, but must not hide a loss that has none.
+  // Commit counts are more useful than bytes of log, but are used only if every loss has one, so that no loss is
+  // hidden.
   const amounts = counts.length > 0 && counts.length === losses.length ? counts : losses;
   const more = list("causes").length > 0 ? ". Its log may not hold them all" : "";
   return { tone, text: `${text} on ${list("writers").join(", ")}: ${amounts.join(", and ")}${more}` };
 }
 
-/** The losses that nobody has acknowledged, after an outage whose own is not known yet. Without any, the verdict on a recent incident. */
+/**
+ * Returns a line for each loss that nobody has acknowledged, preceded by one for an outage whose loss is not known yet.
+ * Without any such loss, it returns the verdict on a recent incident.
+ */
 export function lossLines({ problems = [], wallMs = Date.now() }: Status, last: IncidentLine | null): LossLine[] {
   const losses = problems.filter(({ code }) => code === "writes-lost");
   const open = losses.map(describeLoss);

@@ -72,7 +72,7 @@ function Signed({ access, signOut }: { access: Access; signOut: (reason: string 
 
 const ASK_AGAIN_MS = 2_000;
 
-/** The names of all dataservices. `api` is null for a visitor who has only one. */
+/** Loads the names of all dataservices. `api` is null if the visitor's token covers only one. */
 function useDataservices(
   api: Api | null,
   signOut: (reason: string) => void,

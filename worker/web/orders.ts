@@ -1,13 +1,13 @@
-/** The commands that the page can give: how a console types them, and what they will do. */
+/** The commands that the status page offers as buttons, with their console form and a description of their effects. */
 import { forecastSentences } from "#shared/domain/cut-forecast.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { CommandRequest } from "../../cli/client.ts";
 
 export interface Order {
-  /** As it is typed in the console. */
+  /** The command as it is typed in the console. */
   words: string;
   command: CommandRequest;
-  /** What the button says. */
+  /** The button's label. */
   label: string;
   /** What will happen, in sentences. */
   effects: string[];
@@ -17,7 +17,7 @@ export interface Order {
 
 type Policy = Status["policy"];
 
-/** The order for a command of the console; null if the page has no button for it, or if it would not work now. */
+/** Returns the action for a console command, or null if the page has no button for it, or if it would not work now. */
 export function orderOf(words: string, status: Status): Order | null {
   if (!isAccepted(words, status)) return null;
   const ofMembers = status.datasources.flatMap(({ member }) => [
@@ -37,7 +37,10 @@ export function orderOf(words: string, status: Status): Order | null {
   return all.find((order) => order.words === words) ?? null;
 }
 
-/** A coordinator that was rolled back below an open page does not say what it accepts. It still refuses what is wrong. */
+/**
+ * If the coordinator was downgraded while the page was open, it does not list the commands that it accepts. It still
+ * refuses invalid ones.
+ */
 function isAccepted(words: string, { accepts }: Status): boolean {
   return accepts?.includes(words) ?? true;
 }
@@ -46,7 +49,7 @@ export function isStillOffered({ words, op }: Order, status: Status): boolean {
   return isAccepted(words, status) && (op === undefined || op === status.operation?.op);
 }
 
-/** Null if no operation is under way that can be cancelled. */
+/** Returns null if no running operation can be cancelled. */
 export function cancelOrder(status: Status): Order | null {
   const { operation } = status;
   if (!operation?.canCancel || !isAccepted("cancel", status)) return null;
@@ -66,7 +69,7 @@ export function cancelOrder(status: Status): Order | null {
 
 const VERBS = ["recover", "online", "shun", "welcome", "acknowledge", "fail"] as const;
 
-/** What can be done with one member now. */
+/** Lists the actions that are possible for one member now. */
 export function memberOrders(member: string, status: Status): Order[] {
   const datasource = status.datasources.find((each) => each.member === member);
   if (!datasource || !status.founded || member === status.primary || isMoving(status)) return [];
@@ -89,12 +92,15 @@ export function memberOrders(member: string, status: Status): Order[] {
   return words().flatMap((each) => orderOf(each, status) ?? []);
 }
 
-/** While the primary changes, what can be done changes with each moment: nobody should press what has just appeared. */
+/**
+ * Whether the primary is changing. The possible actions then change from moment to moment, so none are offered: nobody
+ * should press a button that has just appeared.
+ */
 export function isMoving({ operation }: Status): boolean {
   return operation?.kind === "switch" || operation?.kind === "failover";
 }
 
-/** What can be done with the whole dataservice now. */
+/** Lists the actions that are possible for the whole dataservice now. */
 export function serviceOrders(status: Status): Order[] {
   if (!status.founded || isMoving(status)) return [];
   const isAnyOut = status.datasources.some(({ state }) => state === "failed" || state === "shunned");
@@ -106,7 +112,7 @@ export function serviceOrders(status: Status): Order[] {
 
 export const POLICIES = ["automatic", "manual", "maintenance"] as const satisfies Policy[];
 
-/** `targets`: the members that may become the primary, unless that is `to` or any. */
+/** `targets` lists the members that may become the primary. It defaults to `to`, or to null, which means any member. */
 function switchTo({ primary, routers }: Status, to?: string, targets = to === undefined ? null : [to]): Order {
   const cut = forecastSentences(routers, (member) => targets?.includes(member) ?? true);
   const sessions = routers.some(({ keepsSessions }) => keepsSessions)

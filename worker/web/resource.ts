@@ -1,11 +1,11 @@
-/** A resource of the API that a view shows, read again and again while somebody looks. */
+/** A hook that reads an API resource for a view, and refreshes it while the page is visible. */
 import { useLayoutEffect, useState } from "hono/jsx/dom";
 import { type Api, messageOf } from "./api.ts";
 
 export interface Source {
   api: Api;
   service: string;
-  /** The newest event: another one may have changed any resource. */
+  /** The id of the newest event. A new event triggers a refresh, because it may have changed any resource. */
   eventId: number;
 }
 
@@ -15,13 +15,17 @@ interface Resource<T> {
   trouble?: string;
 }
 
-/** Events come in bursts. */
+/** A refresh is delayed by this much, because events come in bursts. */
 const SETTLE_MS = 100;
 
-/** `value` is the last answer for this path; `trouble` says why there is no newer one. With a null path nothing is read. */
+/**
+ * In the result, `value` is the last response for this path, and `errorText` says why there is no newer one. Nothing is
+ * read if `path` is null.
+ */
 export function useResource<T>({ api, service, eventId }: Source, path: string | null, everyMs = 10_000): Resource<T> {
   const [known, setKnown] = useState<Resource<T>>({});
-  // `useEffect` runs a frame later, even if the view is gone or has changed by then, and nothing would end its requests.
+  // `useEffect` would run a frame later, even if the view has gone or changed by then, and nothing would stop its
+  // requests.
   useLayoutEffect(() => {
     if (path === null) return undefined;
     let isWanted = true;

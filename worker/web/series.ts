@@ -1,7 +1,7 @@
-/** What the charts draw, made from samples. */
+/** Computes the charts' data series from samples. */
 import type { Sample } from "#shared/protocol/api.ts";
 
-/** With more time between two samples nobody measured. */
+/** A longer time between two samples means that nothing was measured in between. */
 const GAP_MS = 30_000;
 
 /** How fast the primary's log grew up to each sample, in bytes per second; null where two cannot be compared. */
@@ -15,7 +15,7 @@ export function logGrowth(samples: readonly Sample[], gapMs = GAP_MS): (number |
   });
 }
 
-/** With an empty sample in each gap, so that no line is drawn across it. */
+/** Inserts an empty sample in each gap, so that no line is drawn across it. */
 export function withGaps(samples: readonly Sample[], gapMs = GAP_MS): Sample[] {
   return samples.flatMap((sample, index) => {
     const isLast = (samples[index + 1]?.wallMs ?? 0) - sample.wallMs > gapMs;
@@ -23,7 +23,7 @@ export function withGaps(samples: readonly Sample[], gapMs = GAP_MS): Sample[] {
   });
 }
 
-/** When another member was first seen to be the primary. */
+/** Returns the times at which a different member was first seen as the primary. */
 export function successionTimes(samples: readonly Sample[]): number[] {
   const times: number[] = [];
   let last: string | null = null;

@@ -1,20 +1,20 @@
-/** The first thing that an operator needs to know: can clients write? */
+/** Computes the page's headline, which answers an operator's first question: can clients write? */
 import { isOutage } from "#shared/domain/problems/declare.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { describeLoss } from "./losses.ts";
 
 export interface Verdict {
-  /** `good`: they can. `busy`: they wait, and that ends by itself. `bad`: somebody must act. */
+  /** `good`: clients can write. `busy`: they wait, and that ends by itself. `bad`: somebody must act. */
   tone: "good" | "busy" | "bad";
   headline: string;
 }
 
-/** Problems with which clients reach a primary, and their commits hang. */
+/** With these problems clients can reach a primary, but their commits hang. */
 const HANGING = new Set(["commits-wait", "commit-stalled", "own-standby-names", "disk-full"]);
-/** Problems of a primary that is gone or going, and that a failover solves by itself. */
+/** These problems mean that the primary is gone or going, and a failover resolves them by itself. */
 const PASSING = new Set(["failover-under-way", "primary-opening", "primary-ending"]);
 
-/** A coordinator that does not decide does not know whether clients can write. */
+/** A coordinator that is not active does not know whether clients can write. */
 const UNDECIDED: Record<NonNullable<Status["coordinator"]["standing"]>, Verdict> = {
   "taking-over": { tone: "busy", headline: "This coordinator is taking over" },
   standby: { tone: "busy", headline: "This is the standby coordinator" },
@@ -57,11 +57,14 @@ const URGENCY = { bad: 0, critical: 1, busy: 2, warning: 3, info: 4, good: 5 };
 interface Summary {
   tone: Verdict["tone"] | "warn";
   headline: string;
-  /** The lowest comes first. */
+  /** Rows with a lower value are listed first. */
   urgency: number;
 }
 
-/** A row of the overview. A dataservice that clients can write to is not green while it has problems. */
+/**
+ * Summarizes a dataservice for its row in the overview. It is not green while it has problems, even if clients can
+ * write.
+ */
 export function summarize(status: Status | undefined, trouble?: string): Summary {
   if (trouble) return { tone: "warn", headline: trouble, urgency: URGENCY.bad };
   if (!status) return { tone: "busy", headline: "Loading…", urgency: URGENCY.good };
@@ -80,7 +83,7 @@ export function summarize(status: Status | undefined, trouble?: string): Summary
   return { tone, headline: text, urgency: isDown ? URGENCY[tone] : URGENCY.warning };
 }
 
-/** Never `good`: no failover protects these writes. */
+/** The tone is never `good`, because no failover protects the writes of a dataservice that is only watched. */
 function watchedVerdict({ primary, problems = [] }: Status, writable: readonly string[]): Verdict {
   const tone = problems.some(isOutage) ? "bad" : "busy";
   if (writable.length > 1) return { tone, headline: `Only watching: ${writable.join(" and ")} accept writes` };
@@ -88,8 +91,8 @@ function watchedVerdict({ primary, problems = [] }: Status, writable: readonly s
 }
 
 /**
- * Where to look if this coordinator is lost or does not decide; null if it has no other. The page cannot ask the other, so it
- * does not claim that a takeover has happened.
+ * Returns a link to the other coordinator of the pair, if this one is unreachable or not active. Otherwise, or without
+ * a pair, returns null. The page cannot query the other coordinator, so it does not claim that a takeover has happened.
  */
 export function otherCoordinatorOf({ coordinator }: Status, isLost: boolean): { why: string; url: string } | null {
   const { standby, standing, otherUrl } = coordinator;

@@ -1,15 +1,15 @@
 /**
- * Sends the outbox's pending deliveries in the background: no request waits for a receiver.
+ * Sends the outbox's pending deliveries in the background, so that no request waits for a receiver.
  *
- * Only one pending delivery of each webhook is sent at a time, as a rule the oldest, so that events arrive in order. A
- * delivery that fails delays no other webhook. Only this instance of the object knows what it is sending. The next one
- * finds that delivery pending, and sends it again.
+ * Each webhook has only one delivery in flight, normally the oldest, so that events arrive in order. A failing delivery
+ * does not delay other webhooks. Only this instance of the object knows what is in flight. The next instance finds that
+ * delivery still pending, and sends it again.
  */
 import { type Failed, LONGEST_ASKED_MS, retryDelayMs, send, TRY_MS } from "./delivery.ts";
 import type { NextDelivery, Outbox } from "./outbox.ts";
 
 const MAX_AT_ONCE = 4;
-/** After this time a try has ended, or the instance that made it has. */
+/** After this time an attempt has ended, or the instance that made it has. */
 const BACKSTOP_MS = TRY_MS + 5_000;
 const CLOCK_STEP_MS = 1_000;
 
@@ -17,7 +17,7 @@ export interface DelivererOptions {
   outbox: Outbox;
   allowInsecure: boolean;
   wallMs: () => number;
-  /** Writes how a try ended, unless this instance may no longer write, and then starts what is due next. */
+  /** Writes the outcome of an attempt, unless this instance may no longer write, and then starts what is due next. */
   record: (write: () => void) => void;
   /** Disables this webhook, whose receiver wants no more messages. */
   disable: (webhook: string, why: string) => void;
@@ -25,9 +25,9 @@ export interface DelivererOptions {
 
 export class Deliverer {
   readonly #options: DelivererOptions;
-  /** The tries that are running, by webhook. */
+  /** The attempts that are in flight, by webhook. */
   readonly #running = new Map<string, AbortController>();
-  /** When to look into the outbox again, wall time; null while nothing is pending. */
+  /** The wall time at which to check the outbox again, or null while nothing is pending. */
   #lookAtMs: number | null = null;
   /** The newest wall time that was seen. */
   #latestMs = 0;
@@ -36,7 +36,7 @@ export class Deliverer {
     this.#options = options;
   }
 
-  /** Starts the deliveries that are due. Reads nothing while none is pending. Spec: HOOK-1, HOOK-2 */
+  /** Starts the deliveries that are due. It does not read the database while none is pending. Spec: HOOK-1, HOOK-2 */
   deliverDue(): void {
     const { outbox } = this.#options;
     const nowMs = this.#options.wallMs();
@@ -51,7 +51,7 @@ export class Deliverer {
     this.#lookAtMs = deliveries.length === 0 ? null : Math.min(...deliveries.map((next) => lookAtMs(next, nowMs)));
   }
 
-  /** A clock that was set back would let deliveries wait for as long as that. */
+  /** Makes pending deliveries due if the clock was set back, because they would otherwise wait that much longer. */
   #followClock(nowMs: number): void {
     const isFirst = this.#latestMs === 0;
     if (isFirst || nowMs < this.#latestMs - CLOCK_STEP_MS) {
@@ -62,18 +62,18 @@ export class Deliverer {
     this.#latestMs = Math.max(this.#latestMs, nowMs);
   }
 
-  /** When the object must be awake for a delivery at the latest, wall time; null while nothing is pending. */
+  /** The wall time by which the object must wake for a delivery, or null while nothing is pending. */
   dueMs(): number | null {
     return this.#lookAtMs;
   }
 
-  /** Aborts the try that is running to one webhook, or to all. */
+  /** Aborts the running attempt of one webhook, or of all. */
   abort(webhook?: string): void {
     const aborted = webhook === undefined ? [...this.#running.keys()] : [webhook];
     for (const id of aborted) this.#running.get(id)?.abort();
   }
 
-  /** The outbox was replaced by another coordinator's. */
+  /** Call this after the outbox was replaced by another coordinator's. */
   reset(): void {
     this.abort();
     this.#latestMs = 0;
@@ -87,7 +87,7 @@ export class Deliverer {
     const failed = await send(delivery, { wallMs: wallMs(), allowInsecure, signal: controller.signal });
     this.#running.delete(delivery.webhook);
     if (controller.signal.aborted) {
-      // A delivery to another webhook may have waited for a free place.
+      // A delivery to another webhook may have been waiting for a free slot.
       this.#lookAtMs = wallMs();
       return;
     }
@@ -108,8 +108,8 @@ export class Deliverer {
 }
 
 /**
- * When to look into the outbox again because of this delivery. If it is due, it is being sent, or waits until another
- * has ended. The end of each try looks into the outbox again; the backstop is in case that does not happen.
+ * Returns when to check the outbox again for this delivery. A delivery that is due is in flight, or waits for another
+ * to end. The end of each attempt triggers a check, and the backstop covers the case that it does not.
  */
 function lookAtMs({ nextTryWallMs }: NextDelivery, nowMs: number): number {
   return nextTryWallMs <= nowMs ? nowMs + BACKSTOP_MS : nextTryWallMs;

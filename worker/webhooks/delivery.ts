@@ -1,4 +1,7 @@
-/** One try to deliver: a signed request of Standard Webhooks, its deadline, and when to try again. */
+/**
+ * One attempt to deliver a message: a request that is signed as Standard Webhooks specifies, its timeout, and when to
+ * retry.
+ */
 import { Webhook } from "standardwebhooks";
 import { connect } from "cloudflare:sockets";
 import { USER_AGENT } from "#shared/domain/version.ts";
@@ -7,9 +10,9 @@ import { refuseUrl } from "./url.ts";
 
 /** How long a receiver may take to answer. */
 export const TRY_MS = 15_000;
-/** After this many failures, in about three days, a delivery is given up: it is dead. */
+/** After this many failures, which take about three days, a delivery is given up and becomes `dead`. */
 export const MAX_TRIES = 83;
-/** The longest wait that a receiver can ask for. */
+/** The longest wait that a receiver can request with `Retry-After`. */
 export const LONGEST_ASKED_MS = 86_400_000;
 const FIRST_BACKOFF_MS = 2_000;
 const LONGEST_BACKOFF_MS = 3_600_000;
@@ -18,7 +21,7 @@ const JITTER = 0.2;
 const ERROR_LENGTH = 200;
 
 export interface Message {
-  /** The same for every try, so that a receiver recognises repetitions. */
+  /** The same for every attempt, so that a receiver can recognise duplicates. */
   id: string;
   url: string;
   secret: string;
@@ -28,11 +31,11 @@ export interface Message {
 /** Why a receiver did not accept a message. */
 export interface Failed {
   error: string;
-  /** Whether it answered that it wants no more messages. */
+  /** Whether the receiver responded with 410, which means that it wants no more messages. */
   isGone: boolean;
-  /** Whether it refused this very message: Slack and PagerDuty would refuse it for ever. */
+  /** Whether the receiver rejected this particular message. Slack and PagerDuty would reject it on every retry. */
   isRefused: boolean;
-  /** How long it asked to wait before the next attempt; 0 if it did not. */
+  /** How long the receiver asked to wait before the next attempt, or 0 if it did not. */
   retryAfterMs: number;
 }
 
@@ -59,7 +62,7 @@ export async function send(
         "webhook-signature": new Webhook(secret).sign(id, sentAt, body),
       },
       body,
-      // The address of a redirect has not been checked.
+      // Redirects are not followed, because their target has not been checked.
       redirect: "manual",
       signal,
     });
@@ -74,7 +77,10 @@ export async function send(
   }
 }
 
-/** How long to wait after so many tries, of which the last has failed like this; null if the message is given up. Spec: HOOK-4 */
+/**
+ * Returns how long to wait after `tries` attempts, of which the last ended with this failure. Returns null if the
+ * message is given up. Spec: HOOK-4
+ */
 export function retryDelayMs(
   { isGone, isRefused, retryAfterMs: askedMs }: Failed,
   template: WebhookTemplate,
@@ -95,13 +101,13 @@ function failureOf({ status, headers }: Response, wallMs: number): Failed {
   return {
     error: `answered ${status}${isRedirect ? ": redirects are not followed" : ""}`,
     isGone: status === 410,
-    // 408 and 429 (a timeout, too many requests) are about the moment, not about the message.
+    // 408 (timeout) and 429 (too many requests) are temporary, and say nothing about the message.
     isRefused: status >= 400 && status < 500 && status !== 408 && status !== 429,
     retryAfterMs: retryAfterMs(headers.get("Retry-After"), wallMs),
   };
 }
 
-/** The wait that `Retry-After` asks for, in seconds or until a date; 0 for none, and for what is neither. */
+/** Parses `Retry-After`, which is a number of seconds or a date. Returns 0 if the header is missing or invalid. */
 export function retryAfterMs(header: string | null, wallMs: number): number {
   if (header === null) return 0;
   const askedMs = /^\d+$/.test(header) ? Number(header) * 1_000 : Date.parse(header) - wallMs;
@@ -109,9 +115,8 @@ export function retryAfterMs(header: string | null, wallMs: number): number {
 }
 
 /**
- * How long to wait after the `failures`-th failure in a row: 2 s, 4 s ... 1 h, and an hour from then on; null when it was
- * the last.
- * Spec: HOOK-1
+ * Returns how long to wait after `failures` consecutive failures: 2 s, 4 s and so on, up to 1 h. Returns null after the
+ * last allowed attempt. Spec: HOOK-1
  */
 export function backoffMs(failures: number, random: number): number | null {
   if (failures >= MAX_TRIES) return null;
@@ -119,13 +124,13 @@ export function backoffMs(failures: number, random: number): number | null {
   return Math.round(plain * (1 - JITTER + 2 * JITTER * random));
 }
 
-/** The name does not resolve, the address is not allowed, or TLS failed. */
+/** workerd's error when the name does not resolve, the address is not allowed, or TLS fails. */
 const INTERNAL = /^internal error\b/;
-/** Nothing listens there, or the connection was closed. */
+/** workerd's error when nothing listens on the port, or the connection was closed. */
 const LOST = /^Network connection lost\b/;
 const PORTS: Record<string, number> = { "http:": 80, "https:": 443 };
 
-/** Why `fetch` failed, for people to read. To find out, it opens one more connection, on which it sends nothing. */
+/** Explains to people why `fetch` failed. To find out, it opens one more TCP connection, on which it sends nothing. */
 export async function causeOf(
   error: unknown,
   url: URL,

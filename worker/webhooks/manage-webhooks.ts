@@ -16,7 +16,9 @@ interface WebhookStore {
   appendEvent: (event: WebhookEvent, wallMs: number) => void;
 }
 
-/** Why this webhook is refused; null if it is not. `kinds` are all kinds of events that exist. Spec: HOOK-3 */
+/**
+ * Returns why this webhook is refused, or null if it is valid. `kinds` lists all event kinds that exist. Spec: HOOK-3
+ */
 export function refuseWebhook(
   spec: WebhookSpec,
   { allowInsecure, kinds }: { allowInsecure: boolean; kinds: readonly string[] },
@@ -49,7 +51,7 @@ export function createWebhook({ store, by, wallMs }: Change<WebhookStore>, spec:
   return { ok: true, value: { ...webhookLine(webhook), secret: webhook.secret } };
 }
 
-/** Deletes a webhook and what is pending for it. */
+/** Deletes a webhook and its pending deliveries. */
 export function deleteWebhook({ store, by, wallMs }: Change<WebhookStore>, id: string): Answer<WebhookLine> {
   const webhook = find(store, id);
   if (!webhook) return unknownWebhook(id);
@@ -84,7 +86,9 @@ export function enableWebhook({ store, by, wallMs }: Change<WebhookStore>, id: s
   return { ok: true, value: webhookLine({ ...webhook, disabledWallMs: null }) };
 }
 
-/** Errors can name the webhook's host, which not every caller may see. */
+/**
+ * Lists a webhook's deliveries. Their errors can name the webhook's host, which is hidden unless `maySeeHost` is set.
+ */
 export function deliveriesOf(
   store: WebhookStore,
   id: string,
@@ -132,12 +136,15 @@ function refuseRetry(store: WebhookStore, id: string): Refused | null {
   return refuse("wrong-state", `webhook: '${id}' is disabled, because its receiver answered 410: enable it first`);
 }
 
-/** What callers that may manage webhooks can see of one. */
+/** The view of a webhook for callers that may manage webhooks. */
 export function webhookLine({ id, url, events, createdWallMs, template, disabledWallMs }: StoredWebhook): WebhookLine {
   return { id, url, events, createdWallMs, template, disabledWallMs };
 }
 
-/** What all other callers can see of a webhook. For many receivers the path is a secret, and for some the host. */
+/**
+ * The view of a webhook for all other callers. The URL is hidden, because for many receivers its path is a secret, and
+ * for some its host too.
+ */
 export function webhookOutline(webhook: StoredWebhook): WebhookLine {
   return { ...webhookLine(webhook), url: HIDDEN };
 }

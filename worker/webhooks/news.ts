@@ -1,11 +1,12 @@
 /**
- * Turns events into sentences, for receivers that show text to people. Events that need no attention have none.
+ * Turns events into notifications, for receivers that show text to people. Events that need no attention have none.
  *
- * What lasts is reported by `problem-raised` and `problem-resolved`. Other events have a message only if no problem says the same.
+ * Lasting conditions are reported by `problem-raised` and `problem-resolved`. Other events have a message only if no
+ * problem says the same.
  *
- * An outage begins when the primary fails, or with a problem that keeps clients from writing, and ends when a primary accepts writes
- * again. All messages in between belong to the same outage, however many failovers are tried, and no message is repeated.
- * Spec: PROBLEM-4
+ * An outage begins when the primary fails, or with a problem that keeps clients from writing, and ends when a primary
+ * accepts writes again. All messages in between belong to the same outage, however many failovers are tried, and no
+ * message is repeated. Spec: PROBLEM-4
  */
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { OUTAGE, type ProblemEvent } from "#shared/core/cluster/problems/raised.ts";
@@ -17,37 +18,40 @@ import { outageText } from "#shared/protocol/incident-text.ts";
 
 /** An outage that was reported to a webhook, and is not over. */
 export interface Outage {
-  /** The number of the event that began it. */
+  /** The id of the event that started the outage. */
   since: number;
   /** The last message about it. */
   lastText: string;
-  /** The problems that would only repeat that message. */
+  /** The codes of the problems that would only repeat that message. */
   covers?: string[];
 }
 
 export interface News {
   text: string;
-  /** The incident that the message belongs to; null if nobody is to be paged. */
+  /** The pager incident that the message belongs to, or null if nobody should be paged. */
   incident: { key: string; isOver: boolean } | null;
 }
 
 export interface Happening {
-  /** The event's number. */
+  /** The event's id. */
   id: number;
   event: { kind: string };
   dataservice: string;
-  /** With an event that gives clients a primary again, or resolves `writes-lost`. */
+  /** Set for an event that gives clients a primary again, or that resolves `writes-lost`. */
   incident?: Incident | undefined;
 }
 
 export const SEVERITY_WORDS: Record<Severity, string> = { critical: "Critical", warning: "Warning", info: "Notice" };
 
-/** The message for an event, and the outage that is open after it. `outage` is the one that was open before. */
+/**
+ * Returns the notification for an event, and the outage that is open after the event. `outage` is the one that was open
+ * before it.
+ */
 export function newsOf(
   { id, event, dataservice, incident }: Happening,
   outage: Outage | null,
 ): [News | null, Outage | null] {
-  // Events of other kinds match no case below.
+  // The cast is safe, because events of other kinds match no case below.
   const happened = event as KnownEvent;
   const end = outageEnd(happened, dataservice);
   if (end !== null)
@@ -80,7 +84,7 @@ function outageEnd(event: KnownEvent, dataservice: string): string | null {
 
 const OF_FAILOVER = ["primary-silent", "primary-ending", "failover-under-way", "primary-opening"];
 
-/** The message if the event begins or continues an outage; else null. */
+/** Returns the message if the event starts or continues an outage, and null otherwise. */
 function outageHarm(event: KnownEvent, dataservice: string): Omit<Outage, "since"> | null {
   if (event.kind === "problem-raised")
     return event.cause === OUTAGE ? { lastText: problemText(event, dataservice) } : null;
@@ -102,7 +106,7 @@ function otherNews(event: KnownEvent, dataservice: string, corrected: Incident |
     return text === null ? null : { text, incident: null };
   }
   const isOver = event.kind === "problem-resolved";
-  // The next problem, or `recovery-completed`, has a message.
+  // No message is needed here, because the next problem, or `recovery-completed`, has one.
   const isSaid = isOver && (event.replacedBy !== undefined || event.isRecovered === true);
   if (event.severity === "info" || isSaid) return null;
   const incident = event.severity === "critical" ? { key: event.cause, isOver } : null;
@@ -170,7 +174,7 @@ const WHY: Record<StateReason["kind"], string> = {
   "failover-aborted": "no member could take over",
 };
 
-/** The event log's entries about webhooks. */
+/** The fields that all events about a webhook have. */
 interface AboutWebhook {
   /** The webhook's id. */
   webhook: string;

@@ -1,6 +1,6 @@
 /**
  * The deliveries of events to webhooks, as rows of the object's database. A delivery is written in the transaction of
- * its event, and its outcome in a transaction of its own. So each event is delivered at least once, whatever crashes in
+ * its event, and its outcome in a separate transaction. So each event is delivered at least once, even after a crash in
  * between.
  */
 import type { Deliveries, Delivery, WebhookTemplate } from "#shared/protocol/api.ts";
@@ -9,23 +9,25 @@ import { compose, heartbeatBody, type TimedHappening } from "./templates.ts";
 import type { WebhookTable } from "./webhook-table.ts";
 
 /**
- * How many deliveries of each state are kept for a webhook. A receiver with more of them pending has stopped listening.
+ * How many deliveries of each state are kept for a webhook. A receiver with more pending deliveries than this has
+ * stopped listening.
  */
 export const PENDING_KEPT = 10_000;
 export const DELIVERED_KEPT = 100;
 export const DEAD_KEPT = 1_000;
-/** After how many events the deliveries beyond `PENDING_KEPT` are given up. */
+/** The limit `PENDING_KEPT` is enforced once in this many events. */
 const PENDING_BATCH = 100;
 /**
- * After this many failures, in about an hour, a delivery no longer holds up newer ones: its receiver may refuse this message
- * for ever. Messages for Slack and PagerDuty always keep their order: a late one would report an outage that is over.
+ * After this many failures, which take about an hour, a delivery no longer blocks newer ones, because its receiver may
+ * reject this message forever. Messages for Slack and PagerDuty always keep their order, because a late one would
+ * report an outage that is over.
  */
 export const ORDERED_TRIES = 12;
 
 const STATES = ["pending", "delivered", "dead"] as const satisfies Delivery["state"][];
 
 export interface DeliveriesPage extends PageRequest {
-  /** Undefined for all states. Then there is only one page. */
+  /** Undefined selects all states. There is then only one page. */
   state?: Delivery["state"] | undefined;
 }
 
@@ -38,19 +40,19 @@ export interface NextDelivery {
   secret: string;
   body: string;
   tries: number;
-  /** Of its message, the same in each try. */
+  /** The message id, which is the same in each attempt. */
   id: string;
   nextTryWallMs: number;
 }
 
 export interface FailedTry {
-  /** When to try again; null after the last try. */
+  /** When to retry, or null after the last attempt. */
   nextTryWallMs: number | null;
   error: string;
   wallMs: number;
 }
 
-/** What has not arrived at its webhook. */
+/** The deliveries that have not reached their webhook. */
 export interface Backlog {
   pending: number;
   dead: number;
@@ -86,7 +88,7 @@ export class Outbox {
     return hadChanged;
   }
 
-  /** Adds a delivery for each webhook that receives this event. `incidentOf` is called only if there is a webhook. */
+  /** Adds a delivery for each webhook that receives this event. `findIncident` is called only if there is a webhook. */
   enqueue(
     { id, event, wallMs }: Pick<TimedHappening, "id" | "event" | "wallMs">,
     incidentOf?: () => TimedHappening["incident"],
@@ -111,13 +113,16 @@ export class Outbox {
       .flatMap(({ id, template, disabledWallMs }) => (template === "heartbeat" && disabledWallMs === null ? id : []));
   }
 
-  /** It replaces one that has not arrived, whose backoff would delay it. Spec: HOOK-5 */
+  /** Replaces any heartbeat that has not been delivered, because its backoff would delay the new one. Spec: HOOK-5 */
   enqueueHeartbeat(webhook: string, dataservice: string, wallMs: number): void {
     this.#write("DELETE FROM deliveries WHERE webhook = ? AND state IN ('pending', 'dead')", webhook);
     this.#add(webhook, { id: 0, kind: "heartbeat", body: heartbeatBody(dataservice), wallMs });
   }
 
-  /** The next delivery of each webhook: the oldest pending one, or an older one that no longer holds it up and is due. */
+  /**
+   * Returns the next delivery of each webhook. That is the oldest pending one that still blocks the queue, or an even
+   * older one that no longer blocks it and is due.
+   */
   nextDeliveries(wallMs: number): NextDelivery[] {
     return this.#sql
       .exec<Record<string, SqlStorageValue> & NextDelivery>(
@@ -135,7 +140,7 @@ export class Outbox {
       .toArray();
   }
 
-  /** Makes the pending deliveries due that would wait until after `beyondMs`. */
+  /** Makes every pending delivery due now that is scheduled for after `beyondMs`. */
   bringForward(beyondMs: number, wallMs: number): void {
     const late = "state = 'pending' AND next_try_wall_ms > ?";
     const { count } = this.#sql
@@ -146,7 +151,7 @@ export class Outbox {
 
   markDelivered({ n, webhook, tries }: NextDelivery, wallMs: number): void {
     this.#hasChanged = true;
-    // The receiver works again: deliveries that no longer held others up are due now.
+    // The receiver works again, so the deliveries that had stopped blocking the queue are retried now.
     if (tries > 0) this.#makeDue(webhook, wallMs);
     this.#write(
       "UPDATE deliveries SET state = 'delivered', tries = tries + 1, next_try_wall_ms = NULL, ended_wall_ms = ? WHERE n = ?",
@@ -203,7 +208,7 @@ export class Outbox {
     this.#trim(webhook, "dead", DEAD_KEPT);
   }
 
-  /** Whether the receiver has accepted this event, as far as deliveries are kept. */
+  /** Whether the receiver has accepted this event. It is false for deliveries that are no longer kept. */
   hasDelivered(webhook: string, event: number): boolean {
     const query = "SELECT 1 FROM deliveries WHERE webhook = ? AND state = 'delivered' AND event_id = ?";
     return this.#sql.exec(query, webhook, event).toArray().length > 0;
@@ -216,7 +221,7 @@ export class Outbox {
     return row ? deliveryOf(row) : null;
   }
 
-  /** A page of the deliveries of one state, or the first of each. */
+  /** Returns a page of the deliveries in one state, or the first page of each state. */
   deliveries(webhook: string, { state: wanted, cursor, limit }: DeliveriesPage): Deliveries {
     const pages = STATES.filter((state) => wanted === undefined || state === wanted).map((state) => {
       const rows = this.#listed(webhook, state, { cursor: wanted && cursor, limit: limit + 1 });
@@ -261,7 +266,8 @@ export class Outbox {
       event.body,
       event.wallMs,
       event.wallMs,
-      // After a restore of the storage the numbers repeat. Receivers would take new events for ones that they know.
+      // After a restore of the storage the delivery numbers repeat. Without this suffix, receivers would take new
+      // events for duplicates.
       `_${event.wallMs}`,
     );
     if (event.id % PENDING_BATCH !== 0) return;

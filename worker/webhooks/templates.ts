@@ -8,13 +8,19 @@ export interface TimedHappening extends Happening {
   wallMs: number;
 }
 
-/** The body, null if this receiver does not get the event; and the outage that is open for this webhook after it. */
+/**
+ * The body of a delivery, or null if this receiver does not get the event, and the outage that is open for this webhook
+ * after the event.
+ */
 export interface Composed {
   body: string | null;
   outage: Outage | null;
 }
 
-/** Addresses that accept only one format. Both services have others, with other paths, that accept any JSON. */
+/**
+ * These URLs accept only their service's own format. Both services have other URLs, with other paths, that accept any
+ * JSON.
+ */
 const SLACK_ADDRESS = /^https:\/\/hooks\.slack(-gov)?\.com\/services\//;
 const PAGERDUTY_ADDRESS = /^https:\/\/events(\.eu)?\.pagerduty\.com\/v2\/enqueue/;
 /** PagerDuty refuses longer summaries. */
@@ -35,7 +41,7 @@ export function refuseTemplate(spec: WebhookSpec): Refused | null {
   return null;
 }
 
-/** The template of a new webhook. */
+/** Returns the template of a new webhook, which is inferred from its URL or routing key if none is given. */
 export function templateOf({ url, template, routingKey }: WebhookSpec): WebhookTemplate {
   if (template !== undefined) return template;
   const address = URL.parse(url)?.href ?? "";
@@ -61,7 +67,10 @@ function isOwnCreation({ id }: StoredWebhook, { event }: TimedHappening): boolea
   return event.kind === "webhook-created" && "webhook" in event && event.webhook === id;
 }
 
-/** The first message shows at once whether the receiver accepts any. PagerDuty alerts nobody for it. */
+/**
+ * The first message shows at once whether the receiver accepts messages. For PagerDuty it is a `resolve`, which alerts
+ * nobody.
+ */
 function firstBody({ template, routingKey }: StoredWebhook, { id, dataservice }: TimedHappening): string {
   if (template === "heartbeat") return heartbeatBody(dataservice);
   if (template !== "pagerduty")
@@ -78,7 +87,7 @@ export function heartbeatBody(dataservice: string): string {
   return JSON.stringify({ type: "heartbeat", dataservice });
 }
 
-/** A tool's error can hold a terminal's escape sequences, and other control characters. */
+/** Removes terminal escape sequences and other control characters, which a tool's error message can contain. */
 function printable(text: string): string {
   return text.replaceAll(/(?=\p{Cc}\[)[^\t\n\r]\[[\d;?]*[A-Za-z]/gu, "").replaceAll(/[\p{Cc}\p{Cf}]+/gu, " ");
 }
@@ -100,7 +109,10 @@ function escaped(text: string): string {
   return text.replaceAll("&", "&amp;").replaceAll("<", "&lt;").replaceAll(">", "&gt;");
 }
 
-/** Only what is critical alerts people. Each cause is one incident, which is resolved when the cause is gone. */
+/**
+ * Only critical notifications page people. Each cause is one PagerDuty incident, which is resolved when the cause is
+ * gone.
+ */
 function pagerDutyBody(
   { routingKey }: StoredWebhook,
   { event, wallMs, dataservice }: TimedHappening,
@@ -124,7 +136,7 @@ function pagerDutyBody(
   });
 }
 
-/** PagerDuty takes messages with the same `dedup_key` for the same incident. */
+/** PagerDuty treats messages with the same `dedup_key` as one incident. */
 function incidentOf(routingKey: string | null, dataservice: string, key: string): Record<string, string | null> {
   return { routing_key: routingKey, dedup_key: `interrex/${dataservice}/${key}` };
 }

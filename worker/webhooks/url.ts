@@ -1,9 +1,9 @@
 /**
- * Which URLs webhooks may have. A webhook makes this coordinator send requests. They may go into its own network only
- * if its operator allows that.
+ * Validates webhook URLs. A webhook makes this coordinator send requests, which may go into its own network only if its
+ * operator allows that.
  *
- * Names are not resolved here. The platform must ensure that a public name leads to no private address: Cloudflare has
- * no such network, and workerd limits what its outbound service may reach.
+ * Names are not resolved here. The platform must ensure that a public name does not lead to a private address:
+ * Cloudflare has no such network, and workerd limits what its outbound service may reach.
  */
 import { parseBoolean } from "#shared/domain/values.ts";
 
@@ -13,8 +13,8 @@ export function allowsInsecureWebhooks(env: { ALLOW_INSECURE_WEBHOOKS?: string }
 }
 
 /**
- * Why a webhook may not have the URL `text`; null if it may. `allowInsecure` permits plain HTTP and private addresses.
- * Spec: HOOK-3
+ * Returns why a webhook may not have the URL `text`, or null if it may. `allowInsecure` permits plain HTTP and private
+ * addresses. Spec: HOOK-3
  */
 export function refuseUrl(text: string, allowInsecure: boolean): string | null {
   const url = URL.parse(text);
@@ -58,5 +58,5 @@ function isPublicV6(address: string): boolean {
   return isGlobal && !isTunnel;
 }
 
-/** What stands for a webhook's address, or its host, where the caller may not manage webhooks. */
+/** Replaces a webhook's URL or host for callers that may not manage webhooks. */
 export const HIDDEN = "(hidden)";

@@ -1,4 +1,4 @@
-/** `/v1/dataservices/{s}/backups` and `/verifications`: the last ones, a new one, and its cancellation. */
+/** `/v1/dataservices/{s}/backups` and `/verifications`: lists recent jobs, starts a job, and cancels it. */
 import { JOB_NOUNS, LISTED_KINDS, type ListedKind } from "#shared/domain/jobs.ts";
 import {
   type Backup,

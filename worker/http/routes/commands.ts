@@ -1,4 +1,4 @@
-/** Operators' requests: commands, and the policy and durability, which are commands too. */
+/** The routes for operators' commands. Setting the policy or the durability is a command too. */
 import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
 import type { Context } from "hono";
 import {
@@ -67,7 +67,10 @@ export function serveCommands(app: OpenAPIHono<App>): void {
   });
 }
 
-/** A command that only waits for the hosts' next polls is answered after those, so programs need not follow it. Spec: COMMAND-2 */
+/**
+ * Submits a command. If it needs only the hosts' next polls to finish, the response waits for them, so that programs
+ * need not follow the operation. Spec: COMMAND-2
+ */
 async function give(c: Context<App>, dataservice: string, command: OperatorCommand): Promise<OperationStatus> {
   const stub = coordinator(c, dataservice);
   const operation = valueOf(await makeChange(c, stub, "command", c.var.caller, command));
@@ -76,7 +79,7 @@ async function give(c: Context<App>, dataservice: string, command: OperatorComma
   return later.ok ? later.value : operation;
 }
 
-/** The refusal of a command that does not exist; null if the body is wrong for another reason. */
+/** Returns the refusal for a command that does not exist, or null if the body is invalid for another reason. */
 function unknownCommand(input: unknown): HttpProblem | null {
   const command = typeof input === "object" && input !== null && "command" in input ? input.command : undefined;
   const known = Object.keys(OPERATOR_COMMANDS);

@@ -1,4 +1,7 @@
-/** `/v1/secrets` and `/v1/copies`: what a backup, a move and a standby are made of. Only the administrator reaches these paths. */
+/**
+ * `/v1/secrets` and `/v1/copies`: the routes behind coordinator backups, moves and standbys. Only the administrator may
+ * use them.
+ */
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
 import { zLocation } from "#shared/protocol/api.ts";
 import { zCopy, zPairing, zSecrets, zSide } from "#shared/protocol/copies.ts";
@@ -10,7 +13,10 @@ import { authorityOf } from "../own-secrets.ts";
 
 const ADMINISTRATOR = "Needs the administrator's token.";
 
-/** The first request for a name decides where its object is, even one that stores nothing. */
+/**
+ * The first request that names a dataservice fixes the region of its Durable Object, even if that request stores
+ * nothing.
+ */
 const zPlaced = z.object({
   location: zLocation
     .optional()
@@ -99,7 +105,8 @@ export function serveCopies(app: OpenAPIHono<App>): void {
     return c.body(text, 200, { "Content-Type": "application/json", "Cache-Control": "no-store" }) as never;
   });
 
-  // The body is documented here, and checked by the object, which reads it as a stream.
+  // The body's schema is registered only for the documentation. The Durable Object reads the body as a stream, and
+  // validates it.
   app.openAPIRegistry.registerPath({ ...takeCopy, request: { ...takeCopy.request, body: body(zCopy) } });
   app.openapi({ ...takeCopy, hide: true }, async (c) => {
     const [{ s }, { to, location }] = [c.req.valid("param"), c.req.valid("query")];

@@ -77,7 +77,8 @@ export function serveDataservices(app: OpenAPIHono<App>): void {
     if (refusal) throw new HttpProblem(refusal.code, refusal.detail);
     await registry(c).add(create.name);
     const created = valueOf(await makeChange(c, coordinator(c, create.name, create.location), "create", create));
-    // The deletion of an earlier one may have removed the name meanwhile. Only this answer holds the tokens: it is not lost.
+    // The name is added again, because the concurrent deletion of an earlier dataservice may have removed it. A failure
+    // is only logged, because this response holds the only copy of the tokens and must not be lost.
     await registry(c).add(create.name).catch(logUnlisted);
     return c.json(created, 201);
   });
@@ -102,13 +103,15 @@ export function serveDataservices(app: OpenAPIHono<App>): void {
     }
     const answer = await coordinator(c, s).remove(c.var.caller, force === "true");
     if (answer.ok) await unlist(c, s, answer.value);
-    // Its creation or an earlier deletion was interrupted: the name is listed, but the dataservice does not exist.
+    // The name may still be listed, because the creation or an earlier deletion was interrupted.
     else if (answer.code === "unknown-dataservice" && c.var.caller.kind === "admin") await unlist(c, s, null);
     return c.json(valueOf(answer), 200);
   });
 }
 
-/** Removes a name from the list, unless somebody has created another dataservice of that name meanwhile. */
+/**
+ * Removes a name from the registry, and adds it back if somebody has created a new dataservice of that name meanwhile.
+ */
 async function unlist(c: Context<App>, name: string, deletion: Deletion | null): Promise<void> {
   await registry(c).remove(name, deletion);
   const found = await coordinator(c, name).hosts(c.var.caller);

@@ -1,4 +1,4 @@
-/** What happened in a dataservice: its operations and its events. */
+/** The routes for a dataservice's history: its operations, events and samples. */
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
 import { zEvents, zOperation, zOperations, zSamples } from "#shared/protocol/api.ts";
 import { eventLine } from "../../object/events.ts";
@@ -7,7 +7,7 @@ import { coordinator } from "../objects.ts";
 import { valueOf } from "../problems.ts";
 import { json, refused, SECURITY, zNumber, zPage, zPath } from "./parts.ts";
 
-/** Proxies give up on a request that takes much longer. */
+/** Proxies time out on requests that take much longer than this. */
 const LONGEST_WAIT_MS = 30_000;
 
 const listOperations = createRoute({

@@ -1,4 +1,4 @@
-/** `/v1/dataservices/{s}/incidents`. */
+/** `/v1/dataservices/{s}/incidents`: the list of write outages, and the report of each. */
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
 import { zIncident, zIncidents } from "#shared/protocol/incidents.ts";
 import type { App } from "../env.ts";

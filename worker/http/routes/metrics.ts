@@ -12,7 +12,7 @@ import { coordinator, registry } from "../objects.ts";
 import { HttpProblem, valueOf } from "../problems.ts";
 import { refused, SECURITY, json } from "./parts.ts";
 
-/** Prometheus' default. It names its own in a header. */
+/** Prometheus' default scrape timeout. Prometheus sends the actual value in a request header. */
 const SCRAPE_TIMEOUT_S = 10;
 
 const showMetrics = createRoute({
@@ -49,7 +49,7 @@ async function measure(c: Context<App>, asked: string | undefined): Promise<Meas
     return isOfAnother(answer) ? [] : [{ dataservice: only, measured: valueOf(answer) }];
   }
   const { dataservices } = await registry(c).list();
-  // The other half is for the answer, which must arrive although one object hangs.
+  // The objects get half of the scrape timeout, so that the response arrives in time even if one of them hangs.
   const timeoutMs = (1_000 * (Number(c.req.header("X-Prometheus-Scrape-Timeout-Seconds")) || SCRAPE_TIMEOUT_S)) / 2;
   const all = dataservices.map(async ({ name }): Promise<MeasuredDataservice[]> => {
     try {
@@ -57,12 +57,12 @@ async function measure(c: Context<App>, asked: string | undefined): Promise<Meas
         coordinator(c, name).measure(caller),
         timeoutMs,
       );
-      // Its creation or deletion was interrupted: it is listed and does not exist.
+      // A name can be listed without a dataservice, if its creation or deletion was interrupted.
       if (!answer.ok && answer.code === "unknown-dataservice") return [];
       if (isOfAnother(answer)) return [];
       return [{ dataservice: name, measured: answer.ok ? answer.value : null }];
     } catch (error) {
-      // The others are still worth a look.
+      // One failing object must not hide the metrics of the other dataservices.
       console.error(JSON.stringify({ message: "no metrics", dataservice: name, error: String(error) }));
       return [{ dataservice: name, measured: null }];
     }
@@ -77,7 +77,10 @@ function within<T>(work: Promise<T>, timeoutMs: number): Promise<T> {
   });
 }
 
-/** Both coordinators of a pair are scraped, and the one that decides reports the dataservice. */
+/**
+ * Whether the refusal points to another coordinator. Both coordinators of a pair are scraped, and only the deciding one
+ * reports the dataservice.
+ */
 function isOfAnother(answer: Answer<unknown>): boolean {
   return !answer.ok && answer.coordinator !== undefined;
 }

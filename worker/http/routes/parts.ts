@@ -1,4 +1,4 @@
-/** What the descriptions of the routes have in common. */
+/** Schemas and helpers that the OpenAPI definitions of the routes share. */
 import { z } from "@hono/zod-openapi";
 import { zShownLoss } from "#shared/protocol/api.ts";
 import { ERRORS, type ErrorCode } from "#shared/protocol/errors.ts";
@@ -18,7 +18,7 @@ const zProblem = z
   })
   .openapi("Problem");
 
-/** Ends the description of a route that waits for the hosts. */
+/** The last sentence in the description of each route that waits for the hosts to confirm a change. */
 export const WAITS_FOR_HOSTS =
   "The answer comes when the agents have confirmed the change, or after 4.5 s: the header `Interrex-Unconfirmed` then names the hosts that have not.";
 
@@ -28,14 +28,14 @@ export const zPathWithId = zPath.extend({
 });
 export const zNumber = z.coerce.number().int().min(1).max(Number.MAX_SAFE_INTEGER);
 
-/** Of lists that grow: where a page begins, and how long it is. */
+/** The query parameters of a paginated list. */
 export const zPage = (longest: number) =>
   z.object({
     cursor: zNumber.optional().describe("`next` of the page before"),
     limit: z.coerce.number().int().min(1).max(longest).default(100),
   });
 
-/** Of every request that changes something. */
+/** The `Idempotency-Key` header, which requests that change something accept. */
 export const zRepeatable = z.object({
   "idempotency-key": z
     .string()

@@ -12,7 +12,10 @@ import { HttpProblem, valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, zPath } from "./parts.ts";
 import { bearerOf } from "../../auth/token.ts";
 
-/** Runs before the schema is applied, because polls of other versions can have another shape. */
+/**
+ * Rejects unsupported protocol versions. This runs before schema validation, because polls of other versions can have
+ * another shape.
+ */
 const spokenProtocol: MiddlewareHandler<App> = async (c, next) => {
   const poll: unknown = await c.req.json();
   const protocol = typeof poll === "object" && poll !== null && "protocol" in poll ? poll.protocol : undefined;
@@ -55,13 +58,13 @@ export function servePoll(app: OpenAPIHono<App>): void {
   });
 }
 
-/** The header that signs `reply` as the answer to this request. Refusals have none. */
+/** Returns the header that signs `reply` as the response to this request. Refusals are sent without it. */
 export async function signatureOf(c: Context, reply: Reply): Promise<Record<string, string>> {
   const signature = sign(c, signedPartOf(await c.req.text(), JSON.stringify(reply)));
   return signature === null ? {} : { [REPLY_SIGNATURE_HEADER]: signature };
 }
 
-/** Signs with the request's token; null without one. */
+/** Signs `text` with the request's bearer token. Returns null if the request has none. */
 function sign(c: Context, text: string): string | null {
   const token = bearerOf(c.req.header("Authorization"));
   return token === null ? null : createHmac("sha256", token).update(text).digest("base64url");

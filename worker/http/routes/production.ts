@@ -1,4 +1,4 @@
-/** `/v1/dataservices/{s}/production`. */
+/** `/v1/dataservices/{s}/production`: the checklist of what a dataservice still needs for production use. */
 import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
 import { zProduction } from "#shared/protocol/production.ts";
 import type { App } from "../env.ts";

@@ -1,4 +1,4 @@
-/** `/v1/dataservices/{s}/readiness`, and the checks of the hosts that it rests on. */
+/** `/v1/dataservices/{s}/readiness`, and the host checks on which readiness is based. */
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
 import { newRun } from "#shared/domain/jobs.ts";
 import { withCode } from "#shared/protocol/released-checks.ts";

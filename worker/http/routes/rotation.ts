@@ -1,4 +1,4 @@
-/** Replacing secrets: those of a dataservice's hosts, and a self-hosted coordinator's own. */
+/** The routes that rotate secrets: those of a dataservice's hosts, and those of a self-hosted coordinator itself. */
 import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
 import { zOwnSecrets, zOwnSecretsChange, zRotation, zRotationRequest } from "#shared/protocol/rotation.ts";
 import type { App } from "../env.ts";

@@ -1,4 +1,7 @@
-/** `/v1/dataservices/{s}/settings`: those in force, and changing them. */
+/**
+ * `/v1/dataservices/{s}/settings` and `/tolerance`: shows and changes the settings, and shows which disturbances their
+ * timing tolerates.
+ */
 import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
 import { zSettingsChange, zSettingsInForce } from "#shared/protocol/api.ts";
 import { zTolerance } from "#shared/protocol/tolerance.ts";

@@ -1,4 +1,4 @@
-/** How old the replicas' data is, and how fast the primary's log grows. */
+/** The charts of replica lag, and of the growth of the primary's log. */
 import { useEffect, useRef, useState } from "hono/jsx/dom";
 import uPlot from "uplot";
 import type { LogUnit } from "#shared/domain/position.ts";
@@ -11,18 +11,18 @@ const HEIGHT_PX = 170;
 const AXIS_PX = 62;
 const TIMES_PX = 28;
 const COLOURS = 5;
-/** A chart shows at least that much, so that its axes have different marks. */
+/** A chart covers at least this range, so that the ticks of its axes have distinct labels. */
 const SHORTEST_SECONDS = 60;
 const LOWEST_TOP = 10;
 const DAY_MS = 86_400_000;
 const RANGES = { Hour: 0, Day: DAY_MS, Week: 7 * DAY_MS };
-/** Between two stored samples. */
+/** The interval between two stored samples of the week. */
 const STORED_MS = 300_000;
 const DAY_AND_TIME = { weekday: "short", hour: "2-digit", minute: "2-digit", timeZone: "UTC" } as const;
 
 interface Line {
   name: string;
-  /** One of five. */
+  /** An index into the five line colours. */
   colour: number;
   /** One for each sample. */
   values: (number | null)[];
@@ -32,7 +32,7 @@ interface ChartsProps {
   source: Source;
   hour: Sample[];
   members: string[];
-  /** What the log's numbers count. */
+  /** The unit in which log positions are counted. */
   unit: LogUnit;
 }
 
@@ -75,7 +75,7 @@ export function Charts({ source, hour, members, unit }: ChartsProps) {
   );
 }
 
-/** The marks of the axis are round in seconds only. */
+/** Long lags stay in seconds, because the ticks of the axis are round numbers only in seconds. */
 function lagText(ms: number): string {
   return ms < 60_000 ? duration(ms) : `${Math.round(ms / 1_000)} s`;
 }
@@ -98,7 +98,7 @@ function Chart({ title, lines, seconds, marks, format }: ChartProps) {
   const chart = useRef<uPlot | null>(null);
   const marked = useRef<number[]>(marks);
   marked.current = marks;
-  /** The sample below the pointer; null for the newest. */
+  /** The index of the sample under the pointer, or null to show the newest. */
   const [pointed, setPointed] = useState<number | null>(null);
   const names = lines.map(({ name }) => name).join(" ");
   useEffect(() => {

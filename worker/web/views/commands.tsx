@@ -1,4 +1,4 @@
-/** The commands for the whole dataservice. Those for one member stand beside it. */
+/** The buttons for commands on the whole dataservice. Commands for one member are on that member's card. */
 import type { Status } from "#shared/protocol/api.ts";
 import { orderOf, POLICIES, serviceOrders, type Order } from "../orders.ts";
 

@@ -1,4 +1,4 @@
-/** Asks before a command is given, and shows what becomes of it. */
+/** The dialog that asks for confirmation before a command is sent, and then shows its progress. */
 import { useEffect, useRef, useState } from "hono/jsx/dom";
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import { Refused, type Api } from "../api.ts";
@@ -10,7 +10,7 @@ const OUTDATED = "The dataservice has changed, or its coordinator does not answe
 
 interface ConfirmationProps {
   order: Order;
-  /** Whether what the order was chosen for no longer holds. */
+  /** Whether the state for which the action was chosen no longer holds. */
   isOutdated: boolean;
   api: Api;
   service: string;
@@ -38,7 +38,7 @@ export function Confirmation({ order, isOutdated, api, service, close }: Confirm
       setOperation(now);
       while (now.state === "running" && isOpen.current) {
         await new Promise((resolve) => setTimeout(resolve, ASK_EVERY_MS));
-        // The operation continues whether the coordinator answers at this moment or not.
+        // A failed poll is ignored, because the operation continues whether or not the coordinator responds right now.
         now = await api.operation(service, now.op).catch(() => now);
         setOperation(now);
       }
@@ -72,7 +72,7 @@ export function Confirmation({ order, isOutdated, api, service, close }: Confirm
             {order.label}
           </button>
         ) : null}
-        {/* The first to have the keyboard: nobody confirms with a key that was meant for something else. */}
+        {/* This button gets the focus, so that nobody confirms with a key press that was meant for something else. */}
         <button type="button" autofocus onClick={() => dialog.current?.close()}>
           {operation === null && order.op === undefined ? "Cancel" : "Close"}
         </button>

@@ -1,4 +1,4 @@
-/** The sessions that a switch would cut. That is no problem of the dataservice, so it has a place of its own. */
+/** The sessions that a switch would cut. They are not a problem of the dataservice, so they have their own section. */
 import { forecastSentences } from "#shared/domain/cut-forecast.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { Remedy } from "./problems.tsx";

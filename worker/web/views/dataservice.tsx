@@ -1,4 +1,4 @@
-/** One dataservice: what is going on, and what can be done. */
+/** The page of one dataservice: its state, and the commands that are possible. */
 import { useLayoutEffect, useRef, useState } from "hono/jsx/dom";
 import { unitOf } from "#shared/domain/position.ts";
 import type { Incident } from "#shared/protocol/incidents.ts";
@@ -25,7 +25,7 @@ const VIEWS = Object.entries({ Incidents, Operations, Backups, Configuration, Pr
 interface DataserviceProps {
   api: Api;
   service: string;
-  /** What follows its name in the address: a view, and a number. */
+  /** The segments of the URL fragment after the dataservice's name: a view, and a number. */
   place: string[];
   mayCommand: boolean;
   signOut: (reason: string) => void;
@@ -59,7 +59,8 @@ export function Dataservice({ api, service, place, mayCommand, signOut }: Datase
       </p>
     );
   }
-  // A command is chosen by what the page shows, so that must be current, and from the coordinator that decides.
+  // Operators choose a command from what the page shows, so commands are offered only if that is current and comes from
+  // the active coordinator.
   const ask = mayCommand && trouble === null && !status.coordinator.standing ? setOrder : null;
   const isOutdated = ask === null || (order !== null && !isStillOffered(order, status));
   const members = status.datasources.map(({ member }) => member).toSorted();

@@ -6,7 +6,7 @@ import { particularsOf } from "../../../cli/render/events.ts";
 import { exactClock } from "../format.ts";
 import { Sentence } from "./problems.tsx";
 
-/** So many lines are shown at first, and more with each request. */
+/** This many lines are shown at first, and added by each "Show more". */
 const LINES = 30;
 
 const TOPICS: Record<Topic, string> = {
@@ -23,7 +23,7 @@ const AGES = { "900000": "Last 15 minutes", "3600000": "Last hour", "86400000": 
 interface EventsProps {
   events: EventLine[];
   members: string[];
-  /** Null when there are none. */
+  /** Null when there are no older events. */
   loadOlder: (() => void) | null;
 }
 

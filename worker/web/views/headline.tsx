@@ -1,4 +1,7 @@
-/** Whether clients can write, also in the tab's title and icon. */
+/**
+ * The headline that says whether clients can write, and the key facts of the dataservice. The headline also sets the
+ * tab's title and icon.
+ */
 import type { VerificationSummary } from "#shared/domain/backup.ts";
 import { type ArchiveSummary, windowText } from "#shared/domain/archive.ts";
 import { useEffect } from "hono/jsx/dom";

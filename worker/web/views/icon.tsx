@@ -1,4 +1,4 @@
-/** Small pictures beside words that say the same. */
+/** Status icons. They are decorative, because the text next to them says the same. */
 
 const PATHS = {
   good: "M5 10.5l3.4 3.4L15.2 7",

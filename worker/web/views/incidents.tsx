@@ -1,4 +1,4 @@
-/** The times without writes, in the coordinator's words. */
+/** The views of incidents, which are periods without writes. The coordinator provides their texts. */
 import { utcDateAndTime } from "#shared/domain/utc.ts";
 import {
   availabilityText,
@@ -58,7 +58,7 @@ export function Incidents({ source, id }: { source: Source; id: number }) {
   );
 }
 
-/** Each step lasts until the next one. */
+/** Renders an incident's report. In the timeline, each step's bar lasts until the next step. */
 function report(incident: Incident) {
   const { timeline, durationMs, fromWallMs, isAtMost } = incident;
   const percent = (ms: number): string => `${(ms / Math.max(1, durationMs)) * 100}%`;

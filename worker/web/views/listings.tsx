@@ -1,4 +1,4 @@
-/** Backups, configuration, readiness and operations. */
+/** The views that list backups, configuration, production readiness and operations. */
 import type { ProductionItem } from "#shared/domain/production.ts";
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import type { Backup, BackupList } from "#shared/protocol/backups.ts";

@@ -1,16 +1,16 @@
-/** The operation under way: what it waits for, and the button that cancels it. */
+/** The running operation: what it waits for, and the button that cancels it. */
 import type { Status } from "#shared/protocol/api.ts";
 import { describeOperation } from "#shared/protocol/running-operation.ts";
 import { cancelOrder, type Order } from "../orders.ts";
 
 interface OperationProps {
   status: Status;
-  /** Null for a visitor who may only look. */
+  /** Null for a visitor who may not send commands. */
   ask: ((order: Order) => void) | null;
 }
 
 export function Operation({ status, ask }: OperationProps) {
-  // What a coordinator that does not decide has stored may have ended long ago.
+  // An operation that an inactive coordinator has stored may have ended long ago.
   if (status.operation === null || status.coordinator.standing) return null;
   const { sentence, sessions } = describeOperation(status.operation);
   const order = cancelOrder(status);

@@ -1,8 +1,11 @@
-/** Leads from a coordinator that is lost, or that does not decide, to the other one of its pair. */
+/** Links from a coordinator that is unreachable or not active to the other coordinator of its pair. */
 import type { Status } from "#shared/protocol/api.ts";
 import { otherCoordinatorOf } from "../verdict.ts";
 
-/** `isLost`: the status is the last one that was answered. The token stays here: the visitor signs in again. */
+/**
+ * `isLost` means that the coordinator no longer responds, and `status` is its last response. The token is not passed
+ * on, so the visitor signs in again.
+ */
 export function OtherCoordinator({ status, isLost }: { status: Status; isLost: boolean }) {
   const other = otherCoordinatorOf(status, isLost);
   if (other === null) return null;

@@ -12,10 +12,10 @@ import { Sentence } from "./problems.tsx";
 
 const REFRESH_MS = 5_000;
 const DRAW_EVERY_MS = 300;
-/** A burst of requests would delay the agents' polls. */
+/** Concurrent requests are limited, because a burst would delay the agents' polls. */
 const AT_ONCE = 4;
 
-/** The last status, which names the standby when the coordinator no longer answers; and why there is no newer one. */
+/** The last status, and why there is no newer one. The status is kept after an error, because it names the standby. */
 interface Answer {
   status?: Status;
   trouble?: string;

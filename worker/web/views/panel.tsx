@@ -1,4 +1,4 @@
-/** A titled part of a view, which waits for its resource. */
+/** A titled section of a view that loads its own resource, and a table to put in it. */
 import type { Child } from "hono/jsx";
 import { type Source, useResource } from "../resource.ts";
 
@@ -27,7 +27,7 @@ export interface Row {
   cells: Child[];
 }
 
-/** On a narrow screen each row is a block, in which the cells carry their heads. */
+/** On a narrow screen each row becomes a block, in which each cell shows its column heading. */
 export function Table({ heads, rows }: { heads: string[]; rows: Row[] }) {
   if (rows.length === 0) return null;
   return (

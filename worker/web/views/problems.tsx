@@ -1,4 +1,4 @@
-/** What is wrong, the most urgent first, with the command that ends it. */
+/** The list of problems, most urgent first, each with the command that fixes it. */
 import type { Status } from "#shared/protocol/api.ts";
 import type { ProblemLine } from "../losses.ts";
 import { orderOf, type Order } from "../orders.ts";
@@ -7,7 +7,7 @@ const AMOUNT = /(\b\d+ (?:byte|commit|(?:errant )?transaction)s?\b)/;
 
 interface ProblemsProps {
   status: Status;
-  /** Null for a visitor who may only look. */
+  /** Null for a visitor who may not send commands. */
   ask: ((order: Order) => void) | null;
 }
 
@@ -47,7 +47,10 @@ export function Problems({ status, ask }: ProblemsProps) {
 const rank = ({ severity }: ProblemLine): number => ["critical", "warning", "info"].indexOf(severity ?? "info");
 const isCritical = ({ severity }: ProblemLine): boolean => severity === "critical";
 
-/** The reports of rebuilds that follow a loss are long, and would push the remedy off a phone's screen. */
+/**
+ * The rebuild reports that follow a loss are collapsed, because they are long and would push the remedy off a phone's
+ * screen.
+ */
 function describe({ code, severity, detail }: ProblemLine) {
   const label = severity ? <span class={`severity ${severity}`}>{severity}</span> : null;
   const end = code === "writes-lost" ? detail.indexOf(". ") + 1 : 0;
@@ -60,7 +63,7 @@ function describe({ code, severity, detail }: ProblemLine) {
   );
 }
 
-/** On the other tabs: one line that leads to the critical problems. */
+/** One line on the other tabs that links to the critical problems. */
 export function CriticalLink({ status: { dataservice, problems = [] } }: { status: Status }) {
   const { length } = problems.filter(isCritical);
   if (length === 0) return null;
@@ -80,7 +83,10 @@ export function Remedy({ text }: { text: string }) {
   );
 }
 
-/** What stands in backticks is to be typed. Amounts of log are bold, because they are easily missed among paths and times. */
+/**
+ * Renders text in backticks as code. Amounts of lost data are bold, because they are easily missed among paths and
+ * times.
+ */
 export function Sentence({ text }: { text: string }) {
   const bold = (part: string) => part.split(AMOUNT).map((piece, index) => (index % 2 === 1 ? <b>{piece}</b> : piece));
   return <>{text.split("`").flatMap((part, index) => (index % 2 === 1 ? <code>{part}</code> : bold(part)))}</>;

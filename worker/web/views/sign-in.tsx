@@ -1,10 +1,10 @@
-/** Where the visitor gives a token. */
+/** The form in which the visitor enters a token. */
 import { useState } from "hono/jsx/dom";
 import { accessOf, type Access } from "../access.ts";
 import { createApi, messageOf, Refused } from "../api.ts";
 
 interface SignInProps {
-  /** Why the visitor is here again; null at first. */
+  /** Why the visitor was signed out, or null on the first visit. */
   reason: string | null;
   signIn: (access: Access) => void;
 }
@@ -38,7 +38,7 @@ export function SignIn({ reason, signIn }: SignInProps) {
   return (
     <main class="sign-in">
       <h1>Interrex</h1>
-      {/* No browser may ever put the token into an address: so POST, which the policy of the page forbids besides. */}
+      {/* The method is POST so that no browser ever puts the token into a URL. The page's Content-Security-Policy forbids submitting the form anyway. */}
       <form class="card" method="post" onSubmit={(event: Event) => void submit(event)}>
         <label for="token">Token</label>
         <input

@@ -1,11 +1,11 @@
-/** The way of the data: connectors lead to the primary, and the other members replicate from it. */
+/** The diagram of the data flow: connectors lead to the primary, and the other members replicate from it. */
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { figuresOf, reasonOf, stateOf } from "../format.ts";
 import { memberOrders, type Order } from "../orders.ts";
 
 interface TopologyProps {
   status: Status;
-  /** Null for a visitor who may only look. */
+  /** Null for a visitor who may not send commands. */
   ask: ((order: Order) => void) | null;
 }
 
@@ -45,7 +45,7 @@ export function Topology({ status, ask }: TopologyProps) {
 
 const CONNECTOR_WORDS = { online: "online", offline: "not reporting", "on-hold": "lets clients wait" };
 
-/** ` in east`, or nothing. */
+/** Returns a suffix such as ` in east`, or an empty string if the host has no site. */
 function inSite({ sites }: Status, host: string): string {
   const site = sites?.find(({ members, routers }) => members.includes(host) || routers.includes(host));
   return site ? ` in ${site.name}` : "";
