@@ -1,16 +1,16 @@
 /**
  * Changes between asynchronous and synchronous durability while the dataservice runs (Spec: SYNC-8, SYNC-9).
  *
- * What is promised (`durability`) and what the servers do are kept apart. Synchronous durability is promised only once
- * it is in force, and withdrawn before any server stops waiting for replicas.
+ * The guarantee (`durability`) is kept apart from what the servers do. Synchronous durability is guaranteed only once
+ * the servers enforce it, and the guarantee is withdrawn before any server stops waiting for replicas.
  *
- *   to synchronous:   preparing -> arming -> covering -> (promised)
- *   to asynchronous:  (withdrawn) -> relaxing
+ *   to synchronous: preparing -> arming -> covering -> (guaranteed)
+ *   to asynchronous: (withdrawn) -> relaxing
  *
- * Until the promise, the primary's new sync set is stored only in this change, and failover ignores it. Any
- * interruption leaves an asynchronous dataservice, whose servers are told to wait for no replica. After a withdrawal
- * the sets stay until every member holds what was acknowledged under them (`retireHeld` in sync-sets.ts), even if the
- * change itself fails.
+ * Until the guarantee begins, the primary's new sync set is stored only in this change, and failover ignores it. Any
+ * interruption leaves an asynchronous dataservice, whose servers are told to wait for no replica. After a withdrawal,
+ * the sync sets are kept until every member has the commits that were acknowledged under them (`retireHeld` in
+ * sync-sets.ts), even if the change itself fails.
  */
 import type { Durability } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -23,12 +23,12 @@ import { holdersOf, opened, isCurrent, isSettled, membersFit, assignSyncSet } fr
 import { advanceGap, breachOf } from "./observed.ts";
 import { type StepContext, emit, beginOperation, endOperation, nextOp } from "../context.ts";
 
-/** A change includes a checkpoint of the server, which takes long on a busy one. An agent gives its server as long. */
+/** A change includes a checkpoint, which takes long on a busy server. The agent gives its server the same time. */
 const CHANGE_MS = 120_000;
 
 /**
- * Starts a change of durability. `sync` says how many replicas must acknowledge; null asks for asynchronous durability.
- * It replaces a change under way.
+ * Starts a change of durability, and replaces any change under way. `sync` says how many replicas must acknowledge;
+ * null asks for asynchronous durability. The callback logs the request, and runs only if the request is accepted.
  * Spec: SYNC-8
  */
 export function setDurability(ctx: StepContext, sync: SyncPolicy | null, tellOf: () => void): Answer {
@@ -53,7 +53,8 @@ export function setDurability(ctx: StepContext, sync: SyncPolicy | null, tellOf:
   };
   emit(ctx, { kind: "durability-changing", op, from, to, k: sync?.k ?? 0, ...dropped }, op);
   ctx.durable = { ...ctx.durable, syncPolicy: sync ?? syncPolicy };
-  // Less is promised from here on. That is stored before any server hears of it.
+  // The guarantee is withdrawn first. If a server stopped waiting before this is stored, a failover would count on
+  // commits that no replica has.
   if (sync === null) ctx.durable = { ...ctx.durable, durability: "async" };
   const step = sync === null ? "relaxing" : from === "sync" ? "adjusting" : "preparing";
   setStep(ctx, { op, step: { kind: step } });
@@ -74,7 +75,7 @@ function whyUnable({ durable, live }: StepContext, primary: MemberName, { k, onL
 
 function whyTooFew(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): Answer | null {
   const { dataservice, members, durability, syncPolicy } = ctx.durable;
-  // Fewer acknowledgements need no further replica.
+  // An operator can always keep or lower `k`, because that needs no additional replica.
   if (durability === "sync" && k <= syncPolicy.k) return null;
   const replicas = Object.keys(members).length - 1;
   if (k > replicas) {
@@ -92,10 +93,13 @@ function whyTooFew(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): An
   );
 }
 
-/** Spec: WATCH-3 */
+/**
+ * Refuses the change while the primary, or a replica that would acknowledge, reports a problem that breaks synchronous
+ * durability. The coordinator would otherwise claim a guarantee that does not hold. Spec: WATCH-3
+ */
 function whyBroken(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): Answer | null {
   const { dataservice, durability, syncPolicy } = ctx.durable;
-  // An operator must be able to ask for less, whatever else is wrong.
+  // An operator must be able to lower `k`, whatever else is wrong.
   if (durability === "sync" && k < syncPolicy.k) return null;
   const breach = breachOf(ctx, [primary, ...membersFit(ctx, primary, [])]);
   if (breach === null) return null;
@@ -106,14 +110,15 @@ function whyBroken(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): An
   );
 }
 
-/** Continues the change under way, and the end of a gap in durability, as far as the members' reports allow. */
+/** Advances the change under way, and the end of a durability gap, as far as the members' reports allow. */
 export function advanceDurability(ctx: StepContext): void {
   advanceGap(ctx);
   const { durabilityChange: change } = ctx.durable;
   const primary = livingPrimary(ctx);
   if (change === null || primary === null) return;
   const breach = change.step.kind === "relaxing" ? null : breachOf(ctx, [primary, ...membersFit(ctx, primary, [])]);
-  // MySQL counts a commit as unacknowledged that was under way when commits began to wait. The next acknowledgement covers it.
+  // MySQL counts a commit as unacknowledged if it was under way when semi-synchronous replication was turned on. The
+  // next acknowledgement covers that commit, so this problem ends by itself.
   if (breach?.code === "unacknowledged-commits") return watchTime(ctx, change);
   if (breach !== null) return fail(ctx, change, "condition-broken");
   switch (change.step.kind) {
@@ -130,10 +135,14 @@ export function advanceDurability(ctx: StepContext): void {
   }
 }
 
-/** Each server that could be opened must first use a sync set: after the promise, no server without one is opened. */
+/**
+ * Waits until each replica that could be promoted uses a sync set. Once durability is synchronous, a server without a
+ * set is never opened, so a failover would find no candidate.
+ */
 function prepare(ctx: StepContext, change: DurabilityChange, primary: MemberName): void {
   const { members, syncPolicy } = ctx.durable;
-  // MySQL connects a replica again when it takes its set. No commit waits yet, so its stream can be waited for.
+  // MySQL reconnects a replica when it applies its set. No commit waits yet, so a missing stream is no reason to fail:
+  // this first count includes replicas that are not streaming.
   if (membersFit(ctx, primary, Object.keys(members)).length < syncPolicy.k)
     return fail(ctx, change, "too-few-replicas");
   const fit = membersFit(ctx, primary, []);
@@ -142,7 +151,10 @@ function prepare(ctx: StepContext, change: DurabilityChange, primary: MemberName
   assignToPrimary(ctx, change, primary, fit);
 }
 
-/** Waits until the primary's whole server uses the set, and notes a position that was read after that. Spec: SYNC-8 */
+/**
+ * Waits until every process of the primary's server uses the set, and records a position that was read after that.
+ * Every commit beyond that position has waited for the set. Spec: SYNC-8
+ */
 function arm(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): void {
   if (replaceOutdated(ctx, change, set)) return;
   const poll = ctx.live.hosts[set.primary]?.poll;
@@ -157,8 +169,8 @@ function arm(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): void
 }
 
 /**
- * Waits until `k` members of the set hold all that was written before. This set alone then shows where each commit is.
- * Spec: SYNC-8
+ * Waits until `k` members of the set have all that was written before the set was in force. Until then, a failover that
+ * reads only this set could miss an earlier commit. Spec: SYNC-8
  */
 function cover(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): void {
   if (replaceOutdated(ctx, change, set)) return;
@@ -170,8 +182,9 @@ function cover(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): vo
 }
 
 /**
- * Gives the primary another set if other replicas should acknowledge. Returns true if `set` is obsolete. With too few
- * replicas the change fails: clients would wait without any guarantee. A replica joins once its own server uses a set.
+ * Assigns the primary a new set if different replicas should acknowledge, and returns true if `set` is obsolete. With
+ * too few replicas the change fails, because clients would wait without getting any guarantee. A replica joins only
+ * once its own server uses a set.
  */
 function replaceOutdated(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): boolean {
   const before = set.members.map(({ name }) => name);
@@ -195,14 +208,14 @@ function assignToPrimary(ctx: StepContext, { op }: DurabilityChange, primary: Me
   emit(ctx, { kind: "sync-set-told", member: primary, version, k, members }, op);
 }
 
-/** Whether there is only one set, in force, and it asks for the wanted number of acknowledgements. */
+/** Whether only one set is left, is in force, and requires the requested number of acknowledgements. */
 function isAdjusted({ durable: { syncSets, syncPolicy, syncGap } }: StepContext): boolean {
   if (syncGap) return false;
   const [only, ...others] = syncSets;
   return only !== undefined && others.length === 0 && only.from !== null && only.k === syncPolicy.k;
 }
 
-/** Whether the primary's whole server was seen to wait for no replica. */
+/** Whether the primary was seen to wait for no replica, in every process of its server. */
 function isRelaxed(ctx: StepContext, primary: MemberName): boolean {
   const { syncTold, syncSets } = ctx.durable;
   const assigned = syncTold[primary];
@@ -214,12 +227,12 @@ function watchTime(ctx: StepContext, change: DurabilityChange): void {
   if (ctx.live.at - ctx.live.planAt >= CHANGE_MS) fail(ctx, change, "durability-timed-out");
 }
 
-/** When the change under way times out, in `at`; null if there is none. */
+/** When the change under way times out, on the coordinator's clock (`live.at`); null if there is none. */
 export function durabilityDeadline({ durable, live }: ClusterState): number | null {
   return durable.durabilityChange === null ? null : live.planAt + CHANGE_MS;
 }
 
-/** Gives up the change under way, because the reign has ended or the operator asks for another one. */
+/** Fails the change under way, because the reign has ended or the operator has asked for another change. */
 export function interruptDurability(ctx: StepContext, code: DurabilityFailure): void {
   const { durabilityChange: change } = ctx.durable;
   if (change !== null) fail(ctx, change, code);
@@ -232,7 +245,10 @@ function succeed(ctx: StepContext, { op }: DurabilityChange, to: Durability): vo
   endOperation(ctx, "");
 }
 
-/** Ends the operation with a code. A change to synchronous is given up; one that is stored already completes later. */
+/**
+ * Ends the operation with an error code. A change from asynchronous to synchronous is abandoned. A change that is
+ * already stored (`relaxing`, `adjusting`) still takes effect later.
+ */
 function fail(ctx: StepContext, { op, step }: DurabilityChange, code: DurabilityFailure): void {
   const to = step.kind === "relaxing" ? "async" : "sync";
   if (hasBegun(step)) emit(ctx, { kind: "durability-awaited", op, to, code }, op);

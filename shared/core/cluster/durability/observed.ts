@@ -1,6 +1,7 @@
 /**
- * Whether commits wait as promised, by what the agents see in their servers (Spec: WATCH-3, WATCH-4). Sync sets say what was
- * ordered; a person can undo that behind an agent's back.
+ * Checks whether commits really wait for replicas, using what the agents observe in their servers (Spec: WATCH-3,
+ * WATCH-4). Sync sets only say what the coordinator has ordered, and a person can change a server's settings without
+ * telling its agent. A time in which commits did not wait is a gap (`syncGap`).
  */
 import type { Poll, ProblemReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -14,25 +15,32 @@ import { ownEpochOf } from "../voucher.ts";
 import { membersLackingUnlogged } from "../unlogged.ts";
 import { holdersOf } from "./sync-sets.ts";
 
-/** A server that dies is unresponsive for a moment, too. */
+/** A server that is dying is also unresponsive for a moment, so a shorter time is not reported. */
 const MIN_UNOBSERVED_MS = 1_000;
 
-/** Why synchronous durability is not claimed: something is known to be `broken`, or the primary is `unseen`. */
+/**
+ * Why synchronous durability is not claimed: it is known to be `broken`, or it is `unseen` because the primary cannot
+ * be observed.
+ */
 export interface Doubt {
   kind: "broken" | "unseen";
   detail: string;
 }
 
+/** G2 is the guarantee that no failover loses an acknowledged commit. */
 function breaksDurability({ breaks }: Pick<ProblemReport, "breaks">): boolean {
   return breaks?.includes("G2") === true;
 }
 
-/** Whether a trouble matters only where commits are to wait. */
+/** Whether a problem matters only with synchronous durability. */
 export function isOnlyOfDurability({ breaks = [] }: ProblemReport): boolean {
   return breaks.length > 0 && breaks.every((each) => each === "G2");
 }
 
-/** What stands against synchronous durability on the primary, or on a replica that acknowledges or is to. */
+/**
+ * Returns the first problem that breaks synchronous durability on one of these members, or null. Callers pass the
+ * primary and the replicas that acknowledge or are about to. Members that are not reporting are skipped.
+ */
 export function breachOf(
   state: ClusterState,
   names: readonly MemberName[],
@@ -44,7 +52,10 @@ export function breachOf(
   return null;
 }
 
-/** Null while durability is observed to be as promised, and while nothing is promised. Spec: WATCH-3 */
+/**
+ * Returns why synchronous durability cannot be claimed now. Returns null if it is observed to hold, or if durability is
+ * asynchronous. Spec: WATCH-3
+ */
 export function doubtOf(state: ClusterState): Doubt | null {
   const { durability, syncSets, syncGap } = state.durable;
   if (durability !== "sync") return null;
@@ -68,13 +79,16 @@ function whyUnseen(state: ClusterState, primary: MemberName): string | null {
   if (poll.protocol < KNOWS_DURABILITY_CONDITIONS)
     return `the agent of ${primary} is too old to read its settings back`;
   const sets = state.durable.syncSets.filter(({ epoch }) => epoch === state.durable.epoch);
-  // While the server changes from one set to the next, it uses one of the two.
+  // While the server changes from one set to the next, it uses one of the two, so commits still wait.
   const isChanging = sets.at(-1)?.from === null && sets.some(({ from, k }) => from !== null && k > 0);
   const isUsed = sets.some(({ version }) => version === poll.server?.sync?.version);
   return isUsed || isChanging ? null : `${primary} is not yet seen to use its sync set`;
 }
 
-/** Logs each repair once, and notes a gap in the primary's durability. Spec: WATCH-1, WATCH-4 */
+/**
+ * Logs each repair that an agent reports, once. Records a gap if the primary's commits are not waiting for replicas, or
+ * were not until a repair. Spec: WATCH-1, WATCH-4
+ */
 export function noteRepairs(ctx: StepContext, { host: member, startCount, server }: Poll): void {
   if (!server) return;
   const { repaired } = identity(ctx, member);
@@ -95,10 +109,14 @@ export function noteRepairs(ctx: StepContext, { host: member, startCount, server
   setGap(ctx, { member, epoch: phase.epoch, until: null });
 }
 
-/** The election after a former primary has counted on commits that may not have waited. Spec: WATCH-4 */
+/**
+ * Handles a gap that an old primary reports only after the election. That election assumed that all commits had waited
+ * for replicas, so it no longer counts as lossless. Otherwise a rebuild could discard acknowledged commits without
+ * reporting them. Spec: WATCH-4
+ */
 function noteLateGap(ctx: StepContext, deposed: MemberName): void {
   const { members, reigns, syncVersion } = ctx.durable;
-  // A dataservice that was never synchronous has not counted on commits that wait.
+  // If the dataservice was never synchronous, no election has assumed that commits wait.
   if (members[deposed]?.role !== "primary" || syncVersion === 0) return;
   const own = ownEpochOf(ctx, deposed);
   const next = reigns.filter(
@@ -115,8 +133,8 @@ function noteLateGap(ctx: StepContext, deposed: MemberName): void {
 }
 
 /**
- * Notes where the log ended when commits waited again, and ends the gap once enough replicas hold that.
- * Spec: WATCH-4
+ * Records where the primary's log ended when commits began to wait again. The gap ends once `k` replicas have that
+ * position, because until then its commits may exist only on the primary. Spec: WATCH-4
  */
 export function advanceGap(ctx: StepContext): void {
   const { durability, phase, syncGap, syncSets } = ctx.durable;
@@ -139,7 +157,7 @@ function mendedAt({ live }: StepContext, { primary }: PhaseOf<"reigning">): Posi
   return isWaiting && !server.health.troubles.some(breaksDurability) ? server.position : null;
 }
 
-/** Says in a failover that its winner may lack commits which were acknowledged during a gap. Spec: WATCH-4 */
+/** Reports during a failover that the winner may lack commits that were acknowledged during a gap. Spec: WATCH-4 */
 export function emitUnprotected(
   ctx: StepContext,
   op: number,
@@ -151,7 +169,10 @@ export function emitUnprotected(
   emit(ctx, { kind: "commits-unprotected", op, member: winner.member, deposed: syncGap.member }, op);
 }
 
-/** A server that does not answer its agent may still serve its clients. What it does after its reign is of no interest. */
+/**
+ * Tracks for how long an open server has not answered its agent. Such a server may still serve clients, with settings
+ * that nobody checks. The interval stops growing when the server is no longer open.
+ */
 export function unansweredAfter(known: LiveHost | undefined, { server }: Poll, at: number): LiveHost["unanswered"] {
   const before = known?.unanswered ?? null;
   if (server?.report.state === "running") return null;
@@ -159,7 +180,10 @@ export function unansweredAfter(known: LiveHost | undefined, { server }: Poll, a
   return isOpen ? { from: before?.from ?? at, to: at } : before;
 }
 
-/** Says in a failover that nobody saw whether the last commits of the old primary waited. Spec: WATCH-4 */
+/**
+ * Reports during a failover that nobody could observe whether the old primary's last commits waited for replicas.
+ * Nothing is reported if the winner has the old primary's whole log. Spec: WATCH-4
+ */
 export function emitUnobserved(
   ctx: StepContext,
   { op, deposed }: PhaseOf<"collecting">,

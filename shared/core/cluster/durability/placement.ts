@@ -1,4 +1,7 @@
-/** Where the replicas are that acknowledge a primary's commits: the setting `syncSite`. Spec: SITE-4 */
+/**
+ * Applies the setting `syncSite`, which says in which sites the replicas must be that acknowledge a primary's commits.
+ * Spec: SITE-4
+ */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { StepContext } from "../context.ts";
@@ -13,7 +16,10 @@ export function isPlaced(state: Stored, primary: MemberName, name: MemberName): 
   return syncSite === "any" || areApart(state, primary, name) === (syncSite === "remote");
 }
 
-/** The members that could acknowledge for this primary, in whatever state they are. All others, if its sites have too few. */
+/**
+ * The members that could acknowledge for this primary, whatever their state. If the sites that `syncSite` allows have
+ * fewer than `k`, members of all sites count.
+ */
 export function acknowledgersFor(state: Stored, primary: MemberName): MemberName[] {
   const { members, syncPolicy } = state.durable;
   const others = Object.keys(members).filter((name) => name !== primary && !members[name]?.neverPrimary);
@@ -21,7 +27,10 @@ export function acknowledgersFor(state: Stored, primary: MemberName): MemberName
   return placed.length >= syncPolicy.k ? placed : others;
 }
 
-/** The primary's sync set, and the replicas that would join it if they streamed. Of several that fail, the set keeps only the last. */
+/**
+ * The members of the primary's sync set, plus the replicas that would join it if they streamed. The set alone is not
+ * enough: when several replicas fail, it keeps only the last.
+ */
 export function awaitedBy(state: Stored, primary: MemberName): MemberName[] {
   const { members, syncTold } = state.durable;
   const placed = acknowledgersFor(state, primary);
@@ -31,13 +40,17 @@ export function awaitedBy(state: Stored, primary: MemberName): MemberName[] {
   return [...new Set([...(syncTold[primary]?.members ?? []), ...joining])];
 }
 
-/** Those of the `fit` replicas that are to acknowledge. Others stand in only with `degrade`, or for a lost site. */
+/**
+ * Selects the replicas that are to acknowledge from the eligible ones. Replicas in the wrong site stand in only with
+ * `degrade`, or after the loss of a site.
+ */
 export function placedAmong(state: ClusterState, primary: MemberName, fit: MemberName[]): MemberName[] {
   const { settings, syncPolicy, isSiteLost } = state.durable;
   if (settings.syncSite === "any") return fit;
   const wanted = acknowledgersFor(state, primary);
   if (isSiteLost && settings.syncSite === "remote") {
-    // The members of the lost site are ONLINE until their silence has lasted.
+    // The members of the lost site stay ONLINE until they have been silent for `silentMs`, so their state is not
+    // enough. Commits would hang if the set named only them.
     const left = wanted.filter((name) => isHeard(state, name) && isPossibleSuccessor(state, name));
     if (left.length < syncPolicy.k) return fit.filter((name) => isHeard(state, name));
   }
@@ -45,7 +58,7 @@ export function placedAmong(state: ClusterState, primary: MemberName, fit: Membe
   return placed.length < syncPolicy.k && syncPolicy.onLoss === "degrade" ? fit : placed;
 }
 
-/** Ends the exception for a lost site once enough replicas in other sites stream again. */
+/** Clears `isSiteLost` once `k` replicas in other sites stream again, so that local replicas no longer stand in. */
 export function noteSiteBack(ctx: StepContext, primary: MemberName): void {
   if (!ctx.durable.isSiteLost) return;
   const { isSiteLost: _, ...durable } = ctx.durable;

@@ -1,13 +1,15 @@
-/** The event `sync-degraded`: fewer replicas can acknowledge commits than the operator has asked for. */
+/**
+ * Emits the event `sync-degraded`, which says that fewer replicas can acknowledge commits than the operator has asked
+ * for.
+ */
 import { emitOnce, type StepContext } from "../context.ts";
 import type { PhaseOf } from "../state.ts";
 
 const KEY = '{"kind":"sync-degraded"';
 
 /**
- * Reports each shortage once. The replicas of a new dataservice get `silentMs` to begin streaming: nothing has degraded
- * while they do, unless commits are told to wait for fewer than before.
- * Spec: SYNC-5
+ * Reports each shortage once. The replicas of a new dataservice first get `silentMs` to begin streaming. That wait is
+ * not reported as a shortage, unless `k` is lowered meanwhile. Spec: SYNC-5
  */
 export function reportShortage(
   ctx: StepContext,

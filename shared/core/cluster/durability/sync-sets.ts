@@ -1,17 +1,19 @@
 /**
- * Sync sets (Spec: SYNC-1): which members must acknowledge a commit, and which a failover must therefore read.
+ * Sync sets (Spec: SYNC-1) say which members must acknowledge a commit, and therefore whose positions a failover must
+ * read.
  *
- * If k of n members had to acknowledge a commit, at least one of any n - k + 1 of them has it: these are a read quorum.
- * So each set under which a commit may have been acknowledged is kept until a newer one covers it. That is when k
- * members of the newer set have flushed a position past everything that was acknowledged before. Until then a
- * failover needs a read quorum of every kept set, or a candidate that holds the position from which a later set was in
- * force. A set is stored before a server gets it. Apart from that, a change of sets may be interrupted anywhere.
+ * If k of n members had to acknowledge a commit, then any n - k + 1 of them include at least one that has it. These are
+ * a read quorum. So each set under which a commit may have been acknowledged is kept until a newer set covers it, which
+ * is when k members of the newer set have flushed a position past every earlier acknowledged commit. Until then a
+ * failover needs a read quorum of every kept set, or a candidate that has the position from which a later set was in
+ * force. A set is stored before it is sent to a server. Apart from that, a change of sets may be interrupted at any
+ * point.
  *
- * Sets outlive synchronous durability: after a change to asynchronous (change.ts) they are kept until every member
- * holds what was acknowledged under them.
+ * Sets outlive synchronous durability: after a change to asynchronous (change.ts) they are kept until every member has
+ * the commits that were acknowledged under them.
  *
  * Why older sets count: b alone acknowledges commit W. b is promoted with the set {c}, and dies before c has W. If only
- * {c} counted, c would be elected, and W lost.
+ * {c} counted, c would be elected, and W would be lost.
  */
 import type { SyncSet } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -40,7 +42,10 @@ type Wanted = Pick<SyncSet, "k" | "members">;
 /** The sync set of a server whose commits wait for no replica. */
 const NOBODY: Wanted = { k: 0, members: [] };
 
-/** Advances the sync sets as far as the members' reports allow: assigned, in force, covered. */
+/**
+ * Advances the sync sets as far as the members' reports allow. A set is first assigned, then in force, and then covers
+ * the older sets.
+ */
 export function advanceSync(ctx: StepContext): void {
   const { phase } = ctx.durable;
   if (phase.kind === "founding") return;
@@ -58,13 +63,16 @@ export function advanceSync(ctx: StepContext): void {
   if (ctx.durable.durability === "sync") updatePrimarySet(ctx, phase);
 }
 
-/** How many must acknowledge, also while a change to synchronous is under way; null if commits wait for no replica. */
+/**
+ * The sync policy that servers must apply, including during a change to synchronous; null if commits wait for no
+ * replica.
+ */
 export function askedFor({ durability, durabilityChange, syncPolicy }: DurableState): SyncPolicy | null {
   const isComing = durabilityChange !== null && durabilityChange.step.kind !== "relaxing";
   return durability === "sync" || isComing ? syncPolicy : null;
 }
 
-/** The sync set assigned to a member's server, by the names of its streams; null if it never had one. */
+/** The sync set to send to a member's server, with stream names in place of member names; null if it never had one. */
 export function syncFor({ durable }: ClusterState, name: MemberName): SyncSet | null {
   const assigned = durable.syncTold[name];
   if (!assigned) return null;
@@ -72,25 +80,35 @@ export function syncFor({ durable }: ClusterState, name: MemberName): SyncSet | 
   return { version, k, members: members.map((each) => streamNameOf(each, tags?.[each])) };
 }
 
-/** Whether a member's server was seen to use its assigned set, so that it can open without a gap. Spec: SYNC-3 */
+/**
+ * Whether a member's server was seen to use its assigned set. If it were opened before that, its first commits might
+ * wait for no replica. Spec: SYNC-3
+ */
 export function isSettled({ durable, live }: ClusterState, name: MemberName): boolean {
   const assigned = durable.syncTold[name];
   return assigned !== undefined && live.hosts[name]?.poll.server?.sync?.version === assigned.version;
 }
 
-/** Stores the set of a member whose epoch is being started: the one that its server uses from its first write. */
+/**
+ * Stores the set that a member's server uses from its first write. Called when its epoch starts, because it may
+ * acknowledge commits before the coordinator sees it open.
+ */
 export function openSet(ctx: StepContext, { epoch, member: name }: { epoch: number; member: MemberName }): void {
   if (ctx.durable.durability !== "sync") return openBehind(ctx, { epoch, member: name });
   const assigned = ctx.durable.syncTold[name];
-  // A founding primary, and one that is opened by force, may acknowledge alone until it gets a set.
+  // The first primary, and a primary that is opened by force, may commit without any replica until it gets a set.
   const used = assigned && isSettled(ctx, name) ? assigned : { version: 0, ...NOBODY };
   keep(ctx, opened(ctx, used, { epoch, primary: name }));
-  // An assigned set that the server was not seen to use yet may come into force at any time.
+  // An assigned set that the server was not yet seen to use may come into force at any time, so a failover must count
+  // it too.
   if (assigned && used !== assigned) keep(ctx, opened(ctx, assigned, { epoch, primary: name }));
   if (ctx.durable.isSiteLost) standInForSite(ctx, { epoch, primary: name });
 }
 
-/** A successor whose set names only a lost site gets its neighbours with its epoch, so that they can follow it at once. Spec: SITE-4 */
+/**
+ * If a successor's set names only members of a lost site, its commits would hang. So it gets a set of the remaining
+ * replicas together with its epoch, and they can follow it at once. Spec: SITE-4
+ */
 function standInForSite(ctx: StepContext, { epoch, primary }: Reigned): void {
   const { members: all, syncPolicy, syncTold } = ctx.durable;
   const present = Object.keys(all).filter(
@@ -102,13 +120,14 @@ function standInForSite(ctx: StepContext, { epoch, primary }: Reigned): void {
 }
 
 /**
- * For an opening in asynchronous mode while older sets still count. This epoch adds nothing to them. Once the server is
- * seen to use the empty set, its log answers for all sets before.
+ * Handles an opening in asynchronous mode while older sets still count. This epoch adds no guaranteed commits, so it
+ * gets an empty set. Once the server is seen to use that set, its position covers all earlier sets.
  */
 function openBehind(ctx: StepContext, { epoch, member: name }: { epoch: number; member: MemberName }): void {
   const { syncSets, syncTold } = ctx.durable;
   if (syncSets.length === 0) return;
-  // Each reign adds an empty set, and a member may be away for many reigns. The first and the newest suffice.
+  // Each reign adds an empty set, and a member may be away for many reigns, so the list would keep growing. The first
+  // and the newest empty set are enough.
   const places = syncSets.filter(({ k, from }) => k === 0 && from !== null);
   const telling = new Set([places[0], places.at(-1), syncSets.at(-1)]);
   ctx.durable = { ...ctx.durable, syncSets: syncSets.filter((set) => set.k > 0 || telling.has(set)) };
@@ -118,15 +137,17 @@ function openBehind(ctx: StepContext, { epoch, member: name }: { epoch: number; 
 }
 
 /**
- * After a restore it is unknown which sets were in force. The last primary holds all that was acknowledged in earlier
- * epochs. What it acknowledged itself may be on any single other member. So all others must be read until a known set
- * covers that. The assumed set has version 0, and each server gets a new one.
+ * Replaces all sets with the worst case, because a restored coordinator does not know which were in force. The last
+ * primary has every commit that was acknowledged in earlier epochs. A commit of its own epoch may be on any single
+ * other member, so a failover must read all of them until a known set covers this one. The assumed set has version 0,
+ * and each server gets a new set.
  */
 export function forgetSets(ctx: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
   const others = Object.keys(ctx.durable.members).filter((name) => name !== primary);
   const seen = Object.values(ctx.live.hosts).map((host) => host.poll.syncSeen);
   const syncVersion = Math.max(ctx.durable.syncVersion, ...seen);
-  // Asynchronous mode needs no assumption if no member ever had a set. One that had may still have waited for others.
+  // In asynchronous mode nothing needs to be assumed if no member ever had a set. A member that had one may still have
+  // waited for replicas.
   if (ctx.durable.durability !== "sync" && syncVersion === 0) return;
   ctx.durable = { ...ctx.durable, syncVersion, syncTold: {}, syncSets: [] };
   keep(ctx, opened(ctx, { version: 0, k: 1, members: others, ...tagsOf(ctx, others) }, { epoch, primary }));
@@ -138,8 +159,8 @@ interface Reigned {
 }
 
 /**
- * Drops the set of an epoch for which no lease was granted, or which its member has released without attempting it:
- * nothing was acknowledged there.
+ * Drops the sets of an epoch for which no lease was granted, or which its member has released without attempting it. No
+ * commit was acknowledged in that epoch, so a failover need not wait for those read quorums.
  */
 export function dropUnopened(ctx: StepContext, reigned: Reigned): void {
   const { epoch, primary } = reigned;
@@ -149,14 +170,15 @@ export function dropUnopened(ctx: StepContext, reigned: Reigned): void {
 }
 
 /**
- * Drops the set of an ended epoch if its member reports after the end that it never attempted it: its lease no longer
- * lets it open. An agent that has lost its state is assumed to have attempted it.
+ * Drops the sets of an ended epoch if its member reports, after the end, that it never attempted that epoch. An earlier
+ * report proves nothing, because the lease still allowed it to open. An agent that has lost its state is assumed to
+ * have attempted the epoch.
  */
 export function dropNeverBegun(ctx: StepContext, reigned: Reigned): void {
   const { epoch, primary } = reigned;
   const host = ctx.live.hosts[primary];
   if (host === undefined || host.handledAt < ctx.live.phaseAt || ctx.lease?.epoch !== epoch) return;
-  // After a restore the last known writer need not be the member that was given this epoch.
+  // After a restore, the last known primary may not be the member that was given this epoch.
   if (ctx.lease.member !== primary) return;
   if (host.poll.attempted < epoch && ownEpochOf(ctx, primary) < epoch) drop(ctx, reigned);
 }
@@ -173,15 +195,16 @@ export interface Missing {
 }
 
 /**
- * The sets for which the final positions of `ready` are not enough. The last primary's own log answers for all sets: it
- * held everything when it opened, and has written everything since.
- * Spec: SYNC-1
+ * Returns the sets for which the final positions of the `ready` members are no read quorum. Electing a successor
+ * despite them could lose an acknowledged commit. The last primary's own log satisfies all sets: it had every commit
+ * when it opened, and has written every commit since. Spec: SYNC-1
  */
 export function missingQuorums(state: ClusterState, ready: readonly MemberName[]): Missing[] {
   const { durable } = state;
   const last = durable.syncSets.at(-1);
   const ownEpoch = last === undefined ? 0 : (state.live.hosts[last.primary]?.poll.ownEpoch ?? 0);
-  // If a second agent had its identity, that one may have the acknowledged log. An older copy lacks part of it.
+  // The last primary's log counts only if it is intact. After a duplicate agent, the other machine may have the
+  // acknowledged commits, and an older copy of the data directory lacks some of them.
   const isOwnLog = last !== undefined && isIntactSince(durable, last);
   if (isOwnLog && ready.includes(last.primary) && ownEpoch === last.epoch) return [];
   return durable.syncSets.flatMap((set, index): Missing[] => {
@@ -192,20 +215,20 @@ export function missingQuorums(state: ClusterState, ready: readonly MemberName[]
   });
 }
 
-/** The members that these sets lack, each once. */
+/** The members that are missing from these read quorums, without duplicates. */
 export function missingIn(unread: Missing[]): MemberName[] {
   return [...new Set(unread.flatMap(({ missing }) => missing))];
 }
 
-/** Whether a primary had one agent and a whole log ever since it opened in its epoch. */
+/** Whether a primary has had no duplicate agent, and has lost no log, since it opened in its epoch. */
 export function isIntactSince({ identities }: DurableState, { primary, epoch }: Reigned): boolean {
   const { forkedEpoch, lostEpoch } = identities[primary] ?? { forkedEpoch: 0, lostEpoch: 0 };
   return Math.max(forkedEpoch, lostEpoch) < epoch;
 }
 
 /**
- * Whether one of `ready` holds the position from which a later set was in force. All that was acknowledged under this
- * set is before it. The elected member will hold all that `ready` holds.
+ * Whether a `ready` member has the position from which a later set was in force. Every commit that was acknowledged
+ * under the set at `index` is before that position, and the winner will have everything that the `ready` members have.
  */
 function isOvertaken({ durable, live }: ClusterState, index: number, ready: readonly MemberName[]): boolean {
   const held = ready.flatMap((name) => live.hosts[name]?.poll.server?.position ?? []);
@@ -214,7 +237,10 @@ function isOvertaken({ durable, live }: ClusterState, index: number, ready: read
     .some(({ from }) => from !== null && held.some((position) => coversPosition(position, from)));
 }
 
-/** Whether a failover certainly finds every acknowledged commit: each set is known, and asks for an acknowledgement. */
+/**
+ * Whether a failover is certain to find every acknowledged commit. That needs every set to be known and to require an
+ * acknowledgement, and no gap.
+ */
 export function isProtected(state: ClusterState): boolean {
   const { durable } = state;
   if (durable.syncGap) return false;
@@ -228,17 +254,17 @@ function readQuorum({ k, members }: OpenSyncSet): number {
 }
 
 /**
- * Begins or ends the suspicion of a silent primary, whose replicas then stop acknowledging. It begins if enough of them
- * are there to make that certain. The lease may still run, and the server may serve, but it cannot complete a commit.
- * Spec: SYNC-6
+ * Begins or ends the suspicion of a silent primary. During a suspicion its replicas are frozen, so the primary cannot
+ * complete a commit even if its lease still runs and its server is up. A suspicion begins only if enough replicas are
+ * available to make that certain. Spec: SYNC-6
  */
 export function suspect(ctx: StepContext, phase: Reigning): void {
   const { durable, live } = ctx;
   const isAsked = durable.durability === "sync";
   if (!isAsked && !phase.isSuspected) return;
-  // A restart of the coordinator is no sign of the primary's life.
+  // A restarted coordinator has not heard the primary yet. That is no sign of life, so a stored suspicion continues.
   const isStillUnheard = phase.isSuspected && live.hosts[phase.primary] === undefined;
-  // A primary that has promises is alive, and only cannot reach the coordinator.
+  // A primary that its replicas give promises to is alive, and only cannot reach the coordinator.
   const isSilent = (isStillUnheard || live.at >= silentFrom(ctx, phase)) && promisedUntil(ctx) === null;
   if (phase.isSuspected) {
     if (isSilent && isAsked && durable.policy === "automatic") return;
@@ -248,16 +274,17 @@ export function suspect(ctx: StepContext, phase: Reigning): void {
   }
   const mayAct = durable.policy === "automatic" && (durable.operation === null || isRecoveringAutomatically(ctx));
   if (!isSilent || !mayAct || hasNoExpiry(ctx) || !canRevoke(ctx, phase)) return;
-  // Spec: PROOF-7
+  // Unless a member has polled just now, the coordinator itself may be the one that is cut off, and would end a healthy
+  // reign. Spec: PROOF-7
   if (!isElectorateHeard(ctx, phase.primary, silentFrom(ctx, phase) - durable.settings.pollTimeoutMs)) return;
-  // Spec: REBUILD-3
+  // An automatic recovery must not delay a failover, so it ends here. Spec: REBUILD-3
   endPlan(ctx, "no-active-primary");
   const op = nextOp(ctx);
   emit(ctx, { kind: "primary-suspected", op, epoch: phase.epoch, member: phase.primary });
   setPhase(ctx, { ...phase, op, isSuspected: true });
 }
 
-/** When a suspicion can begin, in `at`; null if it cannot. */
+/** When a suspicion can begin, on the coordinator's clock (`live.at`); null if it cannot. */
 export function suspicionAt(state: ClusterState, phase: Reigning): number | null {
   const { durable } = state;
   if (durable.durability !== "sync" || phase.isSuspected || durable.policy !== "automatic") return null;
@@ -265,22 +292,27 @@ export function suspicionAt(state: ClusterState, phase: Reigning): number | null
 }
 
 /**
- * From when on a primary counts as silent, in `at`. A new instance of the coordinator waits for a whole lease more: the
- * one that it replaced may still answer the primary, until it fails to extend that lease, and ends.
+ * When a primary starts to count as silent, on the coordinator's clock. A new coordinator instance waits one whole
+ * lease longer, because the instance that it replaced may still be answering the primary, until it fails to extend the
+ * lease and exits.
  */
 function silentFrom(state: ClusterState, { primary, isSuspected }: Reigning): number {
   const { suspicionMs, ttlMs } = state.durable.settings;
-  // A frozen replica no longer tries the primary's port.
+  // A refused port shortens the wait. The short wait still applies during the suspicion, because a frozen replica no
+  // longer tries the port.
   if (suspicionMs > REFUSED_SUSPICION_MS && (isSuspected || isRefusing(state, primary)))
     return Math.max(silentSince(state, primary), restartsUntil(state, primary)) + REFUSED_SUSPICION_MS;
   const leaseMs = Math.max(ttlMs, state.lease?.ttlMs ?? 0);
   return Math.max(silentSince(state, primary), leaseMs, restartsUntil(state, primary)) + suspicionMs;
 }
 
-/** The agent of a dead server gets this long to release its epoch itself. */
+/** The agent of a dead server gets this long to release its epoch before the primary is suspected. */
 const REFUSED_SUSPICION_MS = TIMINGS.medium.suspicionMs;
 
-/** Whether the primary's port refuses a replica, and none streams: its host is up, and its server is not. Spec: SYNC-6 */
+/**
+ * Whether the primary's port refuses a replica's connections while no replica streams. That means that its host is up
+ * and its server is down. Spec: SYNC-6
+ */
 function isRefusing(state: ClusterState, primary: MemberName): boolean {
   const replicas = state.durable.electorate.members.filter((name) => name !== primary && isHeard(state, name));
   const servers = replicas.flatMap((name) => state.live.hosts[name]?.poll.server ?? []);
@@ -292,9 +324,9 @@ function isRefusing(state: ClusterState, primary: MemberName): boolean {
 }
 
 /**
- * The proof `revoked`: of each set that the primary of this epoch may use, a read quorum is frozen by the command of
- * this suspicion. The remaining members are too few to acknowledge a commit.
- * Spec: SYNC-6
+ * Whether the proof `revoked` holds: in each set that this epoch's primary may use, a read quorum is frozen, so too few
+ * members are left to acknowledge a commit. Only a freeze by this suspicion's command counts, because a replica may
+ * have followed the primary again after an earlier one. Spec: SYNC-6
  */
 export function isRevoked(ctx: StepContext, phase: Reigning): boolean {
   if (!phase.isSuspected) return false;
@@ -304,9 +336,12 @@ export function isRevoked(ctx: StepContext, phase: Reigning): boolean {
   });
 }
 
-/** Spec: SYNC-6 */
+/**
+ * Whether freezing the available replicas would prove `revoked`. If not, a suspicion could stall commits without
+ * leading to a failover. Spec: SYNC-6
+ */
 function canRevoke(ctx: StepContext, phase: Reigning): boolean {
-  // A primary that only an operator could replace keeps its whole lease.
+  // If only an operator could replace the primary, ending its reign early gains nothing.
   if (!ctx.durable.electorate.members.some((name) => name !== phase.primary && mayWin(ctx, name))) return false;
   return isBeyondReach(ctx, phase, (name) => {
     const isUp = ctx.live.hosts[name]?.poll.server?.report.state === "running";
@@ -315,22 +350,23 @@ function canRevoke(ctx: StepContext, phase: Reigning): boolean {
 }
 
 function isBeyondReach(state: ClusterState, { epoch }: Reigning, isFrozen: (name: MemberName) => boolean): boolean {
-  // A primary that does not wait for its replicas continues acknowledging when they are frozen. Spec: WATCH-4
+  // During a gap the primary does not wait for its replicas, so freezing them does not stop its commits. Spec: WATCH-4
   if (state.durable.syncGap?.until === null) return false;
   const sets = state.durable.syncSets.filter((set) => set.epoch === epoch);
   return (
     sets.length > 0 &&
     sets.every((set) => {
       const frozen = set.members.filter((entry) => isSame(state, entry) && isFrozen(entry.name)).length;
-      // The set that a restored coordinator assumes names the members to read, not those that the primary waits for.
+      // The set that a restored coordinator assumes (version 0) names the members to read. The primary may wait for
+      // other members, so that set proves nothing here.
       return set.version > 0 && set.k > 0 && frozen >= readQuorum(set);
     })
   );
 }
 
 /**
- * Each replica's server is assigned the other members that can be elected, as far as `syncSite` allows: any of them can acknowledge when it is opened.
- * Spec: SYNC-3, HOSTS-1
+ * Assigns each replica the set that it would use as the primary, so that its commits wait from the moment of a
+ * promotion. The set names the other members that can be elected, as far as `syncSite` allows. Spec: SYNC-3, HOSTS-1
  */
 function assignToReplicas(ctx: StepContext, reigns: MemberName | null, asked: SyncPolicy | null): void {
   const { members } = ctx.durable;
@@ -340,7 +376,7 @@ function assignToReplicas(ctx: StepContext, reigns: MemberName | null, asked: Sy
       assignEmptySet(ctx, name);
       continue;
     }
-    // The last primary keeps the set of its reign, unless that is empty although `onLoss` is `block`.
+    // The last primary keeps the set of its reign, unless that set is empty although `onLoss` is `block`.
     const assigned = ctx.durable.syncTold[name];
     if (role === "primary" && assigned !== undefined && (assigned.k > 0 || asked.onLoss === "degrade")) continue;
     const others = acknowledgersFor(ctx, name);
@@ -349,13 +385,19 @@ function assignToReplicas(ctx: StepContext, reigns: MemberName | null, asked: Sy
   }
 }
 
-/** Empties the sync set of a server that ever had one. Its agent remembers it if a restored coordinator does not. */
+/**
+ * Empties the sync set of a server that has ever had one. A restored coordinator may have forgotten the set, so the
+ * agent's report (`syncSeen`) counts too.
+ */
 function assignEmptySet(ctx: StepContext, name: MemberName): void {
   const wasAssigned = ctx.durable.syncTold[name] !== undefined || (ctx.live.hosts[name]?.poll.syncSeen ?? 0) > 0;
   if (wasAssigned && !isAssigned(ctx, name, NOBODY)) assignSyncSet(ctx, name, NOBODY);
 }
 
-/** Notes from which position a set is in force: one that was read after the primary's whole server used the set. */
+/**
+ * Records the position from which a set is in force. It must be read after every process of the primary's server uses
+ * the set, or a commit beyond it might have waited for the older set.
+ */
 function takeNote(ctx: StepContext, { primary, epoch }: Reigning): void {
   const server = ctx.live.hosts[primary]?.poll.server;
   const taken = server?.phase === "open" ? server.sync : null;
@@ -368,12 +410,15 @@ function takeNote(ctx: StepContext, { primary, epoch }: Reigning): void {
   emit(ctx, { kind: "sync-set-taken", member: primary, version: set.version }, ctx.durable.durabilityChange?.op);
 }
 
-/** Drops the older sets once `k` members of the newest hold all that was acknowledged before it. Spec: SYNC-1 */
+/**
+ * Drops the older sets once `k` members of the newest set have every commit that was acknowledged before it. Dropping
+ * them earlier would let a failover miss such a commit. Spec: SYNC-1
+ */
 function retireCovered(ctx: StepContext): void {
   const { syncSets } = ctx.durable;
   const newest = syncSets.at(-1);
   const until = newest?.from;
-  // A set with `k` = 0 covers nothing: for earlier commits their own sets still count.
+  // A set with `k` = 0 covers nothing, because none of its members has to have the earlier commits.
   if (syncSets.length < 2 || !newest || newest.k === 0 || !until) return;
   if (holdersOf(ctx, newest).length < newest.k) return;
   const retired = syncSets.slice(0, -1).map(({ version }) => version);
@@ -381,7 +426,7 @@ function retireCovered(ctx: StepContext): void {
   ctx.durable = { ...ctx.durable, syncSets: [newest] };
 }
 
-/** The members of a set that stream from its primary and hold the position from which it was in force. */
+/** The members of a set that stream from its primary and have the position from which the set was in force. */
 export function holdersOf(ctx: StepContext, { members, primary, from }: OpenSyncSet): MemberName[] {
   if (from === null) return [];
   return members.filter((entry) => isSame(ctx, entry) && holds(ctx, entry.name, { primary, from })).map(nameOf);
@@ -396,7 +441,10 @@ function holds(
   return position !== null && streamsFrom(ctx, name, primary) && coversPosition(position, from);
 }
 
-/** In asynchronous mode, drops all sets once every member, electable or not, holds what they cover. Spec: SYNC-9 */
+/**
+ * In asynchronous mode, drops all sets once every member has the commits that were acknowledged under them. Members
+ * that cannot be elected now count too: one that is away could later be elected without those commits. Spec: SYNC-9
+ */
 function retireHeld(ctx: StepContext): void {
   const { syncSets, members } = ctx.durable;
   const newest = syncSets.at(-1);
@@ -409,9 +457,8 @@ function retireHeld(ctx: StepContext): void {
 }
 
 /**
- * In asynchronous mode, tells the primary to wait for no replica. While older sets count, this empty set is kept as
- * well, for the position from which it is in force.
- * Spec: SYNC-9
+ * In asynchronous mode, tells the primary to wait for no replica. While older sets count, this empty set is stored too,
+ * because the position from which it is in force marks the end of the guaranteed commits. Spec: SYNC-9
  */
 function relax(ctx: StepContext, { primary, epoch }: Reigning): void {
   const { plan, syncSets, durabilityChange } = ctx.durable;
@@ -427,9 +474,8 @@ function relax(ctx: StepContext, { primary, epoch }: Reigning): void {
 }
 
 /**
- * Assigns the primary its next sync set once the one before is in force. One that asks for fewer acknowledgements does
- * not wait for that, because commits hang meanwhile.
- * Spec: SYNC-2, SYNC-5
+ * Assigns the primary its next sync set once the previous set is in force. A set with a lower `k` is assigned at once,
+ * because commits hang until then. Spec: SYNC-2, SYNC-5
  */
 function updatePrimarySet(ctx: StepContext, phase: Reigning): void {
   const { primary, epoch } = phase;
@@ -446,7 +492,8 @@ function updatePrimarySet(ctx: StepContext, phase: Reigning): void {
 }
 
 function changeSet(ctx: StepContext, { epoch, primary }: Reigned, wanted: Wanted, op?: number): void {
-  // Stored in the same step that assigns it: failover counts every set that a server uses.
+  // The set is stored in the same step that assigns it. If a server used a set that is not stored, a failover could
+  // miss the commits acknowledged under it.
   const assigned = assignSyncSet(ctx, primary, wanted);
   keep(ctx, opened(ctx, assigned, { epoch, primary }));
   const { version, k } = assigned;
@@ -454,8 +501,9 @@ function changeSet(ctx: StepContext, { epoch, primary }: Reigned, wanted: Wanted
 }
 
 /**
- * Whether the present set is not in force yet, or the change would only remove members while a new primary's commits wait for the
- * first replica. A change takes the processor from that replica's login, and on MySQL locks it out.
+ * Whether a change of the set should be postponed. That is so if the present set is not in force yet, or if the change
+ * would only remove members while a new primary's commits wait for its first replica. A change takes CPU time from that
+ * replica's login, and on MySQL blocks the login.
  */
 function mayWait(ctx: StepContext, present: OpenSyncSet, { k, members }: Wanted): boolean {
   if (present.from === null) return true;
@@ -474,7 +522,7 @@ function wantedSet({ k, onLoss }: SyncPolicy, fit: MemberName[]): Wanted | null 
   return onLoss === "degrade" ? { k: fit.length, members: fit } : null;
 }
 
-/** The replicas that may acknowledge commits; `before` are the members of the present set. Spec: SYNC-5 */
+/** The replicas that may acknowledge commits. `before` lists the members of the present set. Spec: SYNC-5 */
 export function membersFit(ctx: ClusterState, primary: MemberName, before: readonly MemberName[]): MemberName[] {
   return placedAmong(
     ctx,
@@ -482,18 +530,19 @@ export function membersFit(ctx: ClusterState, primary: MemberName, before: reado
     Object.values(ctx.durable.members)
       .filter(({ name, role }) => role === "replica" && name !== primary)
       .filter(({ name }) => isPossibleSuccessor(ctx, name) || (before.includes(name) && isBackFromRestart(ctx, name)))
-      // A member of the set stays in it until it has received nothing for `silentMs`. A new one must stream and be
-      // electable: a failover could not use the acknowledgements of any other.
+      // A member stays in the set until it has received nothing for `silentMs`. A new member must be streaming and
+      // electable, because a failover could not use its acknowledgements otherwise.
       .filter(({ name }) => before.includes(name) || (streamsFrom(ctx, name, primary) && isElectable(ctx, name)))
-      // Checked here too: in MAINTENANCE the member's state does not show it, but commits would wait for it.
+      // In MAINTENANCE a stalled replica stays ONLINE, but commits would still wait for it.
       .filter(({ name }) => !standsStill(ctx, name))
       .map(nameOf),
   );
 }
 
 /**
- * Such a member is OFFLINE until it has caught up, and may be switched to right after that. MySQL connects a replica again that leaves
- * or joins the set, and the switch would find its target without a stream.
+ * Whether a member is OFFLINE only until it has caught up after a restart. It stays in the set, because a switch to it
+ * may follow at once: MySQL reconnects a replica that leaves or joins the set, and the switch would find its target
+ * without a stream.
  */
 function isBackFromRestart({ durable: { plan, members } }: ClusterState, name: MemberName): boolean {
   const isRestarted = plan?.kind === "recover" && plan.restart !== undefined && plan.member === name;
@@ -517,7 +566,10 @@ function isAssigned({ durable }: StepContext, name: MemberName, { k, members }: 
   return members.every((each) => hasTagOf(durable, assigned, each));
 }
 
-/** Whether a set names the stream of the host that has this name now. Spec: HOSTS-3 */
+/**
+ * Whether a set names the stream of the host that has this name now, and not that of a host it has replaced.
+ * Spec: HOSTS-3
+ */
 function hasTagOf({ identities }: DurableState, { tags }: AssignedSet, name: MemberName): boolean {
   return tags?.[name] === identities[name]?.streamTag;
 }
@@ -533,7 +585,10 @@ function sameNames(a: readonly MemberName[], b: readonly MemberName[]): boolean 
   return a.length === b.length && a.every((name) => b.includes(name));
 }
 
-/** Assigns a new set to a member's server. For a primary the caller must store it as well. Spec: SYNC-2 */
+/**
+ * Assigns a new set to a member's server. For a primary, the caller must also add the set to `syncSets`, or a failover
+ * would not count it. Spec: SYNC-2
+ */
 export function assignSyncSet(ctx: StepContext, name: MemberName, { k, members }: Wanted): AssignedSet {
   const version = ctx.durable.syncVersion + 1;
   const assigned = { version, k, members, ...tagsOf(ctx, members) };
@@ -549,7 +604,10 @@ function keep(ctx: StepContext, set: OpenSyncSet): void {
   ctx.durable = { ...ctx.durable, syncSets: [...ctx.durable.syncSets, set] };
 }
 
-/** A set as a failover counts it. No member answers for what a stream of another name has acknowledged. Spec: SYNC-4 */
+/**
+ * Converts an assigned set into the record that a failover counts. A member whose stream tag has changed gets an empty
+ * incarnation and never counts, because the acknowledgements came from another host's stream. Spec: SYNC-4
+ */
 export function opened({ durable }: StepContext, assigned: AssignedSet, { epoch, primary }: Reigned): OpenSyncSet {
   const members = assigned.members.map((name) => ({
     name,
@@ -558,12 +616,18 @@ export function opened({ durable }: StepContext, assigned: AssignedSet, { epoch,
   return { version: assigned.version, k: assigned.k, epoch, primary, members, from: null };
 }
 
-/** Whether a member still has the data directory from which it acknowledged, and no known copy exists. Spec: SYNC-4 */
+/**
+ * Whether a member still has the data directory from which it acknowledged, and no duplicate agent has appeared since.
+ * Otherwise its position says nothing about the commits acknowledged under its name. Spec: SYNC-4
+ */
 function isSame({ durable }: ClusterState, { name, incarnation }: OpenSyncSet["members"][number]): boolean {
   return incarnation !== "" && acknowledgerOf(durable, name) === incarnation;
 }
 
-/** The newest sync set, and whether it is the living primary's, in force, and the only one. For display. */
+/**
+ * Describes the newest sync set for display. `settled` means that it belongs to the running primary, is in force,
+ * requires an acknowledgement, and is the only set left.
+ */
 export function syncState(state: ClusterState): { k: number; members: MemberName[]; settled: boolean } | null {
   const newest = state.durable.syncSets.at(-1);
   if (!newest) return null;

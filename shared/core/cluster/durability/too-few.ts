@@ -1,11 +1,11 @@
-/** Refuses what would leave synchronous commits without enough replicas. */
+/** Refuses commands that would leave too few replicas to acknowledge synchronous commits. */
 import type { MemberName } from "../../../domain/names.ts";
 import { livingPrimary, streamsFrom } from "../datasources.ts";
 import { type Answer, refused } from "../responses.ts";
 import type { ClusterState } from "../state.ts";
 import { membersFit } from "./sync-sets.ts";
 
-/** Why synchronous commits would wait without `name`; null when enough replicas are left that can acknowledge them. */
+/** Returns a refusal if synchronous commits would hang without the member `name`, or null if enough replicas remain. */
 export function refuseFewer(state: ClusterState, name: MemberName): Answer | null {
   const { dataservice, durability, members, syncPolicy } = state.durable;
   if (durability !== "sync") return null;
@@ -27,7 +27,10 @@ export function isLastAcknowledger(state: ClusterState, name: MemberName): boole
   return primary !== null && streamsFrom(state, name, primary) && refuseFewer(state, name) !== null;
 }
 
-/** The facts that a remedy needs if its command would refuse to clone the member for this reason. */
+/**
+ * Returns the sync policy if `recover` or `provision` would refuse to clone this member because commits would hang. The
+ * remedy that operators see must mention that.
+ */
 export function repairFacts(
   state: ClusterState,
   name: MemberName,

@@ -1,6 +1,6 @@
 /**
- * Which agent may speak for a host. Reports of a cloned machine, a second agent or a late packet are refused here, so
- * that no decision rests on them.
+ * Decides which agent may report for a host. Polls from a cloned machine, from a second agent, or in a late packet are
+ * refused here, so that no decision is based on them.
  */
 import type { Poll } from "../../../domain/messages.ts";
 import { isKnownToFirstAgents, type HostName } from "../../../domain/names.ts";
@@ -14,12 +14,15 @@ import { refuseOtherEngine } from "./other-engine.ts";
 import { heardAt } from "../silence.ts";
 import type { ClusterState, RequestRefusal } from "../state.ts";
 
-/** A name that agents of protocol version 1 refuse, with the whole reply; null if there is none. Spec: HOSTS-2 */
+/**
+ * Finds a name that agents of protocol version 1 cannot parse, which makes them reject the whole reply; null if there
+ * is none. Spec: HOSTS-2
+ */
 function nameUnknownToFirstAgents({ dataservice, identities }: ClusterState["durable"]): string | null {
   return [dataservice, ...Object.keys(identities)].find((name) => !isKnownToFirstAgents(name)) ?? null;
 }
 
-/** Why this poll is refused; null when it is admitted. Spec: ID-2, ID-3, ID-4, ID-10, POLL-2, POLL-8 */
+/** Returns why this poll is refused, or null if it is admitted. Spec: ID-2, ID-3, ID-4, ID-10, POLL-2, POLL-8 */
 export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | null = null): RequestRefusal | null {
   // Only own properties count: every object has a "constructor", and a host may have that name.
   const identity = Object.hasOwn(state.durable.identities, poll.host) ? state.durable.identities[poll.host] : undefined;
@@ -41,9 +44,12 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
   }
   if (identity.isForked) return refusalOfDuplicate(poll.host);
   if (identity.startCount > 0) {
+    // An agent with another incarnation has lost its state. It may have forgotten an epoch that it attempted or a
+    // promise that it gave, so it is admitted only if the change is expected.
     const isKnown = poll.incarnation === identity.incarnation || isReadmitted(state, poll);
     if (!isKnown && !isRebuilding(state, poll) && !wasAdmittedAfterBackup(state, voucher)) {
-      // A new state counts its starts from one. Only an agent that is still heard shows that there are two.
+      // A new state directory counts its starts from one, so a low count alone proves nothing. There are two agents
+      // only if the known agent is still polling.
       if (poll.startCount <= identity.startCount && !hasStoppedPolling(state, poll.host))
         return secondAgent(poll, identity.startCount);
       return {
@@ -62,7 +68,8 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
         detail: `the state directory of the agent of '${poll.host}' belongs to another dataservice (epoch ${poll.epochSeen}, operation ${poll.opSeen}; here they are ${state.durable.epoch} and ${state.durable.op}): start it with an empty state directory`,
       };
     }
-    // An agent that has lost its state has lost its start count, too.
+    // An earlier start is refused, so that an agent that was frozen cannot report beside its replacement. A readmitted
+    // agent is exempt, because it has lost its start count with its state.
     if (poll.startCount < identity.startCount && !isReadmitted(state, poll)) {
       return secondAgent(poll, identity.startCount);
     }
@@ -70,6 +77,7 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
   }
   const ofOtherEngine = refuseOtherEngine(state, poll);
   if (ofOtherEngine !== null) return ofOtherEngine;
+  // Positions of different database clusters must never be compared.
   const systemId = poll.server?.systemId ?? null;
   if (identity.systemId !== null && systemId !== null && systemId !== identity.systemId) {
     return {
@@ -77,6 +85,8 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
       detail: `the server of '${poll.host}' has system identifier ${systemId}, and had ${identity.systemId} before: it is not a copy of this dataservice's servers`,
     };
   }
+  // Every promotion takes a timeline above all that were reported, so one false report of a huge number would make each
+  // later promotion slow.
   const timeline = poll.server?.position?.timeline ?? 0;
   const highest = Math.max(voucherOf(state.durable).timeline, voucher?.timeline ?? 0);
   if (highest > 0 && timeline > highest + TIMELINE_LEEWAY) {
@@ -94,6 +104,7 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
         : `'${poll.host}' is a router host: its agent must not have a [server] section`,
     };
   }
+  // A late or repeated poll would replace a newer report with an older one.
   const last = state.live.hosts[poll.host]?.poll;
   if (last && isSameStart(last, poll) && poll.seq <= last.seq) {
     return { code: "stale-poll", detail: `poll ${poll.seq} of '${poll.host}': ${last.seq} has been answered` };
@@ -102,15 +113,16 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
 }
 
 /**
- * Whether an agent without state reports a member's server as writable, while another member is seen to be the open primary. Such an agent
- * cannot tell its server from one that was never bootstrapped, so it fences only when it is told to.
- * Spec: ID-3
+ * Whether an agent that has lost its state reports a writable server, while another member is seen to be the open
+ * primary. Such an agent cannot tell its server from one that was never bootstrapped, so it fences only on an order.
+ * Without that order, two servers would accept writes. Spec: ID-3
  */
 function isSecondWriter(state: ClusterState, { host, server, protocol }: Poll): boolean {
   const { phase, members, identities } = state.durable;
   if (protocol < KNOWS_FENCE_ORDER || server?.phase !== "observing") return false;
   if (server.report.state !== "running" || !server.report.writable) return false;
-  // Otherwise it may be a copy of the machine that somebody uses for another purpose.
+  // The server must be the member's own. Otherwise it may be a copy of the machine that somebody uses for another
+  // purpose, and must not be stopped.
   const known = members[host]?.endpoint;
   const isSameAddress = known?.host === server.endpoint.host && known.port === server.endpoint.port;
   if (!isSameAddress || server.systemId !== identities[host]?.systemId || !hasStoppedPolling(state, host)) return false;
@@ -118,7 +130,7 @@ function isSecondWriter(state: ClusterState, { host, server, protocol }: Poll): 
   return !hasStoppedPolling(state, phase.primary) && state.live.hosts[phase.primary]?.poll.server?.phase === "open";
 }
 
-/** Whether the agent that the coordinator knows has sent no poll for `silentMs`. */
+/** Whether the host's known agent has sent no poll for `silentMs`. */
 function hasStoppedPolling(state: ClusterState, host: HostName): boolean {
   return state.live.at - heardAt(state, host) >= state.durable.settings.silentMs;
 }
@@ -129,7 +141,10 @@ export function isRebuilding(state: ClusterState, poll: Poll): boolean {
   return rebuildOp > 0 && poll.opSeen >= rebuildOp && poll.ownEpoch === 0;
 }
 
-/** Whether an operator has accepted, by force, the agent with this other state. Spec: ID-3 */
+/**
+ * Whether an operator has used force to accept an agent whose state differs from the known one. No agent is readmitted
+ * automatically, because it may have forgotten an epoch or a promise. Spec: ID-3
+ */
 export function isReadmitted({ durable }: ClusterState, poll: Poll): boolean {
   const { incarnation, readmitOp } = durable.identities[poll.host] ?? { incarnation: null, readmitOp: 0 };
   // A readmission ends with the operation that asked for it.
@@ -146,7 +161,10 @@ export function refusalOfDuplicate(host: HostName): RequestRefusal {
   };
 }
 
-/** Spec: ID-2 */
+/**
+ * The refusal for an agent that has been replaced by a later start, or that reports while another one is running.
+ * Spec: ID-2
+ */
 function secondAgent(poll: Poll, seen: number): RequestRefusal {
   return {
     code: "second-agent",
@@ -155,9 +173,9 @@ function secondAgent(poll: Poll, seen: number): RequestRefusal {
 }
 
 /**
- * Whether a later start reports from another location although the previous one was heard just now. No host boots that
- * fast, so the previous one is the member. Once it is silent, the newcomer counts as the same host after a restart.
- * Spec: ID-13
+ * Whether a later start reports from another location although the previous start has just polled. No host reboots that
+ * fast, so the newcomer is a copy. Once the previous start is silent, the newcomer is taken for the same host after a
+ * reboot. Spec: ID-13
  */
 function isTooSoon(state: ClusterState, { host, place, startCount, incarnation }: Poll): boolean {
   const { durable, live } = state;

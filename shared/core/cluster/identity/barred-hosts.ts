@@ -1,6 +1,7 @@
 /**
- * Hosts that an operator has shut out: their last token was revoked, or they were removed. To their own agents a refusal is an
- * outage of the coordinator like any other, which they outlast with the help of their peers. So the peers are told.
+ * Hosts that an operator has barred, by revoking their last token or by removing them. A barred agent cannot tell its
+ * refusal from an outage of the coordinator, and would keep working with the help of its peers. So replies tell the
+ * peers which hosts are barred.
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
@@ -8,14 +9,17 @@ import { KNOWS_BARS } from "../../../domain/protocol-history.ts";
 import type { StepContext } from "../context.ts";
 import type { ClusterState } from "../state.ts";
 
-/** More than a dataservice has hosts. Of more, the removed hosts that were barred first are forgotten. */
+/** More than the hosts of any dataservice. Beyond this limit, the removed host that was barred first is forgotten. */
 const MAX_BARRED = 128;
 
 export function isBarred({ durable }: Pick<ClusterState, "durable">, host: HostName): boolean {
   return durable.barred?.includes(host) === true;
 }
 
-/** Spec: TOKEN-5 */
+/**
+ * Bars a host, so that its peers give it no promise or route. A primary without a token could otherwise keep writing on
+ * their promises. Spec: TOKEN-5
+ */
 export function bar(ctx: StepContext, host: HostName): void {
   if (isBarred(ctx, host)) return;
   const { barred = [], identities } = ctx.durable;
@@ -23,7 +27,10 @@ export function bar(ctx: StepContext, host: HostName): void {
   ctx.durable = { ...ctx.durable, barred: [...barred.filter((name) => name !== forgotten), host] };
 }
 
-/** An admitted poll proves that its host has a valid token again. A new token alone does not: the old agent may still run. */
+/**
+ * Called for an admitted poll, which proves that the host has a valid token again. Creating a token is not enough,
+ * because the old agent may still be running.
+ */
 export function liftBar(ctx: StepContext, host: HostName): void {
   if (!isBarred(ctx, host)) return;
   const { barred = [], ...durable } = ctx.durable;

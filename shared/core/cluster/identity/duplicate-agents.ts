@@ -1,11 +1,11 @@
 /**
- * Two agents with one identity: a copy of a virtual machine, or of a state directory, polls beside the original, with
- * the same token, start count and data incarnation (Spec: ID-10).
+ * Detects two agents with one identity: a copy of a virtual machine, or of a state directory, polls beside the
+ * original, with the same token, start count and data incarnation (Spec: ID-10).
  *
- * A single process never goes back. The newest nonce that it has received, its clocks within one boot, and what it
- * keeps with fsync only grow from poll to poll, whatever is lost, delayed or repeated on the way. A newer poll that
- * goes back in any of these comes from another process. The coordinator cannot tell which of the two is the member. It
- * refuses both until an operator has ended one of them and says so.
+ * In a single process, some values never decrease from poll to poll, whichever messages are lost, delayed or repeated:
+ * the newest nonce that it has received, its clocks within one boot, and the numbers that it stores with fsync. A newer
+ * poll with a lower value therefore comes from another process. The coordinator cannot tell which of the two is the
+ * real member, so it refuses both until an operator has stopped one and says so.
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
@@ -22,24 +22,24 @@ export function isSameStart(a: Poll, b: Poll): boolean {
   return a.startCount === b.startCount && a.incarnation === b.incarnation;
 }
 
-/** Whether two agents have spoken for a host, and no operator has settled it since. */
+/** Whether two agents have reported as this host, and no operator has resolved that yet. */
 export function hasDuplicateAgent({ durable }: Pick<ClusterState, "durable">, host: HostName): boolean {
   return durable.identities[host]?.isForked === true;
 }
 
-/** Whether a poll comes from another location than the known one. */
+/** Whether a poll comes from another location than the known one. Returns false if either location is unknown. */
 export function isElsewhere(known: string | null | undefined, place: string | null): boolean {
   return known !== null && known !== undefined && place !== null && place !== known;
 }
 
 /**
- * Evidence that an otherwise admitted poll comes from another process than the previous one; null if there is none.
- * Spec: ID-10
+ * Returns evidence that an otherwise admitted poll comes from another process than the previous poll, or null. Without
+ * this check, two machines could write under one lease. Spec: ID-10
  */
 export function duplicateEvidence({ durable, live }: ClusterState, poll: Poll): DuplicateEvidence | null {
   const known = live.hosts[poll.host];
   const stored = durable.identities[poll.host];
-  // A host with only a connector decides nothing.
+  // No decision depends on a host that has only a connector.
   if (poll.server === null || stored?.incarnation !== poll.incarnation) return null;
   if (stored.startCount === poll.startCount && isElsewhere(stored.place, poll.place)) return "place";
   if (known?.poll.incarnation !== poll.incarnation) return null;
@@ -53,8 +53,8 @@ export function duplicateEvidence({ durable, live }: ClusterState, poll: Poll): 
 }
 
 /**
- * Whether the clocks of two polls of one start contradict their numbers. The wall clock can be set. The other two
- * never go back within one boot, and no process outlives a boot.
+ * Whether the clocks in two polls of one start contradict their sequence numbers. The wall clock is ignored because it
+ * can be set. The monotonic and boot clocks never go back within one boot, and no process outlives a boot.
  */
 function isOutOfTime(known: Poll, poll: Poll): boolean {
   const monoMs = poll.clocks.monoMs - known.clocks.monoMs;
@@ -65,8 +65,8 @@ function isOutOfTime(known: Poll, poll: Poll): boolean {
 }
 
 /**
- * Evidence that a poll refused as stale comes from another process; null if there is none. A poll that is merely late
- * was sent before the newest one, and from the same location.
+ * Returns evidence that a poll refused as stale comes from another process, or null. A poll that is merely late was
+ * sent before the newest poll, and from the same location.
  */
 export function rivalEvidence({ durable, live }: ClusterState, poll: Poll): DuplicateEvidence | null {
   const known = live.hosts[poll.host];
@@ -78,19 +78,25 @@ export function rivalEvidence({ durable, live }: ClusterState, poll: Poll): Dupl
 }
 
 /**
- * Whether a poll returns a different nonce, which its agent had already received when it sent the previous poll. A
- * single process would have returned it then. Nothing else reveals two agents whose polls alternate.
+ * Whether a poll returns a new nonce that its agent had already received when the previous poll was sent. A single
+ * process would have returned it in that poll. This is the only sign of two agents whose polls alternate.
  */
 function wasHeldBack(before: Poll, { nonce, nonceClocks }: Poll): boolean {
   return nonceClocks !== null && nonce !== before.nonce && nonceClocks.monoMs < before.clocks.monoMs;
 }
 
-/** The newest nonce that a start has returned. Nonces of other coordinator instances are not comparable. */
+/**
+ * The newest nonce that this start has returned, including in `poll`. Nonces of other coordinator instances are
+ * ignored, because they are not comparable.
+ */
 export function returnedAfter(live: LiveState, known: LiveHost | undefined, poll: Poll): string | null {
   return counterOf(live, poll.nonce) === null ? (known?.returned ?? null) : poll.nonce;
 }
 
-/** A nonce of another coordinator instance proves nothing: a replaced instance may have answered in between. */
+/**
+ * Whether `nonce` is missing or older than `before`. A nonce of another coordinator instance proves nothing, because a
+ * replaced instance may have answered in between.
+ */
 function nonceBelow(live: LiveState, nonce: string | null, before: string): boolean {
   if (nonce === null) return true;
   const counter = counterOf(live, nonce);
@@ -104,7 +110,7 @@ export function counterOf({ generation, nonceCounter }: LiveState, nonce: string
   return Number.isSafeInteger(counter) && counter <= nonceCounter ? counter : null;
 }
 
-/** These numbers are on the agent's disk before it reports them. */
+/** The agent stores these numbers with fsync before it reports them, so not even a restart lowers them. */
 function hasGoneBack(before: Poll, now: Poll): boolean {
   return (
     now.epochSeen < before.epochSeen ||
@@ -115,9 +121,9 @@ function hasGoneBack(before: Poll, now: Poll): boolean {
 }
 
 /**
- * Whether a server that was open all the while has less log than before. A running server loses nothing that it has
- * flushed, and a stopped one is never opened again in the same epoch. But if a whole machine is copied, memory
- * included, each of the two servers writes its own log.
+ * Whether a server that stayed open has less log than before. A running server loses nothing that it has flushed, and a
+ * stopped server is never opened again in the same epoch. So this happens only if a whole machine was copied, memory
+ * included, and each of the two servers writes its own log.
  */
 function hasShrunkWhileOpen(before: Poll, now: Poll): boolean {
   const [had, has] = [before.server, now.server].map((server) => (server?.phase === "open" ? server.position : null));
@@ -125,9 +131,8 @@ function hasShrunkWhileOpen(before: Poll, now: Poll): boolean {
 }
 
 /**
- * Refuses both agents from now on, and forgets their reports: no position, freeze, promise or acknowledgement of theirs
- * counts. If the member reigns, time ends its reign. In MAINTENANCE an operator must assert the end.
- * Spec: ID-10
+ * Refuses both agents from now on, and forgets their reports, because either may come from the copy. If the member is
+ * the primary, its reign can end only by timeout. In MAINTENANCE an operator must assert the end. Spec: ID-10
  */
 export function quarantine(ctx: StepContext, poll: Poll, evidence: DuplicateEvidence): void {
   const { host, startCount } = poll;
@@ -137,7 +142,8 @@ export function quarantine(ctx: StepContext, poll: Poll, evidence: DuplicateEvid
     isForked: true,
     forks: forks + 1,
     forkedEpoch: ctx.durable.epoch,
-    // The agent that is left may be a copy from before the original's last reign.
+    // The agent that remains may be a copy from before the original's last reign, and would not know that reign's
+    // epoch.
     assumedEpoch: Math.max(assumedEpoch, poll.ownEpoch, ctx.live.hosts[host]?.poll.ownEpoch ?? 0),
   });
   forgetReports(ctx, host);
@@ -154,14 +160,17 @@ export function refusedAsDuplicate({ durable: { dataservice } }: StepContext, na
   );
 }
 
-/** Whether the primary itself has released its reign. A release by one of two duplicate agents does not count. */
+/**
+ * Whether the primary has released its reign. A release by one of two duplicate agents does not count, because the
+ * other may still be writing.
+ */
 export function hasReleased({ durable }: Pick<ClusterState, "durable">, { epoch, primary }: Reigned): boolean {
   const known = durable.identities[primary];
   if (!known || known.released < epoch) return false;
   return !known.isForked || known.forkedEpoch < epoch;
 }
 
-/** Forgets what a host has reported: no position, freeze, promise or acknowledgement of it counts. */
+/** Forgets what a host has reported, so that none of its positions, freezes, promises or acknowledgements counts. */
 export function forgetReports(ctx: StepContext, host: HostName): void {
   const { [host]: _, ...hosts } = ctx.live.hosts;
   const { [host]: __, ...replacedStarts } = ctx.live.replacedStarts;
@@ -176,7 +185,8 @@ interface Reigned {
 function demote(ctx: StepContext, host: HostName): void {
   const { phase, policy } = ctx.durable;
   if (isRestoring(ctx)) return;
-  // One agent has released the reign, but the other may hold the same lease. Time or an operator must prove the end.
+  // One agent has released the reign, but the other may still write under the same lease. So the release is withdrawn,
+  // and a timeout or an operator must prove the end.
   if (
     (phase.kind === "collecting" || phase.kind === "vacant") &&
     phase.deposed === host &&
@@ -193,21 +203,24 @@ function demote(ctx: StepContext, host: HostName): void {
 }
 
 /**
- * Ends the quarantine when an operator says that one of the agents is gone. The other may be the copy, which does not
- * know what the original has promised. No number tells apart what either wrote by itself in its last reign.
+ * Ends the quarantine when an operator says that one of the agents is gone. The remaining agent may be the copy, which
+ * does not know what the original has promised. A primary that was succeeded must be rebuilt (`isStray`): both servers
+ * may have written in its last reign, and no position tells their logs apart.
  */
 export function settleDuplicate(ctx: StepContext, name: MemberName): void {
   const { isStray, forkedEpoch } = identity(ctx, name);
   const own = ctx.durable.reigns.findLast((reign) => reign.member === name)?.epoch ?? 0;
   const wasSucceeded = own > 0 && own === forkedEpoch && ctx.durable.epoch > own;
-  // The next agent that polls is the member. It may have been started less often than the other.
+  // The next agent that polls is the member. The start count is reset, because that agent's count may be lower than the
+  // other's.
   setIdentity(ctx, name, { isForked: false, isStray: isStray || wasSucceeded, startCount: 0, place: null });
   emit(ctx, { kind: "identity-settled", host: name });
 }
 
 /**
- * The name under which a member's acknowledgements count. It changes after a duplicate agent, with a new data
- * directory, with an older copy of it, and with the name of its stream.
+ * The id under which a member's acknowledgements count. It changes after a duplicate agent, a new data directory, a
+ * return to an older copy, or a new stream tag. In each case the member may lack commits that were acknowledged under
+ * the old id.
  */
 export function acknowledgerOf({ identities }: Pick<DurableState, "identities">, name: MemberName): string {
   const { incarnation, forks, losses, streamTag } = identities[name] ?? NEW_IDENTITY;

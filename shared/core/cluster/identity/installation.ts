@@ -1,12 +1,13 @@
 /**
- * Which of several coordinators decides. A self-hosted coordinator is a folder, and folders get copied: by a move, by a
- * restore while the original runs, with a cloned machine.
+ * Ensures that only one of several coordinators decides. A self-hosted coordinator is a folder, and folders get copied:
+ * by a move, by a restore while the original runs, or with a cloned machine.
  *
- *   (found in another place, or told to) -> unconfirmed -> confirmed -> (a poll names a higher number) -> superseded
+ *   (moved, or `takeover`) -> unconfirmed -> confirmed -> (a poll names a higher number) -> superseded
  *
  * A coordinator that takes over gives its installation a higher number. Members store the highest number that they have
- * heard, obey no lower one, and name it in each poll. Until all members that another coordinator could open have named
- * the new number, nothing is decided here and no lease is granted: the primary writes on promises.
+ * seen, obey no lower one, and name it in each poll. The new coordinator decides nothing and grants no lease until
+ * every member that another coordinator could open has named the new number. Otherwise each coordinator could open a
+ * primary. Meanwhile the primary writes on promises.
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
@@ -19,9 +20,12 @@ import { type ClusterEvent, type ClusterState, type DurableState, freshLive, typ
 import { isHolder, isRestoring, leaseReportedBy } from "../voucher.ts";
 import { setAndConfirm } from "../confirmations.ts";
 
-/** A number is a time in seconds, followed by so many random values. The newer of two copies then has the higher one. */
+/**
+ * An installation number is a time in seconds, multiplied by this, plus a random value. So the later of two takeovers
+ * has the higher number.
+ */
 const NUMBERS_A_SECOND = 2 ** 20;
-/** A voucher of an installation before these counts as unknown. */
+/** How many past installations are remembered. A voucher of an older one counts as unknown. */
 const PAST_KEPT = 16;
 
 /** Whether this coordinator may grant leases and give commands. */
@@ -29,16 +33,16 @@ export function isDeciding({ durable: { installation } }: Pick<ClusterState, "du
   return installation.standing !== "unconfirmed" && installation.supersededBy === null;
 }
 
-/** Whether another decides, and this one takes over by itself when that is lost. */
+/** Whether this is a standby: another coordinator decides, and this one takes over automatically if that is lost. */
 export function isStandby({ durable: { installation, pair } }: Pick<ClusterState, "durable">): boolean {
   return installation.supersededBy !== null && isInForce(pair);
 }
 
 /**
- * Compares the place of this start with that of the last one. Storage that has recorded none stays where it is found.
- * A dataservice that was created again over its members takes over too: their earlier coordinator may still run.
- * One of a pair becomes the standby instead, because the other may decide, with a newer state.
- * Spec: ONE-1
+ * Begins a takeover if the coordinator has started in another location than last time, because the original may still
+ * be running. Storage without a recorded location does not count as moved. A dataservice that was created again over
+ * existing members takes over too, since their earlier coordinator may still run. A moved coordinator that has a
+ * standby becomes the standby instead, because the other one may be deciding with newer state. Spec: ONE-1
  */
 export function notePlace(ctx: StepContext, { place, random }: Extract<ClusterEvent, { kind: "placed" }>): void {
   const { installation, restoration } = ctx.durable;
@@ -72,8 +76,9 @@ export function takeOver(ctx: StepContext, asked: { random: number; force: boole
 }
 
 /**
- * Lets `restore` run while a takeover waits. Members that an operator gives up in it can be opened by no other coordinator
- * either. Agents of earlier versions have had no reply yet, and would be given up although they run.
+ * Lets `restore` run while a takeover waits for confirmation. That is safe because no other coordinator can open the
+ * members that the operator gives up in it. It is refused while older agents poll: they have had no reply yet, and
+ * would be given up although they are running.
  */
 export function restoreDuringTakeover(ctx: StepContext, restore: () => Answer): Answer {
   const isOlderHeard = Object.values(ctx.live.hosts).some(({ poll }) => poll.protocol < KNOWS_INSTALLATIONS);
@@ -91,25 +96,34 @@ export function beginTakeover(ctx: StepContext, by: { random: number; cause: Tak
   const number = second * NUMBERS_A_SECOND + Math.floor(by.random * NUMBERS_A_SECOND);
   const past = pastAfter(ctx.durable);
   setInstallation(ctx, { number, standing: "unconfirmed", supersededBy: null, past });
-  // What members have reported so far, they may have told an earlier installation.
+  // The reports so far may have been meant for an earlier installation, so they must not confirm this one.
   ctx.live = { ...ctx.live, hosts: {} };
   emit(ctx, { kind: "coordinator-taking-over", installation: number, cause: by.cause });
 }
 
-/** The installation of a state that is only a copy from now on. Its own writes do not count as versions of its original. */
+/**
+ * The installation record for a state that is only a copy from now on. It remembers the original's version, so that the
+ * copy's own writes do not make it look up to date.
+ */
 export function asCopy(source: DurableState, place: string | null): Installation {
   const { number, supersededBy } = source.installation;
   return { number, place, standing: "unconfirmed", supersededBy: supersededBy ?? number, past: pastAfter(source) };
 }
 
-/** The past of a state that leaves its installation now. One that never decided has signed no voucher. */
+/**
+ * The list of past installations once this state leaves its present one. An unconfirmed installation is not added,
+ * because it has signed no voucher.
+ */
 function pastAfter({ version, epoch, op, syncVersion, installation }: DurableState): Installation["past"] {
   const { number, standing, past } = installation;
   const left = standing === "unconfirmed" ? [] : [{ number, version, orders: { epoch, op, syncVersion } }];
   return [...past, ...left].slice(-PAST_KEPT);
 }
 
-/** Stops deciding if there is a coordinator with a higher number. `host` has heard it. Spec: ONE-2 */
+/**
+ * Stops deciding if a coordinator with a higher number exists, because members no longer obey this one. `host` has
+ * reported the number; null means that the other coordinator has. Spec: ONE-2
+ */
 export function noteHigherNumber(ctx: StepContext, host: HostName | null, signed: number): void {
   const { number, supersededBy } = ctx.durable.installation;
   if (signed <= (supersededBy ?? number)) return;
@@ -118,7 +132,10 @@ export function noteHigherNumber(ctx: StepContext, host: HostName | null, signed
   emit(ctx, { kind: "coordinator-superseded", installation: signed, host });
 }
 
-/** Ends a takeover that members have confirmed. Returns whether the coordinator begins to decide by that. Spec: ONE-3 */
+/**
+ * Completes a takeover once the members have confirmed it. Returns true if the coordinator begins to decide now.
+ * Spec: ONE-3
+ */
 export function confirmTakeover(ctx: StepContext): boolean {
   const { standing } = ctx.durable.installation;
   if (standing === "confirmed" || awaitedMembers(ctx).length > 0) return false;
@@ -127,7 +144,10 @@ export function confirmTakeover(ctx: StepContext): boolean {
   return standing === "unconfirmed";
 }
 
-/** The coordinator starts like a restarted one, with all its waits: another may have extended the lease until now. */
+/**
+ * Resets the in-memory state as after a restart, so that all waits begin again. Another coordinator may have extended
+ * the lease until this moment.
+ */
 function beginToDecide(ctx: StepContext, waived: MemberName[]): void {
   inheritLease(ctx);
   const { generation, wallMs, random, at, originAt, nonceCounter, timelineSeen } = ctx.live;
@@ -138,7 +158,11 @@ function beginToDecide(ctx: StepContext, waived: MemberName[]): void {
   emit(ctx, { kind: "coordinator-took-over", installation: ctx.durable.installation.number, waived });
 }
 
-/** A lease changes without a new version, so no voucher shows that its copy is old. The holder's report does. Spec: ONE-3 */
+/**
+ * Updates the stored lease from the holder's report. A lease changes without a new state version, so no voucher shows
+ * that the copy is outdated. With an outdated, shorter lease, a successor could open while the primary still writes.
+ * Spec: ONE-3
+ */
 function inheritLease(ctx: StepContext): void {
   const { lease, live } = ctx;
   const poll = lease && live.hosts[lease.member]?.poll;
@@ -151,15 +175,15 @@ export function awaitedMembers(state: ClusterState): MemberName[] {
   const { number } = state.durable.installation;
   return [...new Set(electableElsewhere(state, state.live.hosts))].filter((name) => {
     const poll = Object.hasOwn(state.live.hosts, name) ? state.live.hosts[name]?.poll : undefined;
-    // An older agent can only show that it was given this address.
+    // An older agent stores no number, so its poll at this address has to be enough.
     return !poll || (poll.protocol >= KNOWS_INSTALLATIONS && poll.installation?.number !== number);
   });
 }
 
 /**
- * The members that another coordinator could open. While the primary holds its reign, only time can end it there, and
- * then only the electorate counts. After a release any member can be elected. If this state is outdated, the newest
- * electorate may name members that it does not know.
+ * The members that another coordinator could open. While the primary holds its reign, the other coordinator can end it
+ * only by timeout, and can then elect only from the electorate. After a release, any member can be elected. If this
+ * state is outdated, the newest electorate may name members that it does not know.
  */
 export function electableElsewhere(state: ClusterState, hosts: Record<HostName, { poll: Poll }>): MemberName[] {
   const { phase, electorate, members } = state.durable;
@@ -173,7 +197,7 @@ export function electableElsewhere(state: ClusterState, hosts: Record<HostName, 
   return [...Object.keys(members), ...(newest?.poll.installation?.electorate ?? [])];
 }
 
-/** The answer of a coordinator that does not decide, to operators, and to agents that get no reply. */
+/** The refusal that a coordinator sends while it does not decide: to operators, and to agents that get no reply. */
 export function notDeciding({ durable }: Pick<ClusterState, "durable">): Answer {
   if (durable.installation.supersededBy !== null) return superseded({ durable });
   return refused(

@@ -1,6 +1,6 @@
 /**
- * An agent that is configured for PostgreSQL in a dataservice of MariaDB, or the other way round. Nothing that it
- * reports can be compared with what the others report.
+ * Refuses an agent that is configured for another database engine than its dataservice, such as PostgreSQL among
+ * MariaDB servers. Its positions cannot be compared with those of the other members.
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
@@ -8,7 +8,7 @@ import { type EngineName } from "../../../domain/position.ts";
 import type { ClusterState, RequestRefusal } from "../state.ts";
 import { ENGINES } from "../../../domain/engines.ts";
 
-/** Agents of every version know this code. Spec: ID-4 */
+/** The refusal uses the code `wrong-system`, because agents of every version know it. Spec: ID-4 */
 export function refuseOtherEngine(state: ClusterState, poll: Poll): RequestRefusal | null {
   const needed = engineNeeded(state, poll);
   if (needed === null || poll.server === null) return null;
@@ -19,23 +19,26 @@ export function refuseOtherEngine(state: ClusterState, poll: Poll): RequestRefus
   };
 }
 
-/** How an agent is installed beside a server of this engine. */
+/** The instructions for installing an agent beside a server of this engine. */
 export function installing(engine: EngineName): string {
   if (engine === "mysql") return "install it as docs/install/mysql.md says";
   return `\`rex agent setup\` with the data directory of a ${ENGINES[engine].title} server`;
 }
 
-/** The engine that the host's server should be of; null if it is that one, or nothing shows which. */
+/** The engine that the host's server should have; null if it has that engine, or if the right engine is not known. */
 export function engineNeeded(state: ClusterState, { host, server }: Poll): EngineName | null {
   const { identities, phase } = state.durable;
   const ownId = identities[host]?.systemId ?? null;
-  // Once the dataservice is bootstrapped, a server with the identifier that is known for it belongs here, whatever others say.
+  // After the bootstrap, a server with its known system identifier belongs here, whatever the others report.
   const isKnown = phase.kind !== "founding" && ownId !== null && server?.systemId === ownId;
   const needed = server === null || isKnown ? null : engineOfOthers(state, host);
   return needed === server?.engine ? null : needed;
 }
 
-/** Until the bootstrap that of the designated primary. A server without an identity may not be of this dataservice. */
+/**
+ * The engine of the other members; before the bootstrap, that of the designated primary. A server without a system
+ * identifier is skipped, because it may not belong to this dataservice.
+ */
 function engineOfOthers({ durable: { phase, members }, live }: ClusterState, host: HostName): EngineName | null {
   const names = phase.kind === "founding" ? [phase.primary] : Object.keys(members);
   const servers = names.filter((name) => name !== host).map((name) => live.hosts[name]?.poll.server);

@@ -1,12 +1,13 @@
-/** A host whose name has passed to another. Spec: HOSTS-3 */
+/** Handles a host whose name was given to a new host by `member replace`. Spec: HOSTS-3 */
 import type { Poll } from "../../../domain/messages.ts";
 import { isIncarnationOfCopy } from "../../../domain/successor.ts";
 import { identity, setIdentity, type StepContext } from "../context.ts";
 import { type ClusterState, type Identity, NEW_IDENTITY } from "../state.ts";
 
 /**
- * What is known of the next agent under this name. What the old one has released stays released. None of its acknowledgements
- * counts, even if the same data directory reports again. `assumedEpoch` is the last epoch of that name.
+ * Builds the identity of the next agent under this name. Epochs that the old host has released stay released. None of
+ * its acknowledgements counts, even if the same data directory reports again. `assumedEpoch` is the last epoch in which
+ * this name was the primary.
  */
 export function successorOf(old: Identity, assumedEpoch: number): Identity {
   const { systemId, released, policyVersion, forks, forkedEpoch, lostEpoch, connectorOrder, site, legacy } = old;
@@ -29,18 +30,24 @@ export function successorOf(old: Identity, assumedEpoch: number): Identity {
   };
 }
 
-/** Whether a poll comes from the host that was replaced, unless the operator has given that very host the new line. */
+/**
+ * Whether a poll comes from the host that was replaced. Returns false if the operator has set that same host up as its
+ * own replacement.
+ */
 export function isOfReplacedHost({ durable: { identities } }: ClusterState, { host, incarnation }: Poll): boolean {
   const known = Object.hasOwn(identities, host) ? identities[host] : undefined;
   return known?.replaced === incarnation && known.incarnation !== incarnation;
 }
 
-/** Whether a host's first poll is of a copy that was just made. Whatever its name once wrote, this log holds nothing of its own. */
+/**
+ * Whether a host's first poll comes from a fresh copy of the primary. Such a log has no writes of its own, even if this
+ * name was once the primary.
+ */
 export function isFreshCopy({ incarnation, epochSeen }: Poll): boolean {
   return isIncarnationOfCopy(incarnation) && epochSeen === 0;
 }
 
-/** Stores how a host is set up, for the day when it is lost. */
+/** Stores how a host is configured, so that its replacement can be set up in the same way. */
 export function noteLegacy(ctx: StepContext, { host, agentKeys: keys, backup }: Poll): void {
   if (!keys) return;
   const known = identity(ctx, host).legacy;

@@ -1,6 +1,6 @@
 /**
- * The standby coordinator. It is a superseded coordinator that keeps a copy of the other's state, and that begins a
- * takeover by itself. Safety rests on the takeover alone (installation.ts): nothing here is needed for it.
+ * The standby coordinator is a superseded coordinator that keeps a copy of the active one's state, and begins a
+ * takeover automatically. Safety depends only on the takeover (installation.ts), and on nothing in this file.
  *
  *   deciding -> (the other has a higher number) -> standby -> (members get no answer) -> taking over -> deciding
  */
@@ -13,11 +13,13 @@ import type { ClusterEvent, ClusterState, DurableState, StandbyWatch } from "../
 import { lastVouchedFor } from "../voucher.ts";
 import { asCopy, beginTakeover, electableElsewhere, isDeciding, noteHigherNumber } from "./installation.ts";
 
-/** A standby compares its copy every few seconds. */
+/** A standby compares its copy every few seconds, so after this long it counts as missing. */
 const MISSING_AFTER_MS = 10_000;
-/** An unanswered agent polls again after its timeout on a new connection, and a pause of at most half of this. */
+/**
+ * An agent that gets no answer polls again after its timeout on a new connection, plus a pause of at most half of this.
+ */
 const RETRY_SLACK_MS = 2_000;
-/** Long enough for a takeover that is due to begin, and for a member to bring its number. */
+/** Long enough for a takeover that is due to begin, and for a member to report the new installation number. */
 const RETURN_WAIT_MS = 5_000;
 
 export function standingOf({ durable }: Pick<ClusterState, "durable">): Standing {
@@ -27,17 +29,23 @@ export function standingOf({ durable }: Pick<ClusterState, "durable">): Standing
   return { role, number, version: lastVouchedFor(durable).version };
 }
 
-/** Whether a state may replace this one: only that of the newest known installation, which decides. Spec: STANDBY-1 */
+/**
+ * Whether `source` may replace this state. It must come from the newest known installation, and that must be deciding.
+ * Otherwise an outdated coordinator could overwrite a newer copy. Spec: STANDBY-1
+ */
 export function mayCopy({ installation: { supersededBy } }: DurableState, source: DurableState): boolean {
   return supersededBy !== null && isDeciding({ durable: source }) && source.installation.number >= supersededBy;
 }
 
-/** Another coordinator's state, as it is stored at `place`. It decides nothing before it has taken over. Spec: STANDBY-1 */
+/**
+ * Converts another coordinator's state into the copy that is stored at `place`. The copy decides nothing until it has
+ * taken over. Spec: STANDBY-1
+ */
 export function copyOf(source: DurableState, place: string | null): DurableState {
   return { ...source, installation: asCopy(source, place), ...(source.pair && { pair: mirrored(source.pair) }) };
 }
 
-/** Takes in news of the other coordinator. That of an earlier pair is ignored. Spec: STANDBY-3 */
+/** Records news of the other coordinator. News with an older pair id is outdated, and is ignored. Spec: STANDBY-3 */
 export function notePair(ctx: StepContext, { pair, other }: Extract<ClusterEvent, { kind: "paired" }>): void {
   const known = ctx.durable.pair?.id ?? 0;
   if (pair.id < known) return;
@@ -65,8 +73,9 @@ export function watchStandby(ctx: StepContext): void {
 }
 
 /**
- * Notes an admissible poll at the standby, and begins the takeover once all members that must confirm it have turned here. A
- * coordinator that has just given way waits as long as they do, or the two would take turns. Spec: STANDBY-2
+ * Records an admissible poll at the standby, and begins the takeover once every member that must confirm it polls here.
+ * A coordinator that has just become the standby first waits for `takeoverMs`, or the two would keep taking over from
+ * each other. Spec: STANDBY-2
  */
 export function noteUnanswered(ctx: StepContext, poll: Poll): void {
   const { at, random, standby } = ctx.live;
@@ -75,20 +84,29 @@ export function noteUnanswered(ctx: StepContext, poll: Poll): void {
   beginTakeover(ctx, { random, cause: "unanswered" });
 }
 
-/** The state in which this coordinator refuses a poll for its standby's sake; null if it answers. Spec: STANDBY-3 */
+/**
+ * Decides whether the active coordinator refuses a poll so that its standby can take over cleanly. Returns the state to
+ * keep if it refuses, and null if it answers. Spec: STANDBY-3
+ */
 export function awaitingStandby(state: ClusterState, poll: Poll, at: number): ClusterState | null {
   const { pair, installation } = state.durable;
   if (!isInForce(pair) || installation.standing !== "confirmed") return null;
   return poll.server === null && hearsNoMember(state, at) ? state : returningFromOutage(state, poll, at);
 }
 
-/** A router that is answered then would never follow the members to the standby. */
+/**
+ * Whether no member has polled recently. Routers are refused then, because a router that gets replies would never
+ * follow the members to the standby.
+ */
 function hearsNoMember({ durable: { members, settings }, live }: ClusterState, at: number): boolean {
   const memberAt = Math.max(0, ...Object.keys(members).map((name) => live.hosts[name]?.handledAt ?? 0));
   return at - memberAt > settings.pollMs + 2 * settings.pollTimeoutMs;
 }
 
-/** One that returns just as its standby takes over answers nobody for a moment: a newer voucher would make the copy outdated. */
+/**
+ * A coordinator that returns just as its standby takes over answers nobody for a moment. A reply would carry a newer
+ * voucher, which makes the standby's copy outdated and turns the takeover into a restore.
+ */
 function returningFromOutage(state: ClusterState, { unansweredMs = 0 }: Poll, at: number): ClusterState | null {
   const { durable, live } = state;
   const { takeoverMs } = durable.settings;
@@ -99,13 +117,16 @@ function returningFromOutage(state: ClusterState, { unansweredMs = 0 }: Poll, at
   return { ...state, live: { ...live, standby: { ...live.standby, returnedAt: at } } };
 }
 
-/** Marks a state as changed by an operator, so that a copy without that change can tell. Spec: STANDBY-5 */
+/**
+ * Records the time of an operator's change, so that a standby can tell whether its copy lacks one. Otherwise it could
+ * stay in AUTOMATIC against an operator's last decision. Spec: STANDBY-5
+ */
 export function operated(durable: DurableState, wallMs: number): DurableState {
   if (!isInForce(durable.pair)) return durable;
   return { ...durable, operatedWallMs: Math.max(Math.floor(wallMs), (durable.operatedWallMs ?? 0) + 1) };
 }
 
-/** The hosts that poll the standby, and have had no answer from the other for `takeoverMs`. */
+/** The hosts that poll the standby, and have had no answer from the active coordinator for `takeoverMs`. */
 export function unansweredHosts({ durable: { settings }, live }: ClusterState): StandbyWatch["polls"] {
   const oldest = live.at - 2 * settings.pollTimeoutMs - RETRY_SLACK_MS;
   return Object.fromEntries(
@@ -121,7 +142,10 @@ export function awaitedByStandby(state: ClusterState): MemberName[] {
   return [...new Set(electableElsewhere(state, hosts))].filter((name) => !Object.hasOwn(hosts, name));
 }
 
-/** The addresses that the sender of a poll must store; null if it has them. Spec: STANDBY-4 */
+/**
+ * The coordinators' addresses that the sender of a poll must store, so that it can reach the standby in an outage; null
+ * if it has them. Spec: STANDBY-4
+ */
 export function coordinatorsFor({ durable: { pair } }: ClusterState, poll: Poll): Coordinators | null {
   if (!pair || poll.protocol < KNOWS_INSTALLATIONS || poll.coordinatorsId === pair.id) return null;
   return { id: pair.id, addresses: pair.isEnded ? [pair.own] : [pair.own, pair.other] };
@@ -130,11 +154,11 @@ export function coordinatorsFor({ durable: { pair } }: ClusterState, poll: Poll)
 export interface StandbyView {
   url: string;
   state: "online" | "missing";
-  /** The hosts that report, and have not stored its address. */
+  /** The reporting hosts that have not stored the standby's address. */
   unknownTo: HostName[];
 }
 
-/** The standby, as the coordinator that decides observes it; null if there is none. */
+/** The standby as the active coordinator sees it; null if there is none, or if this coordinator does not decide. */
 export function standbyOf({ durable, live }: ClusterState): StandbyView | null {
   const { pair, settings } = durable;
   if (!isInForce(pair) || !isDeciding({ durable })) return null;

@@ -1,7 +1,4 @@
-/**
- * When and where a backup is made.
- * Spec: BACKUP-1
- */
+/** Decides when and on which member a backup is taken. Spec: BACKUP-1 */
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { StepContext } from "../context.ts";
@@ -10,12 +7,15 @@ import { isGapBackupDue, recentGapBackups } from "../schedule.ts";
 import type { ClusterState } from "../state.ts";
 import { backupsOf, begin, bestMember, fail, type Listed, obstacleTo, SCHEDULE, store } from "./records.ts";
 
-/** The timers of several hosts that fire within this time ask for the same backup. */
+/** If the timers of several hosts fire within this time, they form one round and share one backup. */
 const SAME_ROUND_MS = 3_600_000;
-/** A scheduled backup that has given way is begun again after this pause, so many times in all. */
+/**
+ * A scheduled backup that was cancelled for a switch, a failover or work on its server is retried after this pause, up
+ * to `MAX_TRIES` attempts in all.
+ */
 const RETRY_MS = 30_000;
 const MAX_TRIES = 3;
-/** How long a scheduled backup waits for a member that can make it. */
+/** How long a scheduled backup waits for a member that can take it. */
 const MEMBER_TIMEOUT_MS = 60_000;
 
 export const BACKUPS: Listed = {
@@ -45,7 +45,10 @@ function noteTimer(ctx: StepContext, { host, backup }: Poll): void {
   store(ctx, { due: { ...due, [host]: backup.due }, round: next });
 }
 
-/** The last round begins again, so that a timer that fires soon still gets a backup of its own. Spec: WINDOW-3 */
+/**
+ * Schedules a backup after a gap in the archive. It restarts the last round instead of opening a new one, so that a
+ * timer that fires soon still gets a backup of its own. Spec: WINDOW-3
+ */
 function answerGap(ctx: StepContext, primary: MemberName): void {
   const { gap, round } = backupsOf(ctx);
   if (!gap || !isGapBackupDue(ctx, primary) || bestMember(ctx, BACKUPS, primary) === undefined) return;

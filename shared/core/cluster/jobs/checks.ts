@@ -1,6 +1,7 @@
 /**
- * When each host's agent runs `rex agent --check` by itself, and what it found last. For people to read: no decision rests on it, so
- * it is not stored, and a restarted coordinator asks again. Times are in `at`.
+ * Schedules the automatic runs of `rex agent --check` on each host, and keeps their last results. The results are for
+ * people to read. No safety decision depends on them, so they are not stored, and a restarted coordinator asks again.
+ * Times are on the coordinator's clock (`live.at`).
  */
 import { CHECK_TIMEOUT_MS, type CheckResult, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
 import type { JobRun } from "../../../domain/jobs.ts";
@@ -12,17 +13,20 @@ import { isDeciding } from "../identity/installation.ts";
 import type { ClusterState } from "../state.ts";
 import type { Kind } from "./kind.ts";
 
-/** A check costs about a second of the processor: as much as five minutes of an agent at rest. */
+/** A check costs about a second of CPU time, as much as an idle agent uses in five minutes. */
 export const CHECK_EVERY_MS = 4 * 3_600_000;
-/** A start, a failover or another change must be over for this long before a check that nobody waits for. */
+/** An automatic check waits this long after a start, a failover or another change. */
 export const CHECK_SETTLE_MS = 60_000;
 const RETRY_MS = 600_000;
-/** A failure that two checks have found is a problem, and only another check can end it. */
+/**
+ * A failure that two checks have found is listed as a problem, and only another check can clear it. So a failing check
+ * is repeated this often.
+ */
 export const RECHECK_EVERY_MS = 300_000;
 
 export const CHECKS: Kind = {
   take: (ctx, { host, jobs }) => jobs?.check && recordCheck(ctx, host, jobs.check),
-  // Spec: VALIDATE-1
+  // A check runs only while replies order it, so that a failover or a switch ends it at once. Spec: VALIDATE-1
   order: (ctx, { host }) => {
     const check = canCheck(ctx, host) ? scheduled(ctx, ctx.live.checks, host) : undefined;
     setCheck(ctx, host, check);
@@ -78,12 +82,15 @@ function isFailure({ level }: CheckResult): boolean {
   return level === "fail";
 }
 
-/** Checks that nobody waits for take turns, because each connects to the other members' servers. */
+/** Automatic checks run one at a time, because each connects to the other members' servers. */
 function isAnyRunning(checks: HostChecks, at: number): boolean {
   return Object.values(checks).some(({ running }) => running !== null && at - running.at < CHECK_TIMEOUT_MS);
 }
 
-/** An operator asks every host that is heard for a check that begins after now, and at least `gapMs` after its last. */
+/**
+ * Handles an operator's request: each reporting host runs a check that begins after now, and at least `gapMs` after its
+ * last one.
+ */
 export function requestChecks(ctx: StepContext, gapMs: number): void {
   for (const host of Object.keys(ctx.durable.identities)) {
     if (!canCheck(ctx, host) || !isHeard(ctx, host) || isBusy(ctx, host)) continue;
@@ -94,7 +101,7 @@ export function requestChecks(ctx: StepContext, gapMs: number): void {
   }
 }
 
-/** A check whose process has failed has found nothing, and times out. */
+/** Records the results of a check. A check whose process has failed reports no results, and is left to time out. */
 export function recordCheck(ctx: StepContext, host: HostName, { id, results }: JobRun): void {
   const check = ctx.live.checks[host];
   if (check?.running?.id !== id || !results) return;
@@ -107,7 +114,7 @@ export function recordCheck(ctx: StepContext, host: HostName, { id, results }: J
   setCheck(ctx, host, { ...check, running: null, timedOutAt: null, timeouts: 0, last });
 }
 
-/** Whether the host's agent is of a version that checks. */
+/** Whether the host's agent is new enough to run checks. */
 export function canCheck({ live }: ClusterState, host: HostName): boolean {
   return (live.hosts[host]?.poll.protocol ?? 0) >= KNOWS_CHECKS;
 }
@@ -120,7 +127,10 @@ export function isBusy(state: ClusterState, host: HostName): boolean {
   return (primary !== null && !isHeard(state, primary)) || (plan?.kind === "recover" && plan.member === host);
 }
 
-/** Changes with a start of the agent or the server, with the server's problems, and with any member's role, state or address. */
+/**
+ * A fingerprint of what a check depends on; a new check is due when it changes. It changes with a start of the agent or
+ * the server, with the server's problems, and with any member's role, state or address.
+ */
 export function basisOf({ durable, live }: ClusterState, host: HostName): string {
   const poll = live.hosts[host]?.poll;
   const own = [poll?.incarnation, poll?.startCount, poll?.server?.report.state];

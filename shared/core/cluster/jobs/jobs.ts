@@ -1,4 +1,7 @@
-/** The table of jobs, and the places at which a step turns to them. Spec: JOB-1 */
+/**
+ * The table of job kinds (checks, backups and verifications), and the functions through which a coordinator step
+ * reaches them. Spec: JOB-1
+ */
 import { JOB_KINDS, type JobEvent, type JobKind, type JobOrders } from "../../../domain/jobs.ts";
 import type { Poll } from "../../../domain/messages.ts";
 import { noteArchive } from "../archive.ts";
@@ -24,7 +27,7 @@ export function advanceJobs(ctx: StepContext): void {
   for (const kind of JOB_KINDS) KINDS[kind].advance?.(ctx);
 }
 
-/** The field of the reply. */
+/** Builds the `jobs` field of the reply; undefined if no job is to run on this host. */
 export function jobOrders(ctx: StepContext, poll: Poll): { jobs: JobOrders } | undefined {
   let jobs: JobOrders | undefined;
   for (const kind of JOB_KINDS) {

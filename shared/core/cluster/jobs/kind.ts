@@ -1,12 +1,14 @@
-/** What a kind of job supplies to the coordinator. */
+/** The interface that each kind of job implements for the coordinator. */
 import type { Poll } from "../../../domain/messages.ts";
 import type { StepContext } from "../context.ts";
 
 export interface Kind {
-  /** Takes in what a poll says of it. */
+  /** Records what a poll reports about this kind of job. */
   take: (ctx: StepContext, poll: Poll) => void;
   /** Called in every step: ends a job that cannot or must not continue, and begins one that is due. */
   advance?: (ctx: StepContext) => void;
-  /** The id for the reply to this poll. A reply without it ends the job. */
+  /**
+   * Returns the id of the job to order in the reply to this poll. The agent ends a job that the reply does not order.
+   */
   order: (ctx: StepContext, poll: Poll) => string | undefined;
 }

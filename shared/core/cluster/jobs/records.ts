@@ -1,7 +1,7 @@
 /**
- * The jobs that are listed: where one runs, and what became of it. They can take hours, and must not lock the dataservice, so they
- * are no operations. One of each kind runs at a time.
- * Spec: JOB-1, BACKUP-1, BACKUP-2
+ * The common code of the listed jobs (backups and verifications), whose records are stored: which member runs a job,
+ * and how it ended. These jobs can take hours and must not lock the dataservice, so they are not operations. One job of
+ * each kind runs at a time. Spec: JOB-1, BACKUP-1, BACKUP-2
  */
 import type { Backups } from "../../../domain/backup.ts";
 import {
@@ -23,31 +23,36 @@ import type { ClusterState } from "../state.ts";
 import { isRestoring } from "../voucher.ts";
 import type { Kind } from "./kind.ts";
 
-/** Besides these, the last good one is always kept. */
+/** The last good record is always kept in addition to these. */
 const MAX_RECORDS = 20;
-/** Hours of work are not given up for a short silence. */
+/** This is long, so that a short silence of the agent does not throw away hours of work. */
 const SILENCE_TIMEOUT_MS = 120_000;
 export const SCHEDULE = "schedule";
 
 /** Where the records of each kind are stored. */
 const FIELDS = { backup: "records", verify: "verifications" } as const;
 
-/** What is special about one kind. */
+/** What differs between backups and verifications. */
 export interface Listed {
   kind: ListedKind;
-  /** Follows "cannot". */
+  /** The verb phrase that follows "cannot" in a refusal. */
   deed: string;
-  /** Why this member cannot do it, although it is heard, has a tool and is not busy. */
+  /**
+   * Returns why this member cannot run the job, or null. Called only if the member is reporting, has a backup tool and
+   * is not busy.
+   */
   obstacle: (state: ClusterState, name: MemberName, primary: MemberName) => string | null;
-  /** The replica that comes before all others. */
+  /** The replica to prefer over all others. */
   preferred?: (state: ClusterState) => MemberName | undefined;
-  /** Whether the job would have failed in this way on any host. */
+  /**
+   * Whether the job would have failed in this way on any host, so that the failure does not count against its member.
+   */
   isNotOfHost?: (failed: JobRecord) => boolean;
-  /** Called when its agent has reported its end. */
+  /** Called when the agent has reported the end of the job. */
   onEnd?: (ctx: StepContext, record: JobRecord) => void;
-  /** Takes in what else a member's poll says. */
+  /** Records anything else that a member's poll reports for this kind. */
   take?: (ctx: StepContext, poll: Poll) => void;
-  /** Begins one if that is due. Called while none runs. */
+  /** Begins a job if one is due. Called while none is running. */
   schedule: (ctx: StepContext, primary: MemberName) => void;
 }
 
@@ -57,7 +62,7 @@ export function backupsOf({ durable }: ClusterState): Backups {
   return durable.backups ?? NO_BACKUPS;
 }
 
-/** Newest first. */
+/** The records of this kind, newest first. */
 export function recordsOf(state: ClusterState, kind: ListedKind): readonly JobRecord[] {
   return backupsOf(state)[FIELDS[kind]] ?? NO_BACKUPS.records;
 }
@@ -73,7 +78,7 @@ export function lastGood(state: ClusterState, kind: ListedKind): JobRecord | und
   );
 }
 
-/** Newest first, with the progress of the one under way. */
+/** The records of this kind, newest first, with the progress of the running job. */
 export function listOf(state: ClusterState, kind: ListedKind): (JobRecord & Pick<JobRun, "totalBytes">)[] {
   const withProgress = (record: JobRecord) => {
     const run = record.state === "running" ? runOf(state, kind, record) : null;
@@ -82,12 +87,12 @@ export function listOf(state: ClusterState, kind: ListedKind): (JobRecord & Pick
   return recordsOf(state, kind).map(withProgress);
 }
 
-/** With the time, because a restored coordinator uses numbers again. */
+/** The id includes the start time, because a restored coordinator reuses record numbers. */
 function orderId({ id, startedWallMs }: JobRecord): string {
   return `${id}-${Math.floor(startedWallMs)}`;
 }
 
-/** What the member's agent last said of this job. */
+/** What the member's agent last reported about this job. */
 function runOf({ live }: ClusterState, kind: ListedKind, record: JobRecord): JobRun | null {
   const run = live.hosts[record.member]?.poll.jobs?.[kind];
   return run?.id === orderId(record) ? run : null;
@@ -113,7 +118,7 @@ export function listedKind(row: Listed): Kind {
       const record = running(ctx, row.kind);
       if (record) return watch(ctx, row.kind, record);
       const primary = livingPrimary(ctx);
-      // A coordinator that has just started has not heard all that could do it.
+      // A coordinator that has just started has not heard all members yet, and might pick a worse one.
       if (primary !== null && ctx.live.at >= 2 * ctx.durable.settings.pollMs) row.schedule(ctx, primary);
     },
     order: (ctx, poll) => orderOf(ctx, row.kind, poll),
@@ -162,12 +167,15 @@ function mustGiveWay(state: ClusterState, name: MemberName): boolean {
   );
 }
 
-/** Whether a job has ended for a reason that has nothing to do with it. */
+/** Whether a job was cancelled by an operator or for more urgent work, and did not fail by itself. */
 export function wasCalledOff({ code }: JobRecord): boolean {
   return code === "gave-way" || code === "cancelled";
 }
 
-/** A member whose last job of this kind has not failed comes first, then a replica, then the preferred one, then the one that did the last good one. */
+/**
+ * Picks the member to run a job. In order, it prefers a member whose last job of this kind has not failed, a replica,
+ * the `preferred` member, and the member that ran the last good job.
+ */
 export function bestMember(state: ClusterState, row: Listed, primary: MemberName): MemberName | undefined {
   const { members, settings } = state.durable;
   const isFresh = (name: MemberName) =>
@@ -183,7 +191,9 @@ export function bestMember(state: ClusterState, row: Listed, primary: MemberName
     .toSorted((a, b) => rank(a) - rank(b))[0];
 }
 
-/** A job that was complete before its cancellation arrived is good. */
+/**
+ * Records the jobs that an agent reports as ended. A job that completed before its cancellation arrived counts as good.
+ */
 function noteRuns(ctx: StepContext, { kind, onEnd }: Listed, { host }: Poll): void {
   for (const record of recordsOf(ctx, kind)) {
     const run = record.member === host && record.state !== "done" ? runOf(ctx, kind, record) : null;
@@ -230,7 +240,7 @@ export function begin(ctx: StepContext, kind: ListedKind, member: MemberName, by
   return record;
 }
 
-/** `record` has the code and the detail. */
+/** Ends a job as failed. The caller sets `code` and `detail` in `record`. */
 export function fail(ctx: StepContext, kind: ListedKind, record: JobRecord): void {
   end(ctx, kind, { ...record, state: "failed" });
   tell(ctx, kind, record, { kind: `${kind}-failed`, code: record.code, detail: record.detail });
@@ -247,7 +257,7 @@ export function replace(ctx: StepContext, kind: ListedKind, record: JobRecord): 
 type Change<Event = JobChanged> = Event extends unknown ? Omit<Event, ListedKind | "member"> : never;
 
 function tell(ctx: StepContext, kind: ListedKind, { id, member }: JobRecord, { kind: what, ...more }: Change): void {
-  // The compiler cannot connect the name of the field with the kind of the event.
+  // The cast is needed because the compiler cannot relate the computed field name to the kind of the event.
   emit(ctx, { kind: what, [kind]: id, member, ...more } as JobChanged);
 }
 

@@ -1,5 +1,5 @@
 /**
- * When and where the newest backup is proved by restoring it, and what follows for that backup.
+ * Decides when and where the newest backup is verified by a test restore, and marks that backup with the result.
  * Spec: VERIFY-1, VERIFY-2
  */
 import type { JobRecord } from "../../../domain/jobs.ts";
@@ -10,16 +10,22 @@ import type { StepContext } from "../context.ts";
 import type { ClusterState } from "../state.ts";
 import { begin, bestMember, lastGood, type Listed, recordsOf, replace, running, SCHEDULE } from "./records.ts";
 
-/** The pause after a verification that came to no verdict. It is four times as long after each further one. */
+/**
+ * The pause after a verification that failed without a verdict on the backup. It quadruples with each further such
+ * failure.
+ */
 const RETRY_MS = 30_000;
-/** Any other failure, such as a lack of disk or memory or an unknown error, says nothing about the backup. */
+/**
+ * The failures that prove a backup unusable. Any other, such as a lack of disk space or memory or an unknown error,
+ * says nothing about the backup.
+ */
 const VERDICTS: readonly string[] = ["damaged", "ended-early", "not-recoverable"] satisfies RecoveryCode[];
 
 export const VERIFICATIONS: Listed = {
   kind: "verify",
   deed: "verify a backup",
   obstacle: ownObstacle,
-  // Only the host that has made a backup is sure to have its keys, and to see its storage.
+  // Only the host that took a backup is sure to have its keys and access to its storage.
   preferred: (state) => recordsOf(state, "backup").find((backup) => backup.state === "done")?.member,
   isNotOfHost: isVerdict,
   onEnd: markBackup,
@@ -32,7 +38,7 @@ function ownObstacle({ live }: ClusterState, name: MemberName): string | null {
   return poll?.backup?.canRestore ? null : "it cannot restore its backups: set server.backup_restore_command there";
 }
 
-/** Whether it has shown that its backup cannot be restored. */
+/** Whether a verification has shown that its backup cannot be restored. */
 export function isVerdict({ code, label }: JobRecord): boolean {
   return label !== "" && VERDICTS.includes(code);
 }
@@ -45,13 +51,16 @@ function markBackup(ctx: StepContext, verification: JobRecord): void {
   if (backup) replace(ctx, "backup", { ...backup, verified: hasPassed ? "passed" : "failed" });
 }
 
-/** A label is a path, whose directory hosts may mount in different places, or lists the backups of several repositories. */
+/**
+ * Extracts the backup names from a label. A label is either a path, whose directory may be mounted elsewhere on another
+ * host, or a list of the backups in several repositories.
+ */
 function namesIn(label: string): string[] {
   const names = label.slice(label.lastIndexOf("/") + 1).split(", ");
   return names.map((name) => name.replace(/ .*/, ""));
 }
 
-/** A backup that is being made is waited for, because it is the one to be proved. */
+/** While a backup is running, the verification waits, because that new backup is the one to verify. */
 function schedule(ctx: StepContext, primary: MemberName): void {
   if (ctx.durable.settings.verifyBackupEveryMs === 0 || ctx.durable.plan !== null || running(ctx, "backup")) return;
   const name = isDue(ctx) ? bestMember(ctx, VERIFICATIONS, primary) : undefined;

@@ -1,4 +1,7 @@
-/** Before a switch holds any client, its target's defects are weighed, by profiles that are read for it. Spec: ALIKE-3, DEFECT-3 */
+/**
+ * Checks the target of a switch for defects before any client is held. It compares server profiles (their
+ * configuration) that are read anew for this switch. Spec: ALIKE-3, DEFECT-3
+ */
 import { isOnTrial } from "../../../domain/config-change.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { isNear } from "../../../domain/position.ts";
@@ -18,9 +21,9 @@ import {
 import type { ClusterState, SwitchPlan } from "../state.ts";
 import { wasProbedInStep } from "./undo-switch.ts";
 
-/** The transcript names so many differences. */
+/** The transcript lists at most this many differences. */
 const MAX_NAMED = 20;
-/** A replica with older data would make a switch wait. */
+/** A replica that lags more than this would make a switch wait. */
 const MAX_LATENCY_MS = 2_000;
 
 type Verdict =
@@ -28,7 +31,10 @@ type Verdict =
   | { kind: "refuse"; code: SwitchFailure }
   | { kind: "retarget"; target: MemberName };
 
-/** `others`: the replicas that could be the target instead. `best` chooses among some of them. */
+/**
+ * Decides whether the switch waits, continues, is refused or takes another target. `others` are the replicas that could
+ * be the target instead, and `best` picks one from a list of them.
+ */
 export function judgeTarget(
   ctx: StepContext,
   plan: SwitchPlan,
@@ -46,18 +52,21 @@ export function judgeTarget(
   }
   const obstacles = obstaclesTo(ctx, plan);
   const isExplained = obstacles.some(({ advice }) => advice !== null);
-  // The operator may have repaired the target a moment before the command.
+  // The operator may have repaired the target just before the command, so a fresh probe is awaited before a refusal.
   if (mayWait && isExplained && !wasProbedInStep(ctx, target)) return { kind: "wait" };
   setProfiles(ctx, { comparedOp: op });
   tell(ctx, plan);
   emitDefects(ctx, plan, obstacles);
   if (obstacles.some((defect) => defect.switch === "refused")) return { kind: "refuse", code: "target-not-applying" };
-  // A host that is shutting down stops its server anyway.
+  // A host that is shutting down stops its server anyway, so a refusal would only turn the switch into a failover.
   if (obstacles.length === 0 || plan.isForced || isStoppedByHost(ctx, primary)) return { kind: "continue" };
   return { kind: "refuse", code: isExplained ? "target-unfit" : "target-refuses-logins" };
 }
 
-/** Whether the target has stopped applying since it was judged. Clients need not wait for a timeout then. Says why. */
+/**
+ * Whether the target has stopped applying log since it was checked; if so, emits the reason. The switch can then be
+ * undone at once, and clients need not wait for a timeout.
+ */
 export function hasTargetStopped(ctx: StepContext, plan: SwitchPlan): boolean {
   if (plan.step.kind === "preparing" && ctx.live.profiles.comparedOp !== plan.op) return false;
   const stopping = defectsOf(ctx, plan.target).filter((defect) => defect.switch === "refused");
@@ -65,11 +74,12 @@ export function hasTargetStopped(ctx: StepContext, plan: SwitchPlan): boolean {
   return stopping.length > 0;
 }
 
-/** The target's defects that stop a switch which is not forced. */
+/** The target's defects that stop a switch that is not forced. */
 function obstaclesTo(state: ClusterState, { primary, target, needsNoRestart }: SwitchPlan): Defect[] {
-  // A setting for which the primary's server awaits its restart does not count: the switch is that restart.
+  // A setting that awaits a restart of the primary does not count, because the switch is that restart.
   const pending = awaitsRestart(state.live.hosts[primary]?.poll.server).map((name) => name.toLowerCase());
-  // Nor does what clients suffer from already. Wrong results still do, except in a restart, which cannot be forced.
+  // Nor does a defect that the primary has too, because clients lose nothing by the switch. Wrong results still count,
+  // except in a rolling restart, which cannot be forced.
   const present = defectsOf(state, primary).filter(({ harm }) => harm !== "wrong-results" || !needsNoRestart);
   const accepted = new Set([
     ...pending,
@@ -88,7 +98,7 @@ function emitDefects(ctx: StepContext, { op, target: member }: SwitchPlan, defec
 
 function tell(ctx: StepContext, { op, primary, target: member }: SwitchPlan): void {
   const both = [primary, member];
-  // Agents of released versions report no profile.
+  // Agents before protocol version 4 report no profile.
   if (both.some((name) => ctx.live.hosts[name]?.poll.profile === undefined)) return;
   const isFresh = both.every((name) => {
     const { answered, failure } = knownProfile(ctx, name);
@@ -101,7 +111,10 @@ function tell(ctx: StepContext, { op, primary, target: member }: SwitchPlan): vo
   emit(ctx, { kind: "target-differs", op, member, primary, differences, count: all.length, isUnsure }, op);
 }
 
-/** A new instance of the coordinator may not have heard the member yet. */
+/**
+ * Whether a member has yet to send the profile that this switch has requested. That includes a member that a new
+ * coordinator instance has not heard yet.
+ */
 function owesSwitch(state: ClusterState, name: MemberName): boolean {
   const poll = state.live.hosts[name]?.poll;
   return !poll || (poll.profile !== undefined && knownProfile(state, name).answered < state.live.profiles.forSwitch);
@@ -115,14 +128,17 @@ export function awaitsProfile(state: ClusterState, name: MemberName): boolean {
   return (plan.isAnyTarget === true || plan.target === name) && owesProfile(state, name, forSwitch);
 }
 
-/** Leaves out each replica that has worse defects than one that keeps up with the primary. */
+/** Removes each replica whose defects are worse than those of a replica that keeps up with the primary. */
 export function soundest(state: ClusterState, names: readonly MemberName[], primary: MemberName): MemberName[] {
   const near = names.filter((name) => isKeepingUp(state, name, primary));
   const least = Math.min(...near.map((name) => doubtOf(state, name)));
   return names.filter((name) => doubtOf(state, name) <= least);
 }
 
-/** A configuration that is not proved yet weighs more than any known defect. Spec: CONFIG-4 */
+/**
+ * A configuration change that is still on trial weighs more than any known defect, because it is not yet known to work.
+ * Spec: CONFIG-4
+ */
 function doubtOf(state: ClusterState, name: MemberName): number {
   return isOnTrial(state.durable.config, name) ? Infinity : weightForSwitch(state, name);
 }

@@ -1,4 +1,6 @@
-/** Whether a member may be rebuilt without an operator (`autoRebuild`), and when such a rebuild is cancelled. */
+/**
+ * Decides whether a member may be rebuilt without an operator (`autoRebuild`), and when such a rebuild is cancelled.
+ */
 import { type AutomaticRebuild, MAX_HELD, type RebuildObstacle } from "../../../domain/auto-rebuild.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -9,19 +11,23 @@ import type { ClusterState } from "../state.ts";
 import { copyInto } from "./copies.ts";
 import { heldLosses } from "./lost-writes.ts";
 
-/** Whether the recovery under way has no operator, and may rebuild. */
+/** Whether the recovery under way is automatic, and is allowed to rebuild. */
 export function isAutoRebuilding({ durable: { operation, settings } }: ClusterState): boolean {
   return settings.autoRebuild && operation?.requestedBy === "automatic";
 }
 
-/** The least that a member is known to need; null if it may be able to follow as it is. */
+/** The least invasive rebuild that a member is known to need; null if it may be able to follow as it is. */
 export function rebuildNeeded(state: ClusterState, name: MemberName): "rewind" | "clone" | null {
   if (state.live.hosts[name]?.poll.server?.isDamaged === true || isLogReset(state, name)) return "clone";
   if (hasDiverged(state, name)) return "rewind";
   return lacksRemovedLog(state, name) ? "clone" : null;
 }
 
-/** Spec: REBUILD-1, REBUILD-2 */
+/**
+ * Returns why a member must not be rebuilt automatically, or null. A rebuild replaces data without a person's review,
+ * so it needs the host's permission and a serving primary, and must not overwrite the last other copy.
+ * Spec: REBUILD-1, REBUILD-2
+ */
 export function rebuildObstacle(
   state: ClusterState,
   name: MemberName,
@@ -31,6 +37,7 @@ export function rebuildObstacle(
   const host = state.live.hosts[name]?.poll.rebuild;
   if (!host) return "old-agent";
   if (host.method === "refuse") return "not-allowed";
+  // An empty data directory may only be a disk that is not mounted.
   if (!host.hasData) return "no-data";
   if (needed === "clone" && host.method !== "clone") return "needs-clone";
   const earlier = heldLosses(members[name]).filter(({ incarnation }) => incarnation !== identities[name]?.incarnation);
@@ -39,7 +46,8 @@ export function rebuildObstacle(
   const primary = livingPrimary(state);
   const others = Object.keys(members).filter((other) => other !== name && other !== primary && isHeard(state, other));
   if (others.some((other) => copyInto(state, other) !== null)) return "another-copy";
-  // A clone leaves the old data as it is until the copy is whole. pg_rewind overwrites it.
+  // A clone keeps the old data until the copy is complete. pg_rewind overwrites it, so it needs a third member with
+  // intact data.
   return host.method === "rewind" && !others.some((other) => isIntact(state, other)) ? "last-copy" : null;
 }
 
@@ -48,7 +56,10 @@ function isIntact({ live }: ClusterState, name: MemberName): boolean {
   return !!server?.position && !server.isDamaged;
 }
 
-/** Spec: REBUILD-5 */
+/**
+ * Tells the agent which saved data it must keep (`held`) and which it may delete (`acknowledged`). Data of a loss that
+ * no operator has acknowledged may be the only copy of those writes. Spec: REBUILD-5
+ */
 export function automaticRebuildOf({ durable }: ClusterState, name: MemberName): AutomaticRebuild {
   const { acknowledgedLosses: acknowledged = [] } = durable.members[name] ?? {};
   const held = heldLosses(durable.members[name]).map(({ incarnation }) => incarnation);
@@ -56,9 +67,8 @@ export function automaticRebuildOf({ durable }: ClusterState, name: MemberName):
 }
 
 /**
- * Whether a member is to be told to end an automatic copy. A member that copies cannot be elected or read for a quorum, and a copy from a
- * host without power hangs.
- * Spec: REBUILD-3
+ * Whether a member must be told to cancel an automatic copy. While it copies, it cannot be elected or count for a read
+ * quorum, and a copy from a host that has lost power would hang. Spec: REBUILD-3
  */
 export function mustCancelCopy(state: ClusterState, name: MemberName): boolean {
   const { commands, members, settings, epoch } = state.durable;
@@ -70,7 +80,7 @@ export function mustCancelCopy(state: ClusterState, name: MemberName): boolean {
   return isSourceGone || !settings.autoRebuild || (record !== undefined && isSetByOperator(record.reason));
 }
 
-/** An agent answers `cancel` when its copy has ended. */
+/** Whether the member has yet to answer its `cancel` command, which it does when its copy has ended. */
 export function isCancelPending({ durable, live }: ClusterState, name: MemberName): boolean {
   const command = durable.commands[name];
   const poll = live.hosts[name]?.poll;

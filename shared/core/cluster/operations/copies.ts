@@ -1,8 +1,8 @@
 /**
- * The copies that agents make of other members' data. A copy can outlive its operation: an operator's command went before an
- * automatic recovery, the primary was lost, or the agent was silent for a while. It then continues, because it may have
- * taken hours. It is shown, a recovery of its member waits for it, and `cancel` ends it.
- * Spec: PROVISION-1, CANCEL-1
+ * Tracks the copies that agents make of another member's data. A copy can outlive its operation: when an operator's
+ * command preempts an automatic recovery, the primary is lost, or the agent is silent for a while. The copy then
+ * continues, because it may have taken hours. It is shown to operators, a recovery of its member waits for it, and
+ * `cancel` ends it. Spec: PROVISION-1, CANCEL-1
  */
 import { type CopyProgress, parseCopyProgress } from "../../../domain/copy-progress.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -35,7 +35,10 @@ export function unattendedCopy(state: ClusterState): MemberName | null {
 
 export const AGENT_TOO_OLD = "its agent is too old for this command: upgrade it first";
 
-/** Whether the sender of a poll does not know the newer commands. An agent that was never heard counts as old. */
+/**
+ * Whether an agent is too old for `provision`, `restart` and `cancel`. An agent that has never polled counts as too
+ * old.
+ */
 export function isOldAgent(poll: Pick<Poll, "protocol"> | undefined): boolean {
   return (poll?.protocol ?? 0) < KNOWS_NEWER_COMMANDS;
 }

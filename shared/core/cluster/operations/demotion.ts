@@ -1,4 +1,7 @@
-/** A switch may leave a MariaDB or MySQL primary running, read-only. Its agent decides whether it does. Spec: PROOF-8 */
+/**
+ * A switch may demote a MariaDB or MySQL primary instead of stopping it: the server keeps running, read-only. The
+ * coordinator only permits that, and the agent decides. Spec: PROOF-8
+ */
 import { type Command, DEMOTED, isInRecovery, type Poll } from "../../../domain/messages.ts";
 import type { Position } from "../../../domain/position.ts";
 import { KNOWS_DEMOTION } from "../../../domain/protocol-history.ts";
@@ -6,7 +9,10 @@ import { hasReported, isHeard, isStoppedByHost } from "../datasources.ts";
 import { logTrouble } from "../identity/lost-log.ts";
 import type { ClusterState } from "../state.ts";
 
-/** The permission is not stored with the command: it depends on the agent that polls, and on who is heard at that moment. */
+/**
+ * Adds the permission to demote to a command as it is sent. The permission is not stored with the command, because it
+ * depends on the agent that polls and on which connectors are reporting at that moment.
+ */
 export function withDemotion(state: ClusterState, { protocol, server, host }: Poll, command: Command): Command {
   const { plan } = state.durable;
   if (command.kind !== "prepare" && (command.kind !== "fence" || command.patienceMs === 0)) return command;
@@ -16,14 +22,17 @@ export function withDemotion(state: ClusterState, { protocol, server, host }: Po
   return isPermitted ? { ...command, mayDemote: true } : command;
 }
 
-/** One that is not heard keeps writers from the old primary only if it finds that down. Spec: DOOR-7 */
+/**
+ * A connector that misses the switch stops sending writers to the old primary only if it finds that server down. After
+ * a demotion it would send them to a read-only server. Spec: DOOR-7
+ */
 function areConnectorsHeard(state: ClusterState): boolean {
   return Object.keys(state.durable.identities).every(
     (name) => !hasReported(state, name) || isHeard(state, name) || state.live.hosts[name]?.poll.connector === null,
   );
 }
 
-/** Whether the switch under way has demoted its primary, whose server is still there. */
+/** Whether the switch under way has demoted its primary, and that server is still running. */
 export function isDemoted({ durable: { plan }, live }: ClusterState): boolean {
   if (plan?.kind !== "switch" || plan.step.kind === "undoing") return false;
   const { server, results = [] } = live.hosts[plan.primary]?.poll ?? {};
@@ -31,7 +40,10 @@ export function isDemoted({ durable: { plan }, live }: ClusterState): boolean {
   return results.some(({ op, value }) => op === plan.op && value === DEMOTED);
 }
 
-/** Where its log ends; null while it does not answer: its last position may be from before the demotion. */
+/**
+ * Where the demoted primary's log ends. Returns null while its server does not answer, because its last position may be
+ * from before the demotion.
+ */
 export function demotedPosition(state: ClusterState): Position | null {
   const { plan } = state.durable;
   if (plan?.kind !== "switch" || !isDemoted(state) || logTrouble(state, plan.primary) !== null) return null;

@@ -1,10 +1,16 @@
-/** A switch names the logical replication slots that its target lacks: their consumers miss changes. Spec: SLOT-1 */
+/**
+ * Warns during a switch about logical replication slots that the target lacks, because their consumers will miss
+ * changes. Spec: SLOT-1
+ */
 import type { MemberName } from "../../../domain/names.ts";
 import { emit, type StepContext } from "../context.ts";
 import type { LogEvent } from "../events.ts";
 import type { SwitchPlan } from "../state.ts";
 
-/** Before any client is held. Returns the slots for the plan, because the stopped primary will not report them. */
+/**
+ * Called before any client is held. Returns the missing slots to store in the plan, because the primary cannot report
+ * them once it is stopped.
+ */
 export function warnOfSlots(ctx: StepContext, { op, primary, target }: SwitchPlan): Pick<SwitchPlan, "missingSlots"> {
   const slotsOf = (name: MemberName) => ctx.live.hosts[name]?.poll.server?.health.logicalSlots;
   const copies = slotsOf(target);
@@ -18,7 +24,10 @@ export function emitLostSlots(ctx: StepContext, { op, target, missingSlots }: Sw
   if (missingSlots) tell(ctx, { kind: "slots-lost", op, member: target, slots: missingSlots });
 }
 
-/** The operator of `config set --restart` reads the transcript of the change, not that of its switch. */
+/**
+ * Also writes to the transcript of a configuration change: the operator of `config set --restart` reads that one, and
+ * not the switch's.
+ */
 function tell(ctx: StepContext, entry: Extract<LogEvent, { kind: "slots-missing" | "slots-lost" }>): void {
   emit(ctx, entry, entry.op);
   const change = ctx.durable.config?.change;

@@ -1,6 +1,6 @@
 /**
- * What a switch does about long transactions while it prepares, and nobody is held yet. If the first `prepare` reports
- * some, the step continues in stages:
+ * Deals with long transactions while a switch is preparing and no client is held yet. If the first `prepare` reports
+ * any, the step continues in stages:
  *
  *   waiting -> terminating -> rolling-back -> applying
  *       `----------------------------------------^
@@ -14,7 +14,7 @@ import { emit, setStep, type StepContext } from "../context.ts";
 import { isStoppedByHost } from "../datasources.ts";
 import type { PreparingStage, SwitchPlan, SwitchStep } from "../state.ts";
 
-/** A host that stops its server waits 90 s for the whole switch. */
+/** A host that is stopping its server waits only 90 s for the whole switch. */
 const MAX_WAIT_AT_STOP_MS = 30_000;
 /** InnoDB can take ten times as long to roll a transaction back as to write it. */
 const ROLLBACK_TIMEOUT_MS = 600_000;
@@ -23,13 +23,16 @@ export function stageOf(step: SwitchStep): PreparingStage | undefined {
   return step.kind === "preparing" ? step.stage : undefined;
 }
 
-/** What is added to the timeouts of the step and of the switch. */
+/** The time that the present stage adds to the timeouts of the step and of the switch. */
 export function extraWaitMs(step: SwitchStep): number {
   const stage = stageOf(step);
   return stage && "forMs" in stage ? stage.forMs : 0;
 }
 
-/** What the step's `prepare` orders besides. A transaction that has begun late in the wait is left to the drain. */
+/**
+ * What the `prepare` command of this stage does about transactions. A transaction that began late in the wait is left
+ * to the `draining` step.
+ */
 export function transactionOrder(step: SwitchStep, settings: Settings): { transactions?: TransactionOrder } {
   const { transactionWaitMs, drainMs } = settings;
   const minAgeMs = Math.max(LONG_TRANSACTION_MS, Math.min(transactionWaitMs, drainMs));
@@ -39,7 +42,7 @@ export function transactionOrder(step: SwitchStep, settings: Settings): { transa
   return stage === "terminating" ? { transactions: { kind: "terminate", minAgeMs } } : {};
 }
 
-/** Takes the result of a `prepare` that has ended. `staged`: another stage has begun. */
+/** Handles the result of a finished `prepare`. Returns `staged` if another stage has begun. */
 export function takePrepared(
   ctx: StepContext,
   plan: SwitchPlan,
@@ -80,7 +83,10 @@ export function nameTransactions(
   if (transactions) emit(ctx, { kind: "open-transactions", op, member, ...fate, ...transactions }, op);
 }
 
-/** The last command is forgotten, so that its result is not taken for the next one's. The time of the switch begins again. */
+/**
+ * Begins a stage, and restarts the switch's timeout. The last command is forgotten, so that its result is not mistaken
+ * for the result of the next `prepare`.
+ */
 export function beginStage(ctx: StepContext, plan: SwitchPlan, stage?: PreparingStage): "staged" {
   const { [plan.primary]: _, ...commands } = ctx.durable.commands;
   ctx.durable = { ...ctx.durable, commands };

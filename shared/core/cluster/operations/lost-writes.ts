@@ -1,7 +1,7 @@
 /**
- * Writes that clients may have seen committed, and that the primary lacks. They stay on the record of the member that had them until an
- * operator acknowledges them, because that member may be ONLINE again before anybody has looked.
- * Spec: LOSS-1, REBUILD-4
+ * Tracks lost writes: writes that clients may have seen committed, and that the primary lacks. A loss stays on the
+ * record of the member that had the writes until an operator acknowledges it, because that member may be ONLINE again
+ * before anybody has noticed. Spec: LOSS-1, REBUILD-4
  */
 import { MAX_REPORTED } from "../../../domain/auto-rebuild.ts";
 import { type Loss, NO_COMMIT } from "../../../domain/loss.ts";
@@ -24,7 +24,10 @@ import { type Answer, refused, setAtOnce } from "../responses.ts";
 import type { MemberRecord } from "../state.ts";
 import { ownEpochOf } from "../voucher.ts";
 
-/** What a diverged member's log holds that the primary lacks. Its old data directory keeps that. Spec: G5 */
+/**
+ * The part of a diverged member's log that the primary lacks; null if there is none or it cannot be measured. The
+ * member's old data directory keeps that part. Spec: G5
+ */
 export function ownLog(ctx: StepContext, name: MemberName, primary: MemberName) {
   const own = ctx.live.hosts[name]?.poll.server?.position;
   const reigning = ctx.live.hosts[primary]?.poll.server?.position;
@@ -32,24 +35,35 @@ export function ownLog(ctx: StepContext, name: MemberName, primary: MemberName) 
   return own && fork ? { fork, end: own.lsn, ...amountOf(own, logBeyond(own, fork)) } : null;
 }
 
-/** The losses whose saved data the member's host keeps until they are acknowledged. */
+/**
+ * The losses that an automatic rebuild has found. The member's host keeps their saved data until they are acknowledged.
+ */
 export function heldLosses(record: MemberRecord | undefined): Loss[] {
   return record?.lostWrites?.filter(({ foundBy }) => foundBy === undefined) ?? [];
 }
 
-/** A successor of `deposed` is not known to have all its commits. It lacks at least `known`. */
+/**
+ * Records that the old primary's successor is not known to have all of its commits. `known` is the least that is
+ * missing.
+ */
 export function notePossibleLoss(ctx: StepContext, deposed: MemberName, known: LogAmount | null, cause?: string): void {
   const loss = { ...lossNow(ctx, deposed, known), ...(cause !== undefined && { cause }) };
   addLoss(ctx, deposed, { ...loss, foundBy: "failover", epoch: ctx.durable.epoch });
 }
 
-/** A former primary has reported only after the election that some of its commits did not wait. Spec: WATCH-4 */
+/**
+ * Records a possible loss if an old primary has reported only after the election that some of its commits did not wait
+ * for replicas. Spec: WATCH-4
+ */
 export function noteLateLoss(ctx: StepContext): void {
   const late = ctx.events.find((event) => event.kind === "commits-unprotected");
   if (late && late.op === undefined) notePossibleLoss(ctx, late.deposed, null);
 }
 
-/** Called before a rebuild is commanded. `amount` is null if the member's log cannot be compared with the primary's. */
+/**
+ * Records a loss before a rebuild is commanded, because the rebuild removes the evidence from the member's log.
+ * `amount` is null if that log cannot be compared with the primary's.
+ */
 export function noteLostWrites(ctx: StepContext, name: MemberName, amount: LogAmount | null): void {
   if (!mayHoldCommits(ctx, name) || (amount?.bytes === 0 && isMeasurable(ctx, name))) return;
   const isAutomatic = ctx.durable.operation?.requestedBy === "automatic";
@@ -57,13 +71,17 @@ export function noteLostWrites(ctx: StepContext, name: MemberName, amount: LogAm
   else if (!isAcknowledged(ctx, name)) addLoss(ctx, name, { ...lossNow(ctx, name, amount), foundBy: "operator" });
 }
 
-/** What the member's agent says of the data that the rebuild has just saved. */
+/**
+ * Adds the agent's report on the data that a rebuild has just saved. The loss is withdrawn if that data contains no
+ * commit.
+ */
 export function noteRebuilt(ctx: StepContext, name: MemberName, report: string): void {
   const { lostWrites = [] } = member(ctx, name);
   const last = lostWrites.at(-1);
   const isOfThis = last && last.foundBy !== "failover" && last.report === undefined && last.op === ctx.durable.plan?.op;
   if (!isOfThis || report === "") return;
-  // Without an amount the saved WAL may not be all that the member had.
+  // If the amount is unknown, the saved WAL may not be all that the member had, so finding no commit in it proves
+  // nothing.
   const isEmpty = report.includes(`(${NO_COMMIT})`) && last.amount !== null && last.cause === undefined;
   setLosses(ctx, name, [...lostWrites.slice(0, -1), ...(isEmpty ? [] : [{ ...last, report }])]);
   if (isEmpty) releaseSavedData(ctx, name, [last]);
@@ -75,7 +93,7 @@ function setLosses(ctx: StepContext, name: MemberName, lostWrites: Loss[]): void
   ctx.durable = { ...ctx.durable, members };
 }
 
-/** Lets the member's host delete what it holds of these losses. */
+/** Allows the member's host to delete the saved data of these losses. */
 function releaseSavedData(ctx: StepContext, name: MemberName, lostWrites: Loss[]): void {
   const record = member(ctx, name);
   const held = heldLosses({ ...record, lostWrites }).map(({ incarnation }) => incarnation);
@@ -83,14 +101,17 @@ function releaseSavedData(ctx: StepContext, name: MemberName, lostWrites: Loss[]
   if (held.length > 0) setMember(ctx, name, { acknowledgedLosses: all.slice(-2 * MAX_REPORTED.losses) });
 }
 
-/** A member that is removed leaves its losses to `heir`. */
+/**
+ * Moves the losses of a member that is being removed to another member, so that they stay visible until they are
+ * acknowledged.
+ */
 export function passLossesOn(ctx: StepContext, name: MemberName, heir: MemberName): void {
   const pass = (loss: Loss): Loss => ({ of: name, ...loss, foundBy: "operator" });
   const passed = (member(ctx, name).lostWrites ?? []).map(pass);
   if (passed.length > 0) setMember(ctx, heir, { lostWrites: [...passed, ...(member(ctx, heir).lostWrites ?? [])] });
 }
 
-/** Brings the losses in line with what their members report. */
+/** Updates the recorded losses from the members' reports. */
 export function reviewLosses(ctx: StepContext): void {
   const primary = livingPrimary(ctx);
   for (const name of Object.keys(ctx.durable.members)) {
@@ -101,7 +122,10 @@ export function reviewLosses(ctx: StepContext): void {
   }
 }
 
-/** A restored coordinator, or a standby with an outdated copy, learns of losses from the hosts that hold them. */
+/**
+ * A restored coordinator, or a standby with an outdated copy, learns of losses from the hosts that keep their saved
+ * data.
+ */
 function noteHeldLosses(ctx: StepContext, name: MemberName): void {
   for (const { incarnation, wallMs } of ctx.live.hosts[name]?.poll.rebuild?.losses ?? []) {
     const record = member(ctx, name);
@@ -111,7 +135,10 @@ function noteHeldLosses(ctx: StepContext, name: MemberName): void {
   }
 }
 
-/** A former primary whose whole log is part of the primary's has lost nothing, unless that log was ever found shorter. */
+/**
+ * Withdraws a possible loss if the old primary's whole log turns out to be part of the primary's. That proves nothing
+ * if its log was ever found to be shorter than before.
+ */
 function withdrawDisproved(ctx: StepContext, name: MemberName, primary: MemberName): void {
   const { lostWrites = [] } = member(ctx, name);
   const { incarnation, lostEpoch } = identity(ctx, name);
@@ -127,7 +154,10 @@ function withdrawDisproved(ctx: StepContext, name: MemberName, primary: MemberNa
   if (left.length < lostWrites.length) setLosses(ctx, name, left);
 }
 
-/** A former primary that is back shows how much was lost. No election of this coordinator need have known of it. */
+/**
+ * Measures the loss once an old primary reports its position again. The loss may be new to this coordinator, because no
+ * election need have recorded it.
+ */
 function measureLoss(ctx: StepContext, name: MemberName, primary: MemberName): void {
   const own = isMeasurable(ctx, name) ? ownLog(ctx, name, primary) : null;
   if (!own || own.bytes === 0 || isAcknowledged(ctx, name) || !mayHoldCommits(ctx, name)) return;
@@ -136,20 +166,23 @@ function measureLoss(ctx: StepContext, name: MemberName, primary: MemberName): v
     notePossibleLoss(ctx, name, own);
 }
 
-/** Whether an operator has acknowledged a certain loss since the member was last the primary. */
+/** Whether an operator has acknowledged a loss of known amount since the member was last the primary. */
 function isAcknowledged(ctx: StepContext, name: MemberName): boolean {
   const { role, lossAcknowledgedIn = 0 } = member(ctx, name);
   return role === "primary" && lossAcknowledgedIn > ownEpochOf(ctx, name);
 }
 
-/** Whether the member's position tells all that it holds. */
+/** Whether the member's position accounts for all of its writes, so that it can be compared with the primary's. */
 function isMeasurable(ctx: StepContext, name: MemberName): boolean {
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server?.position || !isEndKnown(server) || server.isDamaged) return false;
   return !server.wroteOutsideReign && !identity(ctx, name).isStray && server.position.own === undefined;
 }
 
-/** No commit follows a shutdown checkpoint. */
+/**
+ * Whether the end of the log is known: the server has read all of it, or it ends with a shutdown checkpoint, which no
+ * commit follows.
+ */
 function isEndKnown({ isWhole, shutdownLsn }: MemberServerReport): boolean {
   return isWhole || shutdownLsn !== null;
 }
@@ -168,7 +201,7 @@ function findLoss(ctx: StepContext, name: MemberName, incarnation: string | null
   );
 }
 
-/** What is found out later about the same writes completes their loss. */
+/** Adds a loss. If the same writes are already recorded, the new findings are merged into that record. */
 function addLoss(ctx: StepContext, name: MemberName, found: Loss): void {
   const { lostWrites = [] } = member(ctx, name);
   const known = findLoss(ctx, name, found.incarnation);
@@ -186,9 +219,16 @@ function addLoss(ctx: StepContext, name: MemberName, found: Loss): void {
     emit(ctx, { kind: "writes-lost", member: name, amount: loss.amount });
 }
 
-/** The problem stands as long as one is left. A held one that is dropped here is reported by its host again. */
+/**
+ * Dropping the oldest losses is harmless: the problem is shown as long as one is left, and a host reports a held loss
+ * again.
+ */
 const MAX_LOSSES = 4 * MAX_REPORTED.losses;
 
+/**
+ * Whether the member may have acknowledged commits that the primary lacks. If every reign that it has missed began
+ * without loss, no client was told that its extra log was committed.
+ */
 function mayHoldCommits(ctx: StepContext, name: MemberName): boolean {
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server || errantOf(ctx, name)?.isRepairable === true) return false;
@@ -203,7 +243,8 @@ function mayHoldCommits(ctx: StepContext, name: MemberName): boolean {
     const shared = line.findIndex(({ timeline }) => wentThrough(position, timeline));
     return shared <= 0 || line.slice(0, shared).some(({ isLossless }) => !isLossless);
   }
-  // A former primary whose log cannot be read to its end. A damaged one was judged before its first rebuild.
+  // What remains is an old primary whose log cannot be read to its end. A damaged member was already checked before its
+  // first rebuild.
   if (member(ctx, name).role !== "primary" || isEndKnown(server) || isDamaged) return false;
   return mayHaveMissed;
 }
@@ -219,7 +260,7 @@ export function acknowledgeLostWrites(ctx: StepContext, name: MemberName, tell: 
     releaseSavedData(ctx, name, lostWrites);
     if (present?.amount) setMember(ctx, name, { lossAcknowledgedIn: ctx.durable.epoch });
     const entry = { kind: "loss-acknowledged", op, member: name } as const;
-    // Another operation may be under way, whose transcript this is no part of.
+    // Another operation may be under way, and this event must stay out of its transcript.
     emit(ctx, entry);
     ctx.effects.push({ kind: "transcript", op, entry });
   });

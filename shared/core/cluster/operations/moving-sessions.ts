@@ -1,4 +1,7 @@
-/** What a switch does for connectors with `keep_sessions`: it waits for their sessions, and reports what has become of them. */
+/**
+ * The part of a switch that concerns connectors with `keep_sessions`. The switch waits while they save and restore
+ * their sessions, and reports how many were moved or cut.
+ */
 import type { CutCount, SessionMoves } from "../../../domain/kept-sessions.ts";
 import type { Route, SessionPreparation } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
@@ -13,7 +16,10 @@ export function isSavingSessions({ durable: { plan } }: ClusterState): boolean {
   return plan?.step.kind === "preparing" && plan.step.stage?.kind === "saving-sessions";
 }
 
-/** The hosts that keep sessions, and have not prepared them for this switch. A connector serves on while its agent restarts. */
+/**
+ * The hosts that keep sessions and have not prepared them for this switch. A host counts until it is silent, because
+ * its connector keeps serving while its agent restarts.
+ */
 export function unpreparedHosts(state: ClusterState): HostName[] {
   return Object.entries(state.live.hosts).flatMap(([name, { poll }]) => {
     const { forecast, sessions, active = 0 } = poll.connector ?? {};
@@ -31,7 +37,10 @@ export function preparationOf(state: ClusterState, protocol: number): { prepareF
   return plan.savesIdleSessions ? { prepareFor: { op: plan.op, target: plan.target, ...readers } } : {};
 }
 
-/** The reports on the switch that began in `epoch`. A silent connector is not waited for. */
+/**
+ * The connectors' reports on the switch that began in `epoch`. Connectors that are not reporting are left out, so that
+ * nothing waits for them.
+ */
 function movesIn(state: ClusterState, epoch: Epoch | undefined): SessionMoves[] {
   return Object.entries(state.live.hosts).flatMap(([name, { poll }]) => {
     const moves = poll.connector?.sessions;
@@ -39,48 +48,62 @@ function movesIn(state: ClusterState, epoch: Epoch | undefined): SessionMoves[] 
   });
 }
 
-/** Whether sessions still need the old primary, or the target as a replica, to be saved. Spec: KEEP-2 */
+/**
+ * Whether sessions have yet to be saved. Saving them needs the old primary to be open, or the target to be a replica
+ * still. Spec: KEEP-2
+ */
 export function areSessionsLeaving(state: ClusterState): boolean {
   return movesIn(state, state.durable.epoch).some(({ leaving }) => leaving > 0);
 }
 
-/** Fewer than these may be transactions that end one by one, and those have only `drainMs`. */
+/**
+ * Fewer saved sessions than this are no progress. They may be transactions that end one by one, and those get only
+ * `drainMs`.
+ */
 const MIN_PROGRESS = 32;
 
-/** Begins the step's time again while connectors work through a crowd: its last sessions have not had their turn. Spec: KEEP-2 */
+/**
+ * Restarts the step's timeout while connectors are working through many sessions. Otherwise the last sessions would be
+ * cut before their turn. Spec: KEEP-2
+ */
 export function noteSavedSessions(ctx: StepContext): void {
   const saved = movesIn(ctx, ctx.durable.epoch).reduce((sum, { parked, moved }) => sum + parked + moved, 0);
   if (saved < ctx.live.progressMark + MIN_PROGRESS || !areSessionsLeaving(ctx)) return;
-  // Sessions that are left when half of the switch's time is over are cut, so that no connector can fail it.
+  // After half of `switchMs` the timeout is no longer extended and the remaining sessions are cut, so that no connector
+  // can make the switch time out.
   if (ctx.live.at - ctx.live.planAt >= ctx.durable.settings.switchMs / 2) return;
   ctx.live = { ...ctx.live, progressMark: saved, stepAt: ctx.live.at };
 }
 
-/** Whether saved sessions have not arrived on the successor yet. */
+/** Whether saved sessions have yet to be restored on the new primary. */
 export function areSessionsParked(state: ClusterState): boolean {
   return movesIn(state, state.live.handedOver?.from).some(({ parked }) => parked > 0);
 }
 
-/** No connector saves or restores a session in less. */
+/** No connector saves or restores a session in less time than this. */
 const MOVE_MS = 1;
-/** `noteSavedSessions` needs several reports within `drainMs`. */
+/** `noteSavedSessions` needs several reports within `drainMs` to see progress. */
 const REPORTS_IN_DRAIN = 5;
 
-/** For how long a switch will still wait for nothing but kept sessions, at least. Spec: POLL-7 */
+/**
+ * The least time for which a switch will still wait only for kept sessions. Hosts can pause that long between polls,
+ * which leaves the CPU to the connectors. Spec: POLL-7
+ */
 export function movingLeftMs(state: ClusterState): number {
   const { plan, epoch, settings } = state.durable;
   if (plan?.kind !== "switch") return 0;
   const { step, primary, target } = plan;
   const counts: number[] = [];
   if (step.kind === "settling") counts.push(...movesIn(state, epoch).map(({ leaving }) => leaving));
-  // A connector reports the end at once. How far it has come shows whether it has a crowd.
+  // A connector reports at once when it has finished. The number that it has saved so far shows whether it has many
+  // sessions.
   if (isSavingSessions(state)) counts.push(...movesIn(state, epoch).map(({ parked }) => parked));
   if (step.kind === "returning" && streamsFrom(state, primary, target))
     counts.push(...movesIn(state, state.live.handedOver?.from).map(({ parked }) => parked));
   return Math.min(Math.max(0, ...counts) * MOVE_MS, Math.floor(settings.drainMs / REPORTS_IN_DRAIN));
 }
 
-/** Emits the sums of all connectors, if any keeps sessions. */
+/** Emits the totals of all connectors, if any keeps sessions. */
 export function emitSessionsMoved(ctx: StepContext, op: number): void {
   const reports = movesIn(ctx, ctx.live.handedOver?.from);
   if (reports.length === 0) return;
@@ -92,7 +115,10 @@ export function emitSessionsMoved(ctx: StepContext, op: number): void {
   emit(ctx, { kind: "sessions-moved", op, moved: sum("moved"), parked: sum("parked"), cut }, op);
 }
 
-/** Tells a connector that this primary has every commit of the epoch that its saved sessions have left. Spec: KEEP-4 */
+/**
+ * Tells a connector that this primary has every commit of the epoch that its saved sessions have left. Without that the
+ * connector cuts them, because a silent move could hide a lost commit. Spec: KEEP-4
+ */
 export function inheritanceOf({ live: { handedOver } }: ClusterState, route: Route): { inherits?: Epoch } {
   return handedOver?.to === route.epoch ? { inherits: handedOver.from } : {};
 }

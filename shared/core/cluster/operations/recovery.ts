@@ -51,7 +51,7 @@ import {
 } from "../context.ts";
 import { isInActiveSite } from "../sites.ts";
 
-/** How long an agent may be silent, or a following server apply nothing, before its member is given up. */
+/** How long an agent may be silent, or a following server may apply nothing, before the member's recovery fails. */
 const TIMEOUT_MS = 30_000;
 
 /** A started server must be running within this time. */
@@ -69,10 +69,10 @@ const TRY_FOLLOWING_MS = 4_000;
 /** How often the transcript shows the progress of a start. */
 const TELL_EVERY_MS = 10_000;
 
-/** A server that has not started in so many automatic recoveries in a row is replaced by a copy. */
+/** A server that has failed to start in this many automatic recoveries in a row is replaced by a clone. */
 const MAX_STARTS = 3;
 
-/** Also says whether the member was rebuilt, because that is done once per recovery. */
+/** This step also records whether the member was rebuilt, because that is done only once per recovery. */
 type Following = Extract<RecoverStep, { kind: "following" }>;
 
 interface Failure {
@@ -105,15 +105,22 @@ export function advanceRecovery(ctx: StepContext, plan: RecoverPlan): void {
   }
 }
 
-/** A copy is in time as long as its agent reports progress, however large the server is. Spec: PROVISION-2 */
+/**
+ * Restarts the step's timeout whenever a copy reports progress. Otherwise a large server could never be copied.
+ * Spec: PROVISION-2
+ */
 function noteCopied(ctx: StepContext, { member: name }: RecoverPlan): void {
   const { copiedBytes = 0, forMs = 0 } = copyInto(ctx, name)?.progress ?? {};
-  // Agents report only when there is progress. A copy that is being prepared has some, and does not grow.
+  // Agents report only when there is progress. Elapsed time counts too, because a copy that is being prepared makes
+  // progress without growing.
   const progressMark = copiedBytes + forMs;
   if (progressMark > ctx.live.progressMark) ctx.live = { ...ctx.live, progressMark, stepAt: ctx.live.at };
 }
 
-/** A start is in time as long as its agent waits for it, or reports progress. Spec: RECOVER-4 */
+/**
+ * Restarts the step's timeout while the agent waits for its server to start, or reports progress. Crash recovery can
+ * take long. Spec: RECOVER-4
+ */
 function noteStarting(ctx: StepContext, { op, member: name, step }: RecoverPlan): void {
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server || !isHeard(ctx, name) || (step.kind !== "verifying" && step.kind !== "restarting")) return;
@@ -123,11 +130,14 @@ function noteStarting(ctx: StepContext, { op, member: name, step }: RecoverPlan)
   emitStartProgress(ctx, op, name);
 }
 
-/** After a full disk, MariaDB and MySQL sleep for up to a minute before they write again. That is no standstill. Spec: FENCE-10 */
+/**
+ * After a full disk, MariaDB and MySQL sleep for up to a minute before they retry a write. The step's timeout restarts
+ * meanwhile, or the recovery would fail just before the server continues. Spec: FENCE-10
+ */
 function noteRetry(ctx: StepContext, { member: name, step }: RecoverPlan, primary: MemberName): void {
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server || server.engine === "postgres" || !isHeard(ctx, name)) return;
-  // A primary that sleeps sends no log to its replicas.
+  // The primary's disk counts too, because a sleeping primary sends no log to its replicas.
   if (![name, primary].some((each) => hasRegainedSpace(ctx, each))) return;
   const { state } = server.report;
   const mayBeAsleep = step.kind === "following" ? state !== "stopped" : state === "unresponsive";
@@ -142,7 +152,7 @@ export function emitStartProgress(ctx: StepContext, op: number, name: MemberName
   emit(ctx, { kind: "server-still-starting", op, member: name, ...start }, op);
 }
 
-/** When a recovery must be checked even if no poll arrives, in `at`. */
+/** When a recovery must be checked even if no poll arrives, on the coordinator's clock (`live.at`). */
 export function recoveryDeadlines({ durable, live }: ClusterState): number[] {
   return [live.stepAt + STARTED_MS, live.stepAt + TIMEOUT_MS, live.stepAt + durable.settings.recoverMs];
 }
@@ -179,7 +189,7 @@ export function beginRestart(
   beginMember(ctx, plan);
 }
 
-/** Ends a recovery whose primary was lost: a successor comes first. */
+/** Ends a recovery whose primary was lost, because a successor must be elected first. */
 export function abandonRecovery(ctx: StepContext, plan: RecoverPlan): void {
   const { op } = plan;
   emit(ctx, { kind: "no-active-primary", op }, op);
@@ -187,7 +197,11 @@ export function abandonRecovery(ctx: StepContext, plan: RecoverPlan): void {
   endPlan(ctx, "no-active-primary");
 }
 
-/** Spec: RECOVER-1 */
+/**
+ * The step `verifying`: gets the member's server running read-only, compares its log with the primary's, and chooses
+ * the repair. A member that followed without this comparison could keep writes that the primary never had.
+ * Spec: RECOVER-1
+ */
 function verify(
   ctx: StepContext,
   plan: RecoverPlan,
@@ -199,7 +213,7 @@ function verify(
   if (!server || !isHeard(ctx, name)) {
     return waited < TIMEOUT_MS ? undefined : fail(ctx, plan, SILENT);
   }
-  // An earlier operation has begun it. Another one would begin from nothing.
+  // A copy from an earlier operation is still running. It is awaited, because a new one would start from nothing.
   if (copyInto(ctx, name)) return;
   if (isStoppedByHost(ctx, name)) return fail(ctx, plan, STOPPED_BY_HOST);
   const started = resultOf(ctx, name, { kind: "start", op });
@@ -211,7 +225,7 @@ function verify(
   const isReplaying = state === "starting" && !isStartStuck(ctx, name, started);
   if (state !== "running" && !isReplaying && isGivenUp) {
     const isHopeless = (ctx.live.rejoins[name]?.attempts ?? 0) >= MAX_STARTS && started.code !== START_REFUSED;
-    // A full disk keeps a sound server from starting too.
+    // A full disk also keeps an intact server from starting, and a clone would not fix that.
     const mayCopy = state === "stopped" && !isRebuilt && !lacksSpace(ctx, name);
     if (isHopeless && mayCopy && isAutoRebuilding(ctx) && copyInstead(ctx, plan)) return;
     return fail(ctx, plan, { code: "server-does-not-start", detail: `${started.code} ${started.detail}`.trim() });
@@ -223,17 +237,19 @@ function verify(
   if (endOf(ctx, primary) === null) return awaitPosition(ctx, plan, { of: primary, waited });
   // A damaged member is rebuilt as it is: it has no server that could report a position.
   if (server.isDamaged) return isRebuilt ? fail(ctx, plan, NOT_REBUILT) : beginRebuild(ctx, plan, primary);
-  // PostgreSQL knows where its WAL ends only when it has replayed it.
+  // PostgreSQL knows where its WAL ends only after replaying it, so a delayed replica has no position until its delay
+  // is over.
   if (plan.restart && !server.position && awaitsDelay(ctx, name)) return leaveDelayed(ctx, plan);
   if (!isInRecovery(server.report)) return;
   if (!server.position) return awaitPosition(ctx, plan, { of: name, waited });
-  // Otherwise writes that have changed no data would be reported as lost.
+  // The agent gets time to inspect the member's own transactions. Otherwise transactions that changed no data would be
+  // reported as lost.
   if (isErrantUnread(ctx, name) && waited < READ_ERRANT_MS) return;
   if (isOwnWriteUnknown(ctx, name) && waited < READ_OWN_WRITES_MS) return;
   emit(ctx, { kind: "recovery-verified", op, member: name }, op);
   const isDiverged = hasDiverged(ctx, name);
   if (!isDiverged && !mustBeRebuilt(ctx, name)) return beginFollowing(ctx, plan, { primary, isRebuilt });
-  // A restart gives up no data.
+  // A restart never discards data, so it does not rebuild.
   if (plan.restart) return fail(ctx, plan, CANNOT_FOLLOW);
   if (isDiverged && ctx.durable.operation?.requestedBy === "automatic" && !isAutoRebuilding(ctx))
     return fail(ctx, plan, NEEDS_OPERATOR);
@@ -242,7 +258,10 @@ function verify(
   if (!copyInstead(ctx, plan)) fail(ctx, plan, isDiverged ? NOT_REBUILT : LOG_REMOVED);
 }
 
-/** PostgreSQL finds its position by replaying. A running MariaDB or MySQL server without one has a problem that no wait ends. */
+/**
+ * Fails the recovery if a running MariaDB or MySQL server reports no position, because waiting does not fix that.
+ * PostgreSQL is waited for, since it finds its position by replaying.
+ */
 function awaitPosition(ctx: StepContext, plan: RecoverPlan, { of, waited }: { of: MemberName; waited: number }): void {
   const server = ctx.live.hosts[of]?.poll.server;
   if (!server || server.engine === "postgres" || server.report.state !== "running" || waited < TIMEOUT_MS) return;
@@ -250,7 +269,10 @@ function awaitPosition(ctx: StepContext, plan: RecoverPlan, { of, waited }: { of
   fail(ctx, plan, { code: "does-not-stream", detail });
 }
 
-/** PostgreSQL's agent waits while the replay advances, so its `not-ready` says that it hangs. Older ones had a fixed time. */
+/**
+ * A PostgreSQL agent waits for as long as the replay advances, so its `not-ready` means that the start hangs. Older
+ * agents gave up after a fixed time, which proves nothing.
+ */
 function isStartStuck({ live }: StepContext, name: MemberName, started: CommandResult | null): boolean {
   const poll = live.hosts[name]?.poll;
   return hasCode(started, "not-ready") && poll?.server?.engine === "postgres" && !isOldAgent(poll);
@@ -261,7 +283,7 @@ const FORKED = {
   detail: "two agents report as this member: shut one of them down, then recover it with --force",
 } as const;
 const NOT_REBUILT = { code: "rebuild-failed", detail: "its log still differs from the primary's" } as const;
-/** Without `autoRebuild` an automatic recovery gives up no writes: only an operator may decide that. */
+/** Without `autoRebuild`, an automatic recovery discards no writes. Only an operator may decide that. */
 const NEEDS_OPERATOR = {
   code: "rebuild-refused",
   detail:
@@ -282,7 +304,10 @@ export const CANNOT_RESTORE =
   "its `agent.toml` names no tool that restores a backup: docs/operate/backups.md shows how";
 const CANCELLED = { code: "cancelled", detail: "" } as const;
 
-/** Spec: RECOVER-1 */
+/**
+ * Begins to rebuild a member from the point where its log forks from the primary's. The writes beyond the fork are
+ * recorded as lost first, so that they are never discarded silently. Spec: RECOVER-1
+ */
 function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName): void {
   const { op, member: name } = plan;
   const server = ctx.live.hosts[name]?.poll.server;
@@ -298,7 +323,7 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
       "its log has nothing in common with the primary's: provision it, which replaces its data directory with a clone";
     return fail(ctx, plan, { code: "rebuild-refused", detail, agentCode: NEEDS_CLONE });
   }
-  // What somebody wrote on a replica is not part of its position.
+  // Errant transactions that somebody wrote on a replica are not part of its position, so they are counted separately.
   const amount = amountOf(own, errantOf(ctx, name)?.count ?? logBeyond(own, fork));
   noteLostWrites(ctx, name, amount);
   emit(ctx, { kind: "recovery-rebuilding", op, member: name, fork, end: own.lsn, ...amount }, op);
@@ -313,9 +338,8 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
 }
 
 /**
- * Continues a recovery with a copy of the primary, as `provision` would make it. The old data directory is kept
- * whole, so its log need not be readable. False if that is not allowed.
- * Spec: RECOVER-5, REBUILD-1
+ * Continues a recovery with a clone of the primary, as `provision` would. The old data directory is kept complete, so
+ * its log need not be readable. Returns false if a clone is not allowed. Spec: RECOVER-5, REBUILD-1
  */
 function copyInstead(ctx: StepContext, plan: RecoverPlan): boolean {
   const { op, member: name } = plan;
@@ -329,7 +353,10 @@ function copyInstead(ctx: StepContext, plan: RecoverPlan): boolean {
   return true;
 }
 
-/** A second clone would end like the first. An empty data directory may only be a disk that is not mounted. Spec: RECOVER-5 */
+/**
+ * Whether this recovery may clone the member. A second clone would end like the first. An empty data directory may only
+ * be a disk that is not mounted. Cloning the last replica that acknowledges would make commits hang. Spec: RECOVER-5
+ */
 function mayClone(ctx: StepContext, { member: name, restart: isRestart, cloned }: RecoverPlan): boolean {
   if (isRestart || cloned === name) return false;
   if (ctx.durable.operation?.requestedBy === "automatic")
@@ -338,7 +365,10 @@ function mayClone(ctx: StepContext, { member: name, restart: isRestart, cloned }
   return host?.method === "clone" && host.hasData && !isLastAcknowledger(ctx, name);
 }
 
-/** Takes the last step of the ladder, or ends the recovery with what would allow that step. */
+/**
+ * Takes the last step of the ladder, a clone. If the host forbids that, the recovery fails with advice on how to allow
+ * it.
+ */
 function cloneOrFail(ctx: StepContext, plan: RecoverPlan, why: string): void {
   if (copyInstead(ctx, plan)) return;
   const isForbidden = plan.cloned !== plan.member && ctx.live.hosts[plan.member]?.poll.rebuild?.method !== "clone";
@@ -347,8 +377,9 @@ function cloneOrFail(ctx: StepContext, plan: RecoverPlan, why: string): void {
 }
 
 /**
- * The first position after which a member's log differs from the primary's. A server that was opened by hand may share
- * only the number of its last timeline with the primary. Then that whole timeline differs, as far as its log is kept.
+ * The position after which a member's log differs from the primary's. A server that was promoted by hand may have a
+ * last timeline that shares only its number with the primary's. Then that whole timeline differs, provided that its log
+ * still exists.
  */
 function forkOf(
   { wroteOutsideReign, health: { logStart } }: MemberServerReport,
@@ -366,8 +397,8 @@ function forkOf(
 const SMALLEST_SEGMENT = 1_048_576n;
 
 /**
- * Agents save the log from the segment that holds the fork. If the log ends at the fork, and the fork is a segment
- * boundary, no segment holds the fork. Then the last byte before it stands for it.
+ * Agents save the log starting with the segment that contains the fork. If the log ends at the fork, and the fork is a
+ * segment boundary, no such segment exists. The byte before the fork is used then.
  */
 function withinLog(fork: LogPoint, end: LogPoint): LogPoint {
   const bytes = lsnBytes(fork.lsn);
@@ -375,13 +406,13 @@ function withinLog(fork: LogPoint, end: LogPoint): LogPoint {
   return isEnd && bytes % SMALLEST_SEGMENT === 0n ? { ...fork, lsn: lsnOf(bytes - 1n) } : fork;
 }
 
-/** Gives a member up whose agent was silent for too long while it carried out a command. */
+/** Fails the recovery of a member whose agent has been silent for too long during a command. */
 function awaitAgent(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const silentMs = Math.min(waited, ctx.live.at - (ctx.live.hosts[plan.member]?.handledAt ?? 0));
   if (silentMs >= TIMEOUT_MS) fail(ctx, plan, SILENT);
 }
 
-/** Spec: PROVISION-1 */
+/** The step `provisioning`: waits for the copy or the restore, and then verifies the member again. Spec: PROVISION-1 */
 function provision(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const { op, member: name } = plan;
   const poll = ctx.live.hosts[name]?.poll;
@@ -402,7 +433,10 @@ function provision(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   fail(ctx, plan, { code: isDamaged ? "rebuild-failed" : "provision-failed", detail });
 }
 
-/** Spec: RESTART-1 */
+/**
+ * The step `restarting`: waits for the restart, and then verifies the member, which must catch up again.
+ * Spec: RESTART-1
+ */
 function restart(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const result = resultOf(ctx, plan.member, { kind: "restart", op: plan.op });
   if (!isOver(result)) return awaitAgent(ctx, plan, waited);
@@ -411,9 +445,8 @@ function restart(ctx: StepContext, plan: RecoverPlan, waited: number): void {
 }
 
 /**
- * Cancels a recovery, a provision or a restart. A copy under way is ended first, and a restart is waited for. What else was begun is not undone: the
- * member is started, and follows, as its state and the policy say.
- * Spec: CANCEL-1
+ * Cancels a recovery, a provision or a restart. A running copy is ended first, and a restart is waited for. Other steps
+ * are not undone: the member is started, and follows, as its state and the policy say. Spec: CANCEL-1
  */
 export function cancelRecovery(ctx: StepContext, plan: RecoverPlan): void {
   const { kind } = plan.step;
@@ -425,7 +458,7 @@ export function cancelRecovery(ctx: StepContext, plan: RecoverPlan): void {
   fail(ctx, rest, CANCELLED);
 }
 
-/** A restart can outlive its operation, like a copy. A later command then waits behind it on the host. */
+/** A restart can outlive its operation, like a copy. A later command is then queued behind it on the host. */
 function mayBeRestarting(ctx: StepContext, name: MemberName): boolean {
   const command = ctx.durable.commands[name];
   if (command?.kind === "restart") return !isOver(resultOf(ctx, name, command));
@@ -433,7 +466,10 @@ function mayBeRestarting(ctx: StepContext, name: MemberName): boolean {
   return results.some(({ id, outcome }) => outcome === "accepted" && id.endsWith(".restart"));
 }
 
-/** `pg_rewind` cannot be interrupted. After a while it is left to itself. */
+/**
+ * Waits for the agent to confirm the cancellation. `pg_rewind` cannot be interrupted, so after the timeout the member
+ * is reported as unconfirmed and left to finish.
+ */
 function awaitCancelled(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const result = resultOf(ctx, plan.member, { kind: "cancel", op: plan.op });
   if (!isOver(result) && waited < TIMEOUT_MS) return;
@@ -463,7 +499,10 @@ function rebuild(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   });
 }
 
-/** Refusals of an agent that may not clone. No `pg_rewind` brings back log that the primary has removed. */
+/**
+ * The refusals of an agent that is not allowed to clone. Only a clone helps, because `pg_rewind` cannot bring back log
+ * that the primary has removed.
+ */
 const ONLY_A_CLONE = ["rebuild-not-allowed", "rewind-not-possible"] as const;
 const CLONE_IT = `set rebuild = "clone" in /etc/interrex/agent.toml there and restart its agent, or clone the primary into its data directory; then recover it again`;
 
@@ -515,7 +554,10 @@ function follow(
   fail(ctx, plan, isHeard(ctx, name) ? whyNotFollowing(ctx, plan, primary) : SILENT);
 }
 
-/** A delay can last for hours, in which no switch could begin. A restart waits only for a short one. Spec: RESTART-1 */
+/**
+ * Moves on from a delayed replica after the timeout. Its delay can last for hours, and no switch could begin while the
+ * restart waits. Spec: RESTART-1
+ */
 function leaveDelayed(ctx: StepContext, plan: RecoverPlan): void {
   const { op, member: name } = plan;
   if (ctx.live.at - ctx.live.stepAt < TIMEOUT_MS) return;
@@ -525,7 +567,9 @@ function leaveDelayed(ctx: StepContext, plan: RecoverPlan): void {
   next(ctx, plan, "");
 }
 
-/** Whether the cause of a member's standstill is in its own data, and not in the network, a login or its disk. */
+/**
+ * Whether a member is stalled by its own data, which a clone would fix, and not by the network, a login or its disk.
+ */
 function isBeyondStreaming(ctx: StepContext, name: MemberName): boolean {
   if (!isHeard(ctx, name) || isShortOfSpace(ctx, name)) return false;
   return hasLostLog(ctx, name) || hasReplayFailed(ctx, name);
@@ -544,9 +588,8 @@ export function hasReplayFailed(state: ClusterState, name: MemberName): boolean 
 }
 
 /**
- * What this recovery's own `follow` has run into, if only other data can help; else null. An error from before that command
- * does not count, because an operator may have removed its cause.
- * Spec: RECOVER-5
+ * Returns the error that this recovery's own `follow` has hit, if only a new copy can fix it; otherwise null. An error
+ * from before that command does not count, because an operator may have removed its cause. Spec: RECOVER-5
  */
 function defectFoundByFollowing(ctx: StepContext, { op, member: name }: RecoverPlan): string | null {
   const result = resultOf(ctx, name, { kind: "follow", op });
@@ -557,13 +600,13 @@ function defectFoundByFollowing(ctx: StepContext, { op, member: name }: RecoverP
   return hasCode(result, "relay-log-not-found") ? result.detail : null;
 }
 
-/** Whether no stream can bring a member back. A slow archive gets time to deliver the missing log. */
+/** Whether streaming cannot bring a member back. A slow archive first gets time to deliver the missing log. */
 function mustBeRebuilt(ctx: StepContext, name: MemberName): boolean {
   const stillMs = Math.min(ctx.durable.settings.silentMs, TIMEOUT_MS / 2);
   return hasDiverged(ctx, name) || lacksRemovedLog(ctx, name, stillMs);
 }
 
-/** Spec: RECOVER-4 */
+/** Explains why a member has not caught up, preferably with what its agent has reported. Spec: RECOVER-4 */
 function whyNotFollowing(ctx: StepContext, { op, member: name }: RecoverPlan, primary: MemberName): Failure {
   const result = resultOf(ctx, name, { kind: "follow", op });
   const reported = troublesOf(ctx, name) || (result?.outcome === "failed" ? result.detail : "");
@@ -580,21 +623,24 @@ function whyNotFollowing(ctx: StepContext, { op, member: name }: RecoverPlan, pr
   };
 }
 
-/** The problems that a member's agent reports about its server. Settings that wait for a restart do no harm. */
+/**
+ * Describes the problems that a member's agent reports. A pending restart and a failed hook are left out, because they
+ * cannot cause a recovery to fail.
+ */
 function troublesOf(ctx: StepContext, name: MemberName): string {
   const troubles = ctx.live.hosts[name]?.poll.server?.health.troubles ?? [];
   const harmful = troubles.filter(({ code }) => code !== "restart-pending" && code !== "hook-failed");
   return harmful.map(({ detail }) => detail).join("; ");
 }
 
-/** Ends the recovery of one member, whose state then says why it stays out, and continues with the next. */
+/** Fails the recovery of one member, sets its state to say why, and continues with the next member. */
 function fail(ctx: StepContext, plan: RecoverPlan, failure: Failure & { agentCode?: string }): void {
   const { op, member: name } = plan;
   emit(ctx, { kind: "recovery-failed", op, member: name, ...failure }, op);
   const { code } = failure;
   const { state } = member(ctx, name);
   const primary = livingPrimary(ctx);
-  // A slow replica has not failed: it replicates, and serves readers when its data is fresh enough.
+  // A replica that is only slow has not failed. It replicates, and serves readers when its data is fresh enough.
   const isDamaged = ctx.live.hosts[name]?.poll.server?.isDamaged === true;
   if (state === "offline" && !isDamaged && primary !== null && isReplicating(ctx, name, primary)) {
     setState(ctx, name, "online", { kind: "none" });
@@ -602,12 +648,12 @@ function fail(ctx: StepContext, plan: RecoverPlan, failure: Failure & { agentCod
     const reason = reasonToStayOut(ctx, name);
     if (reason !== null) setState(ctx, name, "failed", reason);
   }
-  // What keeps one server from coming back after a restart may keep the next one, too.
+  // A rolling restart stops here, because whatever keeps this server from coming back may affect the next one too.
   const waiting = plan.restart ? [] : plan.waiting;
   next(ctx, { ...plan, waiting, failed: [...plan.failed, name] }, code);
 }
 
-/** Why a member stays out; null if its state already says so. */
+/** The reason for marking a member FAILED; null if its present state already explains it. */
 function reasonToStayOut(ctx: StepContext, name: MemberName): StateReason | null {
   const { state } = member(ctx, name);
   if (ctx.live.hosts[name]?.poll.server?.isDamaged === true) return { kind: "needs-provision" };
@@ -633,7 +679,10 @@ function next(ctx: StepContext, plan: RecoverPlan, code: RecoverFailure | ""): v
   endPlan(ctx, failed.length === 0 ? "" : code === "" ? "some-not-recovered" : code);
 }
 
-/** A switch stops the primary's server in good order, and starts it again as a replica. Spec: RESTART-2 */
+/**
+ * Restarts the primary by a switch, which shuts its server down cleanly and starts it again as a replica.
+ * Spec: RESTART-2
+ */
 function restartPrimary(ctx: StepContext, { op, recovered }: RecoverPlan): void {
   const primary = livingPrimary(ctx);
   // With `--pending` only replicas in other sites may have been restarted.

@@ -1,6 +1,6 @@
 /**
- * Recoveries without an operator, if the dataservice allows them (`autoRejoin`). A failed member that is whole comes
- * back as a replica. One that holds writes which the primary lacks stays out until an operator decides, unless
+ * Starts recoveries without an operator, if the dataservice allows that (`autoRejoin`). A failed member with intact
+ * data comes back as a replica. A member with writes that the primary lacks stays out until an operator decides, unless
  * `autoRebuild` is set.
  */
 import type { RebuildObstacle } from "../../../domain/auto-rebuild.ts";
@@ -17,12 +17,12 @@ import { heardAt } from "../silence.ts";
 import type { ClusterState, MemberRecord, RecoverPlan } from "../state.ts";
 import { type StepContext, beginOperation, endPlan, isRecoveringAutomatically, nextOp, setPlan } from "../context.ts";
 
-/** The pause after an automatic recovery. It doubles each time, up to the last. */
+/** The pause after an automatic recovery. It doubles with each attempt, up to `LAST_PAUSE_MS`. */
 const FIRST_PAUSE_MS = 10_000;
 const LAST_PAUSE_MS = 3_600_000;
 /** The longest pause while too few replicas are ONLINE for synchronous commits. */
 const URGENT_PAUSE_MS = 60_000;
-/** A member that has been ONLINE for this long begins with the first pause again. */
+/** Once a member has been ONLINE for this long, its backoff is reset. */
 const FORGET_MS = 60_000;
 /** How long an automatic recovery may keep other members waiting. */
 const TURN_MS = 60_000;
@@ -46,7 +46,7 @@ export function considerRejoin(ctx: StepContext): void {
   if (!(autoRejoin || autoRebuild) || policy !== "automatic" || operation !== null) return;
   if (phase.kind !== "reigning" || !phase.opened || phase.isSuspected) return;
   const due = membersDue(ctx);
-  // One that needs no copy is back sooner.
+  // A member that needs no rebuild goes first, because it is back sooner.
   const next = due.find((record) => rebuildNeeded(ctx, record.name) === null) ?? due[0];
   if (!next) return;
   const { name } = next;
@@ -68,7 +68,10 @@ export function considerRejoin(ctx: StepContext): void {
   beginMember(ctx, plan);
 }
 
-/** Spec: REBUILD-6 */
+/**
+ * Sets the backoff before a member's next automatic recovery, so that one that keeps failing is not retried in a loop.
+ * The backoff stays short while synchronous commits lack replicas. Spec: REBUILD-6
+ */
 function beginPause(ctx: StepContext, name: MemberName, attempts: number): void {
   const { epoch, durability, syncPolicy, members } = ctx.durable;
   const replicas = Object.keys(members).filter((each) => isOnline(ctx, each)).length - 1;
@@ -78,15 +81,15 @@ function beginPause(ctx: StepContext, name: MemberName, attempts: number): void 
 }
 
 /**
- * Moves the pause of an automatic recovery along, so that it counts from the end. Ends the recovery, and returns true, if it keeps a
- * member waiting that cannot return without one. A copy continues.
- * Spec: REBUILD-6
+ * Renews the backoff during an automatic recovery, so that it counts from the recovery's end. Ends the recovery, and
+ * returns true, if it has had its turn and another member cannot return without a recovery of its own. A running copy
+ * continues. Spec: REBUILD-6
  */
 export function yieldToOthers(ctx: StepContext, { member: name, step }: RecoverPlan): boolean {
   if (!isRecoveringAutomatically(ctx) || step.kind === "cancelling") return false;
   beginPause(ctx, name, ctx.live.rejoins[name]?.attempts ?? 1);
   if (ctx.live.at - ctx.live.planAt < TURN_MS || !ctx.durable.settings.autoRebuild) return false;
-  // Until the agent has accepted it, nothing would keep a second copy from beginning.
+  // Until the agent has accepted the rebuild, nothing would keep a second copy from starting.
   if ("automatic" in step && copyInto(ctx, name) === null) return false;
   const isWaiting = membersDue(ctx).some(
     (other) => other.state === "shunned" || rebuildNeeded(ctx, other.name) !== null,
@@ -96,8 +99,8 @@ export function yieldToOthers(ctx: StepContext, { member: name, step }: RecoverP
 }
 
 /**
- * An operator has cancelled a member's recovery. None begins by itself for as long as after many that have failed, unless
- * the member has been ONLINE since.
+ * Called when an operator has cancelled a member's recovery. No automatic recovery begins for the longest backoff,
+ * unless the member has been ONLINE in between.
  */
 export function postponeRejoin(ctx: StepContext, name: MemberName): void {
   const attempts = ctx.live.rejoins[name]?.attempts ?? 0;
@@ -110,7 +113,10 @@ export function postponeRejoin(ctx: StepContext, name: MemberName): void {
   ctx.live = { ...ctx.live, rejoins: { ...ctx.live.rejoins, [name]: postponed } };
 }
 
-/** What failed with one primary may succeed with the next. */
+/**
+ * Resets the backoff of members that are back. A new epoch resets it too, because a recovery that failed with one
+ * primary may succeed with the next.
+ */
 function forgetAttempts(ctx: StepContext): void {
   for (const [name, { epoch, isCancelled }] of Object.entries(ctx.live.rejoins)) {
     const isBack = isOnline(ctx, name);
@@ -121,12 +127,15 @@ function forgetAttempts(ctx: StepContext): void {
   }
 }
 
-/** Ends an automatic recovery in favour of an operator's command. It is started again later. A copy continues. */
+/**
+ * Ends an automatic recovery so that an operator's command can run. The recovery starts again later, and a running copy
+ * continues.
+ */
 export function giveWay(ctx: StepContext): void {
   if (isRecoveringAutomatically(ctx)) endPlan(ctx, "operator-went-first");
 }
 
-/** Whether an operator has decided that a member stays out. Spec: REBUILD-1 */
+/** Whether an operator has decided that a member stays out. No automatic recovery may undo that. Spec: REBUILD-1 */
 export function isKeptOut(record: MemberRecord): boolean {
   return isSetByOperator(record.reason) || record.isKeptOut === true || record.replicator !== undefined;
 }
@@ -136,7 +145,9 @@ export function pauseLeftMs({ live }: ClusterState, name: MemberName): number {
   return Math.max(0, (live.rejoins[name]?.notBefore ?? 0) - live.at);
 }
 
-/** With `autoRebuild`: why a member's recovery would end without the rebuild that it needs. */
+/**
+ * With `autoRebuild`: returns why a member would not get the rebuild that it needs, or null if no such reason is known.
+ */
 export function knownObstacle(state: ClusterState, name: MemberName): RebuildObstacle | null {
   const needed = isUnread(state, name) ? null : rebuildNeeded(state, name);
   return needed && rebuildObstacle(state, name, needed);
@@ -150,12 +161,12 @@ function membersDue(ctx: StepContext): MemberRecord[] {
 
 function mayRejoin(ctx: StepContext, record: MemberRecord): boolean {
   const { name, state, reason } = record;
-  // It returns by itself, and a recovery would cut its readers.
+  // Such a member returns by itself, and a recovery would disconnect its readers.
   if (record.isMissedInOutage) return false;
   if (state === "online" || isKeptOut(record) || pauseLeftMs(ctx, name) > 0) return false;
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server || !isHeard(ctx, name) || hasDuplicateAgent(ctx, name) || isStoppedByHost(ctx, name)) return false;
-  // A synchronous failover can end while a lost host still counts as heard.
+  // A synchronous failover can end while the lost host still counts as reporting, so a more recent poll is required.
   if (ctx.live.at - heardAt(ctx, name) >= ctx.durable.settings.suspicionMs) return false;
   if (state === "offline" && !server.isDamaged) return false;
   if (ctx.durable.settings.autoRebuild)
@@ -165,7 +176,7 @@ function mayRejoin(ctx: StepContext, record: MemberRecord): boolean {
   return (isUnread(ctx, name) || canFollow) && !hasLostLog(ctx, name);
 }
 
-/** Some stopped servers must run before it is known what their log holds. The recovery finds that out first. */
+/** Whether a stopped server must be started before the end of its log is known. The recovery does that first. */
 function isUnread({ live }: ClusterState, name: MemberName): boolean {
   const server = live.hosts[name]?.poll.server;
   return server?.report.state === "stopped" && !server.isWhole && server.shutdownLsn === null && !server.isDamaged;

@@ -47,14 +47,20 @@ import { unloggedOf } from "../unlogged.ts";
 import { askForProfiles } from "../profiles.ts";
 import { hasTargetStopped, judgeTarget, soundest } from "./alike-target.ts";
 
-/** How long connections that were let in just before the hold have for their first bytes. */
+/** How long connections that were admitted just before the hold get to send their startup packets. */
 const SETTLE_MS = 30;
-/** How long the target may be between two streams, as when it changes to its own account. It tries again after a second. */
+/**
+ * How long the target may be without a stream while it reconnects, as when it changes to its own account. It retries
+ * after a second.
+ */
 const TARGET_RECONNECT_MS = 1_500;
 /** How long the switch waits for the old primary to stream, before it completes without it. */
 const RETURN_MS = 30_000;
 
-/** Continues a switch as far as the members' reports allow. The reign continues until the stop. Spec: SWITCH-1 */
+/**
+ * Advances a switch as far as the members' reports allow. The reign continues until the step `stopping`, so a failure
+ * before that step only has to let clients in again. Spec: SWITCH-1
+ */
 export function advanceSwitch(ctx: StepContext, plan: SwitchPlan): void {
   const { step } = plan;
   if (step.kind === "settling") noteSavedSessions(ctx);
@@ -105,7 +111,10 @@ export function canSwitchTo(state: ClusterState, name: MemberName, primary: Memb
   return isPossibleSuccessor(state, name) && streamsFrom(state, name, primary) && !isStoppedByHost(state, name);
 }
 
-/** The one of these replicas that can take over soonest: of those with the mildest defects, it has applied most. Null if none can take over. */
+/**
+ * Picks the replica that can take over soonest: of those with the mildest defects, the one that has applied most.
+ * Returns null if none can take over.
+ */
 export function bestTarget(state: ClusterState, names: readonly MemberName[], primary: MemberName): MemberName | null {
   const fit = names.filter((name) => canSwitchTo(state, name, primary) && unloggedOf(state, name) === 0);
   return mostApplied(state, soundest(state, nearestTargets(state, fit), primary));
@@ -120,7 +129,7 @@ function mostApplied(state: ClusterState, names: readonly MemberName[]): MemberN
   return best;
 }
 
-/** When a switch must be checked even if no poll arrives, in `at`. */
+/** When a switch must be checked even if no poll arrives, on the coordinator's clock (`live.at`). */
 export function switchDeadlines(state: ClusterState, { step, noKill }: SwitchPlan): number[] {
   const { durable, live } = state;
   const { catchUpMs, drainMs, flushMs, switchMs } = durable.settings;
@@ -146,13 +155,16 @@ export function switchDeadlines(state: ClusterState, { step, noKill }: SwitchPla
   }
 }
 
-/** Whether connectors let new connections wait at this step. */
+/** Whether connectors make new connections wait at this step. */
 export function isHolding(step: SwitchStep): boolean {
   if (step.kind === "undoing") return step.isOpen !== true;
   return step.kind !== "preparing" && step.kind !== "returning";
 }
 
-/** How long the primary may block sessions before the block ends by itself. All steps up to the stop must fit in. */
+/**
+ * How long the primary's session block lasts before it ends by itself. All steps up to the stop must fit into it.
+ * Without an end, a coordinator that vanishes during a switch would lock clients out.
+ */
 export function blockForMs({ drainMs, flushMs }: ClusterState["durable"]["settings"]): number {
   return drainMs + 2 * flushMs;
 }
@@ -162,7 +174,10 @@ export function isUndoable({ kind }: SwitchStep): boolean {
   return kind !== "stopping" && kind !== "returning" && kind !== "undoing";
 }
 
-/** Begins to undo a switch before the stop, when nothing can be lost. Spec: SWITCH-1 */
+/**
+ * Begins to undo a switch. Only called before the stop, while the reign continues and nothing can be lost.
+ * Spec: SWITCH-1
+ */
 export function rollBack(ctx: StepContext, plan: SwitchPlan, code: SwitchFailure): void {
   const { op, primary, step } = plan;
   emit(ctx, { kind: "switch-rolled-back", op, member: primary, step: step.kind, code }, op);
@@ -171,9 +186,8 @@ export function rollBack(ctx: StepContext, plan: SwitchPlan, code: SwitchFailure
 }
 
 /**
- * Ends an undone switch once the session block is lifted, and the primary was probed again. Without such a report the
- * block has ended by itself in time, and no primary is said to serve.
- * Spec: SWITCH-9
+ * Ends an undone switch once the session block is lifted and the primary has been probed again. Without such a report
+ * it waits until the block has expired, and does not claim that any primary serves. Spec: SWITCH-9
  */
 function awaitUnblocked(
   ctx: StepContext,
@@ -191,16 +205,17 @@ function awaitUnblocked(
   endPlan(ctx, code, isSeen ? servingPrimary(ctx, plan, code) : null);
 }
 
-/** Whether the target cannot take over. One that a new instance of the coordinator has not heard yet is not lost. */
+/** Whether the target cannot take over. A target that a new coordinator instance has not heard yet is not lost. */
 function isTargetLost(ctx: StepContext, { primary, target }: SwitchPlan): boolean {
   const host = ctx.live.hosts[target];
   if (!isOnline(ctx, target) || isStoppedByHost(ctx, target)) return true;
   if (host === undefined) return false;
   if (!isHeard(ctx, target)) return true;
-  // The primary is not stopped before the target is seen to stream again.
+  // A missed probe is tolerated. That is safe, because the primary is not stopped until the target is seen to stream
+  // again.
   if (isSlowToAnswer(ctx, target)) return false;
   const receiver = host.poll.server?.receiver;
-  // MariaDB and MySQL have no receiver while their agent gives it another account.
+  // MariaDB and MySQL have no receiver while their agent changes the replication account.
   const isTrying = receiver?.state === "none" || (receiver?.state === "ended" && receiver.upstream === primary);
   const isReconnecting = isTrying && isInRecovery(host.poll.server?.report) && host.stalledAt !== null;
   if (isReconnecting) return ctx.live.at - (host.stalledAt ?? 0) >= TARGET_RECONNECT_MS;
@@ -208,7 +223,7 @@ function isTargetLost(ctx: StepContext, { primary, target }: SwitchPlan): boolea
 }
 
 function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
-  // Spec: REACH-3
+  // If no member can connect to the target, no replica could follow it after its promotion. Spec: REACH-3
   const reach = reachVerdict(ctx, plan.target);
   if (reach === "unreached") return rollBack(ctx, plan, "target-unreachable");
   if (!isTargetAlike(ctx, plan)) return;
@@ -217,21 +232,26 @@ function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   if (verdict === "staged") return;
   if (verdict !== null && verdict !== "ready") return rollBack(ctx, plan, verdict);
   const stage = stageOf(plan.step);
-  // Counted in transactions, a target is near although it has a long one to apply.
+  // Where lag is counted in transactions, a target looks close even with a long transaction left to apply. So after
+  // long transactions it must have applied all of them.
   const isReady = stage?.kind === "applying" ? hasTargetAll(ctx, plan, stage.until) : verdict === "ready";
   if (isReady && reach === "reached" && isTargetNear(ctx, plan)) {
     if (plan.savesIdleSessions || unpreparedHosts(ctx).length === 0) return beginHold(ctx, plan);
-    // A host that stops its server does not wait for ever.
+    // A host that is stopping its server waits only for a limited time.
     const forMs = ctx.durable.settings.switchMs / (isStoppedByHost(ctx, plan.primary) ? 4 : 1);
     return void beginStage(ctx, { ...plan, savesIdleSessions: true }, { kind: "saving-sessions", forMs });
   }
   if (waited >= ctx.durable.settings.catchUpMs + extraWaitMs(plan.step)) rollBack(ctx, plan, "catch-up-timed-out");
 }
 
-/** Sessions that are not saved in time leave during the hold. Spec: KEEP-7 */
+/**
+ * Waits for connectors to save their idle sessions. Sessions that are not saved in time are saved during the hold.
+ * Spec: KEEP-7
+ */
 function awaitSavedSessions(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   if (unpreparedHosts(ctx).length > 0 && waited < extraWaitMs(plan.step)) return;
-  // Otherwise a transaction may have become long meanwhile, and the checkpoint old.
+  // After a longer wait the primary must prepare again, because a transaction may have become long and the checkpoint
+  // old.
   if ((waited < LONG_TRANSACTION_MS || isStoppedByHost(ctx, plan.primary)) && isTargetNear(ctx, plan))
     beginHold(ctx, plan);
   else beginStage(ctx, plan);
@@ -243,7 +263,7 @@ function beginHold(ctx: StepContext, plan: SwitchPlan): void {
   setStep(ctx, { ...plan, ...warnOfSlots(ctx, plan), step: { kind: "holding" } });
 }
 
-/** A primary serves no readers, so connectors cut those on the target that they cannot move. */
+/** A primary serves no readers, so connectors cut the target's readers that they cannot move. */
 function warnOfReaders(ctx: StepContext, { op, target: member }: SwitchPlan): void {
   const count = Object.values(ctx.live.hosts)
     .flatMap(({ poll }) => (isHeard(ctx, poll.host) ? (poll.connector?.forecast?.wouldCut ?? []) : []))
@@ -251,10 +271,13 @@ function warnOfReaders(ctx: StepContext, { op, target: member }: SwitchPlan): vo
   if (count > 0) emit(ctx, { kind: "readers-cut", op, member, count }, op);
 }
 
-/** False while that is not known, and if the switch is undone or gets another target. Spec: ALIKE-3 */
+/**
+ * Checks the target's defects, and returns true if the switch may continue with it. Returns false while profiles are
+ * awaited, and if this check has undone the switch or chosen another target. Spec: ALIKE-3
+ */
 function isTargetAlike(ctx: StepContext, plan: SwitchPlan): boolean {
   const { op, primary, target } = plan;
-  // The operator may have named the site.
+  // Only replicas in the target's site can replace it, because the operator may have named that site.
   const others = Object.keys(ctx.durable.members)
     .filter((name) => name !== primary && siteOf(ctx, name) === siteOf(ctx, target))
     .filter((name) => canSwitchTo(ctx, name, primary) && unloggedOf(ctx, name) === 0);
@@ -268,7 +291,9 @@ function isTargetAlike(ctx: StepContext, plan: SwitchPlan): boolean {
   return verdict.kind === "continue";
 }
 
-/** Only a target that catches up within moments lets clients wait for it. */
+/**
+ * Whether the target can catch up within moments. Clients are held only then, because they wait while it catches up.
+ */
 function isTargetNear(ctx: StepContext, { primary, target }: SwitchPlan): boolean {
   const source = ctx.live.hosts[primary]?.poll.server;
   const server = ctx.live.hosts[target]?.poll.server;
@@ -277,7 +302,10 @@ function isTargetNear(ctx: StepContext, { primary, target }: SwitchPlan): boolea
   return isNear(source.position, reached);
 }
 
-/** Waits until every connector that is heard holds new connections. The others' proof runs out. Spec: SWITCH-2 */
+/**
+ * Waits until every reporting connector holds new connections, so that clients wait instead of getting errors from the
+ * session block. A connector that is not reporting admits nobody once its proof expires. Spec: SWITCH-2
+ */
 function hold(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const open = Object.entries(ctx.live.hosts)
     .filter(([name, { poll }]) => isHeard(ctx, name) && mayLetIn(ctx, name, poll.connector?.state))
@@ -288,7 +316,10 @@ function hold(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   rollBack(ctx, plan, "hold-timed-out");
 }
 
-/** Since its report an operator may have put a connector online again, or a reply may have ended an earlier hold. */
+/**
+ * Whether a connector may still admit clients. Its report can be outdated: an operator may have put it online since, or
+ * a reply may have ended an earlier hold.
+ */
 function mayLetIn(
   { durable, live }: StepContext,
   host: HostName,
@@ -302,7 +333,10 @@ function holdLimitMs({ pollMs, pollTimeoutMs }: ClusterState["durable"]["setting
   return 3 * (pollMs + pollTimeoutMs);
 }
 
-/** Kept sessions leave when their transactions end. The time for which they are waited for is not given again. Spec: KEEP-2 */
+/**
+ * Waits for kept sessions, which leave when their transactions end. That wait is deducted from `drainMs`, so that
+ * clients are not held for it twice. Spec: KEEP-2
+ */
 function settle(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const { drainMs } = ctx.durable.settings;
   if (waited < SETTLE_MS + (areSessionsLeaving(ctx) ? drainMs : 0)) return;
@@ -313,7 +347,10 @@ function settle(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   setStep(ctx, { ...plan, step: { kind: "draining", ...(isKeeping && { usedMs }) } });
 }
 
-/** Spec: SWITCH-3 */
+/**
+ * The step `draining`: waits until the primary has ended all client sessions. Only then is the position final that the
+ * target must reach. Spec: SWITCH-3
+ */
 function drain(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const { op, primary } = plan;
   const result = resultOf(ctx, primary, { kind: "shut", op });
@@ -323,7 +360,8 @@ function drain(ctx: StepContext, plan: SwitchPlan, waited: number): void {
     nameTransactions(ctx, plan, result, { fate: "terminated" });
     emit(ctx, { kind: "sessions-purged", op, member: primary, count: ended }, op);
     emit(ctx, { kind: "transactions-flushing", op, member: primary }, op);
-    // The target's stream has confirmed this to the primary itself, so the target's next poll is not waited for.
+    // The target has confirmed this to the primary over its stream, so there is no need to wait for the target's next
+    // poll.
     if (hasSuccessorAll && isTargetNear(ctx, plan)) return stop(ctx, plan);
     return setStep(ctx, { ...plan, step: { kind: "flushing", until: position } });
   }
@@ -335,12 +373,15 @@ function drain(ctx: StepContext, plan: SwitchPlan, waited: number): void {
     rollBack(ctx, plan, plan.noKill ? "open-transactions" : "drain-failed");
 }
 
-/** Where no transaction is terminated, none needs time to roll back. */
+/** With `noKill` no transaction is terminated, so none needs time to roll back. */
 function drainLimitMs({ drainMs, flushMs }: ClusterState["durable"]["settings"], noKill = false): number {
   return noKill ? Math.max(drainMs, flushMs) : drainMs + flushMs;
 }
 
-/** Spec: SWITCH-3 */
+/**
+ * The step `flushing`: waits until the target has flushed and applied everything. Up to here a slow target costs only a
+ * rollback of the switch; after the stop it would cost a new epoch. Spec: SWITCH-3
+ */
 function flush(ctx: StepContext, plan: SwitchPlan, { until, waited }: { until: Position; waited: number }): void {
   if (hasTargetAll(ctx, plan, until) && streamsFrom(ctx, plan.target, plan.primary)) return stop(ctx, plan);
   if (waited >= ctx.durable.settings.flushMs) rollBack(ctx, plan, "flush-timed-out");
@@ -352,7 +393,7 @@ function hasTargetAll(ctx: StepContext, { target }: SwitchPlan, until: Position)
   return !!server?.position && coversPosition(server.position, until) && isApplied;
 }
 
-/** Stops the primary. From here on, undoing the switch means to open it in a new epoch. */
+/** Stops the primary. From here on, the switch can be undone only by opening the old primary in a new epoch. */
 function stop(ctx: StepContext, plan: SwitchPlan): void {
   const { phase } = ctx.durable;
   if (phase.kind !== "reigning") return;
@@ -360,7 +401,10 @@ function stop(ctx: StepContext, plan: SwitchPlan): void {
   setPhase(ctx, { kind: "deposing", epoch: phase.epoch, primary: plan.primary, op: plan.op, cause: "switch" });
 }
 
-/** Spec: SWITCH-7 */
+/**
+ * The step `returning`: waits until the old primary streams, kept sessions are restored, and clients can commit. After
+ * `RETURN_MS` the switch ends anyway, and fails only if the new primary does not serve. Spec: SWITCH-7
+ */
 function awaitPrior(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const { op, primary, target } = plan;
   const isBack = streamsFrom(ctx, primary, target);
@@ -379,7 +423,7 @@ function awaitPrior(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   endPlan(ctx, "");
 }
 
-/** The time that its server took to start does not count as a replica's standstill. */
+/** Marks the old primary ONLINE. The time that its server took to start must not count as stalled replication. */
 function welcomeBack(ctx: StepContext, name: MemberName): void {
   const replay = ctx.live.hosts[name]?.replay;
   if (replay) setHost(ctx, name, { replay: { ...replay, stillMs: 0 } });
@@ -387,9 +431,8 @@ function welcomeBack(ctx: StepContext, name: MemberName): void {
 }
 
 /**
- * Whether clients can commit on the new primary, as far as its replicas show: enough of them stream to acknowledge, and it is not so that
- * all which try to connect fail.
- * Spec: REACH-3
+ * Whether clients can commit on the new primary, judging by its replicas. Returns false if too few stream to
+ * acknowledge, or if replicas try to connect and none succeeds. Spec: REACH-3
  */
 function canServe(state: ClusterState, target: MemberName): boolean {
   const { members, durability, syncPolicy, syncTold } = state.durable;
@@ -400,7 +443,7 @@ function canServe(state: ClusterState, target: MemberName): boolean {
     return isInRecovery(report) && receiver?.state === "ended" && receiver.upstream === target;
   };
   if (streaming.length === 0 && heard.some((name) => isTrying(name))) return false;
-  // With `degrade` the set shrinks to those that stream.
+  // With `degrade` the sync set shrinks to the replicas that stream, so commits do not hang.
   if (durability !== "sync" || syncPolicy.onLoss === "degrade") return true;
   const { k = 0, members: set = [] } = syncTold[target] ?? {};
   return streaming.filter((name) => set.includes(name)).length >= k;
@@ -417,7 +460,7 @@ export function resultOf(
   return live.hosts[name]?.poll.results.find((result) => result.id === command.id) ?? null;
 }
 
-/** Whether a command has ended, with success or without. */
+/** Whether a command has ended, successfully or not. */
 export function isOver(result: CommandResult | null): result is CommandResult {
   return result !== null && result.outcome !== "accepted";
 }

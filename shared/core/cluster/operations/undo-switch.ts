@@ -1,6 +1,7 @@
 /**
- * The end of a switch that has failed. A poll says nothing about a command that was still on its way, nor about what has
- * happened to its server since. So the undoing waits for the answers to all that was sent, and for a newer probe.
+ * Decides when a failed switch is fully undone. A poll says nothing about a command that was still on its way, nor
+ * about what has happened to the server since. So the undo waits for the results of all commands that were sent, and
+ * for a newer probe.
  */
 import { isStreamOf } from "../../../domain/successor.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -9,11 +10,12 @@ import type { SwitchFailure } from "../events.ts";
 import { counterOf } from "../identity/duplicate-agents.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
 
-/** A commit of the agent's own that has waited for so long does not just meet a busy disk. */
+/** If the agent's own test commit has waited this long, it hangs. A busy disk alone does not take that long. */
 export const HANGING_COMMIT_MS = 1_000;
 
 /**
- * Whether the primary may block sessions: it says so, or it was told to and has not confirmed a `reopen` since.
+ * Whether the primary may be blocking sessions: it reports the block, or it was sent `shut` and has not confirmed a
+ * `reopen` since. A command that is still on its way counts, or clients would be let in just before the block begins.
  * Spec: SWITCH-9
  */
 export function mayBeBlocked({ durable, live }: ClusterState, { primary, op }: SwitchPlan): boolean {
@@ -26,7 +28,10 @@ export function mayBeBlocked({ durable, live }: ClusterState, { primary, op }: S
   return command.kind === "reopen" && !poll?.results.some(({ id, outcome }) => id === command.id && outcome === "done");
 }
 
-/** Whether the primary may still wait for transactions, or terminate them, for a switch. A `reopen` ends that. Spec: CANCEL-1 */
+/**
+ * Whether the primary may still be waiting for transactions, or terminating them, for a switch. A `reopen` ends that.
+ * Spec: CANCEL-1
+ */
 export function mayBePreparing({ durable, live }: ClusterState, primary: MemberName): boolean {
   const command = durable.commands[primary];
   const poll = live.hosts[primary]?.poll;
@@ -40,7 +45,10 @@ export function mayBeAtWork(state: ClusterState, plan: SwitchPlan): boolean {
   return mayBeBlocked(state, plan) || mayBePreparing(state, plan.primary);
 }
 
-/** Whether a member's report rests on a probe that began after the plan's present step. Spec: SWITCH-9 */
+/**
+ * Whether a member's report comes from a probe that began after the plan's present step did. An earlier probe may show
+ * a state that no longer holds. Spec: SWITCH-9
+ */
 export function wasProbedInStep({ live }: ClusterState, name: MemberName): boolean {
   const poll = live.hosts[name]?.poll;
   // Agents of protocol version 1 do not say when they have probed.
@@ -48,7 +56,10 @@ export function wasProbedInStep({ live }: ClusterState, name: MemberName): boole
   return counter !== null && counter > live.stepNonce;
 }
 
-/** The member whose last report says that clients can connect and commit; null if there is none. Spec: SWITCH-9 */
+/**
+ * Returns the primary if its last report shows that clients can connect and commit, and otherwise null. Operators are
+ * told that a primary still serves only if that was observed. Spec: SWITCH-9
+ */
 export function servingPrimary(state: ClusterState, { target }: SwitchPlan, code: SwitchFailure): MemberName | null {
   const primary = livingPrimary(state);
   const server = primary === null ? null : state.live.hosts[primary]?.poll.server;

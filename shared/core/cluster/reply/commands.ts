@@ -1,6 +1,6 @@
 /**
- * The command that each member should get. With every poll its goal is derived again from the phase and the member's
- * report. The command keeps its id until the member has answered, so that the member recognises a repetition.
+ * Decides which command each member gets. With every poll, the member's goal is derived again from the phase and from
+ * its report. The command keeps its id until the member has answered, so that the member recognises a repetition.
  */
 import type { AutomaticRebuild } from "../../../domain/auto-rebuild.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
@@ -48,9 +48,9 @@ import { isAdopting } from "../confirmations.ts";
 const REPEAT_MS = 500;
 /** If a command has ended and its goal is still not met, a new one is given after this long. */
 const RETRY_MS = 2_000;
-/** How long a member with less log than before may read its own log before it is told to stream. */
+/** How long a member with less log than before gets to read its own log before it is told to stream. */
 const READING_MS = 3_000;
-/** The first pause before a stopped server is started again. It doubles each time, up to the last. */
+/** The first pause before a stopped server is started again. It doubles each time, up to `RESTART_LAST_MS`. */
 const RESTART_FIRST_MS = 1_000;
 const RESTART_LAST_MS = 60_000;
 
@@ -60,13 +60,13 @@ const DEADLINES_MS = {
   freeze: 2_000,
   fence: 2_000,
   start: 60_000,
-  // An orderly stop, and a start.
+  // This covers a clean shutdown and a start.
   restart: 120_000,
   cancel: 2_000,
   reopen: 2_000,
 } as const;
 
-/** What agents of protocol version 1 do not know. */
+/** The commands that agents of protocol version 1 do not know. */
 const NEWER: ReadonlySet<Goal["kind"]> = new Set(["provision", "restart", "cancel"]);
 
 type Goal =
@@ -94,7 +94,8 @@ export function commandsFor(ctx: StepContext, poll: Poll): Command[] {
   if (!command || !isDue(ctx, poll, command)) return [];
   setHost(ctx, name, { sent: { id: command.id, at: ctx.live.at } });
   if (command.kind === "start") noteRestart(ctx, name);
-  // Set again with each repetition: an agent that died after its rebuild carries out the repeated command too.
+  // This is set again with each repetition. An agent that died after its rebuild runs the repeated command too, and its
+  // second new incarnation would otherwise be refused.
   if (command.kind === "rebuild" || command.kind === "provision") setIdentity(ctx, name, { rebuildOp: command.op });
   ctx.confirm = true;
   return [withDemotion(ctx, poll, command)];
@@ -105,7 +106,10 @@ export function isPromotion(command: Command): boolean {
   return command.kind === "promote" || command.kind === "adopt";
 }
 
-/** Spec: SWITCH-5 */
+/**
+ * Derives what a member should do next; null if nothing. A plan takes precedence over the phase. Only the fence of a
+ * switch gets time for a clean shutdown; any other fence is immediate. Spec: SWITCH-5
+ */
 function goalOf(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
   const { phase } = ctx.durable;
   const planned = plannedGoal(ctx, name, server);
@@ -127,12 +131,18 @@ function goalOf(ctx: StepContext, name: MemberName, server: MemberServerReport):
   }
 }
 
-/** A switch that has ended while its primary was not heard leaves no work there. Spec: CANCEL-1 */
+/**
+ * A switch may have ended while its primary was silent. Without a `reopen`, that primary would go on waiting for
+ * transactions or terminating them. Spec: CANCEL-1
+ */
 function endOfPreparation(ctx: StepContext, primary: MemberName): Goal | null {
   return ctx.durable.plan?.kind !== "switch" && mayBePreparing(ctx, primary) ? { kind: "reopen" } : null;
 }
 
-/** `systemctl start` starts a server in every policy and state, read-only, as a person could. Spec: SERVICE-3 */
+/**
+ * `systemctl start` starts a server read-only in every policy and state, as a person could by hand. It waits only for a
+ * failover, or the member's own recovery, to end. Spec: SERVICE-3
+ */
 function orderedStart(ctx: StepContext, { host, hostOrder, server }: Poll): Goal | null {
   const { phase, plan } = ctx.durable;
   if (hostOrder !== "start" || server?.report.state !== "stopped" || server.isDamaged) return null;
@@ -140,10 +150,11 @@ function orderedStart(ctx: StepContext, { host, hostOrder, server }: Poll): Goal
   return isSettled && !(plan?.kind === "recover" && plan.member === host) ? restartGoal(ctx, host, true) : null;
 }
 
-/** What the plan requires of a member. */
+/** What the plan (a switch or a recovery) requires of a member. */
 function plannedGoal(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | "wait" | "defer-to-phase" {
   const { plan, phase } = ctx.durable;
-  // Replicas that a suspicion has frozen stay frozen until it is over.
+  // No plan gives commands during a suspicion. It could make a frozen replica follow again, which would then
+  // acknowledge commits while it counts as frozen.
   if (phase.kind !== "reigning" || !phase.opened || phase.isSuspected || !plan) return "defer-to-phase";
   if (plan.kind === "recover")
     return plan.member === name ? (recoveryGoal(ctx, plan, name, server) ?? "wait") : "defer-to-phase";
@@ -166,7 +177,8 @@ function switchGoal(ctx: StepContext, plan: SwitchPlan): Goal | null {
       return { kind: "prepare", ...transactionOrder(step, settings) };
     case "draining":
       if (isOver(resultOf(ctx, primary, { kind: "shut", op }))) return null;
-      // A drain that outlasts the block terminates no transaction, with agents of every version.
+      // With `noKill`, the drain is made longer than the block, so that it never reaches the point of terminating
+      // transactions. This works with agents of every version.
       if (plan.noKill) return { kind: "shut", drainMs: 2 * blockForMs(settings), heir };
       return { kind: "shut", drainMs: Math.max(0, settings.drainMs - (step.usedMs ?? 0)), heir };
     case "undoing":
@@ -215,13 +227,16 @@ function recoveryGoal(ctx: StepContext, plan: RecoverPlan, name: MemberName, ser
   }
 }
 
-/** On MariaDB and MySQL a `follow` starts both threads again, and undoes what somebody has changed about the source. Spec: RECOVER-5 */
+/**
+ * Whether a replication thread of MariaDB or MySQL has stopped. A `follow` starts both threads again, and undoes any
+ * manual change of the source. Spec: RECOVER-5
+ */
 function hasStoppedThread({ engine, receiver, health }: MemberServerReport): boolean {
   const isApplying = !health.troubles.some(({ code }) => code === "replay-failed" || code === "replay-paused");
   return engine !== "postgres" && (receiver.state !== "streaming" || !isApplying);
 }
 
-/** The address from which replicas stream the living primary's log. */
+/** The address from which replicas stream the running primary's log. */
 function livingUpstream(ctx: StepContext): Upstream | null {
   const primary = livingPrimary(ctx);
   return primary === null ? null : upstreamAt(ctx, primary);
@@ -237,16 +252,16 @@ function openingGoal(ctx: StepContext, phase: PhaseOf<"reigning">, { report }: M
   const place = ctx.live.hosts[phase.primary]?.poll.place ?? null;
   if (phase.opened || isGrantedElsewhere(ctx, phase.epoch, place)) return null;
   if (phase.how === "adopt") return { kind: "adopt" };
-  // What a server has after a restart is known when it has started (Spec: OPEN-11).
+  // A restarted server may have less log than it was elected with, and that is known only once it has started (Spec:
+  // OPEN-11).
   if (report.state === "starting") return null;
   return { kind: "promote", proof: phase.proof, timeline: phase.timeline };
 }
 
 /**
- * Only the primary may write. An agent that only observes leaves its server to the owner, with one exception: if a
- * reign of its member was ended without a release, the server is fenced. Until then the operator who asserted that end
- * answers for it (Spec: POLICY-3).
- * Spec: FENCE-3
+ * Fences a writable server, because only the primary may write. An agent that only observes leaves its server to the
+ * owner, with one exception: the server is fenced if a reign of its member was ended without a release. Until that
+ * fence, the operator who asserted the end is responsible for there being only one writer. Spec: POLICY-3, FENCE-3
  */
 function fenceIfWritable(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
   if (server.report.state !== "running" || !server.report.writable) return null;
@@ -263,7 +278,11 @@ function isOwedARelease(ctx: StepContext, name: MemberName): boolean {
   return last > 0 && hasEnded && identity(ctx, name).released < last;
 }
 
-/** Spec: CHOOSE-9, STATE-4 */
+/**
+ * The goal of a member that is not the primary, during a reign: normally to run and to follow the primary. An old
+ * primary, a diverged member and one that an operator has excluded are not told to follow, because they may have writes
+ * that the primary lacks or must stay out. Spec: CHOOSE-9, STATE-4
+ */
 function replicaGoal(
   ctx: StepContext,
   phase: PhaseOf<"reigning">,
@@ -278,7 +297,7 @@ function replicaGoal(
   if (record.replicator !== undefined && isInRecovery(server.report) && phase.opened && !phase.isSuspected)
     return replicatorGoal(ctx, phase, name);
   if (!phase.opened && !isFollowedEarly(ctx, name)) return null;
-  // A shunned replica goes on replicating, but is not repointed to a primary that it never followed.
+  // A shunned replica keeps replicating, but is not repointed to a primary that it never followed.
   if ((record.role === "primary" && phase.opened) || record.state === "shunned" || isSetByOperator(record.reason))
     return null;
   if (server.report.state === "stopped") return mayRestart(ctx, name) ? restartGoal(ctx, name) : null;
@@ -295,8 +314,8 @@ function replicaGoal(
 }
 
 /**
- * What an operator has ordered for a member's replication. A frozen member gives no promise, so the freeze waits until
- * the primary needs none from it.
+ * Carries out an operator's `replicator offline` or `online`. A frozen member gives no promise, so the freeze waits
+ * until the primary no longer needs one from it. Otherwise an outage of the coordinator could stop the primary.
  * Spec: REPLICATOR-1, REPLICATOR-2
  */
 function replicatorGoal(ctx: StepContext, { primary }: PhaseOf<"reigning">, name: MemberName): Goal | null {
@@ -317,9 +336,8 @@ function isStillReading(ctx: StepContext, name: MemberName): boolean {
 }
 
 /**
- * Whether a replica was already repointed to this primary in MAINTENANCE. That is done once per reign: what its
- * operator changes afterwards stays.
- * Spec: CHOOSE-9
+ * Whether a replica was already repointed to this primary in MAINTENANCE. That is done only once per reign, so that
+ * later changes by its operator are not undone. Spec: CHOOSE-9
  */
 function wasToldOnce(ctx: StepContext, name: MemberName, upstream: Upstream): boolean {
   if (ctx.durable.policy !== "maintenance") return false;
@@ -335,7 +353,8 @@ function followsAlready(
   { server, upstream }: { server: MemberServerReport; upstream: Upstream },
 ): boolean {
   const { receiver, health } = server;
-  // A stream from an address that has vanished is reported until the server's own timeout.
+  // A server keeps reporting a stream from a vanished address until its own timeout, so the agent's connection test
+  // counts first.
   if (health.unreached && !sameEndpoint(health.unreached, upstream)) return false;
   if (server.phase === "observing" || (receiver.state !== "streaming" && receiver.state !== "ended")) return false;
   if (receiver.upstream !== upstream.member) return false;
@@ -343,9 +362,8 @@ function followsAlready(
 }
 
 /**
- * Whether a member without a stream tries an old address of its upstream. If its last command was `follow`, that shows
- * the address. Otherwise a stream that stays away for `silentMs` is taken as a sign.
- * Spec: CHOOSE-9
+ * Whether a member without a stream is trying an old address of its upstream. If its last command was `follow`, that
+ * command shows the address. Otherwise this is assumed once the stream has been missing for `silentMs`. Spec: CHOOSE-9
  */
 function triesElsewhere(ctx: StepContext, name: MemberName, upstream: Upstream): boolean {
   const last = ctx.durable.commands[name];
@@ -377,8 +395,8 @@ function electingGoal(
 }
 
 /**
- * Whether one of the old primary's two agents may live on the promise of this member, though it cannot be elected. A
- * freeze ends promises. Spec: ID-10
+ * Whether this member's promise may keep one of the old primary's duplicate agents writing. The member is then frozen
+ * although it cannot be elected, because a freeze ends its promises. Spec: ID-10
  */
 function mayKeepCopy(
   ctx: StepContext,
@@ -389,14 +407,20 @@ function mayKeepCopy(
   return isPromising && hasDuplicateAgent(ctx, deposed) && isInRecovery(server.report);
 }
 
-/** Before any replica is frozen, all ask the old primary's server whether it accepts writes. Spec: UPSTREAM-1 */
+/**
+ * Before any replica is frozen, each asks the old primary's server whether it accepts writes. A copy of the coordinator
+ * may still be extending that lease, and a promotion would then create two writers. Spec: UPSTREAM-1
+ */
 function askingGoal(ctx: StepContext, { deposed, op }: PhaseOf<"collecting">, name: MemberName): Goal | null {
   const upstream = upstreamAt(ctx, deposed);
   if (!upstream || name === deposed || isOver(resultOf(ctx, name, { kind: "ask-upstream", op }))) return null;
   return { kind: "ask-upstream", upstream };
 }
 
-/** Spec: KERNEL-4 */
+/**
+ * Behind a lease firewall, replicas check the primary's server as soon as its lease is over. The check then runs during
+ * the safety margin, and does not delay the failover. Spec: KERNEL-4
+ */
 function earlyQuestion(
   ctx: StepContext,
   { primary }: PhaseOf<"reigning">,
@@ -428,8 +452,8 @@ function catchUpGoal(
 }
 
 /**
- * Without a primary, stopped servers are started: replicas always, a crashed primary only if no other can succeed.
- * Spec: SYNC-1, STATE-4
+ * Starts stopped servers while there is no primary. Replicas are always started, but a crashed primary only if the
+ * failover needs it. Spec: SYNC-1, STATE-4
  */
 function startingGoal(
   ctx: StepContext,
@@ -446,12 +470,15 @@ function startingGoal(
   return restartGoal(ctx, name, isFormer && endsTheWait(ctx, phase));
 }
 
-/** Whether a former primary is started beside replicas: it may hold log that they lack, or open where they failed. */
+/**
+ * Whether an old primary must be started in addition to the replicas. It may have log that they lack, or be able to
+ * open where they have failed.
+ */
 function isFormerNeeded(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant">): boolean {
   if (endsTheWait(ctx, phase)) return true;
   const eligible = eligibleMembers(ctx, phase);
   const winners = eligible.filter((name) => mayWin(ctx, name, phase.kind === "collecting" ? phase : {}));
-  // Those that may win have not caught up from another site in a whole failover's time.
+  // The members that may win have not caught up from another site within a whole `failoverMs`.
   if (
     phase.kind === "collecting" &&
     phase.cause === "retry" &&
@@ -459,13 +486,13 @@ function isFormerNeeded(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant"
     winners.some((name) => catchUpFrom(ctx, phase, name))
   )
     return true;
-  // Its own log also answers for members that cannot be read.
+  // The old primary's own log also replaces a missing read quorum.
   return (
     candidatesOf(ctx, winners, null).every(({ hasFailed }) => hasFailed) || missingQuorums(ctx, eligible).length > 0
   );
 }
 
-/** Whether the failover waits for a former primary, or for log that only that one holds. */
+/** Whether the failover waits for an old primary, or for log that only an old primary has. */
 function endsTheWait(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant">): boolean {
   return phase.kind === "collecting" ? heldBackMs(ctx, phase) > 0 : HOLDS_MORE.has(phase.code);
 }
@@ -476,7 +503,8 @@ const HOLDS_MORE: ReadonlySet<AbortCode> = new Set(["loss-exceeds-limit", "membe
 function isWanted(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant">, name: MemberName): boolean {
   const { plan, policy } = ctx.durable;
   if (phase.kind === "vacant") return phase.welcomed === name && policy === "automatic";
-  // A server that its operator restarts by hand is left alone. One that a command asked for is started here.
+  // A server that its operator restarts by hand is left alone. It is started here only if an operator's command has
+  // asked for it.
   const isAskedFor = phase.cause === "operator-restart" && phase.byOperator;
   if (phase.isForced || isAskedFor) return phase.target === name;
   return phase.cause === "switch-undone" && plan?.kind === "switch" && plan.primary === name;
@@ -491,11 +519,11 @@ function mayRestart({ durable: { policy, plan } }: StepContext, name: MemberName
   return policy === "automatic" || (plan?.kind === "switch" && plan.primary === name);
 }
 
-/** A server that does not start is tried again after growing pauses, even if a failover waits for it. Spec: SWITCH-7 */
+/** A server that does not start is retried after growing pauses, even if a failover waits for it. Spec: SWITCH-7 */
 function restartGoal(ctx: StepContext, name: MemberName, isUrgent = false): Goal | null {
   const { plan } = ctx.durable;
   const restart = ctx.live.restarts[name];
-  // A server that a switch has stopped in good order needs no pause before its start.
+  // A server that a switch has shut down cleanly needs no pause before its start.
   const isStoppedByUs = plan?.kind === "switch" && plan.primary === name;
   const firstWaitMs = isStoppedByUs || isUrgent ? 0 : RESTART_FIRST_MS;
   const first = restart ?? { attempts: 0, notBefore: ctx.live.at + firstWaitMs };
@@ -513,15 +541,18 @@ function setRestart(ctx: StepContext, name: MemberName, restart: { attempts: num
   ctx.live = { ...ctx.live, restarts: { ...ctx.live.restarts, [name]: restart } };
 }
 
-/** The member's present command if it carries this goal, otherwise a new one; null while that must wait. */
+/**
+ * Returns the member's present command if it matches this goal, and otherwise issues a new one. Returns null while a
+ * retry must wait.
+ */
 function commandOf(ctx: StepContext, name: MemberName, goal: Goal): Command | null {
   const known = ctx.durable.commands[name];
   const host = ctx.live.hosts[name];
   if (known && carries(known, goal, ctx, name)) {
     const isEnded = isOver(resultOf(ctx, name, known));
     const sentAt = host?.sent?.id === known.id ? host.sent.at : ctx.live.phaseAt;
-    // A promotion is never given twice: its epoch was attempted, and another attempt needs the next epoch. A member
-    // that refused to be adopted has attempted nothing.
+    // A promotion is never issued twice: its epoch was attempted, and another attempt needs a new epoch. An `adopt` may
+    // be, because a member that has refused it has attempted nothing.
     if (!isEnded || known.kind === "promote") return known;
     const isPaced = goal.kind === "start" && resultOf(ctx, name, known)?.outcome !== "refused";
     if (!isPaced && ctx.live.at - sentAt < RETRY_MS) return null;
@@ -549,7 +580,7 @@ function operationOf(ctx: StepContext, name: MemberName): number {
   const { phase, plan, commands } = ctx.durable;
   const ofPhase = phase.kind === "founding" ? 0 : phase.op;
   const isPlanned = plan?.kind === "recover" ? plan.member === name : plan?.primary === name;
-  // A member that has had its turn refuses lower numbers.
+  // A member that has already had a command of this plan refuses lower operation numbers.
   return plan && (isPlanned || commands[name]?.op === plan.op) ? Math.max(plan.op, ofPhase) : ofPhase;
 }
 
@@ -596,19 +627,23 @@ function deadlineOf(ctx: StepContext, goal: Goal): number {
   }
 }
 
-/** Spec: POLL-6 */
+/**
+ * Whether to send the command in this reply. A reply can be lost, so the command is repeated until a poll lists its id.
+ * Spec: POLL-6
+ */
 function isDue(ctx: StepContext, poll: Poll, command: Command): boolean {
   if (poll.results.some((result) => result.id === command.id)) return false;
   const sent = ctx.live.hosts[poll.host]?.sent;
   return !sent || sent.id !== command.id || ctx.live.at - sent.at >= REPEAT_MS;
 }
 
-/** Reports each failed or refused command once, and ends the restart pauses of a server that runs. */
+/** Reports each failed or refused command once, and resets the restart backoff of a server that is running. */
 function noteResults(ctx: StepContext, poll: Poll): void {
   const known = ctx.durable.commands[poll.host];
   for (const result of poll.results) {
     if (result.id !== known?.id || (result.outcome !== "failed" && result.outcome !== "refused")) continue;
-    // It would fail every few seconds for as long as the delay lasts, which a problem already says.
+    // A delayed replica's `follow` fails every few seconds for as long as the delay lasts, and a problem already
+    // reports that.
     if (known.kind === "follow" && result.code === "not-in-time" && awaitsDelay(ctx, poll.host)) continue;
     const { id, op, outcome, code, detail } = result;
     emitOnce(ctx, { kind: "command-result", member: poll.host, id, outcome, code, detail }, op);

@@ -1,4 +1,4 @@
-/** When the coordinator must act although no poll or command arrives. */
+/** Computes when the coordinator must act even if no poll or command arrives. */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import { durabilityDeadline } from "../durability/change.ts";
 import { isDeciding } from "../identity/installation.ts";
@@ -11,7 +11,10 @@ import { confirmationDeadlines } from "../confirmations.ts";
 import { configDeadline } from "../config/steps.ts";
 import { adoptionDeadline } from "../watch/adoption.ts";
 
-/** The next moment, in `at`, at which time alone can change something; null if there is none. Spec: POLL-7 */
+/**
+ * The next time, on the coordinator's clock (`live.at`), at which a timeout can change something; null if there is
+ * none. Spec: POLL-7
+ */
 export function nextDeadlineAt(state: ClusterState): number | null {
   let next = Infinity;
   const consider = (moment: number | null): void => {
@@ -53,7 +56,10 @@ function considerSilences(state: ClusterState, consider: (moment: number) => voi
   }
 }
 
-/** Whether silence would change a member's state: not if it is shunned, set by an operator, or known as silent. */
+/**
+ * Whether silence would change a member's state. It would not if the member is shunned, set by an operator, or already
+ * marked as silent.
+ */
 function mayFallSilent({ state, reason }: MemberRecord): boolean {
   return state !== "shunned" && !isSetByOperator(reason) && reason.kind !== "manager-stopped";
 }

@@ -1,6 +1,7 @@
 /**
- * Which hosts an agent nudges when its poll has brought news: those that hold up the operation, and those with
- * something to fetch that clients wait for. Others would only take processor time from these, and poll as usual.
+ * Selects the hosts that an agent nudges when its poll has brought news: those that the operation waits for, and those
+ * that must fetch something that clients wait for. All others poll as usual, because they would only take CPU time from
+ * these.
  */
 import type { Route } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
@@ -13,7 +14,10 @@ import type { WritersRoute, LiveHost } from "../state.ts";
 import type { StepContext } from "../context.ts";
 import { owesConfirmation } from "../confirmations.ts";
 
-/** The hosts to nudge besides `from`; `writersRoute` is the connectors' present route, null if unknown. Spec: PEER-1 */
+/**
+ * The hosts to nudge, other than `from`. `writersRoute` is the connectors' present route, or null if it is unknown.
+ * Spec: PEER-1
+ */
 export function nudgeTargets(ctx: StepContext, from: HostName, writersRoute: WritersRoute | null): HostName[] {
   const unprepared = isSavingSessions(ctx) ? unpreparedHosts(ctx) : [];
   return Object.entries(ctx.live.hosts)
@@ -34,19 +38,25 @@ export function writersRouteOf(route: Route | null): WritersRoute | null {
   return route?.service === "read-write" ? { hold: route.hold, target: route.target?.member ?? null } : null;
 }
 
-/** Whether the next step waits for this host. The start of a stopped old primary would only slow its successor down. */
+/**
+ * Whether the next step waits for this host. A stopped old primary is not nudged, because its start would only slow its
+ * successor down.
+ */
 function holdsUpOperation(ctx: StepContext, { poll }: LiveHost): boolean {
   return (ctx.durable.plan?.step.kind !== "returning" || isDemoted(ctx)) && isAwaited(ctx, poll);
 }
 
-/** Whether a connector must hold clients, let them in, or use another primary. A lost primary it notices by itself. */
+/**
+ * Whether a connector must hold clients, admit them, or use another primary. It needs no nudge for a lost primary,
+ * which it notices by itself.
+ */
 function isRouteNews(known: WritersRoute | null, now: WritersRoute | null): boolean {
   if (known === null || now === null) return false;
   if (now.hold) return !known.hold;
   return now.target !== null && (known.hold || known.target !== now.target);
 }
 
-/** Whether a replica does not stream from the new primary yet, whose commits may wait for it. */
+/** Whether a replica has yet to stream from the new primary, whose commits may be waiting for it. */
 function isAcknowledger(ctx: StepContext, name: HostName): boolean {
   if (isFollowedEarly(ctx, name)) return ctx.durable.commands[name]?.epoch !== ctx.durable.epoch;
   const primary = livingPrimary(ctx);

@@ -1,4 +1,7 @@
-/** What a reply says besides lease and commands: orders for connectors, the WAL that others need, the member's own state. */
+/**
+ * The parts of a reply other than lease and commands: orders for connectors, the WAL that other members need, and the
+ * member's own state.
+ */
 import {
   type ConnectorOrders,
   type Poll,
@@ -28,8 +31,8 @@ export function ordersFor(state: StepContext, { host, connector, protocol }: Pol
 }
 
 /**
- * The members to which a host's connector sends new readers only if the others fail: those with a defect that readers would notice, and
- * those in other sites, unless its own site has none without such a defect.
+ * The members to which a host's connector sends new readers only if the others fail. These are members with a defect
+ * that readers would notice, and members in other sites, unless every replica in the host's own site has such a defect.
  * Spec: DEFECT-4
  */
 function secondChoices(ctx: StepContext, host: HostName): MemberName[] {
@@ -57,7 +60,10 @@ export function isDraining({ live }: Pick<ClusterState, "live">, { state, drain,
   return drain.untilWallMs === null || live.wallMs < drain.untilWallMs;
 }
 
-/** Null for a host without a server or with an old protocol, and before the bootstrap. Spec: SLOT-1 */
+/**
+ * The position from which each other member needs log, so that this member's replication slots can keep it. Returns
+ * null for a host without a server, for an old agent, and before the bootstrap. Spec: SLOT-1
+ */
 export function logNeedsFor(ctx: StepContext, { host, protocol, server }: Poll): LogNeed[] | null {
   if (protocol < KNOWS_LOG_NEEDS || !server || ctx.durable.phase.kind === "founding") return null;
   const primary = livingPrimary(ctx);
@@ -65,13 +71,17 @@ export function logNeedsFor(ctx: StepContext, { host, protocol, server }: Poll):
     .filter((member) => member !== host)
     .map((member) => {
       const other = ctx.live.hosts[member]?.poll.server;
-      // A member that streams needs no earlier log. One that hangs may have to give up the end of its own.
+      // A member that streams needs no log before its position. A stalled member's slot is not advanced, because it may
+      // have to discard the end of its own log.
       const goesOn = primary !== null && (member === primary || other?.receiver.state === "streaming");
       return { member, from: goesOn && isHeard(ctx, member) ? (other?.position?.lsn ?? null) : null };
     });
 }
 
-/** The field of the reply; none for agents that do not know it, and for hosts without a server. Spec: POLL-8 */
+/**
+ * Builds the `datasource` field of the reply. It is left out for hosts without a server, and for agents that do not
+ * know it. Spec: POLL-8
+ */
 export function ownDatasource(
   ctx: StepContext,
   { host, protocol, server }: Poll,
@@ -82,7 +92,8 @@ export function ownDatasource(
   const end = primary === null ? null : (ctx.live.hosts[primary]?.poll.server?.position ?? null);
   const primaryEnd = end && lsnOf(BigInt(recordsEnd(end)));
   const isSync = ctx.durable.durability === "sync" && syncState(ctx)?.members.includes(host) === true;
-  // A load balancer knows no second choice. Spec: DEFECT-4
+  // A load balancer has no notion of a second choice, so an avoided replica counts as unreadable while a better one
+  // exists. Spec: DEFECT-4
   const isPassedOver =
     isAvoided(ctx, host) && Object.values(ctx.durable.members).some((other) => isFirstChoice(ctx, other));
   return {
@@ -91,9 +102,9 @@ export function ownDatasource(
 }
 
 /**
- * Whether readers may reach a replica: its data is fresh enough, and comes from the living primary. Without a primary its data is
- * the best there is. A replica leaves the list when it is elected, so that nobody writes through the port for readers.
- * Spec: READ-1
+ * Whether readers may reach a replica: its data is fresh enough, and comes from the running primary. Without a primary,
+ * its data is the best there is. A replica leaves the list when it is elected, so that nobody writes through the
+ * read-only port. Spec: READ-1
  */
 export function isReadable(
   ctx: StepContext,
@@ -102,14 +113,14 @@ export function isReadable(
   if (replicator !== undefined) return false;
   const { phase, settings } = ctx.durable;
   const isPromoted = phase.kind === "reigning" && phase.primary === name;
-  // Readers can hold up what it has to apply first (Spec: CHOOSE-10).
+  // Readers' locks could delay the log that the winner must apply before its promotion (Spec: CHOOSE-10).
   if (phase.kind === "collecting" && phase.salvage.kind === "fetching" && phase.salvage.winner === name) return false;
   if (role !== "replica" || (state !== "online" && !isMissedInOutage) || isPromoted) return false;
-  // A bulk load can make it miss a probe, which must not cut its readers.
+  // A bulk load can make a replica miss a probe, which must not disconnect its readers.
   if (!isInRecovery(ctx.live.hosts[name]?.poll.server?.report) && !isSlowToAnswer(ctx, name)) return false;
   if ((dataAgeMs(ctx, name) ?? Infinity) > settings.maxLatencyMs) return false;
-  // No answer is better than a wrong one. Spec: DEFECT-4
+  // A replica that gives wrong results serves no readers, even if it is the last one. Spec: DEFECT-4
   if (defectsOf(ctx, name).some(({ readers }) => readers === "none")) return false;
-  // In MAINTENANCE the member's state does not show this.
+  // Silence and stalls are checked here, because in MAINTENANCE the member's state does not show them.
   return (isMissedInOutage ?? !isSilent(ctx, name)) && !standsStill(ctx, name);
 }

@@ -1,9 +1,9 @@
 /**
- * How soon a host must poll again.
+ * Computes how soon a host must poll again.
  *
- * A poll takes processor time on both sides, and a new primary needs that time to open. So only hosts that hold up the
- * operation poll at its pace. When an agent's poll completes a step, that agent nudges the hosts that are needed next
- * (nudges.ts). All others poll a little faster than at rest, in case a nudge is lost.
+ * A poll takes CPU time on both sides, and a new primary needs that time to open. So only the hosts that an operation
+ * waits for poll at `pollInOperationMs`. When an agent's poll completes a step, that agent nudges the hosts that are
+ * needed next (nudges.ts). All others poll a little faster than at rest, in case a nudge is lost.
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
@@ -21,16 +21,18 @@ import { awaitsProfile } from "../operations/alike-target.ts";
 const ANSWER_MS = 1_000;
 /** How long after the primary the other members poll. */
 const WITNESS_LAG_MS = 150;
-/** Hosts that an operation does not wait for poll at this multiple of its interval. */
+/** Hosts that an operation does not wait for poll at this multiple of `pollInOperationMs`. */
 const ALERT_PACES = 5;
 /** After its stream broke, a replica polls faster for this long: a failover may be near. */
 const STALL_WATCH_MS = 10_000;
-/** After a dataservice was created, its agents poll faster for this long: it is probably founded soon. */
+/**
+ * After a dataservice was created, its agents poll faster for this long, because the bootstrap probably follows soon.
+ */
 const FOUNDING_WATCH_MS = 30_000;
 /**
- * All hosts of a dataservice poll one Durable Object, which Cloudflare allows about 1,000 requests a second. So in a large
- * dataservice, hosts pause longer in an operation: these are the most polls a second of the members that it waits for, and
- * of all other hosts together.
+ * All hosts of a dataservice poll one Durable Object, which Cloudflare limits to about 1,000 requests a second. So in a
+ * large dataservice, hosts pause longer during an operation. These are the limits, in polls a second, for the members
+ * that the operation waits for, and for all other hosts together.
  */
 const MAX_AWAITED_POLLS = 500;
 const MAX_OTHER_POLLS = 400;
@@ -54,9 +56,9 @@ export function paceOf(state: ClusterState, poll: Poll): number {
 }
 
 /**
- * The primary polls when its lease is due, also after a poll out of turn. The other members poll just after it: as witnesses
- * they count from their first reply after a grant, and every delay of that reply would delay a failover.
- * Spec: LEASE-7
+ * The time until a host should poll for the lease's renewal. The primary polls when its lease is due, even if it has
+ * polled out of turn. The other members poll just after it: as witnesses they count from their first reply after a
+ * grant, so any delay of that reply would delay a failover. Spec: LEASE-7
  */
 function untilRenewalMs({ durable: { settings }, lease, live }: ClusterState, { host, server }: Poll): number {
   if (!lease || !server || !isTolerantLease(settings.ttlMs)) return Infinity;
@@ -65,15 +67,15 @@ function untilRenewalMs({ durable: { settings }, lease, live }: ClusterState, { 
   return live.at < dueAt + 2 * WITNESS_LAG_MS ? Math.ceil(Math.max(0, dueAt - live.at)) + WITNESS_LAG_MS : Infinity;
 }
 
-/** The pause between two polls of each of these hosts that makes `mostPolls` a second of all of them. */
+/** The poll interval at which these hosts together send `mostPolls` polls a second. */
 function sharedPace(hosts: Record<HostName, unknown>, mostPolls: number): number {
   return Math.ceil((Object.keys(hosts).length * 1_000) / mostPolls);
 }
 
 /**
- * The interval at rest. A longer one needs a longer lease (Spec: LEASE-9). Until the primary has that, agents poll as
- * often as its present lease requires: connectors too, because their proof lasts no longer.
- * Spec: SETTING-3
+ * The poll interval at rest. A longer interval needs a longer lease (Spec: LEASE-9), so until the primary has that
+ * lease, agents poll as often as its present lease requires. That includes connectors, whose proof lasts no longer than
+ * the lease. Spec: SETTING-3
  */
 function restingPollMs({ durable: { settings }, lease }: ClusterState): number {
   const { pollMs, pollTimeoutMs, ttlMs } = settings;
@@ -88,14 +90,14 @@ export function isAwaited(state: ClusterState, poll: Poll): boolean {
   // The agent polls by itself when it has carried out its command.
   if (hasCommandUnderWay(state, poll)) return false;
   const { phase, plan } = state.durable;
-  // While promises run, time does not end the reign, so no witness is waited for.
+  // While promises run, no timeout ends the reign, so no witness is waited for.
   const expiry = promisedUntil(state) === null ? expiryAt(state) : null;
   switch (phase.kind) {
     case "founding":
     case "vacant":
       return false;
     case "deposing":
-      // The coordinator has counted the whole wait: the next poll of a witness decides.
+      // The coordinator's own clock has counted the whole wait, so the next poll of a witness completes the proof.
       if (expiry !== null && state.live.at >= expiry) return true;
       return phase.primary === poll.host;
     case "collecting":

@@ -1,4 +1,4 @@
-/** The reply to an admitted poll: lease, commands, routes, and the time until the next poll. */
+/** Builds the reply to an admitted poll: lease, commands, routes, and the time until the next poll. */
 import {
   type Lease,
   type LogNeed,
@@ -37,13 +37,19 @@ import { profileOrder } from "../profiles.ts";
 import { isOfferedTo } from "../watch/adoption.ts";
 import { asIfManaged, isWatched } from "../watch/observed.ts";
 
-/** Builds the reply. With a lease or a command in it, it may leave only after a write to the storage. Spec: POLL-8 */
+/**
+ * Builds the reply. If it has a lease or a command, it may be sent only after a write to the storage. That write fails
+ * in a coordinator instance that has been replaced, which must not grant anything. Spec: POLL-8
+ */
 export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
   const isOffered = (): boolean => isDeciding(ctx) && !isRestoring(ctx) && isOfferedTo(ctx, poll.host);
   return isWatched(ctx) && !isOffered() ? watchedReply(ctx, poll) : fullReply(ctx, poll);
 }
 
-/** The reply of a watched dataservice. It has only the fields that are named here, and none of them orders a change. Spec: TRIAL-1 */
+/**
+ * The reply of a dataservice that is only watched. It has only the fields that are listed here, so that none can order
+ * a change. Spec: TRIAL-1
+ */
 function watchedReply(ctx: StepContext, poll: Poll): ReplyBody {
   const decides = isDeciding(ctx);
   const { number } = ctx.durable.installation;
@@ -140,7 +146,10 @@ type Decided = Pick<ReplyBody, "commands" | "lease" | "leaseEndedEpoch" | "sync"
   writers: Route | null;
 };
 
-/** While a takeover is not confirmed, another coordinator may count the lease. Spec: ONE-3 */
+/**
+ * Nothing is granted or commanded until a takeover is confirmed, because another coordinator may still be counting the
+ * lease. Spec: ONE-3
+ */
 const NOTHING_DECIDED: Decided = {
   commands: [],
   lease: null,
@@ -157,14 +166,18 @@ function decide(ctx: StepContext, poll: Poll): Decided {
     commands,
     lease: grantLease(ctx, poll, commands.some(isPromotion)),
     leaseEndedEpoch: endedEpoch(ctx, poll),
-    // A set is stored when it is assigned, and its version names no other: a replaced coordinator can only repeat it.
+    // Sending the set needs no write. It was stored when it was assigned, and its version is unique, so a replaced
+    // coordinator can only repeat it.
     sync: syncFor(ctx, poll.host),
     logNeeds: logNeedsFor(ctx, poll),
     writers: readWriteRoute(ctx),
   };
 }
 
-/** A restored coordinator does not know what it would end. It only extends the newest holder's lease. Spec: ID-9 */
+/**
+ * A restored coordinator's state is outdated, so it gives no commands and ends no reign. It only extends the lease of
+ * the newest epoch's holder, so that a healthy primary keeps serving. Spec: ID-9
+ */
 function leaveAsItIs(ctx: StepContext, poll: Poll): Decided {
   const lease = isHolder(ctx, poll) ? grantLease(ctx, poll, false) : null;
   const writers = readWriteRoute(ctx);
@@ -173,10 +186,15 @@ function leaveAsItIs(ctx: StepContext, poll: Poll): Decided {
   return { commands: [], lease, leaseEndedEpoch: null, sync: null, logNeeds: null, writers: isProof ? writers : null };
 }
 
-/** Spec: LEASE-7, LEASE-10, OPEN-1 */
+/**
+ * Grants a lease with the command to promote, or extends it when that is due; otherwise returns null. Only the primary
+ * of the present epoch gets one, and not while its reign is being ended. Otherwise the wait for the lease's expiry
+ * would never end, or would end too early. Spec: LEASE-7, LEASE-10, OPEN-1
+ */
 function grantLease(ctx: StepContext, poll: Poll, promotes: boolean): Lease | null {
   const { phase } = ctx.durable;
   if (phase.kind !== "reigning" || phase.primary !== poll.host || !poll.server) return null;
+  // The agent at the new location may be a copy, and the original may still be writing in this epoch.
   if (isGrantedElsewhere(ctx, phase.epoch, poll.place)) return null;
   const extends_ =
     phase.opened && poll.attempted === phase.epoch && poll.server.phase === "open" && isExtensionDue(ctx, poll);
@@ -213,14 +231,17 @@ function grantLease(ctx: StepContext, poll: Poll, promotes: boolean): Lease | nu
 }
 
 /**
- * Whether to extend the lease. A holder that has lost or regained its lease firewall gets a lease that says so at once.
- * Spec: KERNEL-4
+ * Whether to extend the lease. A holder that has lost or regained its lease firewall gets a new lease at once, because
+ * the wait for the expiry depends on that firewall. Spec: KERNEL-4
  */
 function isExtensionDue(ctx: StepContext, poll: Poll): boolean {
   return isThirdUsed(ctx, poll) || ctx.lease?.hasLeaseDoor !== poll.hasLeaseDoor;
 }
 
-/** The ended epoch of whose lease this host still counts on; null if there is none. Spec: POLL-4, POLL-5, PROOF-6 */
+/**
+ * Returns the epoch whose lease this host still counts on although its reign has ended, or null. The agent fences its
+ * server as soon as it gets this. Spec: POLL-4, POLL-5, PROOF-6
+ */
 function endedEpoch(ctx: StepContext, poll: Poll): number | null {
   if (!poll.server || poll.attempted === 0 || poll.released >= poll.attempted) return null;
   const { phase } = ctx.durable;
@@ -231,8 +252,9 @@ function endedEpoch(ctx: StepContext, poll: Poll): number | null {
 }
 
 /**
- * The connectors' proof that the primary still reigns. It never lasts longer than the rest of the primary's lease.
- * Spec: SWITCH-2, ALONE-1, DOOR-1
+ * The route for writers, which is the connectors' proof that the primary still reigns. It never outlasts the primary's
+ * lease, or a connector could send writes to the old primary after a successor has opened. Null leaves the connector's
+ * present route as it is. Spec: SWITCH-2, ALONE-1, DOOR-1
  */
 function readWriteRoute(ctx: StepContext): Route | null {
   const { durable } = ctx;
@@ -242,33 +264,39 @@ function readWriteRoute(ctx: StepContext): Route | null {
   const closed: Route = { service: "read-write", epoch, target: null, hold, validMs: 0 };
   const isReigned = phase.kind === "reigning" && phase.opened && ctx.lease?.epoch === epoch;
   if (!isReigned || !ctx.lease) return closed;
-  // Spec: TOKEN-5
+  // A barred primary gets no clients, because an operator has revoked its token. Spec: TOKEN-5
   if (isBarred(ctx, phase.primary)) return closed;
   const { endpoint } = member(ctx, phase.primary);
   const validMs = provenForMs(ctx, phase.primary, ctx.lease);
-  // Proofs of an earlier instance of the coordinator stay valid until the primary itself has been heard.
+  // Until this coordinator instance has heard the primary, the proofs of the previous instance stay valid.
   if (validMs === null) return null;
-  // The lease is over by our count, but the primary may write on promises. Then its own agent gives the proof.
+  // The lease is over by the coordinator's count, but the primary may still write on promises. Its own agent then gives
+  // the proof.
   if (validMs <= 0 && !hold && isHolderOpen(ctx, phase.primary)) return null;
   if (!endpoint || validMs <= 0) return closed;
   return { service: "read-write", epoch, target: { member: phase.primary, ...endpoint }, hold, validMs };
 }
 
-/** Whether somebody is stopping the primary's server: it refuses new sessions, and clients wait for its successor. */
+/**
+ * Whether somebody is stopping the primary's server. It refuses new sessions then, so clients are held for its
+ * successor.
+ */
 function isStopping({ live }: StepContext, phase: Phase): boolean {
   const troubles = phase.kind === "reigning" ? (live.hosts[phase.primary]?.poll.server?.health.troubles ?? []) : [];
   return troubles.some(({ code }) => code === "server-stopping");
 }
 
-/** Spec: DOOR-6 */
+/**
+ * Whether the primary still reports its server as open, in which case connectors can get their proof from its agent.
+ * Spec: DOOR-6
+ */
 function isHolderOpen({ live }: StepContext, holder: MemberName): boolean {
   return live.hosts[holder]?.poll.server?.phase === "open";
 }
 
 /**
- * How long the primary may certainly write; null if this instance of the coordinator has not heard it yet. An inherited
- * lease may have begun at any time before, so the primary's own count is used.
- * Spec: DOOR-1
+ * For how long the primary certainly may write; null if this coordinator instance has not heard it yet. An inherited
+ * lease may have begun at any earlier time, so the primary's own count is used for it. Spec: DOOR-1
  */
 function provenForMs(ctx: StepContext, holder: MemberName, lease: LeaseRecord): number | null {
   const ttlMs = Math.min(lease.ttlMs, ctx.durable.settings.ttlMs);
@@ -282,13 +310,16 @@ function provenForMs(ctx: StepContext, holder: MemberName, lease: LeaseRecord): 
   return Math.floor(Math.min(leftMs, ttlMs));
 }
 
-/** The connectors' routes. An unknown route is left out, and the one sent before stays valid for its time. */
+/** The connectors' routes. An unknown route is left out, so that the previous one stays valid until it expires. */
 function routesOf(ctx: StepContext, writers: Route | null, { protocol }: Poll): Route[] {
   const readOnly = isReaderUnheard(ctx) ? null : readOnlyRoute(ctx, protocol);
   return [protocol >= KNOWS_AGES ? dated(ctx, writers, protocol) : writers, readOnly].filter((route) => route !== null);
 }
 
-/** Adds the age of the poll that a route for writers rests on, and what kept sessions need. Spec: DOOR-7, KEEP-2 */
+/**
+ * Adds to a route for writers the age of the primary's last poll, and what kept sessions need. A connector that has
+ * found the server down uses the age to ignore routes that are based on an earlier poll. Spec: DOOR-7, KEEP-2
+ */
 function dated(ctx: StepContext, route: Route | null, protocol: number): Route | null {
   if (route?.service !== "read-write" || route.target === null) return route;
   const {
@@ -306,7 +337,10 @@ function dated(ctx: StepContext, route: Route | null, protocol: number): Route |
   };
 }
 
-/** Whether a replica that serves readers was not heard yet, and this coordinator is too young to call it silent. */
+/**
+ * Whether a replica that serves readers has not been heard yet, while the coordinator has not listened long enough to
+ * call it silent. A list without that replica would disconnect its readers.
+ */
 function isReaderUnheard(ctx: StepContext): boolean {
   const { durable, live } = ctx;
   if (hearingForMs(ctx) >= durable.settings.silentMs) return false;
@@ -318,9 +352,8 @@ function isReaderUnheard(ctx: StepContext): boolean {
 }
 
 /**
- * The replicas that readers may reach. If a connector hears nothing more, the list runs out like any proof. One that is
- * drained stays on the list of connectors that know to send no new readers there.
- * Spec: READ-1, ROUTER-2
+ * The replicas that readers may reach. Like any proof, the list expires if a connector hears nothing more. A drained
+ * replica stays on the list for connectors that know not to send new readers there. Spec: READ-1, ROUTER-2
  */
 function readOnlyRoute(ctx: StepContext, protocol: number): Route {
   const { epoch, members, settings } = ctx.durable;
