@@ -1,8 +1,8 @@
 /** The event log as the console follows it. */
-import { setTimeout as delay } from "node:timers/promises";
 import type { EventLog } from "#shared/protocol/follow-events.ts";
 import { headersFor, refusal, silence, wayOf } from "./client.ts";
 import { Failure } from "./failure.ts";
+import { pause } from "./poll.ts";
 import { fetchDeciding } from "./reach.ts";
 import { clientOf, serviceOf, type Session } from "./session.ts";
 import { streamText } from "./stream-text.ts";
@@ -19,7 +19,7 @@ export function eventLogOf(session: Session): EventLog {
   return {
     page: (after) => clientOf(session).events(service, after),
     stream: (after) => streamText((late) => open(session, `${path}?after=${after}`, late), deadlines),
-    pause: () => delay(ASK_EVERY_MS, undefined, { signal: session.signal }),
+    pause: () => pause(ASK_EVERY_MS, session.signal),
     isPassing: (error) => {
       if (session.signal.aborted) return false;
       // An older coordinator has no streams. An error of another kind ends a stream that has begun.

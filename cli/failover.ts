@@ -1,10 +1,10 @@
 /** Gives the command `failover`. One to another site may have to wait for the proof, and to ask whether its loss is accepted. */
-import { setTimeout as delay } from "node:timers/promises";
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import type { CommandRequest } from "./client.ts";
 import { Failure, failure } from "./failure.ts";
 import { followOperation } from "./follow.ts";
 import { confirmExpert, isYes } from "./order.ts";
+import { poll } from "./poll.ts";
 import { withProgress } from "./progress.ts";
 import { plain } from "./render/text.ts";
 import { clientOf, serviceOf, type Session } from "./session.ts";
@@ -41,14 +41,17 @@ async function sendWithConsent(session: Session, service: string, command: Failo
 }
 
 async function untilProved({ signal }: Session, send: () => Promise<OperationStatus>): Promise<OperationStatus> {
-  for (const endMs = performance.now() + PROOF_TIMEOUT_MS; ; await delay(ASK_EVERY_MS)) {
+  const attempt = async (): Promise<OperationStatus | Failure> => {
     if (signal.aborted) throw failure("interrupted", "'failover' was not carried out", "");
-    try {
-      return await send();
-    } catch (error) {
-      if (!isRefusal(error, "proof-awaited") || performance.now() >= endMs) throw error;
-    }
-  }
+    return send().catch((error: unknown) => {
+      if (isRefusal(error, "proof-awaited")) return error;
+      throw error;
+    });
+  };
+  const endMs = performance.now() + PROOF_TIMEOUT_MS;
+  const result = await poll(attempt, { until: (each) => !(each instanceof Failure), intervalMs: ASK_EVERY_MS, endMs });
+  if (result instanceof Failure) throw result;
+  return result;
 }
 
 function isRefusal(error: unknown, code: string): error is Failure {

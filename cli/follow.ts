@@ -1,8 +1,8 @@
 /** Follows an operation to its end. The operation runs in the coordinator, and continues if this console ends. */
-import { setTimeout as delay } from "node:timers/promises";
 import { copyText } from "#shared/domain/copy-progress.ts";
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import { Failure, failure, operationRemedy } from "./failure.ts";
+import { poll } from "./poll.ts";
 import { startProgress } from "./progress.ts";
 import { plain } from "./render/text.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "./session.ts";
@@ -45,31 +45,37 @@ async function untilEnded(
   accepted: OperationStatus,
   onLines: (lines: string[]) => void,
 ): Promise<OperationStatus> {
-  let [seen, current, copiedBytes, askedMs] = [0, accepted, 0, Number.NEGATIVE_INFINITY];
+  let [seen, current, copiedBytes, askedMs] = [0, accepted, 0, 0];
   let deadlineMs = performance.now() + session.settings().followMs;
   const progress = startProgress(session, () => progressOf(current));
-  try {
-    for (;;) {
-      // A copy that grows is followed, however long it takes.
-      if ((current.copy?.copiedBytes ?? 0) > copiedBytes) {
-        copiedBytes = current.copy?.copiedBytes ?? 0;
-        deadlineMs = performance.now() + session.settings().followMs;
-      }
-      const fresh = current.transcript.slice(seen);
-      // So is a change of the configuration, which takes longer with each member.
-      if (fresh.length > 0 && current.command?.startsWith("config"))
-        deadlineMs = performance.now() + session.settings().followMs;
-      if (fresh.length > 0) {
-        progress.clear();
-        onLines(fresh);
-      }
-      seen = Math.max(seen, current.transcript.length);
-      if (current.state !== "running") return current;
-      if (performance.now() >= deadlineMs) throw stillRunning(session, current);
-      await pause(session, current, Math.max(0, askedMs + MIN_INTERVAL_MS - performance.now()));
-      askedMs = performance.now();
-      current = await ask(session, current);
+  const showChanges = (): void => {
+    // A copy that grows is followed, however long it takes.
+    if ((current.copy?.copiedBytes ?? 0) > copiedBytes) {
+      copiedBytes = current.copy?.copiedBytes ?? 0;
+      deadlineMs = performance.now() + session.settings().followMs;
     }
+    const fresh = current.transcript.slice(seen);
+    // So is a change of the configuration, which takes longer with each member.
+    if (fresh.length > 0 && current.command?.startsWith("config"))
+      deadlineMs = performance.now() + session.settings().followMs;
+    if (fresh.length > 0) {
+      progress.clear();
+      onLines(fresh);
+    }
+    seen = Math.max(seen, current.transcript.length);
+  };
+  const refresh = async (): Promise<void> => {
+    askedMs = performance.now();
+    current = await ask(session, current);
+    showChanges();
+  };
+  const isOver = (): boolean => current.state !== "running" || performance.now() >= deadlineMs;
+  const intervalMs = (): number => Math.max(0, askedMs + MIN_INTERVAL_MS - performance.now());
+  try {
+    showChanges();
+    if (!isOver()) await poll(refresh, { until: isOver, intervalMs, signal: session.signal });
+    if (current.state === "running") throw stillRunning(session, current);
+    return current;
   } finally {
     progress.stop();
   }
@@ -88,14 +94,6 @@ async function ask(session: Session, current: OperationStatus): Promise<Operatio
     if (session.signal.aborted) throw interrupted(current);
     if (error instanceof Failure && error.parts.retryable) return current;
     throw error;
-  }
-}
-
-async function pause(session: Session, current: OperationStatus, forMs: number): Promise<void> {
-  try {
-    await delay(forMs, undefined, { signal: session.signal });
-  } catch {
-    throw interrupted(current);
   }
 }
 

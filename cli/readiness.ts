@@ -1,11 +1,11 @@
 /** What `validate` asks for: fresh checks of all hosts, and the expiry of the coordinator's certificate. */
-import { setTimeout as delay } from "node:timers/promises";
 import { CHECK_TIMEOUT_MS } from "#shared/domain/host-check.ts";
 import { handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
 import { wayTo } from "#shared/net/way.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
 import { Failure } from "./failure.ts";
+import { poll } from "./poll.ts";
 import { startProgress } from "./progress.ts";
 import { clientOf, serviceOf, type Session } from "./session.ts";
 import type { Settings } from "./settings.ts";
@@ -19,22 +19,21 @@ const MAX_WAIT_MS = 2 * CHECK_TIMEOUT_MS + 10_000;
 export async function freshReadiness(session: Session): Promise<Readiness> {
   const [client, service] = [clientOf(session), serviceOf(session)];
   const startedMs = performance.now();
-  let label = "asking the coordinator";
-  const progress = startProgress(session, () => label);
+  let [hosts, waitedMs] = ["", 0];
+  const progress = startProgress(session, () => (hosts === "" ? "asking the coordinator" : `checking ${hosts}`));
+  const attempt = async (): Promise<Readiness> => {
+    waitedMs = performance.now() - startedMs;
+    const readiness = await client.readiness(service);
+    // What is pending behind a fresh result was asked for by somebody else.
+    const awaited = readiness.checks?.filter(({ isPending, ageMs }) => isPending && (ageMs ?? Infinity) > waitedMs);
+    hosts = awaited?.map(({ host }) => host).join(", ") ?? "";
+    return readiness;
+  };
+  const until = (): boolean => hosts === "" || waitedMs > MAX_WAIT_MS;
   try {
     await client.requestChecks(service).catch(unlessOlderCoordinator);
-    for (;;) {
-      const waitedMs = performance.now() - startedMs;
-      const readiness = await client.readiness(service);
-      // What is pending behind a fresh result was asked for by somebody else.
-      const awaited = readiness.checks?.filter(({ isPending, ageMs }) => isPending && (ageMs ?? Infinity) > waitedMs);
-      if (!awaited?.length) return readiness;
-      const hosts = awaited.map(({ host }) => host).join(", ");
-      if (waitedMs > MAX_WAIT_MS) return withTimeout(readiness, hosts);
-      label = `checking ${hosts}`;
-      // The next request reports an interruption.
-      await delay(ASK_EVERY_MS, undefined, { signal: session.signal }).catch(() => {});
-    }
+    const readiness = await poll(attempt, { until, intervalMs: ASK_EVERY_MS, signal: session.signal });
+    return hosts === "" ? readiness : withTimeout(readiness, hosts);
   } finally {
     progress.stop();
   }

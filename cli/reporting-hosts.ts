@@ -1,5 +1,5 @@
 /** Whose agents still need the coordinator that is about to be removed. */
-import { setTimeout as pause } from "node:timers/promises";
+import { poll } from "./poll.ts";
 import { withProgress } from "./progress.ts";
 import { clientOf, type Session } from "./session.ts";
 
@@ -22,14 +22,11 @@ export async function reportingHosts(session: Session): Promise<string[]> {
         ].map((host) => `${host}@${dataservice}`),
       );
   };
-  const untilNone = async (): Promise<string[]> => {
-    const endMs = performance.now() + PATIENCE_MS;
-    let hosts = await look();
-    while (hosts.length > 0 && performance.now() < endMs) {
-      await pause(ASK_EVERY_MS, undefined, { signal: session.signal });
-      hosts = await look();
-    }
-    return hosts;
-  };
-  return withProgress(session, "waiting for the last agents to stop reporting", untilNone());
+  const remaining = poll(look, {
+    until: (hosts) => hosts.length === 0,
+    intervalMs: ASK_EVERY_MS,
+    endMs: performance.now() + PATIENCE_MS,
+    signal: session.signal,
+  });
+  return withProgress(session, "waiting for the last agents to stop reporting", remaining);
 }

@@ -1,6 +1,6 @@
 /** Fetches and draws the status, and waits for a change in it. */
-import { setTimeout as delay } from "node:timers/promises";
 import type { Status, DatasourceStatus } from "#shared/protocol/api.ts";
+import { pause, poll } from "./poll.ts";
 import { PLAIN_LS, renderDatasource, renderLs } from "./render/ls.ts";
 import { clientOf, serviceOf, type Session } from "./session.ts";
 import { failure } from "./failure.ts";
@@ -44,28 +44,24 @@ export async function untilStatus(
   { what, isSo, withinMs = session.settings().followMs }: Awaited,
 ): Promise<Status | null> {
   const endMs = performance.now() + withinMs;
+  const { signal } = session;
+  const intervalMs = (): number => Math.min(ASK_EVERY_MS, Math.max(0, endMs - performance.now()));
+  const attempt = async (): Promise<Status | null> => {
+    if (signal.aborted)
+      throw failure(
+        "interrupted",
+        "the console has stopped waiting; the command continues without it",
+        "`ls` shows the progress",
+      );
+    const status = await fetchStatus(session);
+    return isSo(status) ? status : null;
+  };
   const wait = async (): Promise<Status | null> => {
-    for (;;) {
-      // Agents hear of an order with their next poll, and report with the one after.
-      await pause(session, Math.min(ASK_EVERY_MS, Math.max(0, endMs - performance.now())));
-      const status = await fetchStatus(session);
-      if (isSo(status)) return status;
-      if (performance.now() >= endMs) return null;
-    }
+    // Agents hear of an order with their next poll, and report with the one after.
+    await pause(intervalMs(), signal);
+    return poll(attempt, { until: (status) => status !== null, intervalMs, endMs, signal });
   };
   return withProgress(session, `waiting for ${what}`, wait());
-}
-
-async function pause({ signal }: Session, forMs: number): Promise<void> {
-  try {
-    await delay(forMs, undefined, { signal });
-  } catch {
-    throw failure(
-      "interrupted",
-      "the console has stopped waiting; the command continues without it",
-      "`ls` shows the progress",
-    );
-  }
 }
 
 type Word = DatasourceStatus["status"];

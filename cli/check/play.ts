@@ -1,10 +1,10 @@
 /** What the simulated agents go through: a bootstrap, a time at rest, a killed server and a lost host. */
-import { setTimeout as delay } from "node:timers/promises";
 import type { Observed, Opening, SimulatedAgents } from "#shared/domain/coordinator-check.ts";
 import { expiryWaitMs, type Settings } from "#shared/domain/settings.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { eventLogOf } from "../event-stream.ts";
 import { Failure, failure } from "../failure.ts";
+import { pause, poll } from "../poll.ts";
 import { clientOf, type Session } from "../session.ts";
 
 export type Fault = "server-killed" | "host-lost";
@@ -105,8 +105,8 @@ export class Play {
     // A replica can be elected once the primary has confirmed the electorate, which takes it two polls.
     const sinceMs = performance.now();
     const isHeard = () =>
-      polls.filter((poll) => poll.member === settled.member && poll.sentMs > sinceMs && !poll.failure).length >= 2;
-    await this.#until(settings.ttlMs, LOOK_EVERY_MS, () => isHeard() || undefined);
+      polls.filter((each) => each.member === settled.member && each.sentMs > sinceMs && !each.failure).length >= 2;
+    await this.#until(settings.ttlMs, LOOK_EVERY_MS, isHeard);
     return openings.at(-1) ?? settled;
   }
 
@@ -114,7 +114,7 @@ export class Play {
   async #awaitRenewal(): Promise<void> {
     const { polls, openings } = this.#played;
     const isRenewed = () => polls.filter(({ leaseEpoch }) => leaseEpoch === openings.at(-1)?.epoch).length >= 2;
-    const isSeen = await this.#until(this.#stage.settings.ttlMs, LOOK_EVERY_MS, () => isRenewed() || undefined);
+    const isSeen = await this.#until(this.#stage.settings.ttlMs, LOOK_EVERY_MS, isRenewed);
     if (!isSeen) throw new Missed("the primary's lease was not renewed");
   }
 
@@ -149,21 +149,18 @@ export class Play {
     this.#played.stream = { detail };
   }
 
-  async #until<T>(
-    withinMs: number,
-    everyMs: number,
-    look: () => T | undefined | Promise<T | undefined>,
-  ): Promise<T | undefined> {
-    const endMs = performance.now() + withinMs;
-    for (;;) {
-      const found = await look();
-      if (found !== undefined || performance.now() > endMs) return found;
-      await this.#pause(everyMs);
-    }
+  #until<T>(withinMs: number, intervalMs: number, find: () => T | Promise<T>): Promise<T> {
+    const { signal } = this.#session;
+    const attempt = (): T | Promise<T> => {
+      signal.throwIfAborted();
+      return find();
+    };
+    return poll(attempt, { until: Boolean, intervalMs, endMs: performance.now() + withinMs, signal });
   }
 
-  #pause(ms: number): Promise<void> {
-    return delay(ms, undefined, { signal: this.#session.signal });
+  async #pause(ms: number): Promise<void> {
+    await pause(ms, this.#session.signal);
+    this.#session.signal.throwIfAborted();
   }
 }
 

@@ -1,6 +1,5 @@
 /** The course of `rex coordinator check`: its dataservice is created, played on and deleted, whatever happens. */
 import { randomBytes } from "node:crypto";
-import { setTimeout as delay } from "node:timers/promises";
 import * as z from "zod";
 import { checkBeganWallMs, checkName, isOfCheck, type StartAgents } from "#shared/domain/coordinator-check.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs, type Settings } from "#shared/domain/settings.ts";
@@ -10,6 +9,7 @@ import { addressOf } from "#shared/net/way.ts";
 import { zDataservices } from "#shared/protocol/api.ts";
 import { askJson, checked, createClient, type CreateRequest, wayOf } from "../client.ts";
 import { Failure, failure } from "../failure.ts";
+import { poll } from "../poll.ts";
 import { startProgress } from "../progress.ts";
 import { reached } from "../reach.ts";
 import { clientOf, type Session, writeJson } from "../session.ts";
@@ -40,7 +40,7 @@ const MAX_EXPIRY_MS = 180_000;
 const LEFTOVER_AGE_MS = 3_600_000;
 /** The agents wait longer than real ones, so that a slow poll is measured, and not merely lost. */
 const PATIENCE_TIMES = 4;
-const DELETION = { times: 3, againMs: 500 };
+const DELETION = { maxAttempts: 3, intervalMs: 500 };
 const SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 /** For requests that an interrupt must not cut. They have their deadline. */
 const UNINTERRUPTED = new AbortController().signal;
@@ -170,17 +170,16 @@ function wayFor({ settings }: Session) {
 /** Null when the dataservice is gone; otherwise why it may not be. */
 async function remove({ settings }: Session, name: string): Promise<Failure | null> {
   const path = `/v1/dataservices/${name}?confirm=${name}&force=true`;
-  for (let times = 1; ; times += 1) {
+  const attempt = async (): Promise<Failure | null> => {
     try {
       await askJson(settings(), UNINTERRUPTED, { method: "DELETE", path });
       return null;
     } catch (error) {
       if (!(error instanceof Failure)) throw error;
-      if (error.parts.code === "unknown-dataservice") return null;
-      if (!error.parts.retryable || times === DELETION.times) return error;
-      await delay(DELETION.againMs);
+      return error.parts.code === "unknown-dataservice" ? null : error;
     }
-  }
+  };
+  return poll(attempt, { ...DELETION, until: (error) => !error?.parts.retryable });
 }
 
 function notDeleted(name: string, why: Failure, before?: Error): Failure {

@@ -1,8 +1,8 @@
 /** The verbs of `config` that compare the members' servers. */
-import { setTimeout as delay } from "node:timers/promises";
 import { allowanceOf } from "#shared/domain/differences.ts";
 import type { Differences } from "#shared/protocol/differences.ts";
 import { failure, usageFailure } from "../failure.ts";
+import { poll } from "../poll.ts";
 import { withProgress } from "../progress.ts";
 import { fails, renderDifferences } from "../render/differences.ts";
 import { plain } from "../render/text.ts";
@@ -56,12 +56,12 @@ async function freshDifferences(session: Session): Promise<Differences> {
   const [client, service] = [clientOf(session), serviceOf(session)];
   const endMs = performance.now() + MAX_WAIT_MS;
   await client.requestChecks(service);
-  for (;;) {
-    const found = await client.differences(service);
-    if (!found.members.some(({ isPending }) => isPending) || performance.now() > endMs) return found;
-    // The next request reports an interruption.
-    await delay(ASK_EVERY_MS, undefined, { signal: session.signal }).catch(() => {});
-  }
+  return poll(() => client.differences(service), {
+    until: ({ members }) => !members.some(({ isPending }) => isPending),
+    intervalMs: ASK_EVERY_MS,
+    endMs,
+    signal: session.signal,
+  });
 }
 
 async function declare({ operands }: Call, session: Session, verb: `${"allow" | "forbid"}-difference`): Promise<void> {

@@ -1,8 +1,8 @@
 /** Begins a backup or a verification, follows it to its end, and cancels it. */
-import { setTimeout as delay } from "node:timers/promises";
 import { JOB_NOUNS, type ListedKind } from "#shared/domain/jobs.ts";
 import { type Backup, JOB_LISTS } from "#shared/protocol/backups.ts";
 import { Failure, failure } from "../failure.ts";
+import { pause, poll } from "../poll.ts";
 import { startProgress, withProgress } from "../progress.ts";
 import { renderWarnings, sizeOf, tookOf } from "../render/jobs.ts";
 import { plain } from "../render/text.ts";
@@ -49,19 +49,22 @@ export async function runJob(call: Call, session: Session, kind: ListedKind, spe
 
 /** For as long as the coordinator says that it runs: the agent times a tool out, and the coordinator a silent agent. */
 async function untilEnded(session: Session, kind: ListedKind, begun: Backup): Promise<Backup> {
+  if (begun.state !== "running") return begun;
   const name = `${JOB_NOUNS[kind]} ${begun.id}`;
   const continues = `${name} continues without this console`;
   const howToSee = `\`rex backups\` shows it, and \`rex cancel ${kind}\` ends it`;
   let [job, heardMs] = [begun, performance.now()];
   const progress = startProgress(session, () => plain(`${name} ${job.detail || sizeOf(job)}`.trim()));
+  const refresh = async (): Promise<void> => {
+    const jobs = await clientOf(session)[JOB_LISTS[kind]](serviceOf(session)).catch(noneForNow);
+    const found = jobs.find(({ id }) => id === begun.id);
+    if (found) [job, heardMs] = [found, performance.now()];
+  };
+  const until = (): boolean => job.state !== "running" || performance.now() - heardMs > session.settings().followMs;
   try {
-    while (job.state === "running") {
-      if (performance.now() - heardMs > session.settings().followMs) throw failure("not-in-time", continues, howToSee);
-      await delay(ASK_EVERY_MS, undefined, { signal: session.signal });
-      const jobs = await clientOf(session)[JOB_LISTS[kind]](serviceOf(session)).catch(noneForNow);
-      const found = jobs.find(({ id }) => id === begun.id);
-      if (found) [job, heardMs] = [found, performance.now()];
-    }
+    await pause(ASK_EVERY_MS, session.signal);
+    await poll(refresh, { until, intervalMs: ASK_EVERY_MS, signal: session.signal });
+    if (job.state === "running") throw failure("not-in-time", continues, howToSee);
     return job;
   } catch (error) {
     throw session.signal.aborted ? failure("interrupted", continues, howToSee) : error;

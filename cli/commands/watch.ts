@@ -1,5 +1,5 @@
-import { setTimeout as delay } from "node:timers/promises";
 import { Failure } from "../failure.ts";
+import { poll } from "../poll.ts";
 import { draw, fetchStatus } from "../status.ts";
 import { renderBeside } from "../render/problems.ts";
 import { renderFailure, renderFailureJson } from "../render/failure.ts";
@@ -26,12 +26,12 @@ export const WATCH: CommandSpec = {
     expectNoOperands(call, WATCH);
     const intervalMs = parseSeconds("--interval", optionText(call, "interval"), DEFAULT_INTERVAL_S);
     let last: Frame = { text: "", trouble: "" };
-    while (!session.signal.aborted) {
+    const refresh = async (): Promise<void> => {
       const frame = await nextFrame(session, last);
       show(session, frame, last);
       last = frame;
-      await delay(intervalMs, undefined, { signal: session.signal }).catch(() => {});
-    }
+    };
+    await poll(refresh, { until: () => session.signal.aborted, intervalMs, signal: session.signal });
   },
 };
 

@@ -1,7 +1,7 @@
 /** Waits for coordinators and agents to do their part. */
-import { setTimeout as delay } from "node:timers/promises";
 import { listed } from "#shared/domain/problems/declare.ts";
 import type { Status } from "#shared/protocol/api.ts";
+import { poll } from "../poll.ts";
 import { startProgress } from "../progress.ts";
 import type { Session } from "../session.ts";
 
@@ -14,12 +14,15 @@ export async function waitFor(
   lacking: () => Promise<string | null>,
   ms = WAIT_TIMEOUT_MS,
 ): Promise<string | null> {
-  const untilMs = performance.now() + ms;
+  const endMs = performance.now() + ms;
   let missing: string | null = null;
   const progress = startProgress(session, () => missing ?? "asking");
   try {
-    while ((missing = await lacking()) !== null && performance.now() < untilMs) await delay(ASK_EVERY_MS);
-    return missing;
+    return await poll(async () => (missing = await lacking()), {
+      until: () => missing === null,
+      intervalMs: ASK_EVERY_MS,
+      endMs,
+    });
   } finally {
     progress.stop();
   }

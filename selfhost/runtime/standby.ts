@@ -2,11 +2,11 @@
  * Keeps the two coordinators of a pair in touch, for all their dataservices. It runs at the one that was set up with `--standby`,
  * and copies in either direction: the other needs no configuration, and no copy is possible while either is down.
  */
-import { setTimeout as delay } from "node:timers/promises";
 import { mirrored, type Pair } from "#shared/domain/standby.ts";
 import type { Side } from "#shared/protocol/copies.ts";
 import { accessTo, CopyClient } from "../../cli/copies/client.ts";
 import { type Both, exchange, sidesOf } from "../../cli/copies/exchange.ts";
+import { pause, poll } from "../../cli/poll.ts";
 import type { Log } from "./log.ts";
 
 /** A change is copied at once. Without one, the two compare their states this often. */
@@ -40,20 +40,27 @@ export class StandbyLink {
 
   /** Runs until the signal. Never rejects. */
   async run(): Promise<void> {
-    while (!this.#options.signal.aborted) {
-      const isListed = await this.#attempt("", async ({ own, other }) => {
-        const lists = await Promise.all([own.list(), other.list()]);
-        for (const { name } of lists.flatMap(({ dataservices }) => dataservices)) void this.#keep(name);
-        return true;
-      });
-      await this.#pause(isListed ? WAIT_MS : RETRY_MS);
-    }
+    const { signal } = this.#options;
+    const keepAll = async ({ own, other }: Both<CopyClient>): Promise<boolean> => {
+      const lists = await Promise.all([own.list(), other.list()]);
+      for (const { name } of lists.flatMap(({ dataservices }) => dataservices)) void this.#keep(name);
+      return true;
+    };
+    await poll(() => this.#attempt("", keepAll), {
+      until: () => signal.aborted,
+      intervalMs: (isListed) => (isListed ? WAIT_MS : RETRY_MS),
+      signal,
+    });
   }
 
   async #keep(name: string): Promise<void> {
     if (this.#running.has(name)) return;
     this.#running.add(name);
-    while (await this.#attempt(name, (clients) => this.#round(clients, name))) await this.#pause(SPACING_MS);
+    await poll(() => this.#attempt(name, (clients) => this.#round(clients, name)), {
+      until: (shouldContinue) => !shouldContinue,
+      intervalMs: SPACING_MS,
+      signal: this.#options.signal,
+    });
     this.#running.delete(name);
   }
 
@@ -73,7 +80,7 @@ export class StandbyLink {
     if (sides.own && sides.other && sides.own.creation !== sides.other.creation)
       throw new Error("each coordinator has another dataservice of this name: delete the one that no agent polls");
     // A takeover is under way, and the new standby needs its copy soon after.
-    await this.#pause(RETRY_MS);
+    await pause(RETRY_MS, this.#options.signal);
     return sides.own !== null && sides.other !== null;
   }
 
@@ -101,10 +108,6 @@ export class StandbyLink {
     } finally {
       signal.removeEventListener("abort", end);
     }
-  }
-
-  #pause(ms: number): Promise<void> {
-    return delay(ms, undefined, { signal: this.#options.signal }).catch(() => {});
   }
 }
 

@@ -1,16 +1,21 @@
-/** The agent has one way each to wait, to start a process, to read a file that may be missing, and to read a response. */
+/**
+ * The agent has one way each to wait, to start a process, to read a file that may be missing, and to read a response.
+ * The console has one way to poll.
+ */
 import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { ROOT } from "../../support/runner/suites.ts";
 
-const SOURCES = globSync("{agent,selfhost/setup}/**/*.ts", { cwd: ROOT }).map((file) => ({
-  file,
-  text: readFileSync(join(ROOT, file), "utf8"),
-}));
+const AGENT = "{agent,selfhost/setup}/**/*.ts";
+const CONSOLE = "{cli,selfhost}/**/*.ts";
 
-function filesWith(isFound: (text: string) => boolean): string[] {
-  return SOURCES.filter(({ text }) => isFound(text)).map(({ file }) => file);
+function filesWith(isFound: (text: string) => boolean, sources = AGENT): string[] {
+  return globSync(sources, { cwd: ROOT }).filter((file) => isFound(readFileSync(join(ROOT, file), "utf8")));
+}
+
+function importsTimer(text: string): boolean {
+  return /\bsetTimeout\b[^;]*"node:timers\/promises"/.test(text);
 }
 
 /** The formatter indents a loop's body, so that is every line up to the next one that is not indented further. */
@@ -24,8 +29,13 @@ test("only programs.ts starts processes", () => {
 });
 
 test("only wait.ts has a loop around a pause: use `until`, `repeat`, `retry` or `meanwhile`", () => {
-  expect(filesWith((text) => /\bsetTimeout\b[^;]*"node:timers\/promises"/.test(text))).toEqual(["agent/os/wait.ts"]);
+  expect(filesWith(importsTimer)).toEqual(["agent/os/wait.ts"]);
   expect(filesWith(pausesInLoop)).toEqual(["agent/os/wait.ts"]);
+});
+
+test("in cli/ and selfhost/ only poll.ts has a loop around a pause: use `poll`", () => {
+  expect(filesWith(importsTimer, CONSOLE)).toEqual(["cli/poll.ts"]);
+  expect(filesWith(pausesInLoop, CONSOLE)).toEqual(["cli/poll.ts"]);
 });
 
 test("no module has its own reader that ignores errors: use shared/io/read-file.ts", () => {
