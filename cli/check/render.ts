@@ -1,5 +1,6 @@
 /** The report of `rex coordinator check`, for people. */
 import { secondsText } from "#shared/domain/timing.ts";
+import { formatTable } from "../render/columns.ts";
 import { plain } from "../render/text.ts";
 import type { Line, Verdict } from "./verdict.ts";
 
@@ -14,7 +15,7 @@ export interface CheckReport {
 }
 
 const HEAD = ["", "milliseconds", "count", "median", "longest", "limit", "margin", "the limit is"];
-const NUMBERS = { from: 2, to: 6 };
+const NUMBER_COLUMNS = [2, 3, 4, 5, 6];
 
 export function renderCheck({ url, timing, toleranceMs, like, verdict, lines, leftovers }: CheckReport): string {
   const settings = like === null ? `timing '${timing}'` : `the settings of '${like}'`;
@@ -23,6 +24,7 @@ export function renderCheck({ url, timing, toleranceMs, like, verdict, lines, le
       ? [[word(line), line.what, ...[l.count, l.medianMs, l.longestMs, l.limitMs, l.marginMs].map(String), l.setting]]
       : [],
   );
+  const table = formatTable([HEAD, ...rows], { alignRight: NUMBER_COLUMNS }).map((line) => line.trimEnd());
   const told = lines.filter((line) => line.latency === null || line.verdict !== "ok");
   const conclusion = {
     ok: `From this host the coordinator fits ${settings}.`,
@@ -32,7 +34,7 @@ export function renderCheck({ url, timing, toleranceMs, like, verdict, lines, le
   return [
     `Coordinator ${url}, with simulated agents and servers`,
     "",
-    ...(rows.length === 0 ? [] : [...table([HEAD, ...rows]), ""]),
+    ...(rows.length === 0 ? [] : [...table, ""]),
     ...told.map((line, index) => {
       // Lines with one cause share their remedy.
       const remedy =
@@ -53,13 +55,4 @@ export function renderCheck({ url, timing, toleranceMs, like, verdict, lines, le
 
 function word({ verdict }: Pick<Line, "verdict">): string {
   return verdict.toUpperCase().padEnd("WARNING".length);
-}
-
-function table(rows: readonly string[][]): string[] {
-  const widths = HEAD.map((_, column) => Math.max(...rows.map((row) => row[column]?.length ?? 0)));
-  const padded = (cell: string, column: number) =>
-    column >= NUMBERS.from && column <= NUMBERS.to
-      ? cell.padStart(widths[column] ?? 0)
-      : cell.padEnd(widths[column] ?? 0);
-  return rows.map((row) => row.map(padded).join("  ").trimEnd());
 }

@@ -4,6 +4,7 @@ import type { Config } from "#shared/protocol/config.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { carryOut } from "../order.ts";
 import { withProgress } from "../progress.ts";
+import { formatTable } from "../render/columns.ts";
 import { renderConfig, renderRules } from "../render/config.ts";
 import { readRules } from "../rules-file.ts";
 import { clientOf, serviceOf, type Session, writeJson } from "../session.ts";
@@ -77,8 +78,6 @@ const VERBS: Record<string, ConfigVerb> = {
   ...DIFFERENCE_VERBS,
 };
 
-const WIDTH = Math.max(...Object.keys(VERBS).map((verb) => verb.length)) + 2;
-
 export const CONFIG: CommandSpec = {
   ...ORDINARY,
   name: "config",
@@ -86,7 +85,7 @@ export const CONFIG: CommandSpec = {
   summary: "show or change the configuration of all database servers",
   details: [
     "",
-    ...Object.entries(VERBS).map(([verb, { summary }]) => `${verb.padEnd(WIDTH)}${summary}`),
+    ...formatTable(Object.entries(VERBS).map(([verb, { summary }]) => [verb, summary])),
     "",
     "A change is first tried on every host. Then one replica gets it, then the others, and the primary last. Each must accept a",
     "login and replicate. After a failure or `cancel` the former version is put back. `help config set` says more.",

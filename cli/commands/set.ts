@@ -14,6 +14,7 @@ import { Failure, failure, usageFailure } from "../failure.ts";
 import type { CommandRequest } from "../client.ts";
 import { carryOut } from "../order.ts";
 import { withProgress } from "../progress.ts";
+import { formatTable } from "../render/columns.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { nearest, parseValue, parsePairs } from "./operands.ts";
@@ -53,7 +54,10 @@ const PARTS = {
     summary: "choose a tested set of timeouts",
     details: [
       "timing       how long a host may be silent without harm, and how long a lost one is waited for; `settings` advises",
-      ...TIMING_NAMES.map(timingHelp),
+      ...formatTable(
+        TIMING_NAMES.map((name) => [name, priceOf(name)]),
+        { indent: "  ", minWidths: [9] },
+      ),
     ],
     example: "set timing fast",
   },
@@ -138,10 +142,6 @@ function parseSetting({ operands }: Call): Setting {
   const durability = what === "durability" ? parseDurability(words.slice(0, end)) : null;
   if (durability === null) return { what: "settings", value: settingsIn(OTHERS.has(what) ? [] : operands) };
   return { what: "durability", value: durability, settings: end < words.length ? settingsIn(words.slice(end)) : null };
-}
-
-function timingHelp(name: TimingName): string {
-  return `  ${name.padEnd(11)}${priceOf(name)}`;
 }
 
 function priceOf(name: TimingName): string {

@@ -1,5 +1,6 @@
 /** What `config` shows. */
 import type { Config } from "#shared/protocol/config.ts";
+import { formatTable } from "./columns.ts";
 import { logTime, plain } from "./text.ts";
 
 export const CONFIG_STATES: Record<Config["members"][number]["state"], string> = {
@@ -22,9 +23,9 @@ export function renderConfig({ number, wallMs, settings, hba, change, members }:
   });
   const parts = [
     [head],
-    columns(Object.entries(settings).map(([name, value]) => [name, value === "" ? "''" : value])),
+    formatTable(Object.entries(settings).map(([name, value]) => [name, value === "" ? "''" : value])).map(plain),
     hba.length === 0 ? [] : ["pg_hba.conf:", ...hba.map((line) => `  ${shown(line)}`)],
-    columns(ofMembers),
+    formatTable(ofMembers).map(plain),
     change ? [`Operation ${change.op} (version ${change.number}) waits for ${plain(change.waitsFor)}.`] : [],
   ];
   return `${parts.flatMap((lines) => lines.join("\n") || []).join("\n\n")}\n`;
@@ -37,9 +38,4 @@ export function renderRules(hba: readonly string[]): string {
 
 function shown(line: string): string {
   return line.split("\t").map(plain).join("\t");
-}
-
-function columns(rows: readonly (readonly [string, string])[]): string[] {
-  const width = Math.max(0, ...rows.map(([name]) => name.length));
-  return rows.map(([name, text]) => plain(`${name.padEnd(width)}  ${text}`));
 }

@@ -1,6 +1,7 @@
 /** What `config diff` shows. */
 import type { Effect } from "#shared/domain/differences.ts";
 import type { Differences } from "#shared/protocol/differences.ts";
+import { formatTable } from "./columns.ts";
 import { plain } from "./text.ts";
 
 type Member = Differences["members"][number];
@@ -18,8 +19,10 @@ export const EFFECT_TEXTS: Record<Effect, string> = {
 
 export function renderDifferences({ primary, members, allowed }: Differences): string {
   const width = Math.max(...members.map(({ member }) => member.length));
-  const side = (member: string, value: string | null) =>
-    `           ${member.padEnd(width)}  ${value === null ? "(none)" : value || "(empty)"}`;
+  const side = (member: string, value: string | null): string[] => [
+    member,
+    value === null ? "(none)" : value || "(empty)",
+  ];
   const lines = members.flatMap((each) => {
     const { member, unread, differences } = each;
     const gap = unread === "" ? [] : [`The present configuration of ${member} is unknown: ${unread}.`];
@@ -31,11 +34,12 @@ export function renderDifferences({ primary, members, allowed }: Differences): s
     return [
       ...gap,
       `${member} differs from the primary ${primary}${when}:`,
-      ...differences.flatMap((difference) => [
-        `  ${labelOf(each, difference).padEnd(7)}  ${difference.name}${EFFECT_TEXTS[difference.effect]}`,
-        side(primary, difference.onPrimary),
-        side(member, difference.onMember),
-      ]),
+      ...differences.flatMap((difference) => {
+        const title = [labelOf(each, difference), difference.name + EFFECT_TEXTS[difference.effect]];
+        const sides = [side(primary, difference.onPrimary), side(member, difference.onMember)];
+        const below = formatTable(sides, { minWidths: [width] }).map((line) => ["", line]);
+        return formatTable([title, ...below], { indent: "  ", minWidths: ["allowed".length] });
+      }),
     ];
   });
   if (allowed.length > 0) lines.push(`Allowed to differ: ${allowed.join(", ")}`);

@@ -1,6 +1,6 @@
 /** Renders help from the command table. */
 import { usageOf, type CommandSpec, type OptionSpec } from "../commands/command.ts";
-import { wrap } from "./text.ts";
+import { formatTable, hangingIndent } from "./columns.ts";
 
 /** Each command on a line. The command line's help also says how to call the console. */
 export function renderHelp(commands: readonly CommandSpec[], place: "command-line" | "session"): string {
@@ -57,7 +57,7 @@ function renderDetails(details: readonly string[]): string[] {
   return details.flatMap((line) => {
     const [term, meaning] = termIn(line) ?? [];
     if (term === undefined || meaning === undefined) return [line];
-    return wrap(meaning, WIDTH - indent).map((part, index) => (index === 0 ? term : "").padEnd(indent) + part);
+    return hangingIndent(term, [meaning], indent, WIDTH);
   });
 }
 
@@ -71,8 +71,7 @@ function briefly({ name, operands }: CommandSpec): string {
 const LONG = 20;
 
 function columns(rows: readonly (readonly [string, string])[]): string[] {
-  const width = Math.max(...rows.map(([left]) => left.length));
-  return rows.map(([left, right]) => `  ${left.padEnd(width)}  ${right}`);
+  return formatTable(rows, { indent: "  " });
 }
 
 export const COMMON_OPTIONS: readonly OptionSpec[] = [

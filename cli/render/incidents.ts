@@ -9,7 +9,8 @@ import {
   titleOf,
 } from "#shared/protocol/incident-text.ts";
 import type { Incident, Incidents } from "#shared/protocol/incidents.ts";
-import { plain, wrap } from "./text.ts";
+import { formatTable, hangingIndent } from "./columns.ts";
+import { plain } from "./text.ts";
 
 const [WIDTH, LABEL] = [100, 12];
 
@@ -27,9 +28,7 @@ export function renderIncidents(all: Incidents): string {
       titleOf(each),
       each.isPlanned ? "planned" : each.cause.text,
     ]);
-  const widths = head.map((title, column) => Math.max(title.length, ...rows.map((row) => row[column]?.length ?? 0)));
-  const table = [head, ...rows].map((row) => row.map((cell, column) => cell.padEnd(widths[column] ?? 0)).join("  "));
-  return textOf([...table, "", ...summary]);
+  return textOf([...formatTable([head, ...rows]), "", ...summary]);
 }
 
 export function renderIncident(incident: Incident, service: string): string {
@@ -47,9 +46,7 @@ export function renderIncident(incident: Incident, service: string): string {
 }
 
 function labelled(label: string, texts: string[]): string[] {
-  return texts
-    .flatMap((text) => wrap(text, WIDTH - LABEL))
-    .map((line, index) => (index === 0 ? label : "").padEnd(LABEL) + line);
+  return hangingIndent(label, texts, LABEL, WIDTH);
 }
 
 function textOf(lines: string[]): string {

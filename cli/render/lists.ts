@@ -9,6 +9,7 @@ import type {
 } from "#shared/protocol/api.ts";
 import { personOf } from "#shared/protocol/event-filter.ts";
 import type { MemberConfiguration } from "#shared/protocol/hosts.ts";
+import { formatTable } from "./columns.ts";
 import { plain, logTime, seconds } from "./text.ts";
 import { counted } from "#shared/domain/plural.ts";
 
@@ -79,12 +80,12 @@ export function renderDelivery({ n, type, state, createdWallMs, tries, lastError
 
 /** Each token with its host. The tokens are never shown again. */
 export function renderCreated(created: Created): string {
-  const width = Math.max(0, ...created.tokens.map(({ host }) => host.length));
+  const rows = created.tokens.map(({ host, token }) => [host, token]);
   return [
     `DataService '${created.name}' created`,
     "",
     "These tokens are shown once. Give each host's agent its own:",
-    ...created.tokens.map(({ host, token }) => `  ${host.padEnd(width)}  ${token}`),
+    ...formatTable(rows, { indent: "  " }),
     "",
   ].join("\n");
 }

@@ -1,6 +1,7 @@
 /** Renders one member's replication, the topology of a dataservice, and the list of dataservices. */
 import { positionNumber } from "#shared/domain/position.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
+import { formatTable } from "./columns.ts";
 import { roleWord } from "./ls.ts";
 import { plain } from "./text.ts";
 
@@ -38,9 +39,8 @@ export function renderReplicator(replicator: Replicator): string {
     sourceId: member,
     state: state.toUpperCase(),
   };
-  return Object.entries(rows)
-    .map(([name, value]) => `${name.padEnd(18)}: ${plain(String(value))}\n`)
-    .join("");
+  const cells = Object.entries(rows).map(([name, value]) => [name, plain(String(value))]);
+  return `${formatTable(cells, { separator: ": " }).join("\n")}\n`;
 }
 
 export interface Topology extends Pick<Status, "dataservice" | "primary"> {

@@ -3,6 +3,7 @@ import { findConflicts, SETTINGS, type Settings, typedName } from "#shared/domai
 import { timingOf } from "#shared/domain/timing.ts";
 import type { SettingsInForce } from "#shared/protocol/api.ts";
 import type { ToleranceView } from "#shared/protocol/tolerance.ts";
+import { formatTable } from "./columns.ts";
 import { bulleted } from "./problems.ts";
 import { plain } from "./text.ts";
 
@@ -12,17 +13,13 @@ export function renderSettings(
   tolerance: ToleranceView | undefined,
   lineWidth: number,
 ): string {
-  const rows = Object.entries(settings).map(([key, value]) => ({
-    name: plain(typedName(key)),
-    value: String(value),
+  const rows = Object.entries(settings).map(([key, value]) => [
+    plain(typedName(key)),
+    String(value),
     // A newer coordinator may have settings that this console does not know.
-    meaning: Object.hasOwn(SETTINGS, key) ? SETTINGS[key as keyof Settings].meaning : "",
-  }));
-  const width = (texts: string[]): number => Math.max(...texts.map((text) => text.length));
-  const [names, values] = [width(rows.map(({ name }) => name)), width(rows.map(({ value }) => value))];
-  const lines = rows.map(({ name, value, meaning }) =>
-    `  ${name.padEnd(names)}  ${value.padStart(values)}  ${meaning}`.trimEnd(),
-  );
+    Object.hasOwn(SETTINGS, key) ? SETTINGS[key as keyof Settings].meaning : "",
+  ]);
+  const lines = formatTable(rows, { indent: "  ", alignRight: [1] }).map((line) => line.trimEnd());
   const timing = tolerance
     ? bulleted([tolerance], lineWidth, "")
     : [`The timing is ${timingOf(settings) ?? "your own"}: \`set timing\` chooses a tested one.`];
