@@ -1,5 +1,5 @@
 /** The report of `rex coordinator check`, for people. */
-import { secondsText } from "#shared/domain/timing.ts";
+import { formatSeconds } from "#shared/domain/durations.ts";
 import { formatTable } from "../render/columns.ts";
 import { plain } from "../render/text.ts";
 import type { Line, Verdict } from "./verdict.ts";
@@ -47,7 +47,7 @@ export function renderCheck({ url, timing, toleranceMs, like, verdict, lines, le
         ? `Deleted ${name}, which an earlier check had left.`
         : `${name} belongs to another check. If that was killed, a check deletes it after an hour.`,
     ),
-    `With ${settings} a host may be silent for ${secondsText(toleranceMs.async)}, and under sync for ${secondsText(toleranceMs.sync)}.`,
+    `With ${settings} a host may be silent for ${formatSeconds(toleranceMs.async)}, and under sync for ${formatSeconds(toleranceMs.sync)}.`,
     conclusion[verdict],
     "",
   ].join("\n");

@@ -1,9 +1,9 @@
+import { formatSeconds } from "#shared/domain/durations.ts";
 import type { SettingsChange } from "#shared/protocol/api.ts";
 import { SETTING_KEYS, SETTINGS, type Settings, typedName } from "#shared/domain/settings.ts";
 import {
   changeToTiming,
   lostHostMs,
-  secondsText,
   TIMING_NAMES,
   type TimingName,
   TIMINGS,
@@ -146,7 +146,7 @@ function parseSetting({ operands }: Call): Setting {
 
 function priceOf(name: TimingName): string {
   const [tolerated, waited] = [toleranceMs, lostHostMs].map((msOf) => {
-    const [async, sync] = DURABILITIES.map((durability) => secondsText(msOf(TIMINGS[name], durability)));
+    const [async, sync] = DURABILITIES.map((durability) => formatSeconds(msOf(TIMINGS[name], durability)));
     return async === sync ? async : `${async} (sync: ${sync})`;
   });
   return `tolerates ${tolerated}, waits up to ${waited}`;
@@ -158,7 +158,7 @@ async function setTiming(session: Session, name: TimingName): Promise<void> {
   if (session.json) return;
   const lines = [
     `The timing ${name} ${priceOf(name)} for a lost host.`,
-    `An asynchronous primary that is cut off can lose ${secondsText(TIMINGS[name].ttlMs)} of commits.`,
+    `An asynchronous primary that is cut off can lose ${formatSeconds(TIMINGS[name].ttlMs)} of commits.`,
     "`settings` compares the timing with the silences of these hosts.",
   ];
   session.screen.note(`${lines.join("\n")}\n`);

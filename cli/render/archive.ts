@@ -1,13 +1,13 @@
 /** From when to when every moment can be recovered. */
 import { type ArchiveSummary, windowText } from "#shared/domain/archive.ts";
-import { timeText } from "#shared/domain/copy-progress.ts";
+import { formatDuration } from "#shared/domain/durations.ts";
 import { plain } from "./text.ts";
 
 export function renderArchive({ windows, member, ageMs, isCurrent, gap, failingOn }: ArchiveSummary): string {
   const lines = [
     ...windows.map((window) => `RECOVERABLE ${windowText(window)}`),
     ...(windows.length === 0 ? ["NO MOMENT IS RECOVERABLE from a backup and the archive"] : []),
-    `  as ${member} saw it ${timeText(ageMs)} ago${isCurrent ? "" : "; NOT CURRENT: no primary has read the archive since"}`,
+    `  as ${member} saw it ${formatDuration(ageMs)} ago${isCurrent ? "" : "; NOT CURRENT: no primary has read the archive since"}`,
     ...(gap === null ? [] : [`WARNING: the archive has a gap: ${gap}`]),
     ...(failingOn.length === 0 ? [] : [`WARNING: archiving fails on ${failingOn.join(", ")}: \`ls\` says why`]),
   ];

@@ -1,7 +1,8 @@
 /** Backups and their verifications, as `backups` lists them. */
 import { copyText } from "#shared/domain/copy-progress.ts";
+import { formatSecondsWithMillis } from "#shared/domain/durations.ts";
 import type { Backup } from "#shared/protocol/backups.ts";
-import { logTime, plain, seconds } from "./text.ts";
+import { logTime, plain } from "./text.ts";
 
 const SHOWN_VERIFICATIONS = 5;
 
@@ -39,5 +40,5 @@ export function sizeOf({ bytes, totalBytes }: Backup): string {
 }
 
 export function tookOf({ startedWallMs, endedWallMs }: Backup): string {
-  return seconds((endedWallMs ?? startedWallMs) - startedWallMs);
+  return formatSecondsWithMillis((endedWallMs ?? startedWallMs) - startedWallMs);
 }

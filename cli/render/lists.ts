@@ -1,4 +1,5 @@
 /** Renders members, hosts, operations, tokens and webhooks, one line each. */
+import { formatSecondsWithMillis } from "#shared/domain/durations.ts";
 import type {
   DatasourceStatus,
   OperationStatus,
@@ -10,7 +11,7 @@ import type {
 import { personOf } from "#shared/protocol/event-filter.ts";
 import type { MemberConfiguration } from "#shared/protocol/hosts.ts";
 import { formatTable } from "./columns.ts";
-import { plain, logTime, seconds } from "./text.ts";
+import { plain, logTime } from "./text.ts";
 import { counted } from "#shared/domain/plural.ts";
 
 type Member = Pick<DatasourceStatus, "member" | "manager" | "endpoint">;
@@ -39,7 +40,7 @@ export function renderHostAdded(name: string): string {
 /** `7 failover automatic succeeded 2025-01-27 13:51:23.042 UTC (0.412 s)`. An operator's ends in `by NAME`. */
 export function renderOperation(operation: OperationStatus): string {
   const { op, kind, command = kind, requestedBy, state, code, startedWallMs, endedWallMs, by } = operation;
-  const took = endedWallMs === null ? "" : ` (${seconds(endedWallMs - startedWallMs)})`;
+  const took = endedWallMs === null ? "" : ` (${formatSecondsWithMillis(endedWallMs - startedWallMs)})`;
   const asker = by === undefined ? "" : ` by ${plain(personOf(by))}`;
   return `${op} ${plain(command)} ${requestedBy} ${state}${code ? `(${plain(code)})` : ""} ${logTime(startedWallMs)}${took}${asker}`;
 }

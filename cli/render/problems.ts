@@ -1,11 +1,11 @@
 /** The problems and their remedies, below the status screen. */
 import { forecastSentences } from "#shared/domain/cut-forecast.ts";
+import { formatDuration } from "#shared/domain/durations.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { type Readiness, STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import { withCode } from "#shared/protocol/released-checks.ts";
 import { describeOperation } from "#shared/protocol/running-operation.ts";
 import { plain } from "./text.ts";
-import { timeText } from "#shared/domain/copy-progress.ts";
 import { watchText } from "#shared/protocol/watch.ts";
 
 type Problem = NonNullable<Status["problems"]>[number];
@@ -70,7 +70,7 @@ export function renderReadiness(
   const verdict = findings.length === 0 ? [ready, ...second] : linesOf(findings, width);
   if (isWatched && findings.length > 0)
     verdict.unshift(`Interrex only watches ${plain(dataservice)}. Before \`adopt\`:`);
-  if (typeof backups?.ageMs === "number") verdict.push(`The last good backup is ${timeText(backups.ageMs)} old.`);
+  if (typeof backups?.ageMs === "number") verdict.push(`The last good backup is ${formatDuration(backups.ageMs)} old.`);
   if (tolerance) verdict.push(...bulleted([tolerance], width, ""));
   return [...verdict, ...(warnings.length === 0 ? [] : ["", "WARNINGS:", ...linesOf(warnings, width)]), ""].join("\n");
 }

@@ -1,5 +1,6 @@
 /** What a recovery on this host says while it works, and at its end. */
-import { copyText, timeText } from "#shared/domain/copy-progress.ts";
+import { copyText } from "#shared/domain/copy-progress.ts";
+import { formatDuration } from "#shared/domain/durations.ts";
 import {
   type ChosenBackup,
   momentText,
@@ -58,7 +59,7 @@ function outcomeOf({ lastTransaction: last, tookMs, warnings }: RecoveryResult):
     last === null
       ? "No transaction was applied after the backup."
       : `The last transaction applied${last.id === null ? "" : ` is ${last.id}, which`} committed at ${momentText(last.committedWallMs)}.`;
-  return [`${applied} It took ${timeText(tookMs)}.`, ...warnings.map((text) => `WARNING: ${text}`)];
+  return [`${applied} It took ${formatDuration(tookMs)}.`, ...warnings.map((text) => `WARNING: ${text}`)];
 }
 
 function linesOf(lines: string[]): string {

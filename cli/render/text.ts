@@ -35,11 +35,6 @@ export function logTime(wallMs: number): string {
   return `${new Date(wallMs).toISOString().replace("T", " ").replace("Z", "")} UTC`;
 }
 
-/** A duration, such as `3.042 s`. */
-export function seconds(durationMs: number): string {
-  return `${(durationMs / 1_000).toFixed(3)} s`;
-}
-
 /** Breaks `text` at spaces into lines of at most `width`. A longer word is cut. Continuations are not indented. */
 export function wrap(text: string, width: number): string[] {
   if (text.length <= width) return [text];

@@ -1,4 +1,5 @@
 /** How far a copy of a server's data has come, as its agent reports it while it is being made. */
+import { formatDuration } from "./durations.ts";
 
 export interface CopyProgress {
   copiedBytes: number;
@@ -30,7 +31,7 @@ export function copyText({
   if (totalBytes === null) return sizeText(copiedBytes);
   const [unit, bytes] = unitOf(totalBytes);
   const sizes = `${(copiedBytes / bytes).toFixed(1)} of ${(totalBytes / bytes).toFixed(1)} ${unit}`;
-  return leftMs === null ? sizes : `${sizes}, about ${timeText(leftMs)} left`;
+  return leftMs === null ? sizes : `${sizes}, about ${formatDuration(leftMs)} left`;
 }
 
 function sizeText(size: number): string {
@@ -41,13 +42,6 @@ function sizeText(size: number): string {
 function unitOf(size: number): [unit: string, bytes: number] {
   if (size >= 1e12) return ["TB", 1e12];
   return size >= 1e9 ? ["GB", 1e9] : ["MB", 1e6];
-}
-
-export function timeText(ms: number): string {
-  const seconds = Math.round(ms / 1_000);
-  if (seconds < 90) return `${seconds} s`;
-  const minutes = Math.round(seconds / 60);
-  return minutes < 90 ? `${minutes} min` : `${(minutes / 60).toFixed(1)} h`;
 }
 
 /** How long the rest will take at the same pace; null if that is unknown. */

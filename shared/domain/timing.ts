@@ -49,11 +49,6 @@ export function lostHostMs(timing: Timing, durability: Durability): number {
   return Math.min(expiryWaitMs(settings, settings), durability === "sync" ? timing.suspicionMs : Infinity);
 }
 
-/** `10 s`, `1.3 s`, `0.65 s`. */
-export function secondsText(ms: number): string {
-  return `${Number((ms / 1_000).toFixed(ms % 50 === 0 ? 2 : 1))} s`;
-}
-
 /** By how much these timeouts must exceed the tolerance, or a disturbance would end a promotion or start a takeover. */
 const BEYOND_TOLERANCE_MS = [
   ["promoteMs", 10_000],

@@ -1,17 +1,8 @@
 /** What a timing tolerates, beside the silences that its hosts have had. For people: no decision rests on it. Spec: SETTING-6 */
-import { timeText } from "./copy-progress.ts";
 import type { Durability } from "./datasource.ts";
+import { formatDuration, formatSeconds } from "./durations.ts";
 import type { HostName } from "./names.ts";
-import {
-  lostHostMs,
-  secondsText,
-  type Timing,
-  TIMING_NAMES,
-  type TimingName,
-  timingOf,
-  TIMINGS,
-  toleranceMs,
-} from "./timing.ts";
+import { lostHostMs, type Timing, TIMING_NAMES, type TimingName, timingOf, TIMINGS, toleranceMs } from "./timing.ts";
 import { utcDateAndTime } from "./utc.ts";
 
 export const DAY_MS = 86_400_000;
@@ -72,18 +63,18 @@ export function toleranceOf(settings: Timing, durability: Durability, hosts: Hos
 type Found = Omit<Tolerance, "hosts" | "detail" | "remedy" | "commands">;
 
 function timingText({ timing, toleranceMs: ms }: Found, durability: Durability): string {
-  const what = ms > 0 ? `a silence of ${secondsText(ms)}` : "no silence for certain";
+  const what = ms > 0 ? `a silence of ${formatSeconds(ms)}` : "no silence for certain";
   return `The timing is ${timing ?? "your own"}: ${durability === "sync" ? "under sync " : ""}it tolerates ${what}.`;
 }
 
 function silenceText({ observedMs, longest, toleranceMs: ms }: Found): string {
   if (observedMs === 0 && !longest) return "No member has been observed yet.";
-  const period = observedMs < 2 * DAY_MS ? timeText(observedMs) : `${Math.floor(observedMs / DAY_MS)} days`;
+  const period = observedMs < 2 * DAY_MS ? formatDuration(observedMs) : `${Math.floor(observedMs / DAY_MS)} days`;
   const head = `In the last ${period}, restarts and outages aside,`;
   if (!longest) return `${head} no member was seen to be silent.`;
   const margin =
-    longest.ms > ms ? `${secondsText(longest.ms - ms)} too long` : `${secondsText(ms - longest.ms)} to spare`;
-  return `${head} the longest was ${secondsText(longest.ms)}, of ${longest.host} at ${utcDateAndTime(longest.endedWallMs)} UTC: ${margin}.`;
+    longest.ms > ms ? `${formatSeconds(longest.ms - ms)} too long` : `${formatSeconds(ms - longest.ms)} to spare`;
+  return `${head} the longest was ${formatSeconds(longest.ms)}, of ${longest.host} at ${utcDateAndTime(longest.endedWallMs)} UTC: ${margin}.`;
 }
 
 function adviceOf(
@@ -113,7 +104,7 @@ function adviceOf(
 
 function offerText(name: TimingName, settings: Timing, durability: Durability): string {
   const timing = TIMINGS[name];
-  const [tolerated, lost] = [toleranceMs(timing, durability), lostHostMs(timing, durability)].map(secondsText);
+  const [tolerated, lost] = [toleranceMs(timing, durability), lostHostMs(timing, durability)].map(formatSeconds);
   const check =
     timing.pollTimeoutMs < settings.pollTimeoutMs ? `; run \`rex coordinator check --timing ${name}\` first` : "";
   return `\`set timing ${name}\` tolerates ${tolerated}, and waits up to ${lost} for a lost host${check}.`;

@@ -1,4 +1,5 @@
 /** The sentences that the console, the page and chat messages make of an incident's figures. */
+import { formatDurationInTwoUnits } from "../domain/durations.ts";
 import { utcDateAndTime } from "../domain/utc.ts";
 import type { Incident, IncidentLine, Incidents } from "./incidents.ts";
 
@@ -9,16 +10,8 @@ export const LOSS_WORDS: Record<IncidentLine["loss"]["verdict"], string> = {
   certain: "WRITES",
 };
 
-/** `7.2 s`, `3 min 5 s`, `2 h 10 min`. */
-export function lengthText(ms: number): string {
-  const seconds = Math.round(ms / 1_000);
-  if (seconds < 60) return `${(ms / 1_000).toFixed(1)} s`;
-  const minutes = Math.floor(seconds / 60);
-  return minutes < 60 ? `${minutes} min ${seconds % 60} s` : `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
-}
-
 export function outageText({ durationMs, isAtMost, toWallMs }: IncidentLine): string {
-  return `${isAtMost ? "up to " : ""}${lengthText(durationMs)}${toWallMs === null ? " so far" : ""}`;
+  return `${isAtMost ? "up to " : ""}${formatDurationInTwoUnits(durationMs)}${toWallMs === null ? " so far" : ""}`;
 }
 
 /** `06:14:43.9`, in UTC. */
@@ -57,10 +50,12 @@ export function availabilityText({ availability, incidents }: Incidents): string
   if (!availability) return "Incidents are recorded once Interrex manages a primary.";
   const { percent, fromWallMs, plannedMs, unplannedMs, unobservedMs } = availability;
   const blind =
-    unobservedMs > 0 ? ` The coordinator was away, or heard no member, for ${lengthText(unobservedMs)}.` : "";
+    unobservedMs > 0
+      ? ` The coordinator was away, or heard no member, for ${formatDurationInTwoUnits(unobservedMs)}.`
+      : "";
   const bounds = incidents.filter(({ isAtMost, toWallMs }) => isAtMost && (toWallMs ?? Infinity) > fromWallMs);
   const format = (ms: number, isPlanned: boolean): string =>
-    `${bounds.some((each) => each.isPlanned === isPlanned) ? "up to " : ""}${lengthText(ms)}`;
+    `${bounds.some((each) => each.isPlanned === isPlanned) ? "up to " : ""}${formatDurationInTwoUnits(ms)}`;
   const share = `${bounds.length > 0 && unobservedMs === 0 ? "at least " : ""}${percent} %`;
   return `Available for writes since ${utcDateAndTime(fromWallMs)} UTC: ${share}. Without writes: ${format(unplannedMs, false)} unplanned, ${format(plannedMs, true)} planned.${blind}`;
 }

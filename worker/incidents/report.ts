@@ -1,10 +1,10 @@
 /** Turns the stored incidents into reports, for the API and for webhooks. */
+import { formatDurationInTwoUnits } from "#shared/domain/durations.ts";
 import { sentence } from "#shared/domain/problems/declare.ts";
 import { DAY_MS } from "#shared/domain/tolerance.ts";
 import type { ExitSign } from "#shared/domain/server-exit.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { personOf } from "#shared/protocol/event-filter.ts";
-import { lengthText } from "#shared/protocol/incident-text.ts";
 import type { Incident, IncidentLine, Incidents } from "#shared/protocol/incidents.ts";
 import { describeLoss } from "./loss-text.ts";
 import type { Cause, IncidentRecord, Span } from "./record.ts";
@@ -175,7 +175,7 @@ function unknownsOf(record: IncidentRecord, unobservedMs: number): string[] {
   const found = [
     isAtMost && "Exactly when writes stopped and resumed: clients may have been able to write for a part of that time.",
     unobservedMs > 0 &&
-      `What happened for ${lengthText(unobservedMs)}, in which the coordinator was away, or heard no member.`,
+      `What happened for ${formatDurationInTwoUnits(unobservedMs)}, in which the coordinator was away, or heard no member.`,
     isUnexplained && cause === "agent-silent" && `Why ${member} fell silent: ${suspects}.`,
     isUnexplained &&
       cause === "server-died" &&

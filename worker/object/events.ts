@@ -1,4 +1,5 @@
 /** Every kind of event in the event log, with its topic, its text, and whether only developers need it. */
+import { formatSecondsToTenths } from "#shared/domain/durations.ts";
 import { cutText } from "#shared/domain/kept-sessions.ts";
 import { sessionLines, transactionLines } from "#shared/domain/transactions.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
@@ -47,7 +48,6 @@ const INTERNAL = "internal";
 const STANDBY_NEWS = { current: "has a current copy", missing: "has no current copy", removed: "was removed" };
 
 const amount = ({ bytes, unit }: LogAmount): string => `${bytes} ${unit ?? "bytes"}`;
-const seconds = (ms: number): string => `${Math.round(ms / 100) / 10} s`;
 const words = (code: string): string => code.replaceAll("-", " ");
 const who = ({ by }: { by: string }): string => personOf(by);
 
@@ -156,11 +156,12 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   ],
   "failover-held-back": [
     "primary",
-    (e) => `Primaries have failed too often: the failover is delayed by ${seconds(e.forMs)}.`,
+    (e) => `Primaries have failed too often: the failover is delayed by ${formatSecondsToTenths(e.forMs)}.`,
   ],
   "members-awaited": [
     "primary",
-    (e) => `All members were down. The failover waits up to ${seconds(e.forMs)} for ${listed(e.members)}.`,
+    (e) =>
+      `All members were down. The failover waits up to ${formatSecondsToTenths(e.forMs)} for ${listed(e.members)}.`,
   ],
   "failover-completed": [
     "primary",
@@ -315,7 +316,8 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   ],
   "condition-restored": [
     "durability",
-    (e) => `The agent of ${e.member} corrected its server after ${seconds(e.gapMs)} at most: ${e.detail}.`,
+    (e) =>
+      `The agent of ${e.member} corrected its server after ${formatSecondsToTenths(e.gapMs)} at most: ${e.detail}.`,
   ],
   "durability-broken": ["durability", (e) => `Commits on ${e.member} do not wait as promised: ${e.detail}.`],
   "durability-regained": ["durability", (e) => `Commits on ${e.member} wait for replicas again.`],
@@ -326,7 +328,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "durability-unobserved": [
     "durability",
     (e) =>
-      `${e.deposed} did not answer its agent for ${seconds(e.forMs)}, so it is unknown whether its commits waited.`,
+      `${e.deposed} did not answer its agent for ${formatSecondsToTenths(e.forMs)}, so it is unknown whether its commits waited.`,
   ],
   "durability-changing": [
     "durability",

@@ -1,19 +1,10 @@
 /** Formats numbers, times and member states for the status page. */
+import { formatDurationInAnyUnit } from "#shared/domain/durations.ts";
 import { positionNumber, unitOf, type EngineName, type Position } from "#shared/domain/position.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
 import { utcDateAndTime } from "#shared/domain/utc.ts";
-
-/** `183 ms`, `2.4 s`, `3 min`, `5 h`, `2 days`. */
-export function duration(ms: number): string {
-  if (ms < 1_000) return `${Math.round(ms)} ms`;
-  if (ms < 60_000) return `${(ms / 1_000).toFixed(ms < 10_000 ? 1 : 0)} s`;
-  const minutes = Math.round(ms / 60_000);
-  if (minutes < 120) return `${minutes} min`;
-  const hours = Math.round(minutes / 60);
-  return hours < 48 ? `${hours} h` : `${Math.round(hours / 24)} days`;
-}
 
 /** `512 B`, `1.2 kB`, `16 MB`. */
 export function bytes(count: number): string {
@@ -61,7 +52,7 @@ export function figuresOf(datasource: DatasourceStatus, status: Status): [string
   const { lease, wallMs = Date.now() } = status;
   const figures: [string, string][] = [
     ["Sessions", `${connections.active} open`],
-    ["In this state for", duration(Math.max(0, wallMs - sinceWallMs))],
+    ["In this state for", formatDurationInAnyUnit(Math.max(0, wallMs - sinceWallMs))],
     [
       ENGINES[dataserver.engine as EngineName]?.title,
       dataserver.state === "online" ? dataserver.version : SERVER_WORDS[dataserver.state],
@@ -71,7 +62,7 @@ export function figuresOf(datasource: DatasourceStatus, status: Status): [string
   if (endpoint) figures.push(["Address", hostAndPort(endpoint.host, endpoint.port)]);
   if (manager.state === "stopped") figures.unshift(["Agent", "not reporting"]);
   else if (manager.version !== undefined) figures.splice(3, 0, ["Agent", manager.version]);
-  if (role === "replica") figures.unshift(["Lag", latencyMs === null ? "unknown" : duration(latencyMs)]);
+  if (role === "replica") figures.unshift(["Lag", latencyMs === null ? "unknown" : formatDurationInAnyUnit(latencyMs)]);
   if (lease?.member === member) figures.unshift(["Lease", leaseText(lease)]);
   // The time belongs to the stored state, so it is hidden when the card shows another state, such as STOPPED or SILENT.
   const isAsStored = stateOf(datasource, status).word === datasource.state.toUpperCase();

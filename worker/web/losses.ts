@@ -1,7 +1,7 @@
 /** Summarizes lost writes in one line, which a phone can show without scrolling. */
+import { formatDurationInAnyUnit } from "#shared/domain/durations.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { IncidentLine } from "#shared/protocol/incidents.ts";
-import { duration } from "./format.ts";
 
 export type ProblemLine = NonNullable<Status["problems"]>[number];
 
@@ -54,5 +54,7 @@ export function lossLines({ problems = [], wallMs = Date.now() }: Status, last: 
     ];
   if (open.length > 0) return open;
   if (last.toWallMs === null) return [{ tone, text: `${text} in this incident` }];
-  return [{ tone, text: `${text} in the incident ${duration(Math.max(0, wallMs - last.toWallMs))} ago` }];
+  return [
+    { tone, text: `${text} in the incident ${formatDurationInAnyUnit(Math.max(0, wallMs - last.toWallMs))} ago` },
+  ];
 }

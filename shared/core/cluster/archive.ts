@@ -4,7 +4,7 @@
  * Spec: WINDOW-1, WINDOW-2
  */
 import type { ArchiveReport, ArchiveSummary, ArchiveWatch } from "../../domain/archive.ts";
-import { timeText } from "../../domain/copy-progress.ts";
+import { formatDuration } from "../../domain/durations.ts";
 import type { Poll } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import type { StepContext } from "./context.ts";
@@ -32,7 +32,7 @@ export function noteArchive(ctx: StepContext, { host, backup, server }: Poll): v
 
 function failureIn({ failing, ageMs }: ArchiveReport, isPrimary: boolean): ArchiveReport["failing"] {
   if (failing || !isPrimary || ageMs <= STALE_MS) return failing;
-  return { forMs: ageMs, detail: `its agent has not read the archive for ${timeText(ageMs)}` };
+  return { forMs: ageMs, detail: `its agent has not read the archive for ${formatDuration(ageMs)}` };
 }
 
 /** A failure that is known already need not last again, as after a restart of the agent. */

@@ -1,5 +1,6 @@
 /** The operation under way as `ls` and the status page show it: what it waits for, and whether it can be cancelled. */
-import { copyLeftMs, timeText } from "../../domain/copy-progress.ts";
+import { copyLeftMs } from "../../domain/copy-progress.ts";
+import { formatDuration } from "../../domain/durations.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { configOperation } from "./config/view.ts";
 import { startingHolder } from "./failover/at-work.ts";
@@ -84,7 +85,7 @@ function awaitedInSwitch({ step, primary, target }: SwitchPlan): string {
         case undefined:
           return `${primary} to prepare its stop, and for ${target} to catch up`;
         case "waiting":
-          return `open transactions on ${primary} to end, for up to ${timeText(step.stage.forMs)} in all`;
+          return `open transactions on ${primary} to end, for up to ${formatDuration(step.stage.forMs)} in all`;
         case "terminating":
           return `${primary} to terminate open transactions`;
         case "rolling-back":

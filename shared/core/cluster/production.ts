@@ -1,6 +1,6 @@
 /** What a dataservice still lacks for production, each with its commands. No decision rests on it. Spec: VALIDATE-3 */
-import { timeText } from "../../domain/copy-progress.ts";
 import { NOT_KEPT } from "../../domain/cut-forecast.ts";
+import { formatDuration } from "../../domain/durations.ts";
 import type { Poll } from "../../domain/messages.ts";
 import { listed } from "../../domain/problems/declare.ts";
 import {
@@ -126,7 +126,7 @@ function backups(state: ClusterState): Verdict {
     const detail = "No point in time can be recovered yet: wait until a commit after the backup is archived.";
     return lacking("no-window", detail, ...schedule);
   }
-  const detail = `The last backup is ${timeText(ageMs)} old. A restore was verified ${timeText(proved.ageMs)} ago`;
+  const detail = `The last backup is ${formatDuration(ageMs)} old. A restore was verified ${formatDuration(proved.ageMs)} ago`;
   return everyMs === 0
     ? lacking("unscheduled", `${detail}, but no further one is scheduled.`, ...schedule)
     : met(`${detail}.`);
@@ -188,7 +188,7 @@ function coordinatorBackup(state: ClusterState, { backup }: Surroundings): Verdi
       command,
     );
   }
-  const age = `The last backup of the coordinator is ${timeText(Math.max(0, state.live.wallMs - backup.wallMs))} old`;
+  const age = `The last backup of the coordinator is ${formatDuration(Math.max(0, state.live.wallMs - backup.wallMs))} old`;
   if (!backup.isOutdated) return met(`${age}.`);
   return lacking("outdated", `${age}, and hosts, settings, tokens or webhooks have changed since.`, command);
 }

@@ -1,5 +1,5 @@
 /** What would make a disaster worse: badly placed hosts, and missing backups. */
-import { timeText } from "../copy-progress.ts";
+import { formatDuration } from "../durations.ts";
 import { listed, rex, rowsWith, say } from "./declare.ts";
 
 const inSite = rowsWith({ site: "east" });
@@ -108,7 +108,7 @@ export const BACKUP_WARNINGS = {
     detail: ({ ageMs, maxAgeMs }) =>
       ageMs === null
         ? "There is no good backup yet."
-        : `The last good backup is ${timeText(ageMs)} old, and max_backup_age allows ${timeText(maxAgeMs)}.`,
+        : `The last good backup is ${formatDuration(ageMs)} old, and max_backup_age allows ${formatDuration(maxAgeMs)}.`,
     remedy: () => say`Run ${BACKUP}, and check that interrex-backup.timer is enabled on the members.`,
     severity: "warning",
     note: "A warning, once a host names a backup tool. `set max_backup_age_ms 0` switches it off.",
@@ -152,7 +152,7 @@ export const BACKUP_WARNINGS = {
     everyMs: 86_400_000,
   })({
     detail: ({ ageMs, everyMs }) =>
-      `${ageMs === null ? "No backup has been verified yet" : `A backup was last verified ${timeText(ageMs)} ago`}, and verify_backup_every is ${timeText(everyMs)}.`,
+      `${ageMs === null ? "No backup has been verified yet" : `A backup was last verified ${formatDuration(ageMs)} ago`}, and verify_backup_every is ${formatDuration(everyMs)}.`,
     remedy: () => say`Run ${VERIFY}: it says why if no member can do it.`,
     severity: "warning",
     note: "A warning, from an hour after a verification was due, while none is under way.",

@@ -1,5 +1,5 @@
 /** Problems that keep clients from writing: there is no primary, it is being replaced, or its commits hang. */
-import { timeText } from "../copy-progress.ts";
+import { formatDuration } from "../durations.ts";
 import { type Facts, listed, rex, rowsWith, say, type Row } from "./declare.ts";
 
 const FAILOVER = rex("failover");
@@ -262,7 +262,7 @@ export type Backlog = { applier?: string; toApply?: number; unit?: string; ageMs
 
 function backlogText({ applier, toApply, unit, ageMs = 0 }: Backlog): string {
   if (toApply === undefined) return "";
-  const age = ageMs >= 1_000 ? `, and is ${timeText(ageMs)} behind` : "";
+  const age = ageMs >= 1_000 ? `, and is ${formatDuration(ageMs)} behind` : "";
   const hint = unit === "transactions" && age ? " Changes to a large table without a primary key take very long." : "";
   return ` ${applier} still has to apply ${toApply} ${toApply === 1 ? unit?.slice(0, -1) : unit}${age}.${hint}`;
 }

@@ -1,5 +1,5 @@
 /** Problems of replication that are found by comparing members. */
-import { timeText } from "../copy-progress.ts";
+import { formatDuration } from "../durations.ts";
 import { listed, rex, rowsWith, say, sentence } from "./declare.ts";
 
 export const STREAM_PROBLEMS = {
@@ -8,7 +8,7 @@ export const STREAM_PROBLEMS = {
     ageMs: 87_000,
     neverPrimary: false,
   })({
-    detail: ({ member, ageMs }) => `${member} is ${timeText(ageMs)} behind the primary.`,
+    detail: ({ member, ageMs }) => `${member} is ${formatDuration(ageMs)} behind the primary.`,
     remedy: ({ isDelayed }) =>
       isDelayed
         ? "It has a configured delay (recovery_min_apply_delay, or MASTER_DELAY or SOURCE_DELAY). Remove that unless it is meant."

@@ -4,6 +4,7 @@ import { basename, join } from "node:path";
 import { expect, test } from "vitest";
 import type * as z from "zod";
 import { type CommandRow, OPERATOR_CHANGES, OPERATOR_COMMANDS, POSTCONDITIONS } from "#shared/domain/commands.ts";
+import { formatSeconds } from "#shared/domain/durations.ts";
 import { BOOTSTRAP_PROBLEMS, COORDINATOR_PROBLEMS, FORECASTS, RISKS } from "#shared/domain/problems/dataservice.ts";
 import { problemOf, type Row } from "#shared/domain/problems/declare.ts";
 import { MEMBER_PROBLEMS, REFUSALS, STATES } from "#shared/domain/problems/members.ts";
@@ -12,7 +13,7 @@ import { ERRANT_PROBLEMS, SERVER_PROBLEMS, UNLOGGED_PROBLEMS } from "#shared/dom
 import { CONFIG_PROBLEMS } from "#shared/domain/problems/config.ts";
 import { STREAM_PROBLEMS } from "#shared/domain/problems/streams.ts";
 import { SETTINGS, typedName } from "#shared/domain/settings.ts";
-import { lostHostMs, secondsText, type Timing, TIMING_NAMES, TIMINGS, toleranceMs } from "#shared/domain/timing.ts";
+import { lostHostMs, type Timing, TIMING_NAMES, TIMINGS, toleranceMs } from "#shared/domain/timing.ts";
 import type { DatasourceStatus } from "#shared/protocol/api.ts";
 import { ERRORS } from "#shared/protocol/errors.ts";
 import { TOPICS } from "#shared/protocol/event-filter.ts";
@@ -113,7 +114,7 @@ function settings(names: string[]): string {
 }
 
 function byDurability(msOf: typeof toleranceMs, timing: Timing): string {
-  return `${secondsText(msOf(timing, "async"))} / ${secondsText(msOf(timing, "sync"))}`;
+  return `${formatSeconds(msOf(timing, "async"))} / ${formatSeconds(msOf(timing, "sync"))}`;
 }
 
 const DECISIONS = "docs/internals/decisions/README.md";
@@ -136,7 +137,7 @@ const PARTS: Record<string, () => string> = {
         code(name),
         byDurability(toleranceMs, timing),
         byDurability(lostHostMs, timing),
-        secondsText(timing.ttlMs),
+        formatSeconds(timing.ttlMs),
       ]),
     ),
   "timing-values": () =>

@@ -1,9 +1,10 @@
 /** The charts of replica lag, and of the growth of the primary's log. */
 import { useEffect, useRef, useState } from "hono/jsx/dom";
 import uPlot from "uplot";
+import { formatDurationInAnyUnit } from "#shared/domain/durations.ts";
 import type { LogUnit } from "#shared/domain/position.ts";
 import type { Sample, Samples } from "#shared/protocol/api.ts";
-import { bytes, clock, duration, timeOfDay } from "../format.ts";
+import { bytes, clock, timeOfDay } from "../format.ts";
 import { type Source, useResource } from "../resource.ts";
 import { logGrowth, successionTimes, withGaps } from "../series.ts";
 
@@ -77,7 +78,7 @@ export function Charts({ source, hour, members, unit }: ChartsProps) {
 
 /** Long lags stay in seconds, because the ticks of the axis are round numbers only in seconds. */
 function lagText(ms: number): string {
-  return ms < 60_000 ? duration(ms) : `${Math.round(ms / 1_000)} s`;
+  return ms < 60_000 ? formatDurationInAnyUnit(ms) : `${Math.round(ms / 1_000)} s`;
 }
 
 function speedIn(unit: LogUnit): (perSecond: number) => string {

@@ -5,8 +5,8 @@
 import type { VerificationSummary } from "#shared/domain/backup.ts";
 import { type ArchiveSummary, windowText } from "#shared/domain/archive.ts";
 import { useEffect } from "hono/jsx/dom";
+import { formatDurationInAnyUnit } from "#shared/domain/durations.ts";
 import type { Status } from "#shared/protocol/api.ts";
-import { duration } from "../format.ts";
 import type { Snapshot } from "../live.ts";
 import { verdictOf, type Verdict } from "../verdict.ts";
 import { Icon } from "./icon.tsx";
@@ -28,8 +28,8 @@ export function Headline({ snapshot: { trouble, heardWallMs }, status }: { snaps
       {status.watch && !isOld ? <p>{watchText(status).replaceAll("`", "\u0022")}</p> : null}
       {isOld ? (
         <p>
-          What you see is {duration(Math.max(0, Date.now() - heardWallMs))} old. A healthy primary continues writing
-          meanwhile.
+          What you see is {formatDurationInAnyUnit(Math.max(0, Date.now() - heardWallMs))} old. A healthy primary
+          continues writing meanwhile.
         </p>
       ) : null}
     </div>
@@ -59,13 +59,21 @@ const DOUBT_WORDS = { broken: "not synchronous as promised", unseen: "set to syn
 
 function recoverable({ windows, isCurrent, ageMs }: ArchiveSummary): string {
   const newest = windows.at(-1);
-  return (newest ? windowText(newest) : "no moment") + (isCurrent ? "" : `, as seen ${duration(ageMs)} ago`);
+  return (
+    (newest ? windowText(newest) : "no moment") + (isCurrent ? "" : `, as seen ${formatDurationInAnyUnit(ageMs)} ago`)
+  );
 }
 
 function provedText({ proved, hasFailed }: VerificationSummary): string {
   const name = proved?.label.split("/").at(-1);
-  const text = proved ? `${duration(proved.ageMs)} ago, of ${name}, in ${duration(proved.tookMs)}` : "never";
+  const text = proved
+    ? `${formatDurationInAnyUnit(proved.ageMs)} ago, of ${name}, in ${formatDurationInAnyUnit(proved.tookMs)}`
+    : "never";
   return hasFailed ? `${text}; the last verification has failed` : text;
+}
+
+function backupAge(ageMs: number | null): string {
+  return ageMs === null ? "none" : `${formatDurationInAnyUnit(ageMs)} old`;
 }
 
 function factsOf({ policy, durability, epoch, coordinator, sites = [], backups, watch }: Status): [string, string][] {
@@ -76,9 +84,7 @@ function factsOf({ policy, durability, epoch, coordinator, sites = [], backups, 
     ["Policy", POLICY_WORDS[policy]],
     ["Replication", mode === "async" ? "asynchronous" : synchronous],
     ...sites.filter(({ isActive }) => isActive).map(({ name }): [string, string] => ["Active site", name]),
-    ...(backups
-      ? [["Last good backup", backups.ageMs === null ? "none" : `${duration(backups.ageMs)} old`] as [string, string]]
-      : []),
+    ...(backups ? [["Last good backup", backupAge(backups.ageMs)] as [string, string]] : []),
     ...(backups?.archive ? [["Recoverable", recoverable(backups.archive)] as [string, string]] : []),
     ...(backups?.verification ? [["Restore proved", provedText(backups.verification)] as [string, string]] : []),
     ["Epoch", String(epoch)],

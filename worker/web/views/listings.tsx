@@ -1,4 +1,5 @@
 /** The views that list backups, configuration, production readiness and operations. */
+import { formatDurationInAnyUnit } from "#shared/domain/durations.ts";
 import type { ProductionItem } from "#shared/domain/production.ts";
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import type { Backup, BackupList } from "#shared/protocol/backups.ts";
@@ -10,7 +11,7 @@ import { CONFIG_STATES } from "../../../cli/render/config.ts";
 import { EFFECT_TEXTS, labelOf } from "../../../cli/render/differences.ts";
 import { renderWarnings, sizeOf } from "../../../cli/render/jobs.ts";
 import { shellLine } from "../../../cli/render/production.ts";
-import { clock, duration } from "../format.ts";
+import { clock } from "../format.ts";
 import type { Source } from "../resource.ts";
 import { Panel, type Row, Table } from "./panel.tsx";
 import { Remedy, Sentence } from "./problems.tsx";
@@ -23,7 +24,7 @@ const shown = (text: string, otherwise = "") => (text.trim() ? <pre>{text.trim()
 const marked = (text: string, isBad: boolean) => <span class={isBad ? "trouble" : ""}>{text}</span>;
 const result = (state: string, code = "") => marked(code ? `${state}: ${code}` : state, state === "failed");
 const took = ({ startedWallMs, endedWallMs }: Backup | OperationStatus): string =>
-  endedWallMs === null ? "" : duration(endedWallMs - startedWallMs);
+  endedWallMs === null ? "" : formatDurationInAnyUnit(endedWallMs - startedWallMs);
 
 const JOB_HEADS = ["Began", "Member", "State", "Took"];
 

@@ -1,9 +1,10 @@
 /** All dataservices, the worst first. */
 import { useLayoutEffect, useState } from "hono/jsx/dom";
+import { formatDurationInAnyUnit } from "#shared/domain/durations.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { messageOf, type Api } from "../api.ts";
-import { duration, stateOf } from "../format.ts";
+import { stateOf } from "../format.ts";
 import { summarize } from "../verdict.ts";
 import { Icon } from "./icon.tsx";
 import { OtherCoordinator } from "./other-coordinator.tsx";
@@ -94,7 +95,7 @@ function figuresOf(status: Status): string[] {
     engine ? ENGINES[engine].title : "",
     primary ?? "none",
     `${online.length} of ${datasources.length}`,
-    lags.length > 0 ? duration(Math.max(...lags)) : "",
-    typeof backups?.ageMs === "number" ? duration(backups.ageMs) : "none",
+    lags.length > 0 ? formatDurationInAnyUnit(Math.max(...lags)) : "",
+    typeof backups?.ageMs === "number" ? formatDurationInAnyUnit(backups.ageMs) : "none",
   ];
 }

@@ -1,4 +1,5 @@
 /** What the hosts' own checks add to the problems, and whose check is old or missing. */
+import { formatDurationInWholeUnits } from "../../../domain/durations.ts";
 import { CHECK_TIMEOUT_MS, type CheckResult, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { isHeard } from "../datasources.ts";
@@ -92,7 +93,7 @@ function merged(lines: readonly Line[]): CheckedProblem[] {
 /** Why a host's check is missing or old. Only an agent that should have answered makes `validate` fail. */
 function gapOf(state: ClusterState, host: HostName, check: HostCheck | undefined): Line[] {
   const last = check?.last ?? null;
-  const age = last && ageText(state.live.at - last.at);
+  const age = last && formatDurationInWholeUnits(state.live.at - last.at);
   const gap = (
     why: Gap["why"],
     code: "check-missing" | "check-old" | "check-unsupported" = last ? "check-old" : "check-missing",
@@ -106,11 +107,6 @@ function gapOf(state: ClusterState, host: HostName, check: HostCheck | undefined
   if (isBusy(state, host)) return gap("busy");
   if (last && last.basis !== basisOf(state, host)) return gap("changed");
   return !last || state.live.at - last.at > 2 * CHECK_EVERY_MS ? gap("due") : [];
-}
-
-function ageText(ms: number): string {
-  if (ms < 120_000) return `${Math.round(ms / 1_000)} s`;
-  return ms < 7_200_000 ? `${Math.round(ms / 60_000)} min` : `${Math.round(ms / 3_600_000)} h`;
 }
 
 /** Whether a problem is the same finding, or the member at the other end of a connection has failed at the same thing. */
