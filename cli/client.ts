@@ -87,154 +87,135 @@ export type CreateRequest = z.input<typeof zCreate>;
 /** A command as it is sent; `force` is false by default. */
 export type CommandRequest = z.input<typeof zOperatorCommand>;
 
-export interface Client {
-  /** The names of all dataservices, for the administrator. */
-  dataservices(): Promise<string[]>;
-  status(service: string): Promise<Status>;
-  readiness(service: string): Promise<Readiness>;
-  production(service: string): Promise<ProductionItem[]>;
-  monitorToken(): Promise<string>;
-  deleteDataservice(service: string, isForced: boolean): Promise<void>;
-  incidents(service: string): Promise<Incidents>;
-  incident(service: string, id: number): Promise<Incident>;
-  differences(service: string): Promise<Differences>;
-  /** Has every host checked again; `readiness` shows when they have reported. */
-  requestChecks(service: string): Promise<void>;
-  /** The next events after the one numbered `after`, at most one page. `last` is the newest number there is. */
-  events(service: string, after: number): Promise<Events>;
-  /** The newest hundred, newest first. */
-  operations(service: string): Promise<OperationStatus[]>;
-  allOperations(service: string): Promise<OperationStatus[]>;
-  /** With `waitMs` the answer comes when the operation has ended, or after that time. An older coordinator answers at once. */
-  operation(service: string, op: number, waitMs?: number): Promise<OperationStatus>;
-  /** Gives a command, and returns the operation that carries it out. */
-  command(service: string, command: CommandRequest): Promise<OperationStatus>;
-  create(dataservice: CreateRequest): Promise<Created>;
-  settings(service: string): Promise<SettingsInForce>;
-  tolerance(service: string): Promise<ToleranceView>;
-  /** Returns all settings that are then in force. */
-  changeSettings(service: string, change: SettingsChange): Promise<SettingsInForce>;
-  /** Newest first. */
-  backups(service: string): Promise<Backup[]>;
-  /** The same, and what can be recovered. */
-  backupList(service: string): Promise<BackupList>;
-  beginBackup(service: string, spec: { member?: string }): Promise<Backup>;
-  verifications(service: string): Promise<Backup[]>;
-  beginJob(service: string, kind: ListedKind, spec: { member?: string }): Promise<Backup>;
-  cancelJob(service: string, kind: ListedKind): Promise<Backup>;
-  config(service: string): Promise<Config>;
-  hosts(service: string): Promise<Hosts>;
-  /** The token of the new host's agent is in this answer and nowhere else. */
-  addMember(service: string, member: z.input<typeof zMemberToAdd>): Promise<HostAdded>;
-  changeMember(service: string, member: string, change: MemberChange): Promise<MemberConfiguration>;
-  replaceMember(service: string, host: string, force: boolean): Promise<HostAdded>;
-  removeMember(service: string, member: string, isForced: boolean): Promise<void>;
-  changeSite(service: string, change: z.input<typeof zSiteChange>): Promise<void>;
-  addRouter(service: string, host: string, site?: string): Promise<HostAdded>;
-  removeRouter(service: string, host: string): Promise<void>;
-  orderConnector(service: string, host: string, order: ConnectorOrder): Promise<void>;
-  /** The CA that signs the connectors' certificates. */
-  authority(service: string): Promise<AuthorityCertificate>;
-  tokens(service: string): Promise<TokenLine[]>;
-  /** The text of the token is only in this answer. */
-  createToken(service: string, token: TokenSpec): Promise<TokenCreated>;
-  revokeToken(service: string, id: string): Promise<void>;
-  webhooks(service: string): Promise<WebhookLine[]>;
-  /** The secret is only in this answer. */
-  createWebhook(service: string, webhook: WebhookSpec): Promise<WebhookCreated>;
-  deleteWebhook(service: string, id: string): Promise<void>;
-  enableWebhook(service: string, id: string): Promise<WebhookLine>;
-  deliveries(service: string, webhook: string): Promise<Deliveries>;
-  /** Sends one dead delivery again, or all of them; returns how many. */
-  retryDeliveries(service: string, webhook: string, n: number | null): Promise<number>;
-}
+export type Client = ReturnType<typeof createClient>;
 
 /** The most events that the coordinator returns at once. */
 const EVENTS_PAGE = 1_000;
 
 /** `signal` aborts every request that is still under way. `onUnconfirmed` is told which hosts have not confirmed a change. */
-export function createClient(settings: Access, signal: AbortSignal, onUnconfirmed?: (hosts: string[]) => void): Client {
+export function createClient(settings: Access, signal: AbortSignal, onUnconfirmed?: (hosts: string[]) => void) {
   const ask = (request: Request) => askJson(settings, signal, { ...request, onUnconfirmed });
   const get = (path: string) => ask({ method: "GET", path });
   const post = (path: string, body: unknown) => ask({ method: "POST", path, body });
   const remove = async (path: string) => void (await send(settings, signal, { method: "DELETE", path, onUnconfirmed }));
-  const service = (name: string) => `/v1/dataservices/${name}`;
-  const webhookPath = (name: string, id: string) => `${service(name)}/webhooks/${encodeURIComponent(id)}`;
+  const servicePath = (service: string) => `/v1/dataservices/${service}`;
+  const webhookPath = (service: string, id: string) => `${servicePath(service)}/webhooks/${encodeURIComponent(id)}`;
   return {
-    dataservices: async () =>
+    /** The names of all dataservices, for the administrator. */
+    dataservices: async (): Promise<string[]> =>
       checked(zDataservices, await get("/v1/dataservices")).dataservices.map(({ name }) => name),
-    status: async (name) => checked(zStatus, await get(service(name))),
-    readiness: async (name) => checked(zReadiness, await get(`${service(name)}/readiness`)),
-    incidents: async (name) => checked(zIncidents, await get(`${service(name)}/incidents`)),
-    incident: async (name, id) => checked(zIncident, await get(`${service(name)}/incidents/${id}`)),
-    production: async (name) => checked(zProduction, await get(`${service(name)}/production`)).items,
-    differences: async (name) => checked(zDifferences, await get(`${service(name)}/differences`)),
-    requestChecks: async (name) => void (await post(`${service(name)}/checks`, {})),
-    events: async (name, after) =>
-      checked(zEvents, await get(`${service(name)}/events?after=${after}&limit=${EVENTS_PAGE}`)),
-    operations: async (name) => checked(zOperations, await get(`${service(name)}/operations`)).operations,
-    allOperations: (name) =>
+    status: async (service: string): Promise<Status> => checked(zStatus, await get(servicePath(service))),
+    readiness: async (service: string): Promise<Readiness> =>
+      checked(zReadiness, await get(`${servicePath(service)}/readiness`)),
+    production: async (service: string): Promise<ProductionItem[]> =>
+      checked(zProduction, await get(`${servicePath(service)}/production`)).items,
+    monitorToken: async (): Promise<string> =>
+      checked(zTokenCreated.pick({ token: true }), await post("/v1/monitor-token", {})).token,
+    deleteDataservice: (service: string, isForced: boolean): Promise<void> =>
+      remove(`${servicePath(service)}?confirm=${service}&force=${isForced}`),
+    incidents: async (service: string): Promise<Incidents> =>
+      checked(zIncidents, await get(`${servicePath(service)}/incidents`)),
+    incident: async (service: string, id: number): Promise<Incident> =>
+      checked(zIncident, await get(`${servicePath(service)}/incidents/${id}`)),
+    differences: async (service: string): Promise<Differences> =>
+      checked(zDifferences, await get(`${servicePath(service)}/differences`)),
+    /** Has every host checked again; `readiness` shows when they have reported. */
+    requestChecks: async (service: string): Promise<void> => void (await post(`${servicePath(service)}/checks`, {})),
+    /** The next events after the one numbered `after`, at most one page. `last` is the newest number there is. */
+    events: async (service: string, after: number): Promise<Events> =>
+      checked(zEvents, await get(`${servicePath(service)}/events?after=${after}&limit=${EVENTS_PAGE}`)),
+    /** The newest hundred, newest first. */
+    operations: async (service: string): Promise<OperationStatus[]> =>
+      checked(zOperations, await get(`${servicePath(service)}/operations`)).operations,
+    allOperations: (service: string): Promise<OperationStatus[]> =>
       allPages(async (cursor) => {
-        const page = checked(zOperations, await get(`${service(name)}/operations${cursor && `?${cursor}`}`));
+        const page = checked(zOperations, await get(`${servicePath(service)}/operations${cursor && `?${cursor}`}`));
         return [page.operations, page.next];
       }),
-    operation: async (name, op, waitMs) =>
-      checked(zOperation, await get(`${service(name)}/operations/${op}${waitMs ? `?waitMs=${waitMs}` : ""}`)),
-    command: async (name, command) => checked(zAccepted, await post(`${service(name)}/commands`, command)).operation,
-    config: async (name) => checked(zConfig, await get(`${service(name)}/config`)),
-    tolerance: async (name) => checked(zTolerance, await get(`${service(name)}/tolerance`)),
-    settings: async (name) => checked(zSettingsInForce, await get(`${service(name)}/settings`)),
-    changeSettings: async (name, body) =>
-      checked(zSettingsInForce, await ask({ method: "PATCH", path: `${service(name)}/settings`, body })),
-    create: async (dataservice) => checked(zCreated, await post("/v1/dataservices", dataservice)),
-    backups: async (name) => checked(zBackups, await get(`${service(name)}/backups`)).backups,
-    backupList: async (name) => checked(zBackups, await get(`${service(name)}/backups`)),
-    beginBackup: async (name, spec) => checked(zBackup, await post(`${service(name)}/backups`, spec)),
-    verifications: async (name) => checked(zVerifications, await get(`${service(name)}/verifications`)).verifications,
-    beginJob: async (name, kind, spec) => checked(zBackup, await post(`${service(name)}/${JOB_LISTS[kind]}`, spec)),
-    cancelJob: async (name, kind) => checked(zBackup, await post(`${service(name)}/${JOB_LISTS[kind]}/cancel`, {})),
-    hosts: async (name) => checked(zHosts, await get(`${service(name)}/hosts`)),
-    addMember: async (name, member) => checked(zHostAdded, await post(`${service(name)}/members`, member)),
-    changeMember: async (name, member, change) =>
+    /** With `waitMs` the answer comes when the operation has ended, or after that time. An older coordinator answers at once. */
+    operation: async (service: string, op: number, waitMs?: number): Promise<OperationStatus> =>
+      checked(zOperation, await get(`${servicePath(service)}/operations/${op}${waitMs ? `?waitMs=${waitMs}` : ""}`)),
+    /** Gives a command, and returns the operation that carries it out. */
+    command: async (service: string, command: CommandRequest): Promise<OperationStatus> =>
+      checked(zAccepted, await post(`${servicePath(service)}/commands`, command)).operation,
+    create: async (dataservice: CreateRequest): Promise<Created> =>
+      checked(zCreated, await post("/v1/dataservices", dataservice)),
+    settings: async (service: string): Promise<SettingsInForce> =>
+      checked(zSettingsInForce, await get(`${servicePath(service)}/settings`)),
+    tolerance: async (service: string): Promise<ToleranceView> =>
+      checked(zTolerance, await get(`${servicePath(service)}/tolerance`)),
+    /** Returns all settings that are then in force. */
+    changeSettings: async (service: string, change: SettingsChange): Promise<SettingsInForce> =>
+      checked(zSettingsInForce, await ask({ method: "PATCH", path: `${servicePath(service)}/settings`, body: change })),
+    /** Newest first. */
+    backups: async (service: string): Promise<Backup[]> =>
+      checked(zBackups, await get(`${servicePath(service)}/backups`)).backups,
+    /** The same, and what can be recovered. */
+    backupList: async (service: string): Promise<BackupList> =>
+      checked(zBackups, await get(`${servicePath(service)}/backups`)),
+    beginBackup: async (service: string, spec: { member?: string }): Promise<Backup> =>
+      checked(zBackup, await post(`${servicePath(service)}/backups`, spec)),
+    verifications: async (service: string): Promise<Backup[]> =>
+      checked(zVerifications, await get(`${servicePath(service)}/verifications`)).verifications,
+    beginJob: async (service: string, kind: ListedKind, spec: { member?: string }): Promise<Backup> =>
+      checked(zBackup, await post(`${servicePath(service)}/${JOB_LISTS[kind]}`, spec)),
+    cancelJob: async (service: string, kind: ListedKind): Promise<Backup> =>
+      checked(zBackup, await post(`${servicePath(service)}/${JOB_LISTS[kind]}/cancel`, {})),
+    config: async (service: string): Promise<Config> => checked(zConfig, await get(`${servicePath(service)}/config`)),
+    hosts: async (service: string): Promise<Hosts> => checked(zHosts, await get(`${servicePath(service)}/hosts`)),
+    /** The token of the new host's agent is in this answer and nowhere else. */
+    addMember: async (service: string, member: z.input<typeof zMemberToAdd>): Promise<HostAdded> =>
+      checked(zHostAdded, await post(`${servicePath(service)}/members`, member)),
+    changeMember: async (service: string, member: string, change: MemberChange): Promise<MemberConfiguration> =>
       checked(
         zMemberConfiguration,
-        await ask({ method: "PATCH", path: `${service(name)}/members/${member}`, body: change }),
+        await ask({ method: "PATCH", path: `${servicePath(service)}/members/${member}`, body: change }),
       ),
-    replaceMember: async (name, host, force) =>
-      checked(zHostAdded, await post(`${service(name)}/members/${host}/replace`, { force })),
-    removeMember: (name, member, isForced) =>
-      remove(`${service(name)}/members/${member}${isForced ? "?force=true" : ""}`),
-    changeSite: async (name, body) => void (await ask({ method: "PATCH", path: `${service(name)}/sites`, body })),
-    addRouter: async (name, host, site) =>
-      checked(zHostAdded, await post(`${service(name)}/routers`, { name: host, site })),
-    monitorToken: async () => checked(zTokenCreated.pick({ token: true }), await post("/v1/monitor-token", {})).token,
-    deleteDataservice: (name, isForced) => remove(`${service(name)}?confirm=${name}&force=${isForced}`),
-    removeRouter: (name, host) => remove(`${service(name)}/routers/${host}`),
-    orderConnector: async (name, host, order) =>
+    replaceMember: async (service: string, host: string, force: boolean): Promise<HostAdded> =>
+      checked(zHostAdded, await post(`${servicePath(service)}/members/${host}/replace`, { force })),
+    removeMember: (service: string, member: string, isForced: boolean): Promise<void> =>
+      remove(`${servicePath(service)}/members/${member}${isForced ? "?force=true" : ""}`),
+    changeSite: async (service: string, change: z.input<typeof zSiteChange>): Promise<void> =>
+      void (await ask({ method: "PATCH", path: `${servicePath(service)}/sites`, body: change })),
+    addRouter: async (service: string, host: string, site?: string): Promise<HostAdded> =>
+      checked(zHostAdded, await post(`${servicePath(service)}/routers`, { name: host, site })),
+    removeRouter: (service: string, host: string): Promise<void> => remove(`${servicePath(service)}/routers/${host}`),
+    orderConnector: async (service: string, host: string, order: ConnectorOrder): Promise<void> =>
       void checked(
         zConnectorOrder,
-        await ask({ method: "PATCH", path: `${service(name)}/routers/${host}`, body: { order } }),
+        await ask({ method: "PATCH", path: `${servicePath(service)}/routers/${host}`, body: { order } }),
       ),
-    authority: async (name) => checked(zAuthorityCertificate, await get(`${service(name)}/ca`)),
-    tokens: async (name) => checked(zTokens, await get(`${service(name)}/tokens`)).tokens,
-    createToken: async (name, token) => checked(zTokenCreated, await post(`${service(name)}/tokens`, token)),
-    revokeToken: (name, id) => remove(`${service(name)}/tokens/${encodeURIComponent(id)}`),
-    webhooks: async (name) => checked(zWebhooks, await get(`${service(name)}/webhooks`)).webhooks,
-    createWebhook: async (name, webhook) => checked(zWebhookCreated, await post(`${service(name)}/webhooks`, webhook)),
-    deleteWebhook: (name, id) => remove(webhookPath(name, id)),
-    enableWebhook: async (name, id) => checked(zWebhook, await post(`${webhookPath(name, id)}/enable`, {})),
-    deliveries: async (name, id) => {
+    /** The CA that signs the connectors' certificates. */
+    authority: async (service: string): Promise<AuthorityCertificate> =>
+      checked(zAuthorityCertificate, await get(`${servicePath(service)}/ca`)),
+    tokens: async (service: string): Promise<TokenLine[]> =>
+      checked(zTokens, await get(`${servicePath(service)}/tokens`)).tokens,
+    /** The text of the token is only in this answer. */
+    createToken: async (service: string, token: TokenSpec): Promise<TokenCreated> =>
+      checked(zTokenCreated, await post(`${servicePath(service)}/tokens`, token)),
+    revokeToken: (service: string, id: string): Promise<void> =>
+      remove(`${servicePath(service)}/tokens/${encodeURIComponent(id)}`),
+    webhooks: async (service: string): Promise<WebhookLine[]> =>
+      checked(zWebhooks, await get(`${servicePath(service)}/webhooks`)).webhooks,
+    /** The secret is only in this answer. */
+    createWebhook: async (service: string, webhook: WebhookSpec): Promise<WebhookCreated> =>
+      checked(zWebhookCreated, await post(`${servicePath(service)}/webhooks`, webhook)),
+    deleteWebhook: (service: string, id: string): Promise<void> => remove(webhookPath(service, id)),
+    enableWebhook: async (service: string, id: string): Promise<WebhookLine> =>
+      checked(zWebhook, await post(`${webhookPath(service, id)}/enable`, {})),
+    deliveries: async (service: string, webhook: string): Promise<Deliveries> => {
       const list = (state: "pending" | "delivered" | "dead") =>
         allPages(async (cursor) => {
-          const path = `${webhookPath(name, id)}/deliveries?state=${state}${cursor && `&${cursor}`}`;
+          const path = `${webhookPath(service, webhook)}/deliveries?state=${state}${cursor && `&${cursor}`}`;
           const page = checked(zDeliveries, await get(path));
           return [page[state], page.next];
         });
       return { pending: await list("pending"), delivered: await list("delivered"), dead: await list("dead") };
     },
-    retryDeliveries: async (name, id, n) => {
-      if (n === null) return checked(zRetried, await post(`${webhookPath(name, id)}/retry`, {})).retried;
-      await post(`${webhookPath(name, id)}/deliveries/${n}/retry`, {});
+    /** Sends one dead delivery again, or all of them; returns how many. */
+    retryDeliveries: async (service: string, webhook: string, n: number | null): Promise<number> => {
+      if (n === null) return checked(zRetried, await post(`${webhookPath(service, webhook)}/retry`, {})).retried;
+      await post(`${webhookPath(service, webhook)}/deliveries/${n}/retry`, {});
       return 1;
     },
   };
