@@ -47,13 +47,11 @@ export function lossLines({ problems = [], wallMs = Date.now() }: Status, last: 
   const open = losses.map(describeLoss);
   if (!last || wallMs - (last.toWallMs ?? wallMs) > RECENT_MS) return open;
   const { tone, text } = VERDICTS[last.loss.verdict];
+  const ongoing = { tone, text: `${text} in this incident` };
   if (last.loss.verdict === "unknown" && !losses.some(({ member }) => member === last.oldPrimary))
-    return [
-      { tone, text: `${text} in this incident` },
-      ...open.map((loss) => ({ tone: loss.tone, text: `Earlier: ${loss.text}` })),
-    ];
+    return [ongoing, ...open.map((loss) => ({ tone: loss.tone, text: `Earlier: ${loss.text}` }))];
   if (open.length > 0) return open;
-  if (last.toWallMs === null) return [{ tone, text: `${text} in this incident` }];
+  if (last.toWallMs === null) return [ongoing];
   return [
     { tone, text: `${text} in the incident ${formatDurationInAnyUnit(Math.max(0, wallMs - last.toWallMs))} ago` },
   ];

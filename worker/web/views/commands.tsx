@@ -8,15 +8,7 @@ export function Commands({ status, ask }: { status: Status; ask: (order: Order) 
     <section aria-labelledby="commands">
       <h2 id="commands">Commands</h2>
       <div class="card commands">
-        {orders.length === 0 ? null : (
-          <div class="buttons">
-            {orders.map((order) => (
-              <button key={order.words} type="button" onClick={() => ask(order)}>
-                {order.label}
-              </button>
-            ))}
-          </div>
-        )}
+        <OrderButtons orders={orders} ask={ask} />
         <div class="choice" role="group" aria-label="Policy">
           <span class="soft">Policy</span>
           {POLICIES.map((policy) => {
@@ -37,5 +29,24 @@ export function Commands({ status, ask }: { status: Status; ask: (order: Order) 
         </div>
       </div>
     </section>
+  );
+}
+
+interface OrderButtonsProps {
+  orders: readonly Order[];
+  ask: (order: Order) => void;
+  class?: string;
+}
+
+export function OrderButtons({ orders, ask, class: buttonClass }: OrderButtonsProps) {
+  if (orders.length === 0) return null;
+  return (
+    <div class="buttons">
+      {orders.map((order) => (
+        <button key={order.words} type="button" class={buttonClass} onClick={() => ask(order)}>
+          {order.label}
+        </button>
+      ))}
+    </div>
   );
 }

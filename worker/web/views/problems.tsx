@@ -1,7 +1,9 @@
 /** The list of problems, most urgent first, each with the command that fixes it. */
+import { SEVERITIES } from "#shared/domain/problems/declare.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { ProblemLine } from "../losses.ts";
 import { orderOf, type Order } from "../orders.ts";
+import { OrderButtons } from "./commands.tsx";
 
 const AMOUNT = /(\b\d+ (?:byte|commit|(?:errant )?transaction)s?\b)/;
 
@@ -27,15 +29,7 @@ export function Problems({ status, ask }: ProblemsProps) {
                 {describe(problem)}
                 <Remedy text={remedy} />
               </div>
-              {ask && orders.length > 0 ? (
-                <div class="buttons">
-                  {orders.map((order) => (
-                    <button key={order.words} type="button" class="main" onClick={() => ask(order)}>
-                      {order.label}
-                    </button>
-                  ))}
-                </div>
-              ) : null}
+              {ask ? <OrderButtons orders={orders} ask={ask} class="main" /> : null}
             </li>
           );
         })}
@@ -44,7 +38,7 @@ export function Problems({ status, ask }: ProblemsProps) {
   );
 }
 
-const rank = ({ severity }: ProblemLine): number => ["critical", "warning", "info"].indexOf(severity ?? "info");
+const rank = ({ severity }: ProblemLine): number => SEVERITIES.indexOf(severity ?? "info");
 const isCritical = ({ severity }: ProblemLine): boolean => severity === "critical";
 
 /**

@@ -2,6 +2,7 @@
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { figuresOf, reasonOf, stateOf } from "../format.ts";
 import { memberOrders, type Order } from "../orders.ts";
+import { OrderButtons } from "./commands.tsx";
 
 interface TopologyProps {
   status: Status;
@@ -92,15 +93,7 @@ function Member({ datasource, status, ask }: TopologyProps & { datasource: Datas
           </div>
         ))}
       </dl>
-      {orders.length === 0 || !ask ? null : (
-        <div class="buttons">
-          {orders.map((order) => (
-            <button key={order.words} type="button" onClick={() => ask(order)}>
-              {order.label}
-            </button>
-          ))}
-        </div>
-      )}
+      {ask ? <OrderButtons orders={orders} ask={ask} /> : null}
     </article>
   );
 }
