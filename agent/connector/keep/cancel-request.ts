@@ -1,4 +1,7 @@
-/** Takes a request to cancel a statement to one server, encrypted as `server_tls` says: its key is a secret. Spec: TLS-1 */
+/**
+ * Forwards a PostgreSQL CancelRequest to one server. The request contains the session's secret key, so it is encrypted
+ * according to `server_tls`. Spec: TLS-1
+ */
 import type { Upstream } from "#shared/domain/messages.ts";
 import type { Attempt } from "../attempt.ts";
 import { resetLink } from "../session.ts";
@@ -10,11 +13,14 @@ interface CancelOptions {
   target: Upstream;
   moves: Moves;
   mayPass: () => boolean;
-  /** The server has closed the connection, or the request cannot be sent. */
+  /** Called when the server has closed the connection, or when the request cannot be sent. */
   onEnd: () => void;
 }
 
-/** Takes over a connected attempt. Returns what abandons the request. */
+/**
+ * Takes over the socket of a connected attempt and sends the request on it. Returns a function that abandons the
+ * request.
+ */
 export function sendCancel(attempt: Attempt, { request, target, moves, mayPass, onEnd }: CancelOptions): () => void {
   const { server: socket, answer } = attempt.handOver();
   socket.on("error", () => {});
@@ -24,7 +30,7 @@ export function sendCancel(attempt: Attempt, { request, target, moves, mayPass, 
     target,
     tls: moves.tls,
     maxBytes: 1_024,
-    // A request that waited for a proof could hit a later statement.
+    // Give up instead of waiting for the route's proof: a delayed CancelRequest could cancel a later statement.
     mayPass: () => {
       if (!mayPass()) server.interrupt("no proof");
       return mayPass();

@@ -1,4 +1,7 @@
-/** A socket on which the connector itself speaks: for a login, and to save or restore a session. */
+/**
+ * A socket that the connector reads and writes itself instead of relaying it: during a login, and to save or restore a
+ * session.
+ */
 import type { X509Certificate } from "node:crypto";
 import { isIP, type Socket } from "node:net";
 import { connect, type SecureContext } from "node:tls";
@@ -8,12 +11,12 @@ import { answerHandshake, type ClientTls } from "./client-tls.ts";
 import { queueHandshake } from "./strangers.ts";
 import { CannotMove } from "./errors.ts";
 
-/** A shorter message counts as so long: it takes memory too. */
+/** Each read counts at least this much towards `maxBytes`, because a short message also has a memory overhead. */
 const MIN_READ_BYTES = 64;
-/** With so much that nobody has asked for, the socket is not read. */
+/** The socket is paused once this many unread bytes are buffered. */
 const READ_AHEAD_BYTES = 65_536;
 
-/** The words of libpq's `sslmode`. */
+/** The values have the same meaning as in libpq's `sslmode`. */
 export type TlsMode = "disable" | "prefer" | "require" | "verify-ca" | "verify-full";
 
 export interface ServerTls {
@@ -21,37 +24,45 @@ export interface ServerTls {
   context: () => SecureContext;
 }
 
-/** A connection. `stream` is `raw`, or TLS over it. */
+/** A connection. `stream` is either `raw` itself or the TLS socket that wraps it. */
 export interface Link {
   raw: Socket;
   stream: Socket;
-  /** What the connector has shown a client. */
+  /** The certificate that the connector presented to the client. */
   certificate?: X509Certificate;
 }
 
 export interface ChannelOptions {
   link: Link;
-  /** Bytes that were read before. */
+  /** Bytes that were already read from the socket. The channel returns them first. */
   first: Buffer;
   /** The server of this session. */
   target: Upstream;
   tls: ServerTls;
-  /** Whether the route's proof lets bytes pass at this moment. */
+  /** Whether the route's proof allows traffic at this moment. */
   mayPass: () => boolean;
-  /** How much may be read in all. That also limits what is kept of it, or queued for a peer that does not read. Spec: KEEP-5 */
+  /**
+   * The total number of bytes that may be read. This also bounds what is kept in memory, or queued for a peer that does
+   * not read. Spec: KEEP-5
+   */
   maxBytes: number;
-  /** Of a server: whether the session has been encrypted so far, here or on its last server. */
+  /**
+   * Server channels only: whether the session has been encrypted so far, on the client's side or to its previous
+   * server.
+   */
   wasEncrypted?: () => boolean;
-  /** Of a server: whether it is the primary, and the client a reader whose session must be read-only. */
+  /** Server channels only: whether a reader has fallen back to the primary, so that its session must be read-only. */
   isFallback?: boolean;
-  /** Of a client, if its TLS ends in the connector. */
+  /** Client channels only: set if the connector terminates the client's TLS. */
   clientTls?: ClientTls | undefined;
-  /** Of a client: whether its bytes have not left this host. */
+  /** Client channels only: whether the client connected from this host. */
   isLocal?: boolean;
-  /** A client's handshake has begun: from now on its bytes pass through the new stream. */
+  /**
+   * Called when the TLS handshake with a client begins. From then on, the client's bytes pass through the new stream.
+   */
   onLink?: (link: Link) => void;
   onData?: () => void;
-  /** No more bytes will come. */
+  /** Called when the peer has closed the connection. */
   onEnd?: () => void;
 }
 
@@ -62,11 +73,11 @@ export class Channel {
   #link: Link;
   #readBytes = 0;
   readonly #unread = new ByteQueue();
-  /** Why nothing is waited for any more; null while it is. */
+  /** Why the channel no longer waits for anything, or null while it is in use. */
   #ended: string | null = null;
   #wake: (() => void) | null = null;
 
-  /** Takes over reading a paused socket, which must have a listener for errors. */
+  /** Takes over reading from a paused socket. The caller must have added an `error` listener. */
   constructor(options: ChannelOptions) {
     this.#options = options;
     this.#link = options.link;
@@ -87,22 +98,28 @@ export class Channel {
     return this.#link.stream !== this.#link.raw;
   }
 
-  /** Of a client: whether its TLS ends in the connector, which may then also complete its login. */
+  /**
+   * Client channels only: whether the connector terminates TLS, in which case it may also authenticate on the client's
+   * behalf.
+   */
   get endsTls(): boolean {
     return this.#options.clientTls !== undefined;
   }
 
-  /** Of a client: whether it is refused without TLS. */
+  /** Client channels only: whether a client without TLS is refused. */
   get requiresTls(): boolean {
     return this.#options.clientTls?.isRequired === true;
   }
 
-  /** Of a client: whether it is on this host, and so may be asked for its password without TLS. Never behind `accept_proxy`. */
+  /**
+   * Client channels only: whether the client is on this host, so that it may be asked for its password without TLS.
+   * Always false with `accept_proxy`.
+   */
   get isLocal(): boolean {
     return this.#options.isLocal === true;
   }
 
-  /** Of a server: whether the session must be made read-only. Spec: READ-3 */
+  /** Server channels only: whether the session must be made read-only. Spec: READ-3 */
   get isFallback(): boolean {
     return this.#options.isFallback === true;
   }
@@ -112,7 +129,7 @@ export class Channel {
     return this.#options.tls.mode !== "disable";
   }
 
-  /** Whether `server_tls` leaves it to the server if the connection is encrypted. */
+  /** Whether `server_tls` is `prefer`, which also accepts a server without TLS. */
   get prefersTls(): boolean {
     return this.#options.tls.mode === "prefer";
   }
@@ -128,7 +145,10 @@ export class Channel {
       );
   }
 
-  /** The next `bytes` bytes, which stay to be read. The caller limits their number. Throws `ChannelClosed`. */
+  /**
+   * Waits for the next `bytes` bytes and returns them without consuming them. The caller must bound `bytes`. Throws
+   * `ChannelClosed`.
+   */
   async peek(bytes: number): Promise<Buffer> {
     while (this.#unread.length < bytes) {
       if (this.#ended === null) this.#link.stream.resume();
@@ -137,32 +157,35 @@ export class Channel {
     return this.#unread.bytes.subarray(0, bytes);
   }
 
-  /** The same, and takes them. They are the caller's to keep or change. */
+  /** Like `peek`, but consumes the bytes. The caller may keep or modify the result. */
   async read(bytes: number): Promise<Buffer> {
     const { maxBytes } = this.#options;
     this.#readBytes += Math.max(bytes, MIN_READ_BYTES);
     if (this.#readBytes > maxBytes) throw new CannotMove("too-large", `the exchange is longer than ${maxBytes} bytes`);
     await this.peek(bytes);
-    // The channel may have been released meanwhile.
+    // The channel may have been released during the wait.
     if (this.#unread.length < bytes) throw new ChannelClosed("released");
     return this.#unread.take(bytes);
   }
 
-  /** Puts bytes back, to be read first. */
+  /** Puts bytes back, so that the next read returns them first. */
   unread(bytes: Buffer): void {
     this.#unread.push(Buffer.concat([bytes, this.#unread.take()]));
   }
 
-  /** Waits for a proof, but not for the peer to read. Throws `ChannelClosed`. Spec: DOOR-2 */
+  /**
+   * Waits until the route's proof allows traffic, and then writes without waiting for the peer to read. Throws
+   * `ChannelClosed`. Spec: DOOR-2
+   */
   async write(bytes: Buffer): Promise<void> {
     while (!this.#options.mayPass()) await this.#news();
     if (!this.#link.stream.writable) throw new ChannelClosed(this.#ended ?? "closed");
     this.#link.stream.write(bytes);
   }
 
-  /** Begins TLS as a client, once the protocol has agreed on it. */
+  /** Starts TLS as the client side, after the database protocol has negotiated it. */
   async startTls(): Promise<void> {
-    // They would be taken for bytes that came encrypted.
+    // Buffered plaintext would later be mistaken for bytes that arrived over TLS.
     if (this.#unread.length > 0) throw new Error("the server sent unencrypted bytes after it had agreed to TLS");
     if (this.#ended !== null) throw new ChannelClosed(this.#ended);
     const { tls, target } = this.#options;
@@ -179,7 +202,7 @@ export class Channel {
     const handshake: { isDone: boolean; error: NodeJS.ErrnoException | null } = { isDone: false, error: null };
     stream.on("error", (error) => {
       handshake.error ??= error;
-      // A damaged record leaves the socket open.
+      // Node.js leaves the socket open after a corrupt TLS record.
       stream.destroy();
     });
     stream.once("secureConnect", () => {
@@ -198,13 +221,14 @@ export class Channel {
   }
 
   /**
-   * Begins TLS as a server, once the protocol has agreed on it. Bytes that were not read are the beginning of the handshake. A client
-   * that names protocols must name `alpn`. A handshake that fails closes the socket. Throws `ChannelClosed`.
+   * Starts TLS as the server side, after the database protocol has negotiated it. Unread bytes are treated as the start
+   * of the handshake. A client that uses ALPN must offer `alpn`. A failed handshake closes the socket. Throws
+   * `ChannelClosed`.
    */
   async acceptTls(alpn?: string): Promise<void> {
     const { clientTls } = this.#options;
     if (!clientTls || this.isEncrypted) throw new Error("TLS cannot begin here");
-    // A client that says nothing takes no turn.
+    // Wait for the first byte, so that a silent client does not occupy a handshake slot.
     await this.peek(1);
     const turn = { hasCome: false };
     const begin = (): void => {
@@ -237,20 +261,22 @@ export class Channel {
     while (!handshake.isDone) await this.#news();
   }
 
-  /** The proof may have changed. */
+  /**
+   * Makes the pending read or write check its condition again, for example because the route's proof may have changed.
+   */
   wake(): void {
     const wake = this.#wake;
     this.#wake = null;
     wake?.();
   }
 
-  /** Ends every wait, now and later. What has arrived can still be read. */
+  /** Makes all current and future waits throw `ChannelClosed`. Bytes that have already arrived can still be read. */
   interrupt(why: string): void {
     this.#ended ??= why;
     this.wake();
   }
 
-  /** Leaves the socket paused, and returns the bytes that were not read. */
+  /** Stops using the socket and leaves it paused. Returns the unread bytes. */
   release(): Buffer {
     this.#stopListening();
     this.#link.stream.pause();

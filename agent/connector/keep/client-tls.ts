@@ -1,4 +1,4 @@
-/** TLS that ends in the connector. */
+/** Terminates a client's TLS in the connector. */
 import type { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
 import { type SecureContext, TLSSocket } from "node:tls";
@@ -6,13 +6,14 @@ import { type SecureContext, TLSSocket } from "node:tls";
 export interface ClientTls {
   /** Whether a client without TLS is refused. */
   isRequired: boolean;
-  /** What the connector shows. Asked at each handshake; never throws. */
+  /** Returns the certificate that the connector presents. It is called for each handshake and never throws. */
   identity: () => { context: SecureContext; certificate: X509Certificate };
 }
 
 /**
- * Begins the server's side of a handshake on a paused socket. `early` was read from it before, and must be the beginning of the
- * handshake: so no byte that came in the clear is ever taken for one that came encrypted. Any error of TLS closes the socket.
+ * Starts the server side of a TLS handshake on a paused socket. `early` holds bytes that were already read from it.
+ * They are fed into the handshake, so plaintext can never be mistaken for encrypted data. Any TLS error closes the
+ * socket.
  */
 export function answerHandshake(
   raw: Socket,
@@ -25,12 +26,13 @@ export function answerHandshake(
     ...(alpn !== undefined && { ALPNProtocols: [alpn] }),
   });
   stream.disableRenegotiation();
-  // A socket that no `tls.Server` has made reports a damaged record or a renegotiation by the second event alone, and stays open.
+  // A TLSSocket that was not created by a `tls.Server` reports a corrupt record or a renegotiation only through
+  // `_tlsError`, and stays open.
   for (const event of ["error", "_tlsError"]) stream.on(event, () => stream.destroy());
   return stream;
 }
 
-/** Whether a connection has not left this host. */
+/** Whether the peer's address is a loopback address or the socket's own local address. */
 export function isFromThisHost({
   remoteAddress,
   localAddress,

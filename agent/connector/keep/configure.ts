@@ -1,4 +1,4 @@
-/** Makes what `keep_sessions` needs from the connector's section of `agent.toml`. */
+/** Builds the settings for `keep_sessions` from the connector's section of `agent.toml`. */
 import { X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
 import { passwordIn } from "../../engine/postgres/files/password-file.ts";
@@ -23,7 +23,7 @@ export interface KeepingKeys {
   client_tls?: "passthrough" | "terminate" | "require";
 }
 
-/** Undefined if neither `keep_sessions` nor `server_tls` needs it. */
+/** Returns undefined if neither `keep_sessions` nor `server_tls` requires the connector to take part in logins. */
 export function keepingOf(keys: KeepingKeys, log: ConnectorLog, files: () => ConnectorFiles): Keeping | undefined {
   const { server_ca_file: caFile, client_tls: clientMode = "passthrough" } = keys;
   const demandsTls = keys.server_tls !== "disable" && keys.server_tls !== "prefer";
@@ -53,7 +53,7 @@ function identityIn({ identity }: ConnectorFiles): ReturnType<ClientTls["identit
   return { context: createSecureContext(identity), certificate: new X509Certificate(identity.cert) };
 }
 
-/** Calls `make` at the first use, and after each change of the files. */
+/** Returns a getter that caches the result of `make` until the files change. */
 function derived<T>(files: () => ConnectorFiles, make: (files: ConnectorFiles) => T): () => T {
   let last: { from: ConnectorFiles; value: T } | undefined;
   return () => {
@@ -63,7 +63,7 @@ function derived<T>(files: () => ConnectorFiles, make: (files: ConnectorFiles) =
   };
 }
 
-/** Strangers can cause it, so it is logged at intervals. Spec: LOG-1 */
+/** Unauthenticated clients can trigger this warning, so it is rate-limited. Spec: LOG-1 */
 function outdatedLines(log: ConnectorLog): NonNullable<KeepingOptions["onOutdated"]> {
   let loggedMs = Number.NEGATIVE_INFINITY;
   return ({ user }) => {
@@ -73,7 +73,9 @@ function outdatedLines(log: ConnectorLog): NonNullable<KeepingOptions["onOutdate
   };
 }
 
-/** A line counts if it names the server, or the connector as applications name it. */
+/**
+ * A line of `password_file` matches if it names the server, or the connector's local address as applications use it.
+ */
 function passwordsIn(files: () => ConnectorFiles, port: number): KeepingOptions["passwordFor"] {
   return (account, { target }) => {
     const { passwords = "" } = files();

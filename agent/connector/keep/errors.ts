@@ -1,9 +1,9 @@
-/** How a login, a save or a restore of a session fails. */
+/** The errors that the login, save or restore of a session can throw. */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 
 /**
- * This server does not serve, and another may be tried. A login may throw it only if the client's channel is as the next login must find
- * it. In `restore`, a closed channel means the same.
+ * This server is not available, and the caller may try another. A login may throw this only if it has left the client's
+ * channel ready for a new login. In `restore`, `ChannelClosed` has the same meaning.
  */
 export class ServerUnavailable extends Error {
   /** The server is starting or stopping. */
@@ -15,10 +15,10 @@ export class ServerUnavailable extends Error {
   }
 }
 
-/** A login needs another connection to a server. The client's channel is as the next login must find it. */
+/** The login must start again on a new server connection. The client's channel has been left ready for that. */
 export class BeginAgain extends Error {}
 
-/** The connector itself ends a login. The message is logged, and the client is sent `last`. */
+/** The connector itself refuses a login. The message is logged, and `errorPacket` is sent to the client. */
 export class LoginRefused extends Error {
   readonly last: Buffer;
 
@@ -28,7 +28,9 @@ export class LoginRefused extends Error {
   }
 }
 
-/** Cuts a session for a reason that the transcript names. Any other error counts as `failed`. */
+/**
+ * Cuts a session for a specific reason, which the switch's transcript shows. Any other error is counted as `failed`.
+ */
 export class CannotMove extends Error {
   readonly reason: CutReason;
 

@@ -1,10 +1,15 @@
-/** Notices before a switch that `password_file` has lost a line, or has become unusable. Spec: KEEP-6 */
+/**
+ * Detects before a switch that `password_file` no longer has an account's line, or has become unusable. Spec: KEEP-6
+ */
 import type { Upstream } from "#shared/domain/messages.ts";
 import type { Account, KeepingOptions } from "./keeper.ts";
 
 export type LacksPassword = (account: Account, target: Upstream) => boolean;
 
-/** Looks each account up once, which searches the file. Accounts beyond `maxAccounts` count as having a password. */
+/**
+ * Caches the result for each account, because every lookup searches the file. Accounts beyond `maxAccounts` are assumed
+ * to have a password.
+ */
 export function lacksPasswordIn(
   passwordFor: KeepingOptions["passwordFor"] | undefined,
   maxAccounts = Infinity,

@@ -1,8 +1,14 @@
-/** What the connector has learned of accounts' passwords, in memory only. Spec: TLS-3 */
+/**
+ * Holds the passwords and password hashes that the connector has learned from logins. They are kept in memory only.
+ * Spec: TLS-3
+ */
 
-/** The account's latest. Its older sessions move with it too: a server ends no session when a password changes. */
+/**
+ * The account's most recent secret. Older sessions of the account also move with it, because they stay connected when
+ * the password changes.
+ */
 export type Held<Secret> = Secret & {
-  /** The session is over. */
+  /** Call this when the session ends. */
   release: () => void;
 };
 

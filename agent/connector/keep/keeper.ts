@@ -1,34 +1,47 @@
-/** What a database's protocol supplies so that sessions can move to another server. Spec: KEEP-1 */
+/** The interface that each database protocol implements so that sessions can move to another server. Spec: KEEP-1 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Edit, ReadOnlyFilter, SessionEnds } from "../protocol/wire-protocol.ts";
 import type { Landing } from "./cancels.ts";
 import type { Channel } from "./channel.ts";
 import type { SessionIds } from "./session-ids.ts";
 
-/** One for each connector. */
+/** Each connector has one instance. */
 export interface KeepingProtocol {
   readonly ids: SessionIds;
-  /** Whether a client that has sent `early` so far logs in through a keeper; null while that cannot be told. */
+  /**
+   * Whether a keeper handles the login of a client whose first bytes are `early`. Returns null if more bytes are needed
+   * to decide.
+   */
   takes: (early: Buffer) => boolean | null;
   /**
-   * Where TLS ends in the connector and the client speaks first: begins TLS before a server is dialled. What is left unread counts as the
-   * client's first bytes. May throw `LoginRefused`.
+   * Negotiates TLS with the client before any server is dialled. It is used if the connector terminates TLS and the
+   * client speaks first, as in PostgreSQL. Bytes left unread count as the client's first bytes. May throw
+   * `LoginRefused`.
    */
   receive?: (client: Channel) => Promise<void>;
-  /** Where requests to cancel have connections of their own: makes one as `server_tls` says. */
+  /**
+   * Encrypts the connection for a CancelRequest according to `server_tls`. Only protocols that cancel on a separate
+   * connection have it.
+   */
   encrypt?: (server: Channel) => Promise<void>;
-  /** Forgets what was read for an earlier switch. */
+  /** Clears what was cached for an earlier switch. */
   beginSwitch?: () => void;
-  /** For one client. */
+  /** Creates the keeper for one client. */
   keeper: (ends: KeptEnds) => Keeper;
-  /** A client's request to cancel a statement, with the key that its session has now. */
+  /** Rewrites a client's CancelRequest with the key that its session has on the current server. */
   cancelFor: (request: Buffer) => Buffer;
-  /** That request is about to be sent. The result is called when the servers have dealt with it. Spec: COMMIT-1 */
+  /**
+   * Records a CancelRequest that is about to be sent. Call the result when the servers have processed it.
+   * Spec: COMMIT-1
+   */
   noteCancel?: (request: Buffer) => Landing | undefined;
 }
 
 export interface KeptEnds extends SessionEnds {
-  /** A session that was counted as moved ends now, because it would read what its move has lost. */
+  /**
+   * Called when a session that was counted as moved is ended after all, because it is about to read state that the move
+   * lost.
+   */
   onCutLater?: (reason: CutReason, why: string) => void;
 }
 
@@ -38,59 +51,84 @@ export interface Account {
 }
 
 export interface KeepingOptions {
-  /** The password of an account on this server, from the file; undefined if that has none. */
+  /** Looks up an account's password for this server in `password_file`. Returns undefined if no line matches. */
   passwordFor: (account: Account, server: Pick<Channel, "target">) => string | undefined;
-  /** The server has refused the password that the file has for this account. */
+  /** Called when the server has refused the password that `password_file` has for this account. */
   onOutdated?: (account: Account) => void;
-  /** Names of settings that no catalog lists, and that sessions may have set unseen. */
+  /**
+   * The names in `keep_settings`: custom settings that no catalog lists, and that a session may have set without the
+   * connector noticing.
+   */
   settings: readonly string[];
 }
 
 /**
- * Follows one session. Its methods with a `Channel` never run beside each other or beside its edits. They may throw: the client is then
- * cut, unless it is a `ServerUnavailable`.
+ * Tracks one session. The methods that take a `Channel` never run concurrently with each other, or with `toServer` and
+ * `toClient`. If one throws, the client is cut, unless the error is a `ServerUnavailable`.
  */
 export interface Keeper {
   /**
-   * Relays the client's own login, which the server judges. Resolves with null if the session can be kept. With a reason all further
-   * bytes pass unread, also those that are left in the channels.
+   * Relays the client's own login; the server decides whether to accept it. Resolves with null if the session can be
+   * kept. Otherwise it resolves with the reason, and all further bytes pass uninspected, including those left in the
+   * channels.
    */
   login: (client: Channel, server: Channel) => Promise<CutReason | null>;
-  /** Edits those further bytes of a session that cannot be kept. */
+  /** Edits the traffic after the login of a session that cannot be kept. */
   readonly filter?: ReadOnlyFilter | null;
-  /** They see each chunk after the login, in order. A chunk's memory is used again afterwards. They never throw. */
+  /**
+   * `toServer` and `toClient` see every chunk after the login, in order. A chunk's buffer is reused after the call.
+   * They never throw.
+   */
   toServer: Edit;
   toClient: Edit;
-  /** Whether `toServer` holds bytes back until the server has answered. No more are read until the keeper calls `wakeClient`. */
+  /**
+   * Whether `toServer` is holding bytes back until the server responds. The client's socket is then not read until the
+   * keeper calls `wakeClient`.
+   */
   isHolding?: () => boolean;
-  /** No request is open or begun, and no transaction. */
+  /** Whether the session has no open or partly sent request, and no open transaction. */
   readonly isIdle: boolean;
-  /** Why the session cannot move, as far as is known now without asking it. Read often, so it is cheap. `save` agrees with it. */
+  /**
+   * Why the session cannot move, as far as is known without querying it. It is read often, so it must be cheap. `save`
+   * reports the same reason.
+   */
   readonly obstacle: CutReason | null;
-  /** The account whose line in `password_file` it needs at its next server; null if it needs none. */
+  /** The account whose line in `password_file` is needed to log in at the next server, or null if none is needed. */
   readonly filedAccount?: Account | null;
-  /** Sessions with the same key need the same catalog for `save`. Null before the login. */
+  /** Sessions with the same key need the same catalog for `save`. It is null before the login. */
   readonly catalogKey: string | null;
-  /** Logs in once more, reads that catalog for all of them, and says goodbye. It may run beside everything else. */
+  /**
+   * Logs in on an extra connection, reads the catalog for all sessions with this key, and logs out. It may run
+   * concurrently with any other method.
+   */
   readCatalog: (server: Channel) => Promise<void>;
-  /** Asks the idle session for its state. Unless it stays, says goodbye to the server. */
+  /** Queries the idle session for its state. If the session can move, this also logs out of the server. */
   save: (server: Channel) => Promise<Saved>;
-  /** Logs in at another server and restores the state. May be tried again. Resolves with what the client must be told. */
+  /**
+   * Logs in at another server and restores the saved state. It may be retried. Resolves with the bytes that must be
+   * sent to the client.
+   */
   restore: (server: Channel) => Promise<Buffer>;
-  /** The last bytes for a client that is cut: the error of a server that ends a session. */
+  /** Builds the last bytes for a client that is cut: the error that a server sends when it terminates a session. */
   farewell: (text: string) => Buffer;
-  /** The same while bytes pass. Null if no error can follow those that the client has got, or if it would mislead. Spec: DOOR-8 */
+  /**
+   * Like `buildCutError`, for a session whose traffic is being relayed. Returns null if an error cannot follow the
+   * bytes that the client has received, or if it would mislead the client. Spec: DOOR-8
+   */
   parting: (text: string) => Buffer | null;
-  /** The client is gone. */
+  /** Called when the client has disconnected. */
   close: () => void;
 }
 
 export interface Saved {
-  /** Why the session cannot move; it then continues on its server as it was. Null if it is saved. */
+  /**
+   * Why the session cannot move, in which case it continues unchanged on its server. It is null if the session was
+   * saved.
+   */
   staysFor: CutReason | null;
-  /** What the server has sent meanwhile that is meant for the client. */
+  /** Messages for the client that the server sent during the save. */
   toClient: Buffer;
 }
 
-/** What a client is told whose session is cut. */
+/** The hint in the error for a client whose session is cut. */
 export const FAREWELL_HINT = "Nothing that got no answer was executed: connecting again is safe.";

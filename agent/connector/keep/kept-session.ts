@@ -1,4 +1,4 @@
-/** What one client of a connector with `keep_sessions` has beyond others: its keeper, and how far its move has come. */
+/** The extra state of a client connection under `keep_sessions`: its keeper and the progress of its move. */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { SessionEnds } from "../protocol/wire-protocol.ts";
 import type { Destination } from "#shared/core/connector/route-rules.ts";
@@ -8,9 +8,12 @@ import type { Moves } from "./moves.ts";
 import { beginLogin } from "./strangers.ts";
 import { afterAwake } from "../../os/standstill.ts";
 
-/** For the connector's own questions to a server. A client's login has the server's own timeout. */
+/**
+ * The timeout for the connector's own exchanges with a server. A client's login is limited by the server's timeout
+ * instead.
+ */
 const TALK_TIMEOUT_MS = 10_000;
-/** No client waits for that. */
+/** Reading a catalog may take longer, because no client waits for it. */
 const CATALOG_TIMEOUT_MS = 120_000;
 
 export type Purpose = "login" | "save" | "restore" | "catalog";
@@ -25,17 +28,23 @@ const MAX_BYTES: Record<Purpose, number> = {
 export class KeptSession {
   readonly keeper: Keeper;
   readonly moves: Moves;
-  /** Why the session can never move; null once it has logged in as one that can. */
+  /**
+   * Why the session can never move, so that its traffic only passes through. It is null after a login that the
+   * connector can repeat.
+   */
   passesFor: CutReason | null = "not-supported";
-  /** Why it did not move in the present switch. */
+  /** Why the session did not move in the current switch. */
   staysFor: CutReason | null = null;
-  /** The server that it has left, or the heir of all its commits, until it is restored. */
+  /**
+   * Set between the save and the restore: the server that the session left, or a successor that has all commits of that
+   * server.
+   */
   from: Destination | null = null;
-  /** Whether the way to one of its servers was encrypted. */
+  /** Whether the connection to any of the session's servers was encrypted. */
   wasEncrypted = false;
-  /** When its bytes passed last. */
+  /** When the session last had traffic. */
   lastPassMs = 0;
-  /** What the client is to be told when bytes pass again. */
+  /** Bytes to send to the client when relaying resumes. */
   #owed: Buffer[] = [];
   #isCut = false;
 
@@ -44,17 +53,20 @@ export class KeptSession {
     this.keeper = moves.protocol.keeper({ ...ends, onCutLater: (reason, why) => moves.cutLater(reason, why) });
   }
 
-  /** Whether it is still to be asked for its state. */
+  /** Whether the connector should still try to save this session. */
   get mayLeave(): boolean {
     return this.passesFor === null && this.staysFor === null;
   }
 
-  /** Why it cannot move, as far as its login and its traffic have shown. */
+  /** Why the session cannot move, as far as its login and its traffic have shown. */
   get obstacle(): CutReason | null {
     return this.passesFor ?? this.keeper.obstacle;
   }
 
-  /** Has the keeper do what `talk` is for. A save must have taken its turn. Rejects as the keeper does. */
+  /**
+   * Runs the keeper's login, save or restore. For a save, the caller must hold a slot of `moves.saves`, which is
+   * released here. Rejects if the keeper does.
+   */
   async run({ purpose, client, server }: Talk): Promise<"saved" | "continues"> {
     if (client) this.passesFor = await this.keeper.login(client, server);
     else if (purpose === "restore") this.#owed.push(await this.keeper.restore(server));
@@ -68,7 +80,9 @@ export class KeptSession {
     return "continues";
   }
 
-  /** Takes over a new connection to the session's server, and closes it. Never rejects. */
+  /**
+   * Reads the catalog over a new connection to the session's server, and then closes that connection. Never rejects.
+   */
   async readCatalog(on: Pick<TalkOptions, "destination" | "server" | "mayPass">, signal: AbortSignal): Promise<void> {
     const { moves, wasEncrypted } = this;
     const talk = new Talk({ ...on, purpose: "catalog", client: null, moves, wasEncrypted, onAnswer: () => {} });
@@ -80,7 +94,10 @@ export class KeptSession {
     talk.server.link.stream.destroySoon();
   }
 
-  /** Bytes pass again. Returns those that the client gets first. A return before the hold is not counted as a move. */
+  /**
+   * Called when relaying resumes. Returns the bytes to send to the client first. A session that returns to its server
+   * before connections are held is not counted as moved.
+   */
   arrive(isCounted: boolean): Buffer {
     if (this.from !== null && isCounted) this.moves.count("moved");
     this.from = null;
@@ -104,16 +121,16 @@ export interface TalkOptions {
   purpose: Purpose;
   destination: Destination;
   server: { link: Link; first: Buffer };
-  /** For a login. */
+  /** Set for a login only. */
   client: { link: Link; first: Buffer; isLocal: boolean; onLink: (link: Link) => void } | null;
   wasEncrypted: boolean;
   moves: Moves;
   mayPass: () => boolean;
-  /** The server has sent something. */
+  /** Called whenever the server sends data. */
   onAnswer: () => void;
 }
 
-/** The channels of a keeper for one purpose. */
+/** The channels that a keeper uses for one login, save, restore or catalog read. */
 export class Talk {
   readonly purpose: Purpose;
   readonly server: Channel;
@@ -138,7 +155,7 @@ export class Talk {
         ...common,
         ...client,
         clientTls: moves.clientTls,
-        // A client that closes before it has logged in has given up.
+        // A client that closes its side before the login is complete has given up.
         onEnd: () => this.client?.link.stream.destroy(),
       });
     if (this.client?.endsTls) this.#endLogin = beginLogin(() => this.client?.link.stream.destroy());
@@ -156,7 +173,7 @@ export class Talk {
     this.client?.interrupt(why);
   }
 
-  /** Gives the sockets back, with the bytes that were not read; of the client's only if it took part. */
+  /** Releases the sockets and returns their unread bytes. `fromClient` is null if the client took no part. */
   end(): { fromServer: Buffer; fromClient: Buffer | null } {
     this.#cancelTimeout?.();
     this.#endLogin?.();

@@ -1,4 +1,4 @@
-/** What the kept sessions of one connector share, and the count of what has become of them. */
+/** The state that all kept sessions of one connector share, and the counts of moved and cut sessions. */
 import type { CutCount, CutReason } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorLog } from "../protocol/wire-protocol.ts";
 import { SpacedSignal } from "../../os/spaced-signal.ts";
@@ -7,7 +7,7 @@ import type { ClientTls } from "./client-tls.ts";
 import type { KeepingOptions, KeepingProtocol } from "./keeper.ts";
 import { Turns } from "./turns.ts";
 
-/** All sessions of a pool fail for the same reason at once. */
+/** Failures are logged at most this often, because all sessions of a pool fail at once for the same reason. */
 const FAILURES_SPACING_MS = 1_000;
 const CHANGES_SPACING_MS = 5;
 const SAVES_AT_A_TIME = 32;
@@ -15,11 +15,11 @@ const SAVES_AT_A_TIME = 32;
 export interface Keeping {
   protocol: KeepingProtocol;
   tls: ServerTls;
-  /** Without it, a client's TLS ends in the server. */
+  /** If this is absent, a client's TLS passes through to the server. */
   clientTls?: ClientTls;
-  /** The protocol's own, for the count of the sessions that a switch would cut. */
+  /** The same lookup that the protocol uses. It is needed here to count the sessions that a switch would cut. */
   passwordFor?: KeepingOptions["passwordFor"];
-  /** False if the connector takes part in logins only to encrypt the way to the server. */
+  /** False if the connector takes part in logins only to encrypt the connection to the server. */
   keepsSessions?: boolean;
 }
 
@@ -44,9 +44,9 @@ export class Moves {
   readonly keepsSessions: boolean;
   readonly passwordFor: Keeping["passwordFor"];
   readonly saves = new Turns(SAVES_AT_A_TIME);
-  /** Since the connector's start. */
+  /** The counts since the connector started. */
   readonly totals = new MoveCounts();
-  /** Since the latest switch began. */
+  /** The counts since the latest switch began. */
   latest = new MoveCounts();
   /** When a session last left its server. */
   latestSaveMs = -Infinity;
@@ -54,7 +54,7 @@ export class Moves {
   readonly #failures: SpacedSignal;
   #failure = {};
 
-  /** `onChange`: sessions have left their server, arrived at another, or were cut. */
+  /** `onChange` is called after sessions have left their server, arrived at another, or been cut. */
   constructor(keeping: Keeping, log: ConnectorLog, onChange: () => void) {
     const { protocol, tls, clientTls, passwordFor, keepsSessions = true } = keeping;
     this.protocol = protocol;
@@ -77,18 +77,18 @@ export class Moves {
     this.changed();
   }
 
-  /** The switch is over, so its report does not have this cut. */
+  /** Counts a session that is cut after its move. The switch is over by then, so only the totals include it. */
   cutLater(reason: CutReason, why: string): void {
     this.totals.add(reason);
     this.failed({ step: "after the move", member: "", why });
   }
 
-  /** The caller may still be changing the session's phase. */
+  /** The notification is deferred, because the caller may still be changing the session's phase. */
   changed(): void {
     queueMicrotask(() => this.#changes.raise());
   }
 
-  /** Spec: LOG-1 */
+  /** Logs why a session was not kept, with a rate limit. Spec: LOG-1 */
   failed(fields: { step: string; member: string; why: string }): void {
     this.#failure = fields;
     this.#failures.raise();

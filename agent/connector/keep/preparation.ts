@@ -1,11 +1,14 @@
-/** What a connector does for a switch before any client is held: it reads the catalogs, and saves the idle sessions. Spec: KEEP-7 */
+/**
+ * Prepares a switch before any client is held: the connector reads the catalogs and saves the idle sessions.
+ * Spec: KEEP-7
+ */
 import { Deadline } from "../../os/deadline.ts";
 import { until } from "../../os/wait.ts";
 import type { LacksPassword } from "./filed-passwords.ts";
 
 /** A session that was used more recently would probably have to be restored again before the switch. */
 const IDLE_MS = 1_000;
-/** More would slow down the clients that still work. */
+/** More concurrency would slow down the clients that are still working. */
 const AT_A_TIME = 6;
 const POLL_EVERY_MS = 20;
 
@@ -16,7 +19,10 @@ export interface Movable {
   readonly idleMs: number;
   readCatalog: (signal: AbortSignal) => Promise<void>;
   saveIfIdle: (lacksPassword: LacksPassword) => Promise<void>;
-  /** Whether a reader's present transaction has had its time, so that the hold does not wait for it. */
+  /**
+   * Whether a reader's current transaction has already been given its time to finish, so that the hold does not wait
+   * for it again.
+   */
   readonly isOverdue: boolean;
   setOverdue: (isSo: boolean) => void;
 }

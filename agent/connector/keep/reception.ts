@@ -1,11 +1,11 @@
-/** A client before any server is dialled for it, while its TLS begins. Spec: TLS-2 */
+/** Holds a client's channel while it negotiates TLS with the connector, before any server is dialled. Spec: TLS-2 */
 import { NOTHING } from "../bytes.ts";
 import { Channel, type Link } from "./channel.ts";
 import type { Moves } from "./moves.ts";
 import { beginLogin } from "./strangers.ts";
 
 const NO_SERVER = { member: "", host: "", port: 0 };
-/** More than the requests for encryption. */
+/** This is more than the requests for encryption need. */
 const MAX_BYTES = 32_768;
 
 export class Reception {
@@ -13,13 +13,13 @@ export class Reception {
   readonly #endLogin: () => void;
 
   constructor(link: Link, { tls, clientTls }: Moves, onLink: (link: Link) => void) {
-    // No byte of a server passes, so no proof is needed.
+    // No server data is relayed here, so the route's proof is not needed.
     const rules = { target: NO_SERVER, tls, clientTls, mayPass: () => true, maxBytes: MAX_BYTES };
     this.client = new Channel({ link, first: NOTHING, onLink, ...rules });
     this.#endLogin = beginLogin(() => this.client.link.stream.destroy());
   }
 
-  /** Gives the socket back, with the bytes that were not read. */
+  /** Releases the socket, and returns the unread bytes. */
   end(): Buffer {
     this.#endLogin();
     return this.client.release();

@@ -1,36 +1,38 @@
 /**
- * Which session a number means in `KILL` or `pg_cancel_backend`. A client knows its session by the id that it has got at the login, and
- * after a move the server knows it by another. Spec: SIGNAL-1
+ * Resolves which session an id in `KILL` or `pg_cancel_backend` means. A client knows its session by the id that it got
+ * at the login, but after a move the server knows it by another. Spec: SIGNAL-1
  */
 import { randomInt } from "node:crypto";
 import { Cancels, type Landing } from "./cancels.ts";
 
-/** No server gets so far. They are drawn at random, so that two connectors do not give the same. */
+/** No server's ids reach this range. Aliases are random, so that two connectors do not hand out the same one. */
 const ALIASES = { min: 0x70_00_00_00, max: 0x7f_ff_ff_ff };
-/** Beside the first. */
+/** How many earlier ids are remembered in addition to `shownId`. */
 const MAX_FORMER_IDS = 16;
-/** A driver may close a connection first, and then cancel its statement. */
+/** How long ids stay known after a disconnect. A driver may close a connection first, and then cancel its statement. */
 const LINGER_MS = 60_000;
 
-/** One session's ids. Only `SessionIds` changes where it is. */
+/** One session's ids. Only `SessionIds` may change `at`. */
 export interface Seat {
-  /** What its client was told at the login. */
+  /** The id that the client got at the login. */
   readonly shownId: number;
-  /** Whether it came through the readers' port. */
+  /** Whether the client connected through the readers' port. */
   readonly isReader: boolean;
   readonly cancels: Cancels;
-  /** Null while that is unknown. */
+  /** The login user, or null while that is unknown. */
   user: string | null;
-  /** Whether it has asked a server for its id. */
+  /**
+   * Whether the session has called CONNECTION_ID() or `pg_backend_pid()`, so that its client may know later ids too.
+   */
   hasReadId: boolean;
-  /** Null between two servers. */
+  /** The session's current server and its id there. It is null between the save and the restore. */
   at: Place | null;
   formerIds: number[];
-  /** PostgreSQL's keys for a cancel request, in hex: the one that the client has, and the one that its server has now. */
+  /** PostgreSQL's BackendKeyData in hex: the one that the client has, and the one of the current server. */
   cancelKeys?: { shown: string; current: string } | undefined;
 }
 
-/** What the other connector processes of this host know of a session. */
+/** What the other connector processes of this host know about a session. */
 export type SharedSeat = Omit<Seat, "cancels">;
 
 export interface Place {
@@ -39,27 +41,36 @@ export interface Place {
 }
 
 export type Meaning =
-  /** If `id` is not the number that was named, that holds only while the server has no other session with that number. */
+  /**
+   * If `id` differs from the id that was named, the result is valid only if the server has no other session with the
+   * named id.
+   */
   | { kind: "session"; id: number }
-  /** The text has at most 128 characters, and no quote. */
+  /** The text has at most 128 characters and no quotes, because it is embedded in SQL. */
   | { kind: "refused"; text: string };
 
 export function ambiguous(named: number): string {
   return `the connector refuses id ${named}: it may mean two sessions. For the one that has it on this server, write ${named} + 0`;
 }
 
-/** Of one connector, with both its ports. */
+/** The sessions of one connector, on both of its ports. */
 export class SessionIds {
-  /** Grows when a session begins, moves or ends. */
+  /** Increases when a session begins, moves or ends. */
   version = 0;
-  /** Notes cancels in the other processes; null if there are none. Rejects if one does not answer. */
+  /**
+   * Records cancels in the other connector processes. Returns null if there are no others, and rejects if one does not
+   * respond.
+   */
   announceCancel: (places: Place[]) => Promise<Landing> | null = () => null;
   #foreign: Seat[] = [];
   readonly #seats = new Set<Seat>();
-  /** By each id that they have had. */
+  /** The sessions by every id that they have had. */
   readonly #byId = new Map<number, Set<Seat>>();
 
-  /** The id for a new client's greeting: the server's, unless a session that has moved is known by that. */
+  /**
+   * Returns the id for a new client's greeting: the server's id, or an alias if the client of a moved session already
+   * has that id.
+   */
   toShow(id: number): number {
     const isTaken = this.#with(id).some((seat) => seat.shownId === id && seat.at?.id !== id);
     if (!isTaken) return id;
@@ -77,7 +88,7 @@ export class SessionIds {
     return seat;
   }
 
-  /** `to` is null when it has left its server. */
+  /** `to` is null when the session has left its server. */
   move(seat: Seat, to: Place | null): void {
     if (!this.#seats.has(seat)) return;
     this.#unindex(seat);
@@ -87,7 +98,7 @@ export class SessionIds {
     this.#index(seat);
   }
 
-  /** `isRunning`: its server may still be working on a request. */
+  /** `isRunning` means that the server may still be working on a request, so the ids stay known for a while. */
   remove(seat: Seat, isRunning: boolean): void {
     this.#seats.delete(seat);
     this.version += 1;
@@ -100,19 +111,22 @@ export class SessionIds {
     return Array.from(this.#seats, ({ cancels: _cancels, ...seat }) => seat);
   }
 
-  /** The sessions of the other processes. Their ids are translated like this one's. Spec: PROC-4 */
+  /**
+   * Replaces the list of the other processes' sessions. Their ids are translated like those of this process.
+   * Spec: PROC-4
+   */
   setForeign(seats: SharedSeat[]): void {
     for (const seat of this.#foreign) this.#unindex(seat);
     this.#foreign = seats.map((seat) => ({ ...seat, cancels: new Cancels() }));
     for (const seat of this.#foreign) this.#index(seat);
   }
 
-  /** Notes the cancels that another process is about to send. */
+  /** Records the cancels that another process is about to send. */
   cancelAt(places: Place[]): Landing {
     return landingOfAll(places.map((at) => this.#holder(at.id, { at })?.cancels.add()));
   }
 
-  /** A key begins with the id. */
+  /** Finds the session for the key of a CancelRequest, which begins with the process id. */
   withCancelKey(key: Buffer): Seat | undefined {
     const shown = key.toString("hex");
     return key.length < 4
@@ -133,7 +147,10 @@ export class SessionIds {
     };
   }
 
-  /** Notes a cancel for the session that has this id on the asker's server now. Null: for any session there. */
+  /**
+   * Records a cancel for the session that now has this id on the sender's server. With null, it records one for every
+   * other session there.
+   */
   cancel(id: number | null, asker: Seat): Landing {
     const isBeside = (seat: Seat): boolean => seat !== asker && seat.at?.member === asker.at?.member;
     const seats = id === null ? [...this.#seats].filter(isBeside) : [this.#holder(id, asker)];
@@ -148,12 +165,14 @@ export class SessionIds {
   #othersKnownAs(named: number, asker: Seat, holder: Seat | undefined): Seat[] {
     const others = this.#with(named).filter((seat) => {
       if (seat.at?.id !== named) return true;
-      // Each server counts for itself, and a driver cancels with the account and the port of its session.
+      // Each server assigns its own ids, so a session on another server may have this id too. A driver cancels with the
+      // same account and port as the session, so only such a session can be meant.
       const isOfDriver = seat.user === asker.user && (seat.isReader === asker.isReader || !holder);
       return isOfDriver && seat.at.member !== asker.at?.member;
     });
     const known = others.filter((seat) => isKnownAs(seat, named));
-    // An id that its client has not asked for can still have been read, in a function or in the server's list.
+    // A client that never asked for its id may still have read it, through a function or from the server's process
+    // list.
     return known.length > 0 || (holder && isKnownAs(holder, named)) ? known : others;
   }
 

@@ -1,17 +1,17 @@
-/** Lets one session ask its server for all that move with it. */
+/** A cache of query results, so that one session queries its server for all sessions that move at the same time. */
 export class SharedAnswers<T> {
   readonly #forMs: number;
   readonly #answers = new Map<string, Promise<T>>();
 
-  /** An answer is forgotten `forMs` after it has come. */
+  /** A result is dropped `ttlMs` after it has arrived. */
   constructor(forMs: number) {
     this.#forMs = forMs;
   }
 
-  /** The answer that another session has got for this key, or is waiting for; else that of `ask`. */
+  /** Returns the result that another session has for this key, or is waiting for. If there is none, calls `query`. */
   get(key: string, ask: () => Promise<T>): Promise<T> {
     const known = this.#answers.get(key);
-    // The session that was asked may have ended: then the next one asks.
+    // The session that ran the query may have ended. In that case the next session runs it.
     if (known) return known.catch(() => this.get(key, ask));
     const answer = ask();
     const forget = (): boolean => this.#answers.get(key) === answer && this.#answers.delete(key);

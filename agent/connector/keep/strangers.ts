@@ -1,17 +1,26 @@
-/** Limits on clients that have not logged in yet. They are the process's, as is the thread that they protect. Spec: TLS-4 */
+/**
+ * Limits on clients that have not logged in yet. The limits apply to the whole process, because they protect its event
+ * loop. Spec: TLS-4
+ */
 
-/** As PostgreSQL's `authentication_timeout`. */
+/** The same as the default of PostgreSQL's `authentication_timeout`. */
 const LOGIN_MS = 60_000;
 const MAX_LOGINS = 2_000;
-/** A signature takes the agent's thread for some milliseconds, and all that are due come in one turn of its loop. */
+/**
+ * The signature of a TLS handshake blocks the event loop for some milliseconds, and all that are due run in the same
+ * iteration.
+ */
 const HANDSHAKES_AT_A_TIME = 32;
-/** A handshake that takes longer is ended if others wait. */
+/** A handshake that takes longer than this is closed if others are waiting. */
 const HANDSHAKE_MS = 3_000;
 
-/** What ends each of them, the oldest first. */
+/** The functions that evict the pending logins, oldest first. */
 const logins = new Set<() => void>();
 
-/** Calls `close` if the login takes too long, or is the oldest of too many. Returns what to call when it is over. */
+/**
+ * Calls `close` if the login times out, or if it is the oldest when there are too many. Returns the function to call
+ * when the login is over.
+ */
 export function beginLogin(close: () => void): () => void {
   const end = (): void => {
     clearTimeout(timer);
@@ -36,7 +45,10 @@ interface Handshake {
 const waiting = new Set<Handshake>();
 const running = new Map<Handshake, NodeJS.Timeout>();
 
-/** Calls `begin` when it is this handshake's turn, and `close` if it keeps others waiting. Returns what to call when it is over. */
+/**
+ * Calls `begin` when a slot is free, and `close` if the handshake keeps others waiting. Returns the function to call
+ * when the handshake is over.
+ */
 export function queueHandshake(handshake: Handshake): () => void {
   waiting.add(handshake);
   beginHandshakes();

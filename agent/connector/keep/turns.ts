@@ -1,4 +1,7 @@
-/** Lets a few sessions be saved at a time. A thousand at once all finish late, and delay the agent's polls until it counts as silent. */
+/**
+ * A semaphore that limits how many sessions are saved at a time. A thousand concurrent saves would all finish late, and
+ * would delay the agent's polls until it counts as silent.
+ */
 export class Turns {
   #free: number;
   readonly #waiting = new Set<() => void>();
@@ -8,8 +11,8 @@ export class Turns {
   }
 
   /**
-   * Takes a turn, if one is free. Otherwise `tryAgain` is called when one is. Whoever asks again goes to the end of the queue, so that
-   * the busiest sessions work longest. Spec: KEEP-2
+   * Takes a slot and returns true if one is free. Otherwise `tryAgain` is called when one becomes free. A caller that
+   * asks again moves to the end of the queue, so the busiest sessions keep working longest. Spec: KEEP-2
    */
   take(tryAgain: () => void): boolean {
     this.#waiting.delete(tryAgain);

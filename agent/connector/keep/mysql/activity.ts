@@ -1,6 +1,7 @@
 /**
- * Follows a session of MariaDB or MySQL: whether it is idle, and the little of its state that the server cannot be asked for. A command
- * waits until the one before is answered, so each answer has one request.
+ * Tracks the traffic of a MariaDB or MySQL session: whether it is idle, and the few parts of its state that cannot be
+ * queried from the server. Each command is held until the previous one is answered, so every response belongs to
+ * exactly one request.
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { type Head, PacketRelay, type Verdict } from "../../protocol/mysql-packets.ts";
@@ -13,7 +14,7 @@ import { effectsOf } from "./texts.ts";
 import { Trail } from "./trail.ts";
 import type { Request } from "./losses.ts";
 
-/** Of a longer request only so much is read. Spec: KEEP-5 */
+/** Only this much of a longer request is inspected. Spec: KEEP-5 */
 const REQUEST_HEAD_BYTES = 1_048_576;
 
 export interface ActivityOptions {
@@ -27,10 +28,10 @@ export interface ActivityOptions {
 /** Spec: KEEP-2 */
 export class Activity {
   readonly statements: Statements;
-  /** The latest COM_SET_OPTION. */
+  /** The payload of the latest successful COM_SET_OPTION, which is sent again after a move. */
   option: Buffer | null = null;
   readonly trail: Trail;
-  /** The latest statement has ended with an error, which does not tell whether a transaction is open. */
+  /** The latest statement ended with an ERR packet. That has no status flags, so a transaction may be open. */
   hasFailed = false;
   readonly #options: ActivityOptions;
   readonly #up = new PacketRelay(REQUEST_HEAD_BYTES, (head) => this.#fromClient(head));
@@ -65,7 +66,10 @@ export class Activity {
     );
   }
 
-  /** Whether no request is open, and the server has not ended the session with an error of its own. */
+  /**
+   * Whether the connector may send the client an error: no request is open, and the session has not already been ended
+   * with one.
+   */
   get mayInterrupt(): boolean {
     const isOver = this.#wasInterrupted || this.#options.kills.hasEnded;
     return !isOver && !this.#open && !this.#isReplica && this.#down.isAtBorder;
@@ -88,7 +92,7 @@ export class Activity {
 
   toClient(chunk: Buffer): Buffer {
     const passed = this.#down.pass(this.#options.kills.fromServer(chunk));
-    // Not before these bytes are on their way: the session could seem idle without them.
+    // Wake the client only after these bytes have been forwarded. Otherwise the session could look idle too early.
     if (this.#up.isHolding && (!this.#open || this.#isSendingFile)) queueMicrotask(this.#options.wakeClient);
     return passed;
   }
@@ -129,12 +133,12 @@ export class Activity {
     }
     if (this.#isReplica) return "pass";
     if (head.sequence === 0) return this.#open ? "hold" : this.#led(head);
-    // Only a change of user has further packets.
+    // Only the exchange after COM_CHANGE_USER has client packets with a sequence id other than 0.
     this.#staysFor ??= "not-supported";
     return "pass";
   }
 
-  /** Spec: SIGNAL-1 */
+  /** Lets `Kills` hold or rewrite the command before it is tracked. Spec: SIGNAL-1 */
   #led(head: Head): Verdict {
     const payload = this.#options.kills.command(head);
     if (payload === "hold") return payload;
@@ -196,7 +200,7 @@ export class Activity {
 
   #query({ payload, length }: Head): Verdict {
     const { dialect } = this.#options;
-    // The number of attributes, and of their sets.
+    // With CLIENT_QUERY_ATTRIBUTES, parameter_count and parameter_set_count come before the SQL text.
     const start = dialect.hasAttributes ? 3 : 1;
     const text = payload.toString("latin1", start);
     const isAligned = !dialect.hasAttributes || payload[1] === 0;
@@ -206,7 +210,7 @@ export class Activity {
     if (!this.#begin(request)) return "drop";
     this.#expect(payload, (answer) => {
       this.#end(request, answer);
-      // The statements that were not read may have done anything.
+      // The statements beyond the inspected part may have changed any state.
       if (!isWhole && answer.results > 1) this.#staysFor ??= "too-large";
     });
     return "pass";
@@ -228,14 +232,16 @@ export class Activity {
     const { effects, counted, request: prepared } = statement;
     const text = this.trail.losses.isEmpty ? "" : (prepared?.toString("latin1", 1) ?? "");
     const request = { effects, counted, text, isWhole: prepared !== null, isPrepared: true };
-    // MySQL may parse it again at its first execution on this server, and would do that under other settings than the last one did.
+    // MySQL may prepare the statement again at its first execution on this server, and would then use other settings
+    // than the previous server did.
     const isLate = statement.types !== null && !statement.serverHasTypes && statement.context !== this.trail.context;
     const verdict = this.statements.typed(statement, head);
     const isInDoubt = statement.history !== null && (isLate || statement.history.mayDiffer);
     if (!this.#begin(request, isInDoubt ? "the types of earlier parameters" : null)) return "drop";
     this.#expect(head.payload, (answer) => {
       statement.hasCursor = answer.hasOpenedCursor;
-      // After a failure the server may use the data again, or refuse every execution until the statement is reset.
+      // After an error, the server may reuse the data from COM_STMT_SEND_LONG_DATA, or refuse every execution until
+      // COM_STMT_RESET.
       if (answer.error === null) statement.hasLongData = false;
       this.#end(request, answer);
     });
@@ -254,7 +260,7 @@ export class Activity {
     });
   }
 
-  /** Returns false if the request would get a wrong answer. Spec: KEEP-3 */
+  /** Cuts the session and returns false if the request may read state that was lost in a move. Spec: KEEP-3 */
   #begin(request: Request, missed: string | null = null): boolean {
     const lost = missed ?? this.trail.losses.readBy(request, this.trail.variables);
     if (lost !== null) {

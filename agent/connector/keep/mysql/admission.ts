@@ -1,4 +1,7 @@
-/** A client's login at MariaDB or MySQL, from the greeting to the verdict: who encrypts, and what the connector learns of the password. */
+/**
+ * Handles a client's login at MariaDB or MySQL, from the server's greeting to the final OK or ERR packet. It decides
+ * which side is encrypted, and what the connector learns about the password.
+ */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { ERROR_PACKET, errorPacket } from "../../protocol/mysql-packets.ts";
 import { ASKS_TO_HIDE, fallbackRefusal, HIDE_PACKETS } from "../../protocol/mysql-read-only.ts";
@@ -28,7 +31,7 @@ import { LoginRefused } from "../errors.ts";
 /** ER_SECURE_TRANSPORT_REQUIRED */
 const TLS_REQUIRED = { code: 3_159, sqlState: "HY000" };
 const ACCESS_DENIED = 1_045;
-/** The server does not say whether it has missed a certificate or the right password. */
+/** ER_ACCESS_DENIED_ERROR does not say whether the password was wrong or a client certificate was missing. */
 const CERTIFICATE_HINT = Buffer.from(
   ". If the account requires a client certificate: TLS ends in the connector, which cannot pass one on",
 );
@@ -37,26 +40,29 @@ export interface Arrival {
   client: Wire;
   server: Wire;
   greeting: Greeting;
-  /** For the client's greeting. */
+  /** The connection id to put in the greeting that the client gets. */
   shownId: number;
 }
 
 export interface Admitted {
   hello: Hello;
-  /** Why its session can never move; null if it can. */
+  /** Why the session can never move, or null if it can. */
   passesFor: CutReason | null;
   credentials: Credentials;
-  /** Adds to the session's edits what a change of its user needs. */
+  /** Wraps the session's filter in a `ChangeOfUser` if the packets of a COM_CHANGE_USER would need translation. */
   around: (inner: ReadOnlyFilter | null, ends: SessionEnds) => ReadOnlyFilter | null;
 }
 
-/** One for each connector. */
+/** Each connector has one instance. */
 export class Admission {
   readonly #asking = new Asking();
   readonly #hashes = new StoredHashes();
   readonly #learned = new HeldSecrets<Learned>();
 
-  /** `filedFor` reads the file. Resolves with `client-tls`, and leaves the client's request unread, if its TLS ends in the server. */
+  /**
+   * Runs the login. `readFilePassword` looks up the account in `password_file`. If the client's TLS passes through to
+   * the server, this resolves with `client-tls` and leaves the SSLRequest unread.
+   */
   async admit(arrival: Arrival, filedFor: (hello: Hello) => string | undefined): Promise<Admitted | "client-tls"> {
     const { client, server, greeting } = arrival;
     const hello = await greet(arrival);
@@ -82,7 +88,8 @@ export class Admission {
     await relay.tell(greeting.isMariadb ? withVoucher(verdict, voucherFor(hello.user, null)) : verdict);
     const lacks = learned === null && line === undefined ? "no-password" : null;
     const passesFor = isFollowed && relay.isRepeatable ? lacks : "not-supported";
-    // With send_proxy the client's address is part of the account.
+    // With `send_proxy` the server sees the client's address, which then selects the account together with the user
+    // name.
     const account = `${link.raw.remoteAddress} ${hello.user.toString("latin1")}`;
     return {
       hello,
@@ -103,7 +110,7 @@ export class Admission {
     return (inner, ends) => (isNeeded ? new ChangeOfUser({ ...given, inner, ends }) : inner);
   }
 
-  /** For a client that the server has accepted. Spec: TLS-3 */
+  /** Learns the password, or its SHA-1, of a client that the server has accepted. Spec: TLS-3 */
   async #learn(
     relay: Relay,
     { greeting, hello, questions }: { greeting: Greeting; hello: Hello; questions: Questions | null },
@@ -117,12 +124,16 @@ export class Admission {
   }
 }
 
-/** Resolves with the client's hello, and has ended its TLS if it wants any. Spec: TLS-1, TLS-2 */
+/**
+ * Sends the greeting, terminates TLS if the client asks for it, and resolves with the client's HandshakeResponse.
+ * Spec: TLS-1, TLS-2
+ */
 async function greet({ client, server, greeting, shownId }: Arrival): Promise<Hello | "client-tls"> {
   const { endsTls, requiresTls } = client.channel;
   const { isFallback, wantsTls } = server.channel;
   const serverHasTls = (greeting.flags & CLIENT_SSL) !== 0;
-  // A client that only prefers TLS is not offered what would then be refused for the rest of the way.
+  // Do not offer TLS to a client that only prefers it if the server has none: the encrypted session would then be
+  // refused.
   const offersTls = endsTls ? serverHasTls || !wantsTls || requiresTls : serverHasTls && !isFallback;
   const withheld = isFallback ? HIDE_PACKETS : CLIENT_SSL;
   await client.write(shownGreeting(greeting, shownId, (greeting.flags & ~withheld) | (offersTls ? CLIENT_SSL : 0)));
@@ -144,7 +155,10 @@ async function greet({ client, server, greeting, shownId }: Arrival): Promise<He
   return helloIn(answer);
 }
 
-/** What MariaDB stores of the client's password; null if that is not known, or nothing. */
+/**
+ * Returns the password hash or public key that MariaDB stores for the client. Returns null if it is unknown or the
+ * password is empty.
+ */
 async function storedOf(plugin: string, learned: Secret | null, questions: Questions | null): Promise<Buffer | null> {
   if (plugin !== NATIVE) return questions && publicKeyOf(plugin, questions);
   if (learned === null || ("password" in learned && learned.password.length === 0)) return null;

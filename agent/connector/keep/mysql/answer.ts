@@ -1,17 +1,20 @@
-/** Follows the server's answer to one command, to find its end. */
+/** Tracks the packets of the server's response to one command, to find where the response ends. */
 import { ERROR_PACKET, FULL_PAYLOAD } from "../../protocol/mysql-packets.ts";
 import { COM, type Dialect, EOF, intAt, lengthAt, OK } from "./packets.ts";
 
 export const STATUS = { inTransaction: 0x01, moreResults: 0x08, cursorExists: 0x40, lastRowSent: 0x80 } as const;
-/** All that is read of a packet lies in so many bytes. */
+/** Every field that is read from a response packet lies within this many bytes. */
 export const ANSWER_HEAD_BYTES = 32;
 const LOCAL_FILE = 0xfb;
-/** The code of MariaDB's reports of progress, which look like errors. */
+/** MariaDB sends progress reports as ERR packets with this error code. */
 const PROGRESS = 0xff_ff;
 
 type Phase = "result" | "columns" | "rows" | "prepared" | "definitions" | "text" | "login" | "over";
 
-/** `file`: the server asks the client for one. `prepared`: the packet has a new statement's id. */
+/**
+ * The kind of a response packet. `file` is a LOCAL INFILE request, and `prepared` is a COM_STMT_PREPARE_OK with the new
+ * statement's id.
+ */
 export type Part = "column" | "row" | "file" | "prepared" | "other";
 
 const FIRST_PHASE = new Map<number, Phase>([
@@ -23,15 +26,17 @@ const FIRST_PHASE = new Map<number, Phase>([
 ]);
 
 export class Answer {
-  /** The server's latest flags; null if it has sent none. */
+  /** The status flags of the latest OK or EOF packet, or null if there was none. */
   status: number | null = null;
-  /** The code of its error. */
+  /** The error code, if the response ended with an ERR packet. */
   error: number | null = null;
   results = 0;
   readonly #hasEof: boolean;
   readonly #wantsCursor: boolean;
   #phase: Phase;
-  /** Definitions that are still to come. */
+  /**
+   * The number of column or parameter definitions, with the EOF packets of a prepare response, that are still to come.
+   */
   #left = 0;
 
   constructor(request: Buffer, { hasEof }: Dialect) {
@@ -48,7 +53,7 @@ export class Answer {
     return this.#wantsCursor && ((this.status ?? 0) & STATUS.cursorExists) !== 0;
   }
 
-  /** Takes the beginning of the next payload, whose whole length is `length`. */
+  /** Processes the next packet. `payload` may be only its beginning, and `length` is its full length. */
   take(payload: Buffer, length: number): Part {
     const [kind] = payload;
     const isEnd = kind === EOF && length < FULL_PAYLOAD;
@@ -98,7 +103,8 @@ export class Answer {
   }
 
   #endResult(payload: Buffer): void {
-    // An OK packet has the affected rows and the insert id before its flags.
+    // In an OK packet, affected_rows and last_insert_id come before the status flags. In an EOF packet, the warning
+    // count does.
     const at = payload[0] === EOF && this.#hasEof ? 3 : lengthAt(payload, lengthAt(payload, 1).end).end;
     this.status = intAt(payload, at, 2);
     this.results += 1;

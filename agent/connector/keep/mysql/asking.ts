@@ -1,24 +1,28 @@
-/** Asks a client of MariaDB or MySQL for its password itself. */
+/**
+ * Asks a MariaDB or MySQL client for its cleartext password, which the connector needs to log in at the next server.
+ */
 import { KeyObject, webcrypto } from "node:crypto";
 import { CACHING_SHA2, driverIn, type Hello, type Proof, xor } from "./handshake.ts";
 import { keyRequestOf, MAX_LOGIN_BYTES, type Method, MORE_DATA } from "./login.ts";
 import { EOF, type Stream, type Wire } from "./packets.ts";
 
-/** Switches to the method `dialog`, with its last question, which is for a password. */
+/**
+ * An AuthSwitchRequest to the `dialog` plugin. The byte 0x05 marks the prompt as a password and as the last question.
+ */
 const DIALOG = Buffer.concat([Buffer.of(EOF), Buffer.from("dialog\0\x05Password: ")]);
 const RSA = { name: "RSA-OAEP", hash: "SHA-1", modulusLength: 2_048, publicExponent: Uint8Array.of(1, 0, 1) };
 const RSA_BYTES = RSA.modulusLength / 8;
 const MAX_REFUSALS = 1_000;
 
 /**
- * `exchange`: caching_sha2_password's full exchange. `dialog`: a switch to that method. `late-dialog`: the same, for a driver that
- * first wants its present method to end.
+ * How to ask. `exchange` is the full authentication of caching_sha2_password. `dialog` is an AuthSwitchRequest to that
+ * plugin. `late-dialog` is the same, for drivers that need the current plugin's exchange to finish first.
  */
 export type Way = "exchange" | "dialog" | "late-dialog";
 
 /**
- * What drivers allow without TLS and without a setting. Their later versions refuse it, or are not known. MariaDB's C library is
- * missing because its methods are files that may not be installed.
+ * The methods that drivers accept without TLS and with default settings. Later versions refuse them or are unknown.
+ * MariaDB Connector/C is not listed, because its plugins are separate files that may not be installed.
  */
 const DRIVERS: [RegExp, Way][] = [
   [/^(?:mysqlnd|Go-MySQL-Driver) /, "exchange"],
@@ -27,18 +31,30 @@ const DRIVERS: [RegExp, Way][] = [
   [/^MariaDB Connector\/J (?:2\.7\.(?:\d|1[0-2])|3\.[0-2]\.\d+|3\.3\.[0-3]|3\.4\.[01]|3\.5\.[0-7])$/, "late-dialog"],
 ];
 
-/** `sealed`: under a key that the client has by itself, which is the server's. */
+/**
+ * The client's password. It is `sealed` if the client encrypted it with its own copy of the server's RSA key, so that
+ * the connector cannot read it.
+ */
 export type Told = { password: Buffer } | { sealed: Buffer };
 
-/** One for each connector. Spec: TLS-3 */
+/** Each connector has one instance. Spec: TLS-3 */
 export class Asking {
-  /** Accounts and drivers whose client has hung up when it was asked: a setting of its own forbids what its driver allows. */
+  /**
+   * The pairs of user and driver whose client disconnected when it was asked. Such a client is configured to forbid
+   * what its driver normally allows.
+   */
   readonly #refusals = new Set<string>();
   #keys: Promise<webcrypto.CryptoKeyPair> | undefined;
-  /** Strangers get one of the threads that the agent also needs for its files. */
+  /**
+   * Decryptions run one at a time, so that unauthenticated clients occupy only one thread of the pool that the agent
+   * also needs for file I/O.
+   */
   #decryption: Promise<unknown> = Promise.resolve();
 
-  /** How a client that has sent `proof` can be asked; null if it might refuse. `hasSwitched`: it has changed its method before. */
+  /**
+   * Chooses how to ask a client that has sent `proof`. Returns null if the client might refuse. `hasSwitched` means
+   * that it has already received an AuthSwitchRequest.
+   */
   wayOf(
     { channel }: Wire,
     { hello, proof, hasSwitched }: { hello: Hello; proof: Proof; hasSwitched: boolean },
@@ -56,7 +72,7 @@ export class Asking {
     await client.write(DIALOG);
     try {
       const reply = await client.read(MAX_LOGIN_BYTES);
-      // Some drivers say goodbye first.
+      // A password ends with a zero byte. Some drivers that refuse send COM_QUIT instead before they disconnect.
       if (reply.at(-1) !== 0) throw new Error("the client refuses to send its password");
       return { password: reply.subarray(0, -1) };
     } catch (error) {
@@ -65,7 +81,10 @@ export class Asking {
     }
   }
 
-  /** Reads the password from a client that was asked for it by a method of SHA-256: inside TLS, or else under the connector's RSA key. */
+  /**
+   * Reads the password that caching_sha2_password or sha256_password has requested. It arrives in cleartext over TLS,
+   * or else encrypted with the connector's RSA key.
+   */
   async readPassword(client: Wire<Stream>, { plugin, nonce }: Method): Promise<Told> {
     let reply = await client.read(MAX_LOGIN_BYTES);
     if (reply.equals(keyRequestOf(plugin))) {
@@ -73,7 +92,7 @@ export class Asking {
       await client.write(Buffer.concat([Buffer.of(MORE_DATA), Buffer.from(key)]));
       reply = await client.read(MAX_LOGIN_BYTES);
     } else if (client.channel.isEncrypted || reply.length < RSA_BYTES) return { password: withoutEnd(reply) };
-    // Also where it has not asked: a driver may remember the key.
+    // Try to decrypt even if the client did not request the key, because a driver may have cached it.
     const text = reply.length === RSA_BYTES && (await this.#decrypt(reply));
     return text ? { password: withoutEnd(xor(text, nonce)) } : { sealed: reply };
   }

@@ -1,34 +1,43 @@
-/** Reads an account's stored code once in a switch, and again only after DDL that may have changed it. Spec: KEEP-7 */
+/**
+ * Reads the stored programs that an account can see. They are read once per switch, and again only after DDL that may
+ * have changed them. Spec: KEEP-7
+ */
 import { SharedAnswers } from "../shared-answers.ts";
 import { type Questions, quoted, type Row } from "./questions.ts";
 import { codeOf } from "./sql-text.ts";
 import { type Program, StoredCode } from "./stored-code.ts";
 
 const NOT_THE_SERVERS = "NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
-/** MariaDB opens each table to find triggers and sequences. An account that sees more databases is asked about its present one only. */
+/**
+ * MariaDB opens every table to list triggers and sequences. For an account that sees more databases than this, only the
+ * current database is searched.
+ */
 const MAX_DATABASES = 32;
-/** Longer than a switch. */
+/** How long results are cached. This is longer than a switch takes. */
 const KEPT_MS = 300_000;
-/** About as long as clients are held. Code that is newer may be missed. */
+/**
+ * How long the DDL counters are cached, which is about as long as clients are held. Programs created within this time
+ * may be missed.
+ */
 const STAMP_MS = 5_000;
 
 const CREATED = ["procedure", "function", "trigger", "view", "sequence", "package", "package_body"];
 const COUNTERS = [...CREATED.map((kind) => `create_${kind}`), "rename_table", "alter_table", "grant"];
 const STAMP_SQL = `SHOW GLOBAL STATUS WHERE variable_name IN (${COUNTERS.map((name) => `'Com_${name}'`).join()})`;
 
-/** What an account sees, whatever its present database is. */
+/** The part of the catalog that does not depend on the session's current database. */
 interface Overview {
   routines: Program[];
   hasManyDatabases: boolean;
 }
 
-/** One for each connector. */
+/** Each connector has one instance. */
 export class Catalogs {
   readonly #stamps = new SharedAnswers<Row[]>(STAMP_MS);
   readonly #overviews = new SharedAnswers<Overview>(KEPT_MS);
   readonly #code = new SharedAnswers<StoredCode>(KEPT_MS);
 
-  /** For a session with this database, role and account. */
+  /** Returns the stored code for a session. The row holds its DATABASE(), CURRENT_ROLE() and CURRENT_USER(). */
   async get(questions: Questions, [database, ...account]: Row): Promise<StoredCode> {
     const { member } = questions;
     const stamp = await this.#stamps.get(member, () => questions.rows("SHOW STATUS", STAMP_SQL));
@@ -39,7 +48,7 @@ export class Catalogs {
     );
   }
 
-  /** The counters begin again when a server is restarted. */
+  /** Clears the caches. The DDL counters restart from zero with the server, so old values cannot be trusted. */
   clear(): void {
     for (const answers of [this.#stamps, this.#overviews, this.#code]) answers.clear();
   }

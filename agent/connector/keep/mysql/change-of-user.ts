@@ -1,8 +1,10 @@
 /**
- * A COM_CHANGE_USER is a login inside a session. Where the connector encrypts one side alone, it translates the password as in the first
- * login, and where it encrypts to MariaDB, it keeps the server's voucher from the client.
+ * Handles COM_CHANGE_USER, which is a new login inside a session. If only one side of the connector is encrypted, the
+ * password exchange is translated as in the first login. If the connector encrypts to MariaDB, the server's certificate
+ * proof in the OK packet is kept from the client.
  *
- * Both sides wait for each packet of that exchange, so each arrives by itself. All other chunks pass at the cost of one comparison.
+ * Both sides wait for each packet of this exchange, so each packet arrives in a chunk of its own. All other chunks pass
+ * at the cost of one comparison.
  */
 import { ByteQueue, NOTHING } from "../../bytes.ts";
 import { ERROR_PACKET, errorPacket, HEADER_BYTES, packetOf } from "../../protocol/mysql-packets.ts";
@@ -17,24 +19,27 @@ import { withVoucher } from "./stored-hashes.ts";
 const BAD_HANDSHAKE = { code: 1_043, sqlState: "08S01", text: "the connector could not pass the change of user on" };
 
 export interface ChangeOfUserOptions {
-  /** The session's other edits. They see the server's side of the exchange. */
+  /** The session's other filter. It sees the exchange as the server does. */
   inner: ReadOnlyFilter | null;
   ends: SessionEnds;
-  /** Writes to the client while the server is silent. */
+  /** Writes directly to the client, for packets that are not triggered by data from the server. */
   say: (bytes: Buffer) => void;
   isEncrypted: { client: boolean; server: boolean };
   asking: Asking;
-  /** For MariaDB: the connector's own voucher, if it has one for this user. `nonce` is null if the server has sent no new one. */
+  /**
+   * MariaDB only: returns the connector's own certificate proof, if it has one for this user. `nonce` is null if the
+   * server has not sent a new one.
+   */
   voucherFor: ((user: Buffer, nonce: Buffer | null) => Buffer | undefined) | null;
 }
 
 export class ChangeOfUser implements ReadOnlyFilter {
   readonly #options: ChangeOfUserOptions;
-  /** From the request to the verdict. */
+  /** Set from the COM_CHANGE_USER until the server's OK or ERR packet. */
   #change: { user: Buffer; method: Method | null } | null = null;
-  /** While the connector translates. */
+  /** Set while the connector translates the password exchange. */
   #diverted: { client: Diverted; server: Diverted } | null = null;
-  /** The latest of mysql_native_password, which clients remember. */
+  /** The latest nonce of mysql_native_password. Clients remember it. */
   #nonce: Buffer | null = null;
   #own: Buffer = NOTHING;
 
@@ -104,7 +109,7 @@ function isOnePacket(chunk: Buffer): boolean {
   return chunk.length > HEADER_BYTES && chunk.length === HEADER_BYTES + chunk.readUIntLE(0, 3);
 }
 
-/** One side of a session, while the connector takes its bytes. */
+/** Buffers one side of the session while the connector intercepts its packets. */
 class Diverted implements Stream {
   readonly isEncrypted: boolean;
   readonly #send: (bytes: Buffer) => void;
@@ -116,7 +121,7 @@ class Diverted implements Stream {
     this.#send = send;
   }
 
-  /** It has more than any packet of a login. Spec: KEEP-5 */
+  /** Whether the buffer holds more than the largest login packet. Spec: KEEP-5 */
   get isFull(): boolean {
     return this.#bytes.length > HEADER_BYTES + MAX_LOGIN_BYTES;
   }

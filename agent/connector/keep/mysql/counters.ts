@@ -1,10 +1,13 @@
-/** What a session's status counters tell of state that no server lists. Spec: KEEP-3 */
+/** Uses SHOW SESSION STATUS to detect session state that the server cannot list. Spec: KEEP-3 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { type Questions, valuesIn } from "./questions.ts";
 
 const NO_SUCH_TABLE = 1_146;
 
-/** Counters of statements that leave something behind. They say "ever did", not "still has". */
+/**
+ * The counters of statements that leave state behind. A counter shows that the session once ran such a statement, not
+ * that the state still exists.
+ */
 const TRACES: Record<string, CutReason> = {
   Com_create_temporary_table: "temporary-objects",
   Com_create_sequence: "temporary-objects",
@@ -15,7 +18,7 @@ const TRACES: Record<string, CutReason> = {
   Com_lock_instance: "locks",
   Com_set_resource_group: "hidden-state",
 };
-/** They may set user variables that their texts do not name. */
+/** These statements can set user variables that their SQL text does not name. */
 const INDIRECT = ["Com_call_procedure", "Com_execute_sql", "Com_execute_immediate", "Com_get_diagnostics"];
 const COUNTERS = [
   ...Object.keys(TRACES),
@@ -29,24 +32,25 @@ const SHOW = `SHOW SESSION STATUS WHERE variable_name IN ('${COUNTERS.join("', '
 
 export interface Counters {
   obstacle: CutReason | null;
-  /** A SET may have run that the connector has not seen: in a stored program, or by EXECUTE. */
+  /** A SET may have run that the connector has not seen, in a stored program or through EXECUTE. */
   hasUnseenSet: boolean;
-  /** The same of any statement that can set a user variable. */
+  /** Any statement that can set a user variable may have run unseen. */
   hasUnseenStatement: boolean;
   hasPreparedAgain: boolean;
 }
 
-/** `setsAtLogin`: those of `init_connect`. */
+/** `setsAtLogin` is the number of SET statements in `init_connect`. */
 export async function askCounters(questions: Questions, setsAtLogin: number): Promise<Counters> {
   const { tally } = questions;
   const counters = valuesIn((await questions.ask("SHOW STATUS", [SHOW]))[0]);
   if (!counters.has("Com_lock_tables")) throw new Error("the server does not show the session's counters");
   const count = (name: string): number => Number(counters.get(name) ?? 0);
-  // Any session can reset all counters, and this one with them. It would then lack the bytes of the statements that they have forgotten.
+  // Any session can reset all counters with FLUSH STATUS, including Bytes_received. If that is lower than what the
+  // connector has sent, the other counters cannot be trusted.
   if (count("Bytes_received") < tally.bytes)
     return { obstacle: "hidden-state", hasUnseenSet: true, hasUnseenStatement: true, hasPreparedAgain: true };
   const hasUnseenSet = count("Com_set_option") > tally.sets + setsAtLogin;
-  // A statement that is prepared again after DDL is counted twice.
+  // The server counts a statement twice if it prepares it again after DDL.
   const hasUnseenSelect = count("Com_select") + count("Com_do") > tally.selects + count("Com_stmt_reprepare");
   return {
     obstacle: await obstacleIn(questions, count),
@@ -60,12 +64,12 @@ async function obstacleIn(questions: Questions, count: (name: string) => number)
   const { tally, dialect } = questions;
   const trace = Object.entries(TRACES).find(([name]) => count(name) > 0);
   if (trace) return trace[1];
-  // MySQL has one counter for both kinds of table.
+  // MySQL counts temporary and permanent tables in the same counter.
   if (!dialect.isMariadb && count("Com_create_table") > tally.tables) return "temporary-objects";
   if (count("Com_prepare_sql") > Math.max(0, count("Com_dealloc_sql") - tally.unknownStatements))
     return "not-supported";
   if (count("Com_lock_tables") === 0) return null;
-  // Under LOCK TABLES the server says that a table is not locked, before it looks for it.
+  // Under LOCK TABLES, the server reports that a table is not locked before it checks whether the table exists.
   const [probe] = await questions.attempt(["SELECT 1 FROM interrex_no_such_table"]);
   return probe?.error?.code === NO_SUCH_TABLE ? null : "locks";
 }

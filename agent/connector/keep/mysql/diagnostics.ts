@@ -1,15 +1,21 @@
-/** What a statement leaves for the next one: FOUND_ROWS(), ROW_COUNT() and warnings. Spec: KEEP-1, KEEP-3 */
+/**
+ * Saves and restores what a statement leaves for the next one: FOUND_ROWS(), ROW_COUNT() and the warnings.
+ * Spec: KEEP-1, KEEP-3
+ */
 import type { Loss } from "./losses.ts";
 import { COM } from "./packets.ts";
 import { OWN_VARIABLE, type Questions } from "./questions.ts";
 
-/** The server has to make so many rows. */
+/** To restore FOUND_ROWS(), the server has to generate that many rows, so larger values are given up. */
 const MAX_FOUND_ROWS = 10_000;
 const TEN_ROWS = `(SELECT 0${" UNION ALL SELECT 0".repeat(9)})`;
 
-/** It must be the first question. A SELECT would change FOUND_ROWS(), and on MySQL reading that is a warning. */
+/**
+ * Stores ROW_COUNT() and whether there are warnings in a user variable. It must be the first query of a save: a SELECT
+ * would change FOUND_ROWS(), and on MySQL reading FOUND_ROWS() raises a warning.
+ */
 export const NOTE_DIAGNOSTICS = `SET @${OWN_VARIABLE} = 2 * (ROW_COUNT() + 1) + (@@warning_count > 0)`;
-/** For the second question. */
+/** The expressions that the second query of a save must select. */
 export const DIAGNOSTICS = ["FOUND_ROWS()", `@${OWN_VARIABLE}`];
 
 export interface Diagnostics {
@@ -26,15 +32,19 @@ export function diagnosticsOf([foundRows, noted]: (string | null)[]): Diagnostic
   };
 }
 
-/** It must be the last question. Resolves with what it could not give back. */
+/**
+ * This must run last, because any later query overwrites the values. Resolves with the values that could not be
+ * restored.
+ */
 export async function restoreDiagnostics(questions: Questions, was: Diagnostics): Promise<Loss[]> {
-  // SELECT INTO is the only statement without effects that affects a row. On MySQL it must find one.
+  // SELECT INTO is the only statement without side effects that sets ROW_COUNT() to 1. On MySQL it must find a row.
   const isInto = was.rowCount === 1;
   const fewest = Number(isInto && !questions.dialect.isMariadb);
   const rows = was.foundRows > MAX_FOUND_ROWS ? 1 : Math.max(was.foundRows, fewest);
   const sql = finding(rows, isInto);
   const ping = was.rowCount === 0 ? [Buffer.of(COM.ping)] : [];
-  // MySQL warns of SQL_CALC_FOUND_ROWS when it parses it, and forgets that at the execution.
+  // MySQL warns about SQL_CALC_FOUND_ROWS when it parses the statement. Executing it as a prepared statement clears
+  // that warning.
   const [reply] = await (rows > 1 && !questions.dialect.isMariadb
     ? questions.attemptPrepared(sql, ping)
     : questions.attempt([sql, ...ping]));
@@ -46,7 +56,7 @@ export async function restoreDiagnostics(questions: Questions, was: Diagnostics)
   return lost.filter(([, isLost]) => isLost || reply?.error !== null).map(([loss]) => loss);
 }
 
-/** A query that finds so many rows. */
+/** Builds a query after which FOUND_ROWS() returns `rows`. */
 function finding(rows: number, isInto: boolean): string {
   if (isInto && rows === 0) return `SELECT MAX(NULL) INTO @${OWN_VARIABLE} FROM (SELECT 0) t WHERE 0`;
   const what = isInto ? `NULL INTO @${OWN_VARIABLE}` : "1";

@@ -1,4 +1,7 @@
-/** The server's greeting, the client's answer to it, and the proofs of a password. */
+/**
+ * Parses and builds the server's greeting (Handshake V10) and the client's HandshakeResponse41, which the code calls
+ * `hello`. It also computes the auth response, or `proof`, with which a client shows that it knows a password.
+ */
 import { createHash, timingSafeEqual } from "node:crypto";
 import { NOTHING } from "../../bytes.ts";
 import { type Dialect, endOfText, intAt, lengthAt } from "./packets.ts";
@@ -6,11 +9,14 @@ import { type Dialect, endOfText, intAt, lengthAt } from "./packets.ts";
 export const NATIVE = "mysql_native_password";
 export const CACHING_SHA2 = "caching_sha2_password";
 export const SHA256 = "sha256_password";
-/** No account has this method, so the server asks again, with its own. */
+/** No account uses this plugin name, so the server replies with an AuthSwitchRequest for the account's real plugin. */
 export const ASK_AGAIN = "ask_again";
 export const CLIENT_SSL = 1 << 11;
 export const NONCE_BYTES = 20;
-/** The flags, the largest packet, the collation and a filler. By themselves they ask for TLS. */
+/**
+ * The capability flags, max_packet_size, the collation and the filler. Sent on their own, these bytes are an
+ * SSLRequest.
+ */
 export const HELLO_HEAD_BYTES = 32;
 
 const PROTOCOL_VERSION = 10;
@@ -22,11 +28,17 @@ const HANDLES_EXPIRED_PASSWORDS = 1 << 22;
 const DEPRECATE_EOF = 1 << 24;
 const QUERY_ATTRIBUTES = 1 << 27;
 const SESSION_TRACK = 1 << 23;
-/** SECURE_CONNECTION and PLUGIN_AUTH. */
+/** CLIENT_SECURE_CONNECTION and CLIENT_PLUGIN_AUTH. */
 const NAMES_ITS_METHOD = (1 << 15) | (1 << 19);
-/** COMPRESS, OPTIONAL_RESULTSET_METADATA and ZSTD. */
+/**
+ * CLIENT_COMPRESS, CLIENT_OPTIONAL_RESULTSET_METADATA and CLIENT_ZSTD_COMPRESSION_ALGORITHM. The connector cannot parse
+ * a session that uses one of them.
+ */
 const UNREADABLE = (1 << 5) | (1 << 25) | (1 << 26);
-/** MariaDB leaves out columns that it has described before. The next server would not know which the client has seen. */
+/**
+ * With MARIADB_CLIENT_CACHE_METADATA, the server omits column definitions that it has sent before. The next server
+ * would not know which ones the client has seen.
+ */
 const CACHE_METADATA = 1 << 4;
 
 export interface Greeting {
@@ -34,7 +46,7 @@ export interface Greeting {
   isMariadb: boolean;
   connectionId: number;
   flags: number;
-  /** MariaDB's own. */
+  /** MariaDB's extended capability flags. */
   extendedFlags: number;
   nonce: Buffer;
 }
@@ -42,28 +54,28 @@ export interface Greeting {
 export interface Hello {
   payload: Buffer;
   flags: number;
-  /** Whether the connector can follow its session. */
+  /** Whether the connector can parse the session's packets under these capability flags. */
   isReadable: boolean;
   user: Buffer;
   proof: Buffer;
   database: Buffer;
-  /** Empty if the client names none. */
+  /** The name of the authentication plugin, or empty if the client sends none. */
   plugin: string;
-  /** The attributes of the connection. */
+  /** The bytes after the plugin name, which hold the connection attributes. */
   rest: Buffer;
 }
 
-/** What the connector logs in with. mysql_native_password needs only the password's SHA-1. */
+/** What the connector logs in with. For mysql_native_password, the SHA-1 of the password is enough. */
 export type Secret = { password: Buffer } | { sha1: Buffer };
 
-/** A client's answer to a server's nonce. */
+/** A client's auth response, with the plugin and the server's nonce (scramble) that it was computed for. */
 export interface Proof {
   plugin: string;
   nonce: Buffer;
   bytes: Buffer;
 }
 
-/** Null for anything else, such as an error. */
+/** Returns null if the payload is not a Handshake V10, for example if it is an ERR packet. */
 export function greetingIn(payload: Buffer): Greeting | null {
   const at = endOfText(payload, 1);
   if (payload[0] !== PROTOCOL_VERSION || payload.length < at + 43) return null;
@@ -77,7 +89,10 @@ export function greetingIn(payload: Buffer): Greeting | null {
   };
 }
 
-/** The greeting for the client, which offers `flags`. */
+/**
+ * Builds the greeting that the client gets: the server's own, with this connection id and these capability flags, and
+ * without metadata caching.
+ */
 export function shownGreeting({ payload, extendedFlags }: Greeting, connectionId: number, flags: number): Buffer {
   const [shown, at] = [Buffer.from(payload), endOfText(payload, 1)];
   shown.writeUInt32LE(connectionId, at);
@@ -87,7 +102,7 @@ export function shownGreeting({ payload, extendedFlags }: Greeting, connectionId
   return shown;
 }
 
-/** The client's answer to the greeting, behind TLS if it has asked for that. */
+/** Parses a HandshakeResponse41. A client that has sent an SSLRequest sends it after the TLS handshake. */
 export function helloIn(payload: Buffer): Hello {
   const flags = intAt(payload, 0, 4);
   if ((flags & PROTOCOL_41) === 0 || payload.length <= HELLO_HEAD_BYTES)
@@ -111,7 +126,7 @@ export function helloIn(payload: Buffer): Hello {
   };
 }
 
-/** How a driver names itself, such as `pymysql 1.1.0`. */
+/** Returns the attributes `_client_name` and `_client_version`, such as `pymysql 1.1.0`. */
 export function driverIn({ flags, rest }: Hello): string {
   const attributes = new Map<string, string>();
   let at = flags & CONNECT_ATTRIBUTES ? lengthAt(rest, 0).end : rest.length;
@@ -120,12 +135,12 @@ export function driverIn({ flags, rest }: Hello): string {
     at = end + value;
     return rest.toString("latin1", end, Math.min(at, end + 64));
   };
-  // A driver's own attributes come first.
+  // A driver sends its own attributes first, so the search can stop early.
   for (let count = 0; count < 32 && at < rest.length; count += 1) attributes.set(next(), next());
   return `${attributes.get("_client_name") ?? ""} ${attributes.get("_client_version") ?? ""}`;
 }
 
-/** The same client's answer with another proof. */
+/** Rebuilds the client's HandshakeResponse with another plugin and auth response. */
 export function helloWith({ payload, flags, user, database, rest }: Hello, plugin: string, proof: Buffer): Buffer {
   const head = Buffer.from(payload.subarray(0, HELLO_HEAD_BYTES));
   head.writeInt32LE(flags, 0);
@@ -134,8 +149,9 @@ export function helloWith({ payload, flags, user, database, rest }: Hello, plugi
 }
 
 /**
- * For its session's next server. It names no database: the session may have left its first one. And a password that has expired
- * meanwhile is to be refused.
+ * Builds the HandshakeResponse for the session's next server. It names no database, because the session may have
+ * changed to another. It also clears CLIENT_CAN_HANDLE_EXPIRED_PASSWORDS, so that the server refuses a password that
+ * has expired since the login.
  */
 export function helloAgain(hello: Hello, plugin: string, proof: Buffer): Buffer {
   return helloWith({ ...hello, flags: hello.flags & ~(CONNECT_WITH_DB | HANDLES_EXPIRED_PASSWORDS) }, plugin, proof);
@@ -147,17 +163,20 @@ export function dialectOf(greeting: Greeting, hello: Hello): Dialect {
   return { isMariadb, hasEof: (agreed & DEPRECATE_EOF) === 0, hasAttributes: (agreed & QUERY_ATTRIBUTES) !== 0 };
 }
 
-/** Whether two servers speak to this client in the same form. */
+/** Whether two servers would use the same packet formats with this client. */
 export function speakAlike(one: Greeting, other: Greeting, { flags, payload }: Hello): boolean {
   const differing = (one.flags ^ other.flags) & flags & (DEPRECATE_EOF | QUERY_ATTRIBUTES | SESSION_TRACK);
   const extended = (one.extendedFlags ^ other.extendedFlags) & intAt(payload, 28, 4);
   return one.isMariadb === other.isMariadb && differing === 0 && extended === 0;
 }
 
-/** A COM_CHANGE_USER proves its password with the nonce of the client's first server, so the present one must ask again. */
+/**
+ * Replaces the plugin name in a COM_CHANGE_USER so that the server sends an AuthSwitchRequest. After a move this is
+ * needed, because the client computes its auth response from the nonce of its first server.
+ */
 export function withoutProof(request: Buffer): Buffer {
   const userEnd = endOfText(request, 1);
-  // The proof, the database and the collation.
+  // Skip the auth response, the database and the collation.
   const pluginAt = endOfText(request, userEnd + 1 + intAt(request, userEnd, 1)) + 2;
   if (pluginAt >= request.length) return request;
   const rest = request.subarray(endOfText(request, pluginAt));
@@ -179,10 +198,10 @@ export function proofOf(plugin: string, secret: Secret, nonce: Buffer): Buffer {
   return xor(once, hashOf("sha256", hashOf("sha256", once), nonce));
 }
 
-/** Whether a client has proved this password. */
+/** Whether the client's auth response was computed from this password. */
 export function proves({ plugin, nonce, bytes }: Proof, password: Buffer): boolean {
   if (plugin !== NATIVE && plugin !== CACHING_SHA2) return false;
-  // Oracle's clients send a zero byte for no password.
+  // Oracle's clients send a single zero byte for an empty password.
   if (password.length === 0) return bytes.length === 0 || bytes.equals(Buffer.of(0));
   const expected = proofOf(plugin, { password }, nonce);
   return bytes.length === expected.length && timingSafeEqual(bytes, expected);

@@ -1,4 +1,4 @@
-/** Keeps sessions of MariaDB and MySQL. */
+/** Implements `Keeper` for MariaDB and MySQL sessions. */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { NOTHING } from "../../bytes.ts";
 import { ERROR_PACKET, errorPacket, packetOf } from "../../protocol/mysql-packets.ts";
@@ -34,7 +34,7 @@ interface Shared extends Pick<KeepingOptions, "passwordFor"> {
   states: States;
 }
 
-/** A session that has logged in, and can be kept. */
+/** A session that has logged in and can be kept. */
 interface Followed {
   greeting: Greeting;
   hello: Hello;
@@ -43,7 +43,10 @@ interface Followed {
   seat: Seat;
   kills: Kills;
   activity: Activity;
-  /** The activity's, and what a change of the user needs. */
+  /**
+   * The filter that all traffic passes through: `activity`, wrapped if necessary in the translation of
+   * COM_CHANGE_USER's password exchange.
+   */
   edits: ReadOnlyFilter;
 }
 
@@ -56,7 +59,7 @@ export function mysqlKeeping({ passwordFor }: Pick<KeepingOptions, "passwordFor"
   };
   return {
     ids: shared.ids,
-    // The server speaks first.
+    // The server sends the first packet, so there are no client bytes to decide by.
     takes: () => true,
     beginSwitch: () => shared.states.catalogs.clear(),
     keeper: (ends) => new MysqlKeeper(shared, ends),
@@ -68,11 +71,11 @@ class MysqlKeeper implements Keeper {
   filter: ReadOnlyFilter | null = null;
   readonly #shared: Shared;
   readonly #ends: KeptEnds;
-  /** During the login. */
+  /** Set only during the login, when an error needs the client's current sequence id. */
   #client: Wire | null = null;
   #session: Followed | null = null;
   #state: SessionState | null = null;
-  /** Also of a session that cannot be kept. */
+  /** Also set for a session that cannot be kept. */
   #seat: Seat | null = null;
   #isClosed = false;
 
@@ -202,14 +205,14 @@ class MysqlKeeper implements Keeper {
     return this.#shared.passwordFor(accountIn(hello), server);
   }
 
-  /** After the login a client reads it as the answer to its next command. */
+  /** After the login, the packet has sequence id 1, so the client reads it as the response to its next command. */
   farewell(text: string): Buffer {
     return errorPacket(this.#client?.sequence ?? 1, { ...SERVER_SHUTDOWN, text: `${text}. ${FAREWELL_HINT}` });
   }
 
   /**
-   * An error in answer to a request would say that it has failed. The number 0 is that of a server which speaks unasked: drivers take
-   * it for a lost connection.
+   * No error is sent while a request is open, because the client would conclude that the request has failed. Sequence
+   * id 0 marks an unsolicited packet, which drivers treat as a lost connection.
    */
   parting(text: string): Buffer | null {
     if (!this.#session?.activity.mayInterrupt) return null;

@@ -1,22 +1,28 @@
-/** Reads the statements `KILL` in a request's text. Spec: SIGNAL-1 */
+/** Finds the `KILL` statements in the SQL text of a request. Spec: SIGNAL-1 */
 
 export interface Kill {
-  /** Whether it ends the statement only. */
+  /** True for `KILL QUERY`, which ends only the running statement. */
   isQuery: boolean;
-  /** The connection that it names by a plain number or by a parameter, and where that stands in the text. */
+  /** The connection id, if it is a plain number or a parameter, and its position in the text. */
   named: { id: number | "?"; start: number; end: number } | null;
-  /** Otherwise the condition on the server's list of connections by which it chooses them; null if that cannot be read. */
+  /**
+   * For other operands, a condition on information_schema.processlist that selects the same connections. It is null if
+   * the operand is not understood.
+   */
   condition: string | null;
 }
 
-/** The content of a comment with a version is code. */
+/**
+ * Matches comments and quoted text. Of a versioned comment it matches only the delimiters, because the server executes
+ * the content.
+ */
 const NOT_CODE =
   /\/\*M?!\d{0,6}|\*\/|\/\*[^]*?(?:\*\/|$)|(?:#|--\s)[^\n]*|'(?:[^'\\]|\\[^])*'?|"(?:[^"\\]|\\[^])*"?|`[^`]*`?/g;
 const STATEMENT = /^\s*kill\b\s*(?:(?:hard|soft)\b\s*)?(?:(query)\b|connection\b)?\s*/i;
 const NUMBER = /^(\(\s*)?(?:(['"]?)(\d{1,10})\2|\?)(\s*\))?$/;
 
 export function killsIn(text: string): { kills: Kill[]; isAlone: boolean } {
-  // Strings keep their place, without what could end a statement.
+  // Offsets are preserved: comments become spaces, and semicolons inside quotes become commas.
   const code = text.replaceAll(NOT_CODE, (found) =>
     /^['"`]/.test(found) ? found.replaceAll(";", ",") : " ".repeat(found.length),
   );
@@ -37,7 +43,10 @@ export function killsIn(text: string): { kills: Kill[]; isAlone: boolean } {
   return { kills, isAlone: statements.filter((statement) => statement.trim() !== "").length === 1 };
 }
 
-/** Only what can be evaluated twice. */
+/**
+ * Accepts only operands without side effects, because they are evaluated twice: in the connector's lookup and in the
+ * `KILL`.
+ */
 function conditionOf(operand: string): string | null {
   if (/^(?:\d{1,10}\s*\+\s*0|@\w{1,64})$/.test(operand)) return `id = ${operand}`;
   const [, queryId] = /^id\s+(\d{1,20})$/i.exec(operand) ?? [];
@@ -47,8 +56,8 @@ function conditionOf(operand: string): string | null {
 }
 
 /**
- * What a statement can commit outside a transaction. `read`: only what a stored function has written. `write` and `read` commit nothing
- * inside one.
+ * Classifies a statement by what it can commit. Outside a transaction, a `read` commits only what a stored function has
+ * written. Inside one, `read` and `write` commit nothing.
  */
 export type Kind = "read" | "write" | "call" | "rollback" | "other";
 

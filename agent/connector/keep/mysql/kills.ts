@@ -1,9 +1,10 @@
 /**
- * `KILL` on MariaDB and MySQL: leads a session's own to the sessions that they mean, and lets none of another's make a success of a commit
- * that no replica has.
+ * Handles `KILL` on MariaDB and MySQL. It translates the connection ids in a session's own `KILL` statements, and keeps
+ * another session's `KILL` from turning an unreplicated commit into a success.
  *
- * `KILL QUERY` ends a commit's wait on MariaDB, and the answer is that of any commit. So while commits wait for a replica, no success that
- * may be one passes after a `KILL QUERY` for the session. On MySQL the commit goes on waiting. Spec: COMMIT-1, SIGNAL-1
+ * On MariaDB, `KILL QUERY` ends a commit's semi-synchronous wait, and the client gets an ordinary OK packet. So while
+ * semi-synchronous replication is on, no success that may be a commit is forwarded after a `KILL QUERY` for the
+ * session. On MySQL the commit keeps waiting. Spec: COMMIT-1, SIGNAL-1
  */
 import { NOTHING } from "../../bytes.ts";
 import {
@@ -22,39 +23,45 @@ import { type Kill, killsIn, type Kind, kindOf } from "./kill-texts.ts";
 import { COM, type Dialect, intAt, lengthAt, queryOf } from "./packets.ts";
 import { asBytes } from "./questions.ts";
 
-/** Of a longer text only so much is read, and no `KILL`. */
+/** Only this much of a statement is inspected. A `KILL` in a longer request is not recognized. */
 const MAX_TEXT_BYTES = 4_096;
 const OF_INTEREST = /kill|connection_id/i;
-/** MariaDB's id for the statement that was prepared last. */
+/** In MariaDB, this statement id means the most recently prepared statement. */
 const LATEST = 0xff_ff_ff_ff;
 const TEXT = `${CANCELLED_COMMIT}. ${UNKNOWN_OUTCOME}`;
-/** ER_CONNECTION_KILLED, with the state "transaction resolution unknown". */
+/** ER_CONNECTION_KILLED, with the SQLSTATE "transaction resolution unknown". */
 const ENDED = { code: 1_927, sqlState: "08007", text: `Connection was killed: ${TEXT}` };
 const INTERRUPTED = {
   code: 1_317,
   sqlState: "70100",
   text: "Query execution was interrupted. The outcome of what its stored functions have written is unknown",
 };
-/** No such connection, and not its owner. */
+/** ER_NO_SUCH_THREAD and ER_KILL_DENIED_ERROR. */
 const REFUSALS = new Set([1_094, 1_095]);
 const [FLOAT, DOUBLE] = [4, 5];
-/** The sizes of the integer types. All others are read as text. */
+/**
+ * How many bytes to read for each integer type of the binary protocol. Of a LONGLONG only the low six are read. Other
+ * types, except FLOAT and DOUBLE, are read as strings.
+ */
 const INTEGER_BYTES: Record<number, number> = { 1: 1, 2: 2, 3: 4, 8: 6, 9: 4 };
 
 interface Statement {
   kind: Kind;
-  /** The text, if it is a `KILL`. */
+  /** The SQL text, if the statement is a `KILL`. */
   kill: string | null;
-  /** Of its parameter. Some clients send it only once. */
+  /** The type of its parameter. Some clients send it only with the first COM_STMT_EXECUTE. */
   type: number | null;
 }
 
-/** A request with `KILL`, as it is to be sent. */
+/** A request that contains `KILL`, rewritten for the server. */
 interface Plan {
   text: string;
-  /** Ids that were replaced, which holds only if the server has no such connection. */
+  /** The ids that were replaced. A replacement is valid only if the server has no connection with the original id. */
   replaced: number[];
-  /** The connections whose statements it ends, as far as they are named, and as conditions on the server's list. */
+  /**
+   * The connections whose statements the request cancels: by id where that is known, and as conditions on the
+   * processlist.
+   */
   cancelled: number[];
   conditions: string[];
   isAlone: boolean;
@@ -67,14 +74,17 @@ export class Kills {
   readonly #ends: SessionEnds;
   readonly #statements = new Map<number, Statement>();
   #latest: Statement | null = null;
-  /** The text of the open request, or its statement; null for one that commits nothing. */
+  /** The SQL text or the prepared statement of the open request. It is null if the request cannot commit anything. */
   #running: string | Statement | null = null;
   #results = 0;
   #landings: Landing[] = [];
-  /** For the request that is held meanwhile. `found` has the ids in the server's answer, and is null if that was an error. */
+  /**
+   * The processlist lookup that runs while the client's `KILL` is held. `due` is its packet until that is sent. `found`
+   * holds the ids that the server returned, or null after an error.
+   */
   #question: { plan: Plan; due: Buffer | null; relay: PacketRelay; isOver: boolean; found: number[] | null } | null =
     null;
-  /** Whether this host's other connector processes know of its cancels. */
+  /** Whether the other connector processes of this host have been told about the cancels of the held request. */
   #announcement: "none" | "pending" | "done" | "failed" = "none";
   #isClosed = false;
   #selects = 0;
@@ -91,7 +101,7 @@ export class Kills {
     };
   }
 
-  /** Whether it has sent the client the error that ends the session. */
+  /** Whether the client has been sent the error that ends the session. */
   get hasEnded(): boolean {
     return this.#hasEnded;
   }
@@ -101,14 +111,14 @@ export class Kills {
     return this.#running !== null;
   }
 
-  /** How many questions the server has answered since the last call: it counts them among the session's statements. */
+  /** Returns the number of lookups since the last call. The server counts them in the session's Com_select. */
   takeSelects(): number {
     const selects = this.#selects;
     this.#selects = 0;
     return selects;
   }
 
-  /** Adds its own question to the bytes that go to the server. */
+  /** Appends the connector's processlist lookup, if one is due, to the bytes for the server. */
   toServer(passed: Buffer): Buffer {
     const due = this.#question?.due;
     if (!this.#question || !due) return passed;
@@ -116,18 +126,22 @@ export class Kills {
     return Buffer.concat([passed, due]);
   }
 
-  /** Takes the answer to that question out of the server's bytes. */
+  /** Removes the response to that lookup from the server's bytes. */
   fromServer(chunk: Buffer): Buffer {
     return this.#question ? this.#question.relay.pass(chunk) : chunk;
   }
 
-  /** Judges a command while no other is open. A buffer is a COM_QUERY that takes its place. */
+  /**
+   * Decides what to do with a command. Call it only while no other command is open. A returned buffer is a COM_QUERY
+   * that replaces the command.
+   */
   command({ payload, length }: Head): Buffer | "hold" | "pass" {
     if (this.#hasEnded) return "hold";
     const question = this.#question;
     if (question) return question.isOver ? this.#send(question.plan, question.found) : "hold";
     const { cancels } = this.#seat;
-    // A KILL that comes too late for one statement then finds none.
+    // Hold the next command while a KILL is in flight, so that a KILL that is too late for one statement cannot hit the
+    // next.
     this.#isWaiting = cancels.isUnderWay;
     if (this.#isWaiting) return "hold";
     cancels.settle();
@@ -140,7 +154,7 @@ export class Kills {
     return plan.replaced.length + plan.conditions.length > 0 ? this.#ask(plan) : this.#send(plan, []);
   }
 
-  /** Judges a packet that `answer` has taken. */
+  /** Decides what to do with a response packet that `response` has just processed. */
   packet({ payload }: Head, answer: Answer, part: Part): Verdict {
     if (this.#hasEnded) return "drop";
     if (part === "prepared" && this.#latest) this.#statements.set(intAt(payload, 1, 4), this.#latest);
@@ -169,12 +183,12 @@ export class Kills {
     if (kind === "rollback" || (kind === "call" && !isOver)) return "pass";
     if ((kind === "read" || kind === "write") && isInTransaction) return "pass";
     this.#hasEnded = kind !== "read" || !isOver;
-    // When the error is on its way.
+    // Close the connection only after the error has been forwarded.
     if (this.#hasEnded) queueMicrotask(() => this.#ends.refuse(NOTHING));
     return errorPacket(0, this.#hasEnded ? ENDED : INTERRUPTED).subarray(HEADER_BYTES);
   }
 
-  /** Notes what a command runs. Returns its text if that may have a `KILL`. */
+  /** Records what a command runs. Returns its SQL text if that may contain a `KILL`. */
   #killIn(payload: Buffer, length: number): string | null {
     switch (payload[0] ?? -1) {
       case COM.query: {
@@ -218,12 +232,15 @@ export class Kills {
     return length <= MAX_TEXT_BYTES;
   }
 
-  /** A prepared `KILL` with its parameter's value. It is sent as a text, whose answer is the same. */
+  /**
+   * Returns the text of a prepared `KILL` with its parameter filled in. It is then sent as a COM_QUERY, which has the
+   * same response.
+   */
   #bound(statement: Statement, payload: Buffer): string | null {
     const text = statement.kill ?? "";
     const named = killsIn(text).kills[0]?.named;
     if (named?.id !== "?") return text.includes("?") ? null : text;
-    // The number of parameters, their NULLs, and whether types follow.
+    // The offset of new_params_bind_flag. It follows the NULL bitmap and, with query attributes, parameter_count.
     const flagAt = this.#dialect.hasAttributes ? 12 : 11;
     let at = flagAt + 1;
     if (payload[flagAt] === 1) {
@@ -234,7 +251,7 @@ export class Kills {
     return text.slice(0, named.start) + (Number.isSafeInteger(id) && id > 0 ? id : 0) + text.slice(named.end);
   }
 
-  /** Null without a `KILL`. A text says why it is refused. */
+  /** Returns null if the text has no `KILL`, and a string with the reason if the request must be refused. */
   #plan(text: string): Plan | string | null {
     const { kills, isAlone } = killsIn(text);
     if (kills.length === 0) return null;
@@ -262,7 +279,10 @@ export class Kills {
     return null;
   }
 
-  /** The server's list has the connections that the account can kill, also those that the connector does not know. */
+  /**
+   * Looks the ids up in the processlist, which has every connection that the account can kill, including those that the
+   * connector does not know.
+   */
   #ask(plan: Plan): "hold" {
     const wanted = [
       ...plan.replaced.map((id) => `id = ${id}`),
@@ -296,12 +316,15 @@ export class Kills {
     if (taken !== undefined) return this.#refusal(ambiguous(taken));
     if (announcement === "failed") return this.#refusal("the connector cannot reach its other process: try again");
     this.#landings = this.#landings.concat(cancelled.map((id) => this.#ids.cancel(id, this.#seat)));
-    // Other statements may take long, and the sessions wait for the landing.
+    // The request's other statements may take long, and the target sessions are held until the cancel completes.
     if (!plan.isAlone) for (const land of this.#landings) landLater(land);
     return this.#query(plan.text);
   }
 
-  /** The session may belong to another process, which must know before the server answers it. Spec: PROC-4 */
+  /**
+   * The target session may belong to another connector process, which must know of the cancel before the server
+   * responds to that session. Spec: PROC-4
+   */
   #announce(ids: number[]): void {
     const member = this.#seat.at?.member ?? "";
     const announced = this.#ids.announceCancel(ids.map((id) => ({ member, id })));
@@ -316,7 +339,7 @@ export class Kills {
     announced.then(proceed, () => proceed());
   }
 
-  /** The server answers with the error. */
+  /** Builds a SIGNAL statement, so that the server itself responds with the error. */
   #refusal(text: string): Buffer {
     this.#running = null;
     return this.#query(`SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = '${text}'`);
@@ -327,7 +350,7 @@ export class Kills {
   }
 }
 
-/** A parameter's value in the binary protocol. */
+/** Reads a parameter value of the binary protocol as a number. */
 function numberAt(payload: Buffer, at: number, type: number): number {
   if (type === DOUBLE) return at + 8 <= payload.length ? payload.readDoubleLE(at) : 0;
   if (type === FLOAT) return at + 4 <= payload.length ? payload.readFloatLE(at) : 0;

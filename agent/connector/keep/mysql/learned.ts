@@ -1,14 +1,13 @@
-/** With what a session of MariaDB or MySQL logs in again. Spec: TLS-3 */
+/** The credentials with which a MariaDB or MySQL session logs in at its next server. Spec: TLS-3 */
 import type { Held } from "../held-secrets.ts";
 import type { Secret } from "./handshake.ts";
 
-/** A session's means to log in again. */
 export interface Credentials {
-  /** Whether it has only the file. */
+  /** Whether `password_file` is the only source of the password. */
   needsLine: boolean;
-  /** `line`: what the file has now. */
+  /** Chooses the secret to log in with. The argument is the account's current password in `password_file`. */
   secretBy: (line: string | undefined) => Secret | null;
-  /** The session is over. */
+  /** Call this when the session ends. */
   release: () => void;
 }
 
@@ -20,14 +19,14 @@ export const FROM_FILE: Credentials = {
 
 export interface Learned {
   secret: Secret;
-  /** What the file had at that time. */
+  /** The account's password in `password_file` when the secret was learned. */
   line: string | undefined;
 }
 
 export function learnedCredentials(held: Held<Learned>): Credentials {
   return {
     needsLine: false,
-    // A line that was changed since then is newer.
+    // If the file's password has changed since the secret was learned, the file is newer and wins.
     secretBy: (line) => (line === held.line ? null : FROM_FILE.secretBy(line)) ?? held.secret,
     release: held.release,
   };

@@ -1,4 +1,4 @@
-/** The connector's side of a login at a server of MariaDB or MySQL. */
+/** Logs in to a MariaDB or MySQL server, with the connector in the role of the client. */
 import { publicEncrypt } from "node:crypto";
 import { ERROR_PACKET } from "../../protocol/mysql-packets.ts";
 import { ChannelClosed } from "../channel.ts";
@@ -21,10 +21,10 @@ import {
 import { endOfText, EOF, failureIn, OK, type Stream, type Wire } from "./packets.ts";
 import { ServerUnavailable } from "../errors.ts";
 
-/** The server's own limit for the attributes of a connection, and room for the rest. Spec: KEEP-5 */
+/** The server's own limit for connection attributes, plus room for the other fields. Spec: KEEP-5 */
 export const MAX_LOGIN_BYTES = 131_072;
 export const MORE_DATA = 0x01;
-/** The words of caching_sha2_password. */
+/** The AuthMoreData packets of caching_sha2_password: fast_auth_success (3) and perform_full_authentication (4). */
 export const PROOF_ACCEPTED = Buffer.of(MORE_DATA, 3);
 export const WANTS_PASSWORD = Buffer.of(MORE_DATA, 4);
 
@@ -33,12 +33,12 @@ export interface Method {
   nonce: Buffer;
 }
 
-/** How a client asks for the server's RSA key. */
+/** Builds the packet with which a client requests the server's RSA public key. */
 export function keyRequestOf(plugin: string): Buffer {
   return Buffer.of(plugin === SHA256 ? 1 : 2);
 }
 
-/** The server's first packet. Throws `ServerUnavailable` if another server should be tried. Spec: DOOR-4 */
+/** Reads the server's first packet. Throws `ServerUnavailable` if another server should be tried. Spec: DOOR-4 */
 export async function readFirst(server: Wire): Promise<Buffer> {
   const payload = await server.read(MAX_LOGIN_BYTES).catch((error: unknown) => {
     throw error instanceof ChannelClosed ? new ServerUnavailable(`${error.message} without an answer`) : error;
@@ -48,7 +48,10 @@ export async function readFirst(server: Wire): Promise<Buffer> {
   return payload;
 }
 
-/** Logs in as the client did at the server that sent `greeting`. Resolves with this server's. */
+/**
+ * Repeats the client's login at another server. `greeting` is that of the session's first server. Resolves with the new
+ * server's greeting.
+ */
 export async function logIn(
   server: Wire,
   { greeting: first, hello, secret }: { greeting: Greeting; hello: Hello; secret: Secret },
@@ -73,7 +76,10 @@ export async function logIn(
   }
 }
 
-/** Encrypts the connection first, as `server_tls` says, whatever the client's own is. Spec: TLS-1 */
+/**
+ * Sends the HandshakeResponse. Whether TLS is started first depends on `server_tls`, not on the client's CLIENT_SSL
+ * flag. Spec: TLS-1
+ */
 export async function sendHello(server: Wire, greeting: Greeting, hello: Buffer): Promise<void> {
   const { channel } = server;
   const encrypts = channel.wantsTls && (greeting.flags & CLIENT_SSL) !== 0;
@@ -86,7 +92,7 @@ export async function sendHello(server: Wire, greeting: Greeting, hello: Buffer)
   return server.write(sent);
 }
 
-/** For a server that wants the password itself: inside TLS, or else under its RSA key. */
+/** Sends the password itself: in cleartext over TLS, or else encrypted with the server's RSA public key. */
 export async function tellPassword(server: Wire<Stream>, { plugin, nonce }: Method, password: Buffer): Promise<void> {
   const text = Buffer.concat([password, Buffer.of(0)]);
   if (server.channel.isEncrypted || password.length === 0) return server.write(text);
@@ -96,7 +102,7 @@ export async function tellPassword(server: Wire<Stream>, { plugin, nonce }: Meth
   return server.write(publicEncrypt(said.subarray(1), xor(text, nonce)));
 }
 
-/** Reads a server's request to switch the method. */
+/** Parses an AuthSwitchRequest. */
 export function methodIn(request: Buffer): Method {
   const end = endOfText(request, 1);
   return { plugin: request.toString("latin1", 1, end - 1), nonce: request.subarray(end, end + NONCE_BYTES) };

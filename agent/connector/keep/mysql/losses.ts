@@ -1,10 +1,13 @@
-/** Values that no statement can give to another session. A request that may read one ends the session instead. Spec: KEEP-3 */
+/**
+ * Tracks the values that a move lost because no statement can set them in another session. A request that may read one
+ * ends the session instead of getting a wrong result. Spec: KEEP-3
+ */
 import { codeOf } from "./sql-text.ts";
 import type { StoredCode } from "./stored-code.ts";
 import type { Outcome, Counted } from "./tally.ts";
 import type { Effects } from "./texts.ts";
 
-/** The words that read each. */
+/** For each value, a pattern for the SQL that reads it. */
 const READERS = {
   "FOUND_ROWS()": /(?<![a-z_])found_rows\b/i,
   "ROW_COUNT()": /row_count|%\s{0,64}rowcount/i,
@@ -12,19 +15,22 @@ const READERS = {
   "LASTVAL()": /lastval|currval|previous\b/i,
   "@@last_gtid": /last_gtid/i,
   "the profiles": /show\b[^;]{0,256}?\bprofiles?\b|information_schema\W{1,64}(?:profiling|optimizer_trace)/i,
-  // Their names read them.
+  // These are read by name, so they have no fixed pattern.
   "a package's variables": /(?!)/,
   "a user variable": /(?!)/,
 };
 export type Loss = keyof typeof READERS;
 
-/** They tell of the server's work. Programs whose texts cannot be read are not suspected of reading them. */
+/** These values describe the server's own work. Stored programs whose source is hidden are assumed not to read them. */
 const OF_THE_SERVER = new Set<Loss>(["@@last_gtid", "the profiles"]);
-/** Wrong arguments, and an unknown statement: MySQL adds these errors to those of the statement before. */
+/**
+ * ER_WRONG_ARGUMENTS and ER_UNKNOWN_STMT_HANDLER. MySQL adds these errors to the diagnostics of the previous statement
+ * instead of replacing them.
+ */
 const BEFORE_EXECUTION = new Set([1_210, 1_243]);
 const DYNAMIC = String.raw`(?<![a-z_])execute\b`;
 const SELECT = /^\s{0,64}select\b/i;
-/** MariaDB keeps warnings until a statement uses a table. */
+/** MariaDB keeps the warnings until a statement uses a table. */
 const USES_TABLE = /^\s{0,64}(?:insert|update|delete|replace|select\b[^'"#(;]{0,1024}\bfrom\s{1,64}(?!dual)[\w`])/i;
 
 export class Losses {
@@ -41,14 +47,17 @@ export class Losses {
 
   add(loss: Loss, code: StoredCode): void {
     const isVariable = loss === "a user variable";
-    // Of all programs only a function can set a variable without a statement that the server counts.
+    // A function is the only stored program that can set a variable without a statement that the server counts.
     const suspectsHidden = isVariable ? code.hasHiddenFunction : !OF_THE_SERVER.has(loss);
     const words = [((loss === "a package's variables" && code.packages) || READERS[loss]).source];
     if (suspectsHidden || !isVariable) words.push(DYNAMIC);
     this.#readers.set(loss, code.waysTo(new RegExp(words.join("|"), "i"), suspectsHidden));
   }
 
-  /** What a request may read of them. `known`: the user variables that have moved, or were set since. */
+  /**
+   * Returns a lost value that the request may read, or null. `known` holds the user variables that were moved or have
+   * been set since.
+   */
   readBy({ text, isWhole, effects: { variables } }: Request, known: ReadonlySet<string> | null): Loss | null {
     if (this.isEmpty) return null;
     for (const [loss, readers] of this.#readers)
@@ -57,7 +66,7 @@ export class Losses {
     return isUnknown && this.#readers.has("a user variable") ? "a user variable" : null;
   }
 
-  /** A statement has left values of its own. */
+  /** Forgets the losses that a finished statement has overwritten with its own values. */
   overwrite(text: string, { error }: Outcome): void {
     if (this.isEmpty || BEFORE_EXECUTION.has(error ?? 0)) return;
     this.#readers.delete("ROW_COUNT()");
@@ -73,9 +82,9 @@ export class Losses {
 export interface Request {
   effects: Effects;
   counted: Counted;
-  /** Of a prepared statement it is given only while there are losses. */
+  /** The SQL text. For a prepared statement it is filled in only while there are losses. */
   text: string;
-  /** False if `text` is only the beginning, or has attributes before it. */
+  /** False if `text` is truncated, or is preceded by query attributes. */
   isWhole: boolean;
   isPrepared: boolean;
 }

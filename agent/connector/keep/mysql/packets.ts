@@ -1,4 +1,7 @@
-/** Packets of MariaDB and MySQL as a keeper reads them, one by one on a channel. */
+/**
+ * Constants and helpers for MariaDB and MySQL packets, and a stream that reads and writes them one at a time on a
+ * channel.
+ */
 import { HEADER_BYTES, packetOf } from "../../protocol/mysql-packets.ts";
 import type { Channel } from "../channel.ts";
 import { CannotMove, ServerUnavailable } from "../errors.ts";
@@ -28,20 +31,21 @@ export const COM = {
   bulkExecute: 0xfa,
 } as const;
 
-/** What the two sides have agreed on at the login. */
+/** The protocol variant that client and server negotiated at the login. */
 export interface Dialect {
   isMariadb: boolean;
-  /** Whether an EOF packet follows a list of columns. */
+  /** Whether an EOF packet follows the column definitions, which means that CLIENT_DEPRECATE_EOF is off. */
   hasEof: boolean;
+  /** Whether CLIENT_QUERY_ATTRIBUTES is on. */
   hasAttributes: boolean;
 }
 
-/** A little-endian number; 0 beyond the end. */
+/** Reads a little-endian unsigned integer. Returns 0 if it extends past the end of the buffer. */
 export function intAt(bytes: Buffer, at: number, size: number): number {
   return at + size <= bytes.length ? bytes.readUIntLE(at, size) : 0;
 }
 
-/** A length-encoded number, and where it ends. */
+/** Reads a length-encoded integer, and returns it with the offset after it. */
 export function lengthAt(bytes: Buffer, at: number): { value: number; end: number } {
   const first = bytes[at] ?? 0;
   if (first < 0xfc) return { value: first, end: at + 1 };
@@ -49,33 +53,36 @@ export function lengthAt(bytes: Buffer, at: number): { value: number; end: numbe
   return { value: intAt(bytes, at + 1, Math.min(size, 6)), end: at + 1 + size };
 }
 
-/** Where the text that begins at `at` ends: behind its zero byte, or with the bytes. */
+/**
+ * Returns the offset after the NUL-terminated string that starts at `at`, or the buffer's length if it has no
+ * terminator.
+ */
 export function endOfText(bytes: Buffer, at: number): number {
   return bytes.indexOf(0, at) + 1 || bytes.length;
 }
 
-/** The error for a server's error packet. */
+/** Converts an ERR packet into an error to throw. */
 export function failureIn(payload: Buffer, doing: string): Error {
   const code = intAt(payload, 1, 2);
-  // Shutdown, a killed connection, offline_mode.
+  // ER_SERVER_SHUTDOWN, ER_CONNECTION_KILLED and ER_SERVER_OFFLINE_MODE.
   if ([1_053, 1_927, 3_032].includes(code)) return new ServerUnavailable(`not now (${code})`, code === 1_053);
-  // The server's text can quote a statement or a value.
+  // The server's message is left out, because it can quote a statement or a value.
   return new Error(`the server answered error ${code} to ${doing}`);
 }
 
-/** The payload of a COM_QUERY. */
+/** Builds the payload of a COM_QUERY. */
 export function queryOf({ hasAttributes }: Dialect, text: Buffer): Buffer {
-  // No attributes, in one set.
+  // With query attributes, parameter_count is 0 and parameter_set_count is 1.
   return Buffer.concat([Buffer.of(COM.query, ...(hasAttributes ? [0, 1] : [])), text]);
 }
 
-/** What packets need of a channel. */
+/** The part of `Channel` that `PacketStream` needs. */
 export type Stream = Pick<Channel, "isEncrypted" | "peek" | "read" | "unread" | "write">;
 
-/** One side of an exchange in which the connector takes part. */
+/** Reads and writes packets on one connection, and keeps track of the sequence id. */
 export class Wire<Beneath extends Stream = Channel> {
   readonly channel: Beneath;
-  /** Of the next packet. */
+  /** The sequence id of the next packet. */
   sequence = 0;
 
   constructor(channel: Beneath) {
@@ -90,7 +97,10 @@ export class Wire<Beneath extends Stream = Channel> {
     return packet.subarray(HEADER_BYTES);
   }
 
-  /** Waits for a packet or the end, and tells whether one has come with the number that is due. It stays to be read. */
+  /**
+   * Waits for a packet or for the connection to close. Resolves with whether a packet with the expected sequence id has
+   * arrived. The packet is not consumed.
+   */
   async continues(): Promise<boolean> {
     const header = await this.channel.peek(HEADER_BYTES).catch(() => null);
     return header?.[3] === this.sequence % 256;

@@ -1,16 +1,17 @@
 /**
- * MySQL prepares a statement again when a parameter does not fit the type that it has derived, and keeps the new types for later
- * executions. The next server comes to the same ones only if the client always sends the same. Spec: KEEP-3
+ * Tracks the parameter types of a prepared statement on MySQL. When a parameter does not fit the type that MySQL
+ * derived, it prepares the statement again and keeps the new types for later executions. The next server derives the
+ * same types only if the client always sends the same ones. Spec: KEEP-3
  */
 import { intAt, lengthAt } from "./packets.ts";
 
 const NULL_TYPE = 6;
-/** Its columns and warnings show the type of a parameter also while that is NULL. */
+/** The columns and warnings of a SELECT reveal a parameter's type even when its value is NULL. */
 const SHOWS_PARAMETER = /^\W{0,64}select\b/i;
 
 export class ParameterTypes {
   readonly #countsNull: boolean;
-  /** Of each parameter, the first. */
+  /** The first type that the client sent for each parameter. */
   readonly #first: number[] = [];
   #haveVaried = false;
   #areLost = false;
@@ -19,12 +20,15 @@ export class ParameterTypes {
     this.#countsNull = SHOWS_PARAMETER.test(text);
   }
 
-  /** Whether this server may execute the statement with other types than the first one would. */
+  /** Whether the current server may execute the statement with other types than the original server would. */
   get mayDiffer(): boolean {
     return this.#areLost && this.#haveVaried;
   }
 
-  /** Of an execution: its types, each with a name if `hasNames`, and its bits for NULL. */
+  /**
+   * Records the types of one COM_STMT_EXECUTE. Each type is followed by a name if `hasNames` is set. `nulls` is the
+   * NULL bitmap.
+   */
   note(count: number, types: Buffer, hasNames: boolean, nulls: Buffer): void {
     for (let [index, at] = [0, 0]; index < count && at < types.length; index += 1) {
       const isNull = types[at] === NULL_TYPE || (intAt(nulls, index >> 3, 1) & (1 << (index % 8))) !== 0;
@@ -35,7 +39,7 @@ export class ParameterTypes {
     }
   }
 
-  /** The session has left a server that had prepared some statement again. */
+  /** Called when the session leaves a server that has prepared any of its statements again (Com_stmt_reprepare). */
   lose(): void {
     this.#areLost ||= this.#first.length > 0;
   }

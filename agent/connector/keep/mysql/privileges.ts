@@ -1,14 +1,15 @@
 /**
- * A session keeps the global privileges of its login, and those on its database from when it chose that. No statement lists them, so
- * they are tried on objects that do not exist, in statements that are prepared and never executed. Spec: KEEP-3
+ * Probes a session's effective privileges. A session keeps the global privileges from its login, and the database
+ * privileges from when it selected the database. No statement lists them, so the probes prepare statements on objects
+ * that do not exist, and never execute them. Spec: KEEP-3
  */
 import { type Questions, quoted, type Reply } from "./questions.ts";
 
 const DENIED = new Set([1_044, 1_045, 1_142, 1_143, 1_227, 1_370]);
-/** The server has looked for the object. */
+/** With these errors the server has looked for the object, so the privilege check has passed. */
 const NOT_FOUND = new Set([1_049, 1_146, 1_305]);
 
-/** Null if another error has come first, as on a server that is read-only. */
+/** Whether each probe was allowed. An entry is null if another error came first, as on a read-only server. */
 export type Privileges = (boolean | null)[];
 
 export async function askPrivileges(questions: Questions, database: string | null): Promise<Privileges> {
@@ -26,7 +27,7 @@ export async function askPrivileges(questions: Questions, database: string | nul
     ]),
     "SELECT 1 INTO OUTFILE 'interrex_no_such_file'",
   ]);
-  // PROCESS is checked at the execution only.
+  // The PROCESS privilege is checked only at execution.
   const executed = await questions.attempt(["SELECT COUNT(*) FROM information_schema.innodb_cmp"]);
   return [...prepared, ...executed].map((reply) => isGranted(reply));
 }

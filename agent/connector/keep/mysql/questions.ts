@@ -1,4 +1,4 @@
-/** The connector's own requests in a session of MariaDB or MySQL. */
+/** Runs the connector's own queries inside a MariaDB or MySQL session. */
 import { packetOf } from "../../protocol/mysql-packets.ts";
 import { Answer } from "./answer.ts";
 import { COM, type Dialect, failureIn, intAt, lengthAt, queryOf, type Wire } from "./packets.ts";
@@ -7,7 +7,7 @@ import { CannotMove } from "../errors.ts";
 
 /** The only user variable that the connector sets for itself. */
 export const OWN_VARIABLE = "interrex_keep_sessions";
-/** All answers of one save or restore together. Spec: KEEP-5 */
+/** The limit for all responses of one save or restore together. Spec: KEEP-5 */
 const MAX_STATE_BYTES = 8_388_608;
 const NULL = 0xfb;
 
@@ -17,7 +17,7 @@ export interface Reply {
   columns: Buffer[];
   rows: Row[];
   status: number;
-  /** Of a statement that was prepared. */
+  /** The statement id from a COM_STMT_PREPARE_OK. */
   statementId: number;
   error: { code: number; payload: Buffer } | null;
 }
@@ -34,17 +34,20 @@ export class Questions {
     this.#session = session;
   }
 
-  /** It counts these requests as it does the client's. */
+  /** The session's tally, which counts these queries as well as the client's. */
   get tally(): Tally {
     return this.#session.tally;
   }
 
-  /** Whose server answers. */
+  /** The member whose server is queried. */
   get member(): string {
     return this.#server.channel.target.member;
   }
 
-  /** Sends all at once: commands, or texts in UTF-8. */
+  /**
+   * Pipelines the requests and returns their results, including errors. A buffer is a command payload, and a string is
+   * SQL that is sent as UTF-8.
+   */
   async attempt(requests: (Buffer | string)[]): Promise<Reply[]> {
     const commands = requests.map((request) =>
       typeof request === "string" ? queryOf(this.dialect, Buffer.from(request)) : request,
@@ -59,18 +62,21 @@ export class Questions {
     return replies;
   }
 
-  /** What the server says to the preparation of each text. No statement is left. */
+  /** Prepares each text and returns the server's responses. The statements are closed again. */
   async tryToPrepare(texts: string[]): Promise<Reply[]> {
     const replies = await this.attempt(texts.map((text) => preparationOf(text)));
     await this.#send(replies.filter(({ error }) => !error).map((reply) => aboutStatement(COM.close, reply)));
     return replies;
   }
 
-  /** Executes a text as a prepared statement, and then further requests. `parameters`: as an execution has them. */
+  /**
+   * Executes `text` as a prepared statement, followed by the `further` requests. `parameters` is the parameter block of
+   * the COM_STMT_EXECUTE.
+   */
   async attemptPrepared(text: string, further: (Buffer | string)[], parameters: number[] = []): Promise<Reply[]> {
     const [prepared] = await this.attempt([preparationOf(text)]);
     if (!prepared || prepared.error) return prepared ? [prepared] : [];
-    // No cursor, and one iteration.
+    // The flags (no cursor) and an iteration_count of 1.
     const replies = await this.attempt([
       aboutStatement(COM.execute, prepared, 0, 1, 0, 0, 0, ...parameters),
       ...further,
@@ -80,7 +86,7 @@ export class Questions {
     return replies;
   }
 
-  /** The same, and rejects if one fails. `about` names them in the log. */
+  /** Like `tryQuery`, but rejects if any request fails. `description` names the requests in the error message. */
   async ask(about: string, requests: (Buffer | string)[]): Promise<Reply[]> {
     const replies = await this.attempt(requests);
     for (const { error } of replies) if (error) throw failureIn(error.payload, about);
@@ -128,7 +134,7 @@ function aboutStatement(command: number, { statementId }: Reply, ...more: number
   return payload;
 }
 
-/** Of an answer with names and values. */
+/** Converts a result with a name column and a value column into a map. */
 export function valuesIn(reply: Reply | undefined): Map<string, string | null> {
   return new Map(reply?.rows.map(([name, value]) => [name ?? "", value ?? null]));
 }
@@ -148,7 +154,7 @@ export function quoted(name: string): string {
   return `\`${name.replaceAll("`", "``")}\``;
 }
 
-/** A value that reads the same under every sql_mode. */
+/** Formats a value as a literal that means the same under every `sql_mode`. */
 export function literal(value: string | null): string {
   if (value === null) return "NULL";
   return /^-?\d+(?:\.\d+)?$/.test(value) ? value : `_utf8mb4 x'${Buffer.from(value).toString("hex")}'`;
@@ -158,7 +164,7 @@ export function assignment(name: string, value: string | null): string {
   return `@@session.${name} = ${literal(value)}`;
 }
 
-/** It reads the same under every character set. */
+/** Wraps an expression so that its result has the same bytes under every character set. */
 export function asBytes(value: string): string {
   return `CAST(CONVERT(${value} USING ascii) AS BINARY)`;
 }

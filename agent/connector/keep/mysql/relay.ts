@@ -1,6 +1,7 @@
 /**
- * Relays a client's login to a server of MariaDB or MySQL, which judges it. The methods of SHA-256 take another course inside TLS than
- * outside, so the connector translates where only one side has it.
+ * Relays a client's authentication to a MariaDB or MySQL server, which decides whether to accept it.
+ * caching_sha2_password and sha256_password exchange different packets with and without TLS, so the connector
+ * translates if only one side is encrypted.
  */
 import { NOTHING } from "../../bytes.ts";
 import { ERROR_PACKET } from "../../protocol/mysql-packets.ts";
@@ -28,7 +29,7 @@ import {
 } from "./login.ts";
 import { EOF, OK, type Wire } from "./packets.ts";
 
-/** MySQL asks for a second password. */
+/** The header of AuthNextFactor, with which MySQL starts the next step of multi-factor authentication. */
 const NEXT_FACTOR = 0x02;
 
 export interface RelayOptions {
@@ -36,22 +37,25 @@ export interface RelayOptions {
   server: Wire;
   greeting: Greeting;
   hello: Hello;
-  /** From the file. It goes to the server only if the client has proved that it has the same. */
+  /**
+   * The account's password in `password_file`. It is sent to the server only after the client has proved that it has
+   * the same one.
+   */
   filed: Buffer | null;
-  /** Whether the client may be asked for its password although the server does not want it. */
+  /** Whether the connector may ask the client for its cleartext password even if the server does not. */
   mayAsk: boolean;
   asking: Asking;
 }
 
 /** Spec: TLS-3 */
 export class Relay {
-  /** The client's latest. */
+  /** The client's latest auth response. */
   proof: Proof;
   readonly #options: RelayOptions;
-  /** What the client has told, or proved, and the server was given to judge. */
+  /** The password that the client sent or proved, and that was submitted to the server. */
   #judged: Buffer | null = null;
   #hasSwitched = false;
-  /** The client waits for the answer to its proof of caching_sha2_password, which is good. */
+  /** The client is still waiting for fast_auth_success in reply to its caching_sha2_password auth response. */
   #owesAcceptance = false;
   #hasFactors = false;
 
@@ -61,23 +65,28 @@ export class Relay {
     this.proof = { plugin: hello.plugin, nonce: greeting.nonce, bytes: hello.proof };
   }
 
-  /** Whether the connector could log in like this, given the password. */
+  /** Whether the connector could repeat this login if it had the password. */
   get isRepeatable(): boolean {
     return !this.#hasFactors && [NATIVE, CACHING_SHA2, SHA256].includes(this.proof.plugin);
   }
 
-  /** The client's, if it is known. */
+  /** The client's password, if it is known. */
   get password(): Buffer | null {
     const guesses = [this.#options.filed ?? NOTHING, NOTHING];
     return this.#judged ?? guesses.find((guess) => proves(this.proof, guess)) ?? null;
   }
 
-  /** Resolves with the server's verdict, OK or an error. The client is told nothing of it yet. */
+  /**
+   * Relays the exchange and resolves with the server's final OK or ERR packet, which has not been sent to the client
+   * yet.
+   */
   async untilVerdict(): Promise<Buffer> {
     const { client, server, greeting, hello } = this.#options;
-    // That proof is the password, or a request for a key. Whether the account has this method at all is for the server to say.
+    // With sha256_password, the auth response is the password or a request for the RSA key. Force an AuthSwitchRequest
+    // instead, because only the server knows whether the account uses that plugin.
     await sendHello(server, greeting, hello.plugin === SHA256 ? helloWith(hello, ASK_AGAIN, NOTHING) : hello.payload);
-    // Where neither side has TLS, they can agree on the server's own key.
+    // If the connector handles TLS on neither side, client and server can use the server's own RSA key without
+    // translation.
     const translates = client.channel.endsTls || server.channel.isEncrypted;
     for (;;) {
       const said = await server.read(MAX_LOGIN_BYTES);
@@ -94,7 +103,10 @@ export class Relay {
     }
   }
 
-  /** Asks a client that the server has accepted, if it allows that. Resolves with the password of its proof, or null. */
+  /**
+   * Asks a client for its password after the server has accepted it, if the driver allows that. Resolves with null
+   * unless the password matches the client's auth response.
+   */
   async askAfterwards(): Promise<Buffer | null> {
     const way = this.#way();
     if (way === null || (way === "exchange" && !this.#owesAcceptance)) return null;
@@ -129,7 +141,8 @@ export class Relay {
   async #switch(request: Buffer, translates: boolean): Promise<void> {
     const { client, server, greeting, asking } = this.#options;
     const method = methodIn(request);
-    // Most drivers switch only once, so this is the last chance to ask. MariaDB's accounts need no asking.
+    // Most drivers accept only one AuthSwitchRequest, so this is the last chance to ask. On MariaDB the stored hash
+    // makes asking unnecessary.
     const way = method.plugin === NATIVE && !greeting.isMariadb && this.password === null ? this.#way() : null;
     if (way === "exchange" || way === "dialog") {
       const told = await this.#ask(way);
@@ -146,7 +159,10 @@ export class Relay {
     if (!this.isRepeatable) await this.#passAnswers();
   }
 
-  /** The account is not in the server's cache, or the proof is wrong: the server wants the password itself. */
+  /**
+   * Handles perform_full_authentication. The server wants the password itself, because the account is not in its cache
+   * or the auth response was wrong.
+   */
   async #fillCache(): Promise<void> {
     const { password } = this;
     this.#owesAcceptance = true;
@@ -166,7 +182,10 @@ export class Relay {
     );
   }
 
-  /** The connector's own methods take turns. In others, such as GSSAPI, either side may send several packets in a row. */
+  /**
+   * Forwards the client's packets. In the plugins that the connector knows, client and server alternate. In others,
+   * such as GSSAPI, either side may send several packets in a row.
+   */
   async #passAnswers(): Promise<void> {
     const { client, server } = this.#options;
     if (this.isRepeatable) return server.write(await client.read(MAX_LOGIN_BYTES));

@@ -1,4 +1,4 @@
-/** Reads SQL without parsing it, in linear time. Spec: KEEP-5 */
+/** Scans SQL text in linear time, without parsing it. Spec: KEEP-5 */
 
 const OPENING = /['"`#]|--(?=\s)|\/\*(?:M?!\d{0,6})?|\*\//g;
 const VARIABLE = /(?<!@)@(?!@)(?:[`'"]((?:[^`'"]|``|''|""){1,256})[`'"]|([\w$.\x80-\uffff]{1,256}))/g;
@@ -8,15 +8,16 @@ const LOOK_BEHIND = 256;
 export const MAX_USER_VARIABLES = 1_000;
 
 export interface Mention {
-  /** In lower case. */
+  /** The variable's name in lower case. */
   name: string;
-  /** The text begins by giving it a value, as far as can be told. */
+  /** Whether the first use in the text appears to assign a value. */
   isAssigned: boolean;
 }
 
 /**
- * The text without its comments and the contents of its strings, with one space for all blanks. `sql_mode` decides what a backslash
- * means, so a text with one is given in both readings. `quotes`: those that enclose strings.
+ * Removes comments and the contents of strings, and collapses whitespace to single spaces. The meaning of a backslash
+ * depends on `sql_mode`, so a text that has one is returned in both interpretations. `quotes` lists the characters that
+ * delimit strings.
  */
 export function codeOf(text: string, quotes = "'"): string {
   const readings = text.includes("\\") ? [true, false] : [false];
@@ -40,7 +41,7 @@ function read(text: string, quotes: string, hasEscapes: boolean): string {
       continue;
     }
     code += " ";
-    // What a versioned comment holds is executed.
+    // The content of a versioned comment is kept, because the server executes it.
     const closing = mark === "/*" ? "*/" : "\n";
     if (mark === "/*" || mark === "#" || mark === "--") {
       const end = text.indexOf(closing, at);
@@ -49,7 +50,7 @@ function read(text: string, quotes: string, hasEscapes: boolean): string {
   }
 }
 
-/** A part of a text keeps all of that in memory, and a copy does not. */
+/** Copies a substring. In V8 a substring keeps the whole original string in memory, and a copy does not. */
 export function detached(part: string): string {
   return Buffer.from(part).toString();
 }
@@ -62,11 +63,14 @@ function endOfQuoted(text: string, from: number, quote: string, hasEscapes: bool
   return text.length;
 }
 
-/** The user variables that a text names, each once. Of too many, one more than the limit. */
+/**
+ * Lists each user variable that the text names once. Stops after `MAX_USER_VARIABLES` + 1, so that the caller can
+ * detect the overflow.
+ */
 export function variablesIn(text: string): Mention[] {
   if (!text.includes("@")) return [];
   const code = codeOf(text, "'\"");
-  // Arguments and fields may be given values.
+  // CALL can assign to its arguments, and LOAD DATA to the variables in its field list.
   const assignsAll = /^ ?(?:call|load)\b/i.test(code);
   const mentions = new Map<string, Mention>();
   for (const { 0: whole, 1: quoted, 2: bare = "", index } of code.matchAll(VARIABLE)) {

@@ -1,4 +1,7 @@
-/** Asks an idle session of MariaDB or MySQL for its state, and gives that to another. Spec: KEEP-1, KEEP-3 */
+/**
+ * Reads the state of an idle MariaDB or MySQL session, and restores it in a session on another server.
+ * Spec: KEEP-1, KEEP-3
+ */
 import { randomBytes } from "node:crypto";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Activity } from "./activity.ts";
@@ -25,7 +28,7 @@ const MAKE_PLAIN = `SET ${Object.entries(PLAIN)
   .map(([name, value]) => assignment(name, value))
   .join()}`;
 const IDENTITY = "DATABASE(), CURRENT_ROLE(), CURRENT_USER()";
-/** A privileged session can pass for another thread or server. */
+/** A privileged session can pose as another thread or server. */
 const IS_DISGUISED = "@@pseudo_thread_id <> CONNECTION_ID()";
 const ON_MARIADB = {
   isDisguised: `${IS_DISGUISED} OR @@session.server_id <> @@global.server_id OR @@gtid_seq_no <> 0`,
@@ -33,12 +36,15 @@ const ON_MARIADB = {
 };
 
 export interface SessionState {
-  /** The database, the role and the account. */
+  /** DATABASE(), CURRENT_ROLE() and CURRENT_USER(). */
   identity: (string | null)[];
   privileges: Privileges;
   system: SystemVariables;
   userVariables: string[];
-  /** Assignments of what was made plain, the last insert id, the seeds, and a clock that the session has stopped. */
+  /**
+   * The assignments to run last: the settings that `SET_NEUTRAL_SQL` overrides, `last_insert_id`, the seeds of RAND(),
+   * and `timestamp` if the session has fixed it.
+   */
   last: string[];
   diagnostics: Diagnostics;
   losses: Loss[];
@@ -50,22 +56,22 @@ interface Followed {
   activity: Activity;
 }
 
-/** What the session says while it is as its client has left it. */
+/** The values that must be read before the connector's own queries change them. */
 interface Untouched {
   diagnostics: Diagnostics;
   timestamp: string | null;
-  /** The assignment of `collation_connection`. */
+  /** The assignment that restores `collation_connection`. */
   collation: string;
-  /** Assignments that undo `MAKE_PLAIN`. */
+  /** The assignments that undo `SET_NEUTRAL_SQL`. */
   bent: string[];
 }
 
-/** One for each connector. */
+/** Each connector has one instance. */
 export class States {
   readonly #variables = new VariableReader();
   readonly catalogs = new Catalogs();
 
-  /** Has a session without a client read what the saves of its account share. */
+  /** Uses a session without a client to fill the caches that all saves of its account share. */
   async readCatalog(server: Wire, dialect: Dialect): Promise<void> {
     const questions = new Questions(server, dialect);
     const [, who] = await questions.ask("SET", [MAKE_PLAIN, `SELECT ${IDENTITY}`]);
@@ -73,11 +79,15 @@ export class States {
     await this.#variables.read(questions);
   }
 
-  /** The state of an idle session, or why it stays. Throws if it cannot move and has been changed. */
+  /**
+   * Returns the state of an idle session, or the reason why it must stay on its server. Throws if the session cannot
+   * move and the queries have already changed it.
+   */
   async ask(server: Wire, { dialect, activity }: Followed): Promise<SessionState | CutReason> {
     const { trail } = activity;
     const questions = new Questions(server, dialect, trail);
-    // An error has no flags, and its statement may have begun a transaction. This leaves all that the error has left.
+    // An ERR packet has no status flags, and the failed statement may have begun a transaction. SHOW WARNINGS returns
+    // the flags without clearing the diagnostics.
     const [shown] = await questions.ask("SHOW WARNINGS", activity.hasFailed ? ["SHOW WARNINGS LIMIT 0"] : []);
     if (shown && (shown.status & STATUS.inTransaction) !== 0) return "busy";
     const untouched = await askUntouched(questions);
@@ -86,7 +96,8 @@ export class States {
     const setsAtLogin = trail.wasReset ? 0 : (codeOf(atLogin ?? "").match(/(?:^|;) ?set\b/gi)?.length ?? 0);
     const counters = await askCounters(questions, setsAtLogin);
     const code = await this.catalogs.get(questions, identity);
-    // The questions may have used up what such a statement has set for the next transaction, so the session cannot stay either.
+    // The connector's queries may have consumed an unseen SET TRANSACTION, so the session cannot continue on this
+    // server either.
     if (counters.hasUnseenSet && mayHaveSetUnreadable(activity, code, dialect))
       throw new CannotMove(counters.obstacle ?? "hidden-state");
     const staysFor = counters.obstacle;
@@ -107,12 +118,13 @@ export class States {
     const system = await this.#variables.read(questions);
     const listed = await listUserVariables(questions);
     const names = listed ?? (trail.variables && [...new Set([...trail.variables, ...code.assignedVariables])]);
-    // The bytes of other letters depend on the character set of the statement that had them.
+    // Names with non-ASCII characters cannot be trusted, because their bytes depend on the character set of the
+    // statement that used them.
     if (!names || (!listed && (counters.hasUnseenStatement || names.some((name) => /[^ -~]/.test(name)))))
       throw unlisted(questions);
     if (!listed) trail.variables = new Set(names);
     const assignments = await askUserVariables(questions, names);
-    // A number has the connection's collation, which shows when the variable is set to NULL.
+    // A numeric variable takes the connection's collation, which becomes visible when the variable is set to NULL.
     const userVariables = assignments.length === 0 ? [] : [`SET ${untouched.collation}`, ...assignments, MAKE_PLAIN];
     const privileges = await askPrivileges(questions, identity[0] ?? null);
     const { last, losses } = await askLast(questions, untouched, code);
@@ -122,11 +134,11 @@ export class States {
     return { identity, privileges, system, userVariables, last, diagnostics: untouched.diagnostics, losses, code };
   }
 
-  /** Gives a new session this state. Nothing of the client's is executed. */
+  /** Restores the state in a new session. None of the client's statements is executed. */
   async restore(server: Wire, { dialect, activity }: Followed, state: SessionState): Promise<void> {
     const { trail } = activity;
     const questions = new Questions(server, dialect, trail);
-    // That undoes init_connect.
+    // The client's own COM_RESET_CONNECTION undid `init_connect`, so undo it here too.
     if (trail.wasReset) await questions.ask("the reset", [Buffer.of(COM.resetConnection)]);
     trail.restart();
     await restoreIdentity(questions, state);
@@ -135,7 +147,8 @@ export class States {
     await endQuestions(questions, state.last);
     if (activity.option) await questions.ask("the option for multiple statements", [activity.option]);
     await prepareAgain(questions, activity.statements.all);
-    // MariaDB gives a variable another character set when it prepares an assignment to it.
+    // MariaDB changes a user variable's character set when it prepares an assignment to it, so the variables are set
+    // again.
     if (activity.statements.all.some(({ request }) => request?.includes("@"))) {
       await questions.ask("a user variable", [MAKE_PLAIN, ...state.userVariables]);
       await endQuestions(questions, state.last);
@@ -145,7 +158,10 @@ export class States {
   }
 }
 
-/** Makes these assignments. Without autocommit the questions may have begun a transaction. */
+/**
+ * Runs the final assignments. Without autocommit, the connector's queries may have begun a transaction, which is rolled
+ * back.
+ */
 async function endQuestions(questions: Questions, assignments: string[]): Promise<void> {
   const [reply] = await questions.ask("SET", [`SET ${assignments.join()}`]);
   if (((reply?.status ?? 0) & AUTOCOMMIT) === 0) await questions.ask("ROLLBACK", ["ROLLBACK AND NO CHAIN NO RELEASE"]);
@@ -171,7 +187,7 @@ async function askUntouched(questions: Questions): Promise<Untouched> {
   return { diagnostics: diagnosticsOf(values.slice(BENDING.length)), timestamp, collation, bent };
 }
 
-/** Whether a SET that the connector has not seen may have set what no question shows. */
+/** Whether a SET that the connector has not seen may have changed state that no query can read. */
 function mayHaveSetUnreadable({ trail, statements }: Activity, code: StoredCode, { isMariadb }: Dialect): boolean {
   const unreadable = [
     NEXT_TRANSACTION,
@@ -182,14 +198,17 @@ function mayHaveSetUnreadable({ trail, statements }: Activity, code: StoredCode,
   return trail.hasRunDynamic || unreadable.some((words) => code.mayHold(words));
 }
 
-/** Only releasing named locks tells whether there are any. A session that has one cannot move anyway. */
+/**
+ * Reads the remaining state. The only way to detect named locks is RELEASE_ALL_LOCKS(), which is acceptable because a
+ * session that holds one cannot move anyway.
+ */
 async function askLast(
   questions: Questions,
   { bent, timestamp }: Untouched,
   code: StoredCode,
 ): Promise<Pick<SessionState, "last" | "losses">> {
   const { isDisguised, more } = questions.dialect.isMariadb ? ON_MARIADB : { isDisguised: IS_DISGUISED, more: "" };
-  // Then `WHERE id IS NULL` finds the row that was inserted last.
+  // With `sql_auto_is_null`, `WHERE id IS NULL` finds the most recently inserted row.
   const isOdd = `${isDisguised} OR @@sql_auto_is_null AND @@last_insert_id <> 0`;
   const sql = `SELECT RELEASE_ALL_LOCKS(), ${isOdd}, CONVERT(@@timestamp USING ascii), @@last_insert_id${more}`;
   const [[locks, odd, later, insertId = null, gtid, ...seeds] = []] = await questions.rows("RELEASE_ALL_LOCKS()", sql);
@@ -214,7 +233,7 @@ async function restoreIdentity(questions: Questions, { identity, privileges }: S
   const [database = null, role = null] = identity;
   const roles = role !== null && questions.dialect.isMariadb ? quoted(role) : (role ?? "NONE");
   const use = database === null ? [] : [Buffer.concat([Buffer.of(COM.initDb), Buffer.from(database)])];
-  // The role may be what allows the rest.
+  // The role is set first, because it may grant the privileges that the rest needs.
   const requests = [MAKE_PLAIN, `SET ROLE ${roles}`, ...use, `SELECT ${IDENTITY}`];
   const now = (await questions.ask("the choice of the role or the database", requests)).at(-1)?.rows[0];
   if (identity.some((value, index) => value !== now?.[index]))

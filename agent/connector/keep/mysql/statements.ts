@@ -1,4 +1,7 @@
-/** A session's binary prepared statements. The client knows them by ids of the connector's, which outlast a move. Spec: KEEP-1 */
+/**
+ * Tracks a session's prepared statements of the binary protocol. The client gets statement ids from the connector,
+ * which stay valid after a move. Spec: KEEP-1
+ */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { FULL_PAYLOAD, type Head } from "../../protocol/mysql-packets.ts";
 import { COM, type Dialect, intAt, lengthAt } from "./packets.ts";
@@ -6,9 +9,9 @@ import { ParameterTypes } from "./parameter-types.ts";
 import type { Counted } from "./tally.ts";
 import type { Effects } from "./texts.ts";
 
-/** The texts and parameter types of all statements of a session together. */
+/** The limit for the texts and parameter types of all statements of a session together. */
 const MAX_BYTES = 8_388_608;
-/** MariaDB's id for the statement that was prepared last. */
+/** In MariaDB, this statement id means the most recently prepared statement. */
 const LATEST = 0xff_ff_ff_ff;
 /** No server gives a statement this id. */
 const UNKNOWN = 0;
@@ -16,18 +19,21 @@ const HAS_PARAMETER_COUNT = 0x08;
 const BULK_HAS_TYPES = 0x80;
 
 export interface Statement {
-  /** The COM_STMT_PREPARE; null if it is too long to keep. */
+  /** The payload of the COM_STMT_PREPARE, or null if it is too long to keep. */
   request: Buffer | null;
   effects: Effects;
   counted: Counted;
-  /** Stands for the database and the settings under which it was parsed. */
+  /**
+   * The value of `SessionHistory.context` at the prepare, which identifies the database and the settings that the
+   * statement was parsed under.
+   */
   context: number;
   serverId: number;
   parameters: number;
-  /** Some clients send them only with the first execution. */
+  /** The parameter types. Some clients send them only with the first COM_STMT_EXECUTE. */
   types: { count: number; bytes: Buffer } | null;
   serverHasTypes: boolean;
-  /** Null on MariaDB, which derives none. */
+  /** Null on MariaDB, which does not derive parameter types. */
   history: ParameterTypes | null;
   hasLongData: boolean;
   hasCursor: boolean;
@@ -35,12 +41,12 @@ export interface Statement {
 
 export type Preparation = Pick<Statement, "request" | "effects" | "counted" | "context">;
 
-/** There are as many as the server allows with max_prepared_stmt_count. */
+/** The number of statements is limited only by the server's `max_prepared_stmt_count`. */
 export class Statements {
   readonly #dialect: Dialect;
   readonly #byId = new Map<number, Statement>();
   #lastId = 0;
-  /** Unknown after a preparation that failed. */
+  /** It is `UNKNOWN_ID` after a failed COM_STMT_PREPARE. */
   #latestId = UNKNOWN;
   #bytes = 0;
 
@@ -48,18 +54,18 @@ export class Statements {
     this.#dialect = dialect;
   }
 
-  /** In the order of their preparation. */
+  /** All statements, in the order in which they were prepared. */
   get all(): Statement[] {
     return [...this.#byId.values()];
   }
 
-  /** Why they cannot be prepared again in this context; null if they can. Spec: KEEP-3 */
+  /** Returns why the statements cannot be prepared again in this context, or null if they can. Spec: KEEP-3 */
   obstacle(context: number): CutReason | null {
     const { all } = this;
     if (all.some(({ hasCursor }) => hasCursor)) return "cursors";
     if (all.some(({ hasLongData }) => hasLongData)) return "busy";
     if (all.some(({ request }) => request === null)) return "too-large";
-    // MySQL keeps the type that a user variable had at the preparation.
+    // MySQL keeps the type that a user variable had when the statement was prepared.
     const hasTypes = !this.#dialect.isMariadb && all.some(({ effects }) => effects.variables.length > 0);
     return hasTypes || all.some((statement) => statement.context !== context) ? "stale-statements" : null;
   }
@@ -68,7 +74,10 @@ export class Statements {
     this.#latestId = UNKNOWN;
   }
 
-  /** Takes the server's first packet about a new statement, and writes the client's id into it. */
+  /**
+   * Registers a statement from its COM_STMT_PREPARE_OK, and overwrites statement_id in that packet with the id for the
+   * client.
+   */
   add(preparation: Preparation, prepared: Buffer): void {
     if (prepared.length < 9) return;
     const parameters = intAt(prepared, 7, 2);
@@ -90,7 +99,7 @@ export class Statements {
     this.#bytes = 0;
   }
 
-  /** Writes the server's id into a command about a statement, and returns that statement. */
+  /** Overwrites statement_id in a COM_STMT_* payload with the current server's id, and returns the statement. */
   address(payload: Buffer): Statement | undefined {
     if (payload.length < 5) return undefined;
     const named = intAt(payload, 1, 4);
@@ -104,7 +113,10 @@ export class Statements {
     return statement;
   }
 
-  /** Notes the parameter types of an execution, or adds those that this server has not seen. */
+  /**
+   * Records the parameter types of a COM_STMT_EXECUTE. If the client omits them and this server has not seen them,
+   * returns the payload with the types inserted.
+   */
   typed(statement: Statement, head: Head): Buffer | "pass" {
     const layout = this.#layoutOf(statement, head.payload);
     const verdict = this.#withTypes(statement, head, layout);
@@ -131,7 +143,8 @@ export class Statements {
     const { types } = statement;
     if (statement.serverHasTypes || !types) return "pass";
     if (types.count !== count || length + types.bytes.length >= FULL_PAYLOAD) {
-      // The server refuses it, instead of guessing what the values are.
+      // The types cannot be inserted. An unknown statement id makes the server refuse the command instead of guessing
+      // what the values are.
       payload.writeUInt32LE(UNKNOWN, 1);
       return "pass";
     }
@@ -146,13 +159,13 @@ export class Statements {
     const hasNames = this.#dialect.hasAttributes;
     const isCounted = hasNames && (parameters > 0 || (intAt(payload, 5, 1) & HAS_PARAMETER_COUNT) !== 0);
     const { value: count, end } = isCounted ? lengthAt(payload, 10) : { value: parameters, end: 10 };
-    // A bit for each NULL comes first.
+    // The NULL bitmap, with one bit per parameter, comes before new_params_bind_flag.
     const flagAt = end + Math.ceil(count / 8);
     return { count, flagAt, flag: 1, typesAt: flagAt + 1, hasNames };
   }
 }
 
-/** Where an execution says whether it has types, and where they are. */
+/** The offsets in an execute command of the flag that says whether types are sent, and of the types themselves. */
 interface Layout {
   count: number;
   flagAt: number;

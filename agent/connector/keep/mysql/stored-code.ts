@@ -1,21 +1,24 @@
-/** The routines, triggers, views and sequences that an account sees: what its statements may do beyond their texts. Spec: KEEP-3 */
+/**
+ * The routines, triggers, views and sequences that an account can see. They show what a statement may do beyond what
+ * its own text says. Spec: KEEP-3
+ */
 import { variablesIn } from "./sql-text.ts";
 
 export interface Program {
-  /** The word by which a statement runs it: of a trigger, its table. */
+  /** The name through which a statement runs the program. For a trigger, this is its table. */
   name: string;
   kind: string;
-  /** Without comments and strings; null if the account may not read it. */
+  /** The source without comments and strings, or null if the account may not read it. */
   code: string | null;
 }
 
 export class StoredCode {
-  /** As a statement names them. */
+  /** The quoted and qualified names of the sequences. */
   readonly sequences: string[];
-  /** Those that functions and triggers assign within expressions. */
+  /** The user variables that functions and triggers may assign with `:=` inside expressions. */
   readonly assignedVariables: string[];
   readonly hasHiddenFunction: boolean;
-  /** Matches their names; null if there is none. */
+  /** A pattern for the names of all packages, or null if there are none. */
   readonly packages: RegExp | null;
   readonly #programs: Program[];
   readonly #ways = new Map<string, RegExp>();
@@ -33,7 +36,7 @@ export class StoredCode {
     this.packages = packages.length > 0 ? anyOf(packages) : null;
   }
 
-  /** Whether some program may hold these words. */
+  /** Whether any program may contain a match for the pattern. A program with hidden source counts as a match. */
   mayHold(words: RegExp): boolean {
     const holds = ({ kind, code }: Program): boolean => kind !== "VIEW" && (code === null || code.search(words) >= 0);
     const isHeld = this.#held.get(words.source) ?? this.#programs.some(holds);
@@ -41,7 +44,7 @@ export class StoredCode {
     return isHeld;
   }
 
-  /** Matches these words, and the names of all programs that lead to them. */
+  /** Extends the pattern with the names of all programs that contain a match, directly or through other programs. */
   waysTo(words: RegExp, suspectsHidden: boolean): RegExp {
     const key = `${suspectsHidden} ${words.source}`;
     const known = this.#ways.get(key);
@@ -61,7 +64,9 @@ export class StoredCode {
   }
 }
 
-/** A client's character set is not known here, so anything may stand for what is not a plain letter. */
+/**
+ * The client's character set is not known here, so any run of non-word characters in a name matches any other such run.
+ */
 function anyOf(names: string[]): RegExp {
   const patterns = names.map((name) => name.replaceAll(/\W+/g, String.raw`\W{1,256}`));
   return new RegExp(String.raw`(?<![a-z_])(?:${[...new Set(patterns)].join("|")})(?!\w)`, "i");

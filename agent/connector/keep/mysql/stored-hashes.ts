@@ -1,6 +1,7 @@
 /**
- * MariaDB shows an account the hash of its own password. With that, a proof of mysql_native_password yields what the next login needs,
- * so no client has to be asked. And the connector can vouch for its certificate as the server does.
+ * Uses the password hash that MariaDB shows to its own account in SHOW CREATE USER. Together with a
+ * mysql_native_password auth response, the hash yields the SHA-1 that the next login needs, so the client does not have
+ * to be asked. It also lets the connector prove its TLS certificate to the client, as the server does.
  */
 import type { X509Certificate } from "node:crypto";
 import { NOTHING } from "../../bytes.ts";
@@ -9,15 +10,21 @@ import { lengthAt } from "./packets.ts";
 import type { Questions } from "./questions.ts";
 
 const MAX_ACCOUNTS = 1_000;
-/** Begins the text of an OK packet that vouches for a certificate. */
+/** The first byte of the info field in an OK packet that carries a certificate proof. */
 const VOUCHER = 0x01;
 
-/** One for each connector. Spec: TLS-3 */
+/** Each connector has one instance. Spec: TLS-3 */
 export class StoredHashes {
-  /** By user, so that only an account's first login costs a statement. A hash counts only for a proof that fits it. */
+  /**
+   * The hashes by user name, so that only an account's first login costs a query. A hash is used only if it matches the
+   * auth response.
+   */
   readonly #hashes = new Map<string, Buffer>();
 
-  /** The SHA-1 of the password of an accepted proof; null if it cannot be had. `questions`: of its session, if that can be asked. */
+  /**
+   * Recovers the SHA-1 of the password from an accepted auth response, or returns null if that is not possible.
+   * `queries` is null if the session cannot be queried.
+   */
   async sha1Of(user: Buffer, proof: Proof, questions: Questions | null): Promise<Buffer | null> {
     if (proof.plugin !== NATIVE) return null;
     const name = user.toString("latin1", 0, 512);
@@ -34,7 +41,10 @@ export class StoredHashes {
   }
 }
 
-/** What the server stores of a password of ed25519 or PARSEC, as clients compute it; null for other methods. */
+/**
+ * Returns what the server stores for an ed25519 or PARSEC password, in the form in which clients compute it. Returns
+ * null for other plugins.
+ */
 export async function publicKeyOf(plugin: string, questions: Questions): Promise<Buffer | null> {
   if (plugin !== "client_ed25519" && plugin !== "parsec") return null;
   const pattern = plugin === "parsec" ? /parsec USING 'P(\d):([\w+/]+):([\w+/]+)'/ : /ed25519 USING '()()([\w+/]+)'/;
@@ -44,14 +54,18 @@ export async function publicKeyOf(plugin: string, questions: Questions): Promise
   return Buffer.concat([head, Buffer.from(salt, "base64"), Buffer.from(key, "base64")]);
 }
 
-/** Empty if the server refuses, as it does when the password has expired. */
+/** Returns an empty string if the server refuses the statement, as it does when the password has expired. */
 async function ownAccount(questions: Questions): Promise<string> {
-  // The second statement leaves ROW_COUNT() as a login does.
+  // `DO 0` resets ROW_COUNT() to the value that it has after a login.
   const [reply] = await questions.attempt(["SHOW CREATE USER", "DO 0"]);
   return reply?.rows[0]?.[0] ?? "";
 }
 
-/** From 11.4 on, a client accepts a certificate that it cannot verify if the login ends with this proof that its sender knows `stored`. */
+/**
+ * Returns a function that computes the certificate proof: a SHA-256 of `stored`, the nonce and the certificate's
+ * fingerprint. Since MariaDB 11.4, a client accepts a certificate that it cannot verify if the login's OK packet has
+ * this proof.
+ */
 export function vouchers(login: {
   user: Buffer;
   nonce: Buffer;
@@ -66,9 +80,12 @@ export function vouchers(login: {
   };
 }
 
-/** The OK packet of a login with this voucher, or with none. The server's own is for a certificate that the client has not seen. */
+/**
+ * Replaces the certificate proof in a login's OK packet, or removes it. The server's own proof is for a certificate
+ * that the client has not seen.
+ */
 export function withVoucher(ok: Buffer, voucher: Buffer = NOTHING): Buffer {
-  // Behind the rows, the last id, the status and the warnings.
+  // The info field follows affected_rows, last_insert_id, the status flags and the warning count.
   const at = lengthAt(ok, lengthAt(ok, 1).end).end + 4;
   const text = lengthAt(ok, at);
   if (voucher.length === 0 && (text.value === 0 || ok[text.end] !== VOUCHER)) return ok;

@@ -1,52 +1,64 @@
-/** What the text of a request may do to a session, and the server cannot be asked about afterwards. Spec: KEEP-5 */
+/**
+ * Finds in a request's SQL text the effects on the session that cannot be queried from the server afterwards.
+ * Spec: KEEP-5
+ */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { codeOf, detached, type Mention, variablesIn } from "./sql-text.ts";
 
 export interface Effects {
-  /** It may choose another database. */
+  /** The text may contain USE. */
   uses: boolean;
-  /** Those of `FIXED_AT_PREPARATION` that it may change. */
+  /** The settings in `FIXED_AT_PREPARATION` that the text may change. */
   settings: string[];
-  /** It may set characteristics of the next transaction only. */
+  /** The text may set characteristics for the next transaction only, as SET TRANSACTION does. */
   setsNextTransaction: boolean;
-  /** It may seed RAND(), or choose the next insert id. */
+  /** The text may seed RAND() or set `insert_id`. */
   seeds: boolean;
-  /** It may turn profiles or traces of the optimizer on or off. */
+  /** The text may turn `profiling` or `optimizer_trace` on or off. */
   traces: boolean;
-  /** It leaves a number for FOUND_ROWS(). */
+  /** The text has SQL_CALC_FOUND_ROWS, which leaves a number for FOUND_ROWS(). */
   countsRows: boolean;
-  /** It may take a global lock, or clear the session's counters. */
+  /** The text may contain FLUSH, which can take a global lock or clear the session's counters. */
   flushes: boolean;
-  /** It may run statements that stand elsewhere or depend on conditions: by EXECUTE, or in a compound statement. */
+  /**
+   * The text may run statements that are defined elsewhere or depend on conditions, through EXECUTE or a compound
+   * statement.
+   */
   isDynamic: boolean;
-  /** It certainly begins with a statement after which the session cannot move. */
+  /** Set if the text certainly begins with a statement after which the session cannot move. */
   leaves: CutReason | null;
-  /** It certainly begins with the creation of a table that is not temporary. */
+  /** The text certainly begins with CREATE TABLE for a permanent table. */
   createsTable: boolean;
-  /** It certainly begins with COMMIT or ROLLBACK of the whole transaction. */
+  /** The text is certainly a COMMIT or ROLLBACK of the whole transaction. */
   endsTransaction: boolean;
-  /** The user variables that it names. */
+  /** The user variables that the text names. */
   variables: Mention[];
 }
 
 const WORDS = /(?<![a-z_])(?:use|set|flush|sql_calc_found_rows|execute|end)\b/gi;
-/** What can stand before a statement: nothing, another statement, a comment, or the opening of a versioned one. */
+/**
+ * Matches what can precede a statement: the start of the text, a semicolon, the end of a comment, or the opening of a
+ * versioned comment.
+ */
 const BEFORE_STATEMENT = /(?:^|;|\*\/|\/\*M?!\d{0,6})$/;
 const ANYWHERE = new Set(["sql_calc_found_rows", "execute", "end"]);
 const LOOK_BEHIND = 64;
 
-/** For a text whose blanks and comments are one space each. */
+/** The pattern expects a text in which whitespace and comments are collapsed to single spaces. */
 export const NEXT_TRANSACTION = /set transaction\b|@@`?(?:tx|transaction)_(?:isolation|read_only)`? ?:?=/i;
 /** MySQL shows neither the seed of RAND(), nor whether `insert_id` was set to 0. */
 export const SEED = /rand_seed|(?<!last_)insert_id/i;
 const CHARACTER_SET = "names|charset|character|character_set_client|character_set_connection|collation_connection";
-/** A server reads these settings when it prepares a statement, and not again when it executes it. */
+/** The server reads these settings when it prepares a statement, and not again when it executes it. */
 export const FIXED_AT_PREPARATION = new RegExp(
   String.raw`\b(?:(${CHARACTER_SET})|sql_mode|old_mode|old|time_zone|lc_time_names|div_precision_increment|group_concat_max_len|default_week_format|default_regex_flags|block_encryption_mode|sql_auto_is_null|default_collation_for_utf8mb4|character_set_collations)\b(?!\.)`,
   "gi",
 );
 
-/** In doubt a text has an effect. `isAligned`: false if other bytes stand before the statement. */
+/**
+ * In case of doubt, an effect is reported. `isAligned` is false if other bytes, such as query attributes, precede the
+ * statement.
+ */
 export function effectsOf(text: string, isAligned: boolean): Effects {
   const found = wordsIn(text);
   const has = (word: string): boolean => found.has(word) || (!isAligned && text.toLowerCase().includes(word));

@@ -1,4 +1,7 @@
-/** What the requests of a session of MariaDB or MySQL have left behind, as far as their texts and answers show. Spec: KEEP-3 */
+/**
+ * Records the state that the requests of a MariaDB or MySQL session have left behind, as far as their SQL texts and
+ * responses show. Spec: KEEP-3
+ */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { Losses, type Request } from "./losses.ts";
 import { MAX_USER_VARIABLES } from "./sql-text.ts";
@@ -8,18 +11,21 @@ const MAX_REMEMBERED_TEXT = 1_024;
 
 export class Trail {
   readonly losses: Losses;
-  /** Since the login at the present server, or since the session was reset. */
+  /** The counts since the login at the current server, or since the session was last reset. */
   tally: Tally;
-  /** Counts the changes of the database and of the settings under which a text is prepared. */
+  /** Increases whenever the database or a setting that affects the parsing of statements changes. */
   context = 0;
-  /** The user variables that its texts have named; null if not all are known. */
+  /** The user variables that the session's statements have named, or null if some may be unknown. */
   variables: Set<string> | null = new Set();
   obstacle: CutReason | null = null;
   hasRunDynamic = false;
   hasTraced = false;
   wasReset = false;
   readonly #isMariadb: boolean;
-  /** The requests that made the latest change of each setting. Pools repeat them, which changes nothing. */
+  /**
+   * The text of the request that last changed each setting. Pools repeat such requests, and a repetition is not a
+   * change.
+   */
   readonly #changes = new Map<string, string>();
 
   constructor(isMariadb: boolean) {
@@ -44,33 +50,36 @@ export class Trail {
     this.tally.add(counted, outcome);
     if (outcome.results > 1 && !effects.isDynamic) this.tally.addFurther(text, outcome.results);
     this.losses.overwrite(text, outcome);
-    // A change that has failed may succeed when it is repeated.
+    // A change that has failed may succeed when it is repeated, so the repetition must count.
     if (outcome.error !== null && (effects.uses || effects.settings.length > 0)) this.#changes.clear();
     if (outcome.results === 0) return;
     this.obstacle ??= effects.leaves;
     if (effects.createsTable) this.tally.tables += 1;
   }
 
-  /** `text`: the request; null if the same one may have another effect next time. */
+  /**
+   * Records a change of a setting or of the database. `text` is the request, or null if repeating it may have a
+   * different effect.
+   */
   change(what: string, text: string | null): void {
     if (text !== this.#changes.get(what)) this.context += 1;
-    // A user variable may have another value next time.
+    // Do not remember a text with a user variable, which may have another value next time.
     if (text === null || text.length > MAX_REMEMBERED_TEXT || /(?<!@)@(?!@)/.test(text)) this.#changes.delete(what);
     else this.#changes.set(what, text);
   }
 
-  /** The server counts from nothing. */
+  /** Called when the server's counters start again from zero. */
   restart(): void {
     this.tally = new Tally(this.#isMariadb);
     this.hasRunDynamic = false;
   }
 
-  /** The client has reset the connection. */
+  /** Called after COM_RESET_CONNECTION or COM_CHANGE_USER. */
   reset(): void {
     this.restart();
     this.losses.reset();
     this.#changes.clear();
-    // Profiles outlast the reset, and the counters that would tell of them do not.
+    // Profiles survive the reset, but the counters that would reveal them do not.
     this.hasTraced = true;
     [this.variables, this.obstacle, this.wasReset] = [new Set(), null, true];
   }

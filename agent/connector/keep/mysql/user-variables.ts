@@ -4,21 +4,21 @@ import { OWN_VARIABLE, type Questions, quoted, type Reply } from "./questions.ts
 import { MAX_USER_VARIABLES } from "./sql-text.ts";
 import { CannotMove } from "../errors.ts";
 
-/** MariaDB lists no more of a name. */
+/** MariaDB truncates longer names in its list. */
 const MAX_NAME_LENGTH = 64;
 
-/** Their names; null if the server does not list them to this account. */
+/** Returns the names of the session's user variables, or null if the server does not list them for this account. */
 export async function listUserVariables(questions: Questions): Promise<string[] | null> {
   const list = questions.dialect.isMariadb
     ? "information_schema.user_variables"
     : "performance_schema.user_variables_by_thread WHERE thread_id = PS_CURRENT_THREAD_ID()";
   const [reply] = await questions.attempt([`SELECT variable_name FROM ${list}`]);
   const names = reply?.rows.map(([name]) => name ?? "") ?? [];
-  // The connector's own variable shows that the list works.
+  // The connector's own variable is always set here, so the list works only if it appears.
   return names.includes(OWN_VARIABLE) ? names.filter((name) => name !== OWN_VARIABLE) : null;
 }
 
-/** For a session that may have variables whose names the connector has not seen. */
+/** Builds the error for a session that may have user variables whose names the connector has not seen. */
 export function unlisted({ dialect }: Questions): Error {
   const remedy = dialect.isMariadb
     ? "install the plugin user_variables"
@@ -26,7 +26,7 @@ export function unlisted({ dialect }: Questions): Error {
   return new Error(`it may have user variables that cannot be listed: ${remedy}`);
 }
 
-/** The statements that set these variables. */
+/** Reads these variables, and returns the SET statements that restore them. */
 export async function askUserVariables(questions: Questions, names: string[]): Promise<string[]> {
   if (names.length > MAX_USER_VARIABLES || names.some((name) => name.length >= MAX_NAME_LENGTH))
     throw new CannotMove("too-large");
@@ -36,7 +36,7 @@ export async function askUserVariables(questions: Questions, names: string[]): P
   return replies.flatMap((reply, index) => {
     if (!questions.dialect.isMariadb && isUndefined(reply)) return [];
     const [variable, value] = [variables[index], expressionFor(reply)];
-    // On MySQL a NULL has the sign of the value before it.
+    // On MySQL, a NULL keeps the signedness of the variable's previous value.
     return `SET ${value === "CAST(null AS UNSIGNED)" ? `${variable} = ~0, ` : ""}${variable} = ${value}`;
   });
 }
@@ -44,16 +44,16 @@ export async function askUserVariables(questions: Questions, names: string[]): P
 const [LONG, DOUBLE, LONGLONG, DECIMAL, VAR_STRING, GEOMETRY] = [3, 5, 8, 246, 253, 255];
 const UNSIGNED = 0x20;
 
-/** On MySQL a variable that was only read has a type that no assignment gives it. */
+/** On MySQL, a variable that was never assigned has a type that no assignment can produce. */
 function isUndefined({ columns: [column], rows: [row = []] }: Reply): boolean {
   return row[0] === null && row[2] === "binary" && !!column && intAt(column, column.length - 6, 1) === VAR_STRING;
 }
 
-/** With the same type, character set and collation. */
+/** Builds an expression with the variable's value, type, character set and collation. */
 function expressionFor({ columns: [column], rows: [row = []] }: Reply): string {
   const [value = null, hex, charset, collation] = row;
   if (!column) return "NULL";
-  // A definition ends with the type, the flags, the decimals and a filler.
+  // A column definition ends with the type (1 byte), the flags (2), the decimals (1) and a filler (2).
   const [type, flags] = [intAt(column, column.length - 6, 1), intAt(column, column.length - 5, 2)];
   if (type === GEOMETRY) throw new CannotMove("hidden-state");
   if (type === DOUBLE) return value === null ? "NULL + 0e0" : value.replace(/^[^e]*$/, "$&e0");

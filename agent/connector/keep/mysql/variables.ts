@@ -1,11 +1,11 @@
-/** Reads a session's system variables, and gives them to another. Spec: KEEP-1 */
+/** Reads a session's system variables, and restores them in another session. Spec: KEEP-1 */
 import { SharedAnswers } from "../shared-answers.ts";
 import { failureIn } from "./packets.ts";
 import { literal, type Questions, quoted, valuesIn } from "./questions.ts";
 
 /**
- * Settings that would bend the connector's questions or their answers, with the values that it needs meanwhile. A change of
- * max_join_size changes sql_big_selects.
+ * The settings that would distort the connector's queries or their results, with the values that the connector sets
+ * temporarily. `sql_big_selects` is included because setting `max_join_size` changes it.
  */
 export const PLAIN = {
   character_set_client: "utf8mb4",
@@ -16,42 +16,48 @@ export const PLAIN = {
   max_join_size: "18446744073709551615",
   sql_big_selects: "1",
 };
-/** They describe the server, the connection or the last statement, or move apart from the others. */
+/** These variables describe the server, the connection or the last statement, or they are restored separately. */
 const NOT_COPIED =
   /^(?:timestamp|server_id|pseudo_thread_id|rand_seed\d|identity|last_insert_id|(?:warning|error)_count|last_gtid|gtid_seq_no|in_transaction|statement_id)$/;
-/** How a server logs and replicates is its own affair, unless the session has said otherwise. */
+/** Logging and replication settings belong to each server. They are copied only if the session has changed them. */
 const OF_THE_SERVER = /^(?:gtid|binlog|wsrep|log|sql_log)_/;
-/** They follow the database, and not the server's default. */
+/** These follow the current database, not the server's global value. */
 const OF_THE_DATABASE = /^(?:character_set|collation)_database$/;
 
 const IS_GLOBAL = 1_238;
-/** Less than it takes to replace a server by one with other variables, and to switch to it and back. */
+/**
+ * How long results are cached. It takes longer than this to replace a server by one with other variables, and to switch
+ * to it and back.
+ */
 const SHARED_FOR_MS = 20_000;
-/** Setting one variable may change another. */
+/** Setting one variable may change another, so one round is not always enough. */
 const ROUNDS = 2;
 
 export interface SystemVariables {
   session: ReadonlyMap<string, string | null>;
-  /** Those whose value is not the server's default. */
+  /** The variables whose session value differs from the global value. */
   own: ReadonlySet<string>;
-  /** By member: the statements that the first session with these variables has needed there. */
+  /** By member, the SET statements that the first session with these values needed on that server. */
   needed: Map<string, string[]>;
 }
 
 interface Scope {
-  /** The variables that a session has of its own. */
+  /** The variables that have session scope. */
   names: string[];
   digestQuery: string;
 }
 
 /**
- * One for each connector. SHOW VARIABLES has some 600 rows, and would be most of a move. So a session is asked for a digest of its
- * variables, and only the first one with each digest for the list.
+ * Each connector has one instance. SHOW VARIABLES returns about 600 rows and would take most of a move's time. So each
+ * session is queried for a digest of its variables, and only the first session with a given digest for the full list.
  */
 export class VariableReader {
   readonly #scopes = new SharedAnswers<Scope>(SHARED_FOR_MS);
   readonly #lists = new SharedAnswers<SystemVariables>(SHARED_FOR_MS);
-  /** By the server's version and a variable's name. To try them all would be most of a busy client's pause. */
+  /**
+   * Whether a variable is global-only, by server version and name. Probing all variables again would take most of a
+   * busy client's pause.
+   */
   readonly #isGlobal = new Map<string, boolean>();
 
   async read(questions: Questions): Promise<SystemVariables> {
@@ -59,7 +65,7 @@ export class VariableReader {
     const { names, digestQuery } = await this.#scopes.get(member, () => askScope(questions, this.#isGlobal));
     const [reply] = await questions.attempt([digestQuery]);
     const digest = reply?.rows[0]?.[0];
-    // The account may lack the right to read one of them.
+    // The digest query fails if the account lacks the privilege to read one of the variables.
     if (!digest) return listVariables(questions, names);
     return this.#lists.get(`${member} ${digest}`, () => listVariables(questions, names));
   }
@@ -67,7 +73,7 @@ export class VariableReader {
 
 const SHOW = ["SHOW SESSION VARIABLES", "SHOW GLOBAL VARIABLES"];
 
-/** No list says on both engines which variables a session has of its own, so each is tried. */
+/** No list of the variables with session scope exists on both engines, so each variable is probed. */
 async function askScope(questions: Questions, isGlobal: Map<string, boolean>): Promise<Scope> {
   const [session, global] = (await questions.ask("SHOW VARIABLES", SHOW)).map((reply) => valuesIn(reply));
   const all = [...(session?.keys() ?? [])].filter((name) => !NOT_COPIED.test(name) && !(name in PLAIN));
@@ -76,13 +82,13 @@ async function askScope(questions: Questions, isGlobal: Map<string, boolean>): P
   const replies = await questions.tryToPrepare(untried.map((name) => `DO @@session.${quoted(name)}`));
   for (const [index, name] of untried.entries()) {
     const code = replies[index]?.error?.code;
-    // Another error may depend on the account.
+    // Other errors may depend on the account, so they are not cached.
     if (code === undefined || code === IS_GLOBAL) isGlobal.set(keyOf(name), code === IS_GLOBAL);
   }
   const names = all.filter((name) => isGlobal.get(keyOf(name)) !== true);
   const values = [
     ...names.map((name) => `@@session.${quoted(name)}`),
-    // The executed GTIDs and the like change all the time.
+    // `gtid_owned` is left out, because its global value changes all the time.
     ...names.filter((name) => global?.has(name) && name !== "gtid_owned").map((name) => `@@global.${quoted(name)}`),
   ];
   const digestQuery = `SELECT SHA2(CONCAT(_binary ' ', ${values.map((value) => `QUOTE(${value})`).join(",")}), 256) AS d`;
@@ -96,20 +102,24 @@ async function listVariables(questions: Questions, names: string[]): Promise<Sys
   return { session, own: new Set(names.filter((name) => isOwn(name))), needed: new Map() };
 }
 
-/** Copies what differs, and reads it back. Only a server's default may give way to the next server's, where it cannot be set. */
+/**
+ * Sets the variables that differ, and reads them back. A value that cannot be set is an error, unless it was only the
+ * old server's default.
+ */
 export async function restoreSystemVariables(
   questions: Questions,
   reader: VariableReader,
   was: SystemVariables,
 ): Promise<void> {
   const defaults = new Set<string>();
-  // That spares a pool's sessions one reading each. What fails here still differs below.
+  // Reusing the statements of an earlier session saves each session of a pool one read. A statement that fails here
+  // shows up as a difference below.
   await questions.attempt(was.needed.get(questions.member) ?? []);
   for (let round = 0; ; round += 1) {
     const now = await reader.read(questions);
     const matters = (name: string): boolean =>
       was.own.has(name) || (!defaults.has(name) && (now.own.has(name) || !OF_THE_SERVER.test(name)));
-    // In the order of the alphabet a collation follows its character set, as it must.
+    // In alphabetical order, each collation is set after its character set, as it must be.
     const differing = [...was.session]
       .filter(([name, value]) => value !== now.session.get(name) && matters(name))
       .toSorted(([one], [other]) => (one < other ? -1 : 1));
@@ -121,7 +131,7 @@ export async function restoreSystemVariables(
     for (const [index, [name]] of differing.entries()) {
       const error = replies[index]?.error;
       if (error && was.own.has(name)) throw failureIn(error.payload, `SET ${name}`);
-      // Another version may also round the value, or add to it.
+      // Accept the new server's default. Another version may also round the value or add to it.
       if (error || (round > 0 && !was.own.has(name))) defaults.add(name);
     }
   }

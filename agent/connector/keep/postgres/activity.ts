@@ -1,16 +1,19 @@
-/** Follows a session of PostgreSQL: whether it is idle, and the little of its state that the server cannot be asked for. */
+/**
+ * Tracks the traffic of a PostgreSQL session: whether it is idle, and the few parts of its state that cannot be queried
+ * from the server.
+ */
 import { MessageScanner, textAt } from "./messages.ts";
 import { codeIn, type Mention, nameOf, REPORTED_PARSING } from "./texts.ts";
 import { MAX_NAMES, type Parsing, Traces } from "./traces.ts";
 
 const MAX_NAME_BYTES = 256;
-/** A longer ParameterStatus is not remembered, and so is sent again after a move. */
+/** A longer ParameterStatus is not remembered, so the client gets it again after a move. */
 const MAX_REPORT_BYTES = 1_024;
 const PARSING = new Set([...REPORTED_PARSING, "client_encoding"]);
 
-/** The server does not list the unnamed statement. */
+/** The unnamed prepared statement. It is tracked here because `pg_prepared_statements` does not list it. */
 export interface Unnamed extends Parsing {
-  /** The body of its Parse. */
+  /** The body of its Parse message. */
   parse: Buffer;
   hasRun: boolean;
 }
@@ -18,22 +21,25 @@ export interface Unnamed extends Parsing {
 /** Spec: KEEP-2 */
 export class Activity {
   readonly traces: Traces;
-  /** The bodies of the ParameterStatus messages that the client has got, by name. */
+  /** The bodies of the ParameterStatus messages that the client has received, by parameter name. */
   readonly reported = new Map<string, string>();
-  /** Null if there is none, if it is too long to keep, or if the server may not have taken it. */
+  /** Null if there is no unnamed statement, if it is too long to keep, or if the server may have skipped its Parse. */
   unnamed: Unnamed | null = null;
-  /** By `performance.now()`. */
+  /** When the session last became idle, by `performance.now()`. */
   idleSinceMs = performance.now();
-  /** For each statement that passes names of settings as parameters, the mentions of these. */
+  /** By statement name, the uses of settings whose names the statement takes as parameters. */
   readonly #binding = new Map<string, Mention[]>();
-  /** How many ParseComplete are to come. After an error the server skips messages. */
+  /**
+   * How many ParseComplete messages are outstanding. Some never arrive, because after an error the server skips
+   * messages until Sync.
+   */
   #parsesOwed = 0;
   #isUnnamedConfirmed = true;
-  /** Whether an Execute was sent that no Sync has followed. */
+  /** Whether an Execute has been sent since the last Sync. */
   #isMidway = false;
-  /** How many ReadyForQuery are to come. */
+  /** How many ReadyForQuery messages are outstanding. */
   #owed = 0;
-  /** Whether messages were sent that no Sync has followed. */
+  /** Whether extended-query messages have been sent since the last Sync. */
   #isUnsynced = false;
   #syncsAfterExecute = 0;
   #isInTransaction = false;
@@ -61,7 +67,7 @@ export class Activity {
     this.traces = new Traces(commonNames);
   }
 
-  /** Whether the client has got only whole messages. */
+  /** Whether the server's stream is at a message boundary. */
   get isBetweenAnswers(): boolean {
     return this.#down.isAtBorder;
   }
@@ -79,7 +85,7 @@ export class Activity {
     this.#down.scan(chunk);
   }
 
-  /** Takes the body of a ParameterStatus. */
+  /** Records the body of a ParameterStatus message. */
   report(body: Buffer): void {
     const [name, text] = [textAt(body, 0), body.toString("latin1", 0, MAX_REPORT_BYTES + 1)];
     const { reported, traces } = this;
@@ -91,7 +97,7 @@ export class Activity {
     traces.hasStandardStrings = is("standard_conforming_strings", "on");
   }
 
-  /** The session is on another server now. */
+  /** Called when the session has been restored on another server. */
   moved({ hasUnnamed }: { hasUnnamed: boolean }): void {
     if (!hasUnnamed) this.unnamed = null;
     this.idleSinceMs = performance.now();
@@ -114,7 +120,7 @@ export class Activity {
         return false;
       case "c":
       case "f":
-        // During COPY FROM STDIN the server has ignored each Sync.
+        // CopyDone or CopyFail: the server ignored every Sync that was sent during COPY FROM STDIN.
         this.#isUnsynced ||= this.#syncsAfterExecute > 0;
         this.#owed -= this.#syncsAfterExecute;
         this.#syncsAfterExecute = 0;
@@ -149,7 +155,7 @@ export class Activity {
     this.idleSinceMs = performance.now();
   }
 
-  /** A Query is a text. A Parse has a statement's name before it. */
+  /** Inspects the SQL text of a Query or Parse message. In a Parse, the statement name comes before the text. */
   #text(type: "Q" | "P", part: Buffer, position: "whole" | "first" | "later"): void {
     const { traces } = this;
     const isLater = position === "later";
@@ -174,7 +180,10 @@ export class Activity {
     if (body.toString("latin1", 0, 2) === "S\0") this.unnamed = null;
   }
 
-  /** A Bind has a portal, a statement, the parameters' formats, and their values. */
+  /**
+   * Reads the names of settings from a Bind message. Its fields are the portal, the statement, the parameter formats
+   * and the parameter values.
+   */
   #bind(body: Buffer): void {
     let at = textAt(body, 0).length + 1;
     const statement = textAt(body, at);
@@ -184,7 +193,8 @@ export class Activity {
     at += 2 + 2 * body.readUInt16BE(at);
     const count = at + 2 > body.length ? 0 : body.readUInt16BE(at);
     const last = Math.min(count, Math.max(...wanted.map(({ name }) => Number(name))));
-    // A name stays unknown if it is beyond the part that is read, or if the number was not one of this statement's parameters.
+    // A name stays unknown if it lies beyond the inspected part of the message, or if the statement has no parameter
+    // with that number.
     const names: (string | null)[] = [];
     for (at += 2; names.length < last && at + 4 <= body.length;) {
       const end = at + 4 + Math.max(0, body.readInt32BE(at));

@@ -1,4 +1,7 @@
-/** A client's login at PostgreSQL. The server judges it, by its own rules. Spec: TLS-3 */
+/**
+ * Handles a client's login at PostgreSQL. The server decides whether to accept it, by its own `pg_hba.conf`.
+ * Spec: TLS-3
+ */
 import type { Socket } from "node:net";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Channel } from "../channel.ts";
@@ -23,9 +26,12 @@ import { type Manner, type Startup, Startups } from "./startup.ts";
 import { BeginAgain } from "../errors.ts";
 
 const INVALID_AUTHORIZATION = "28000";
-/** A client whose line is still in doubt after so many is asked for its password. */
+/**
+ * If the password in `password_file` is still unverified after this many trial logins, the client is asked for its
+ * password.
+ */
 const MAX_TRIALS = 3;
-/** What PgBouncer sends in place of a password of which it has only the hash. */
+/** PgBouncer sends this instead of the password if it has only the MD5 hash. */
 const MD5_HASH = /^md5([\da-f]{32})$/;
 const CERTIFICATE_HINT =
   'TLS ends in the connector, which cannot pass a client certificate on. Use a connector with client_tls = "passthrough".';
@@ -34,46 +40,51 @@ const CERTIFICATE_HINT =
 export interface Admitted {
   startup: Startup;
   welcome: Welcome;
-  /** Whether only `password_file` has the password for its next login. */
+  /** Whether `password_file` is the only source of the password for the next login. */
   needsLine: boolean;
   logInAgain: (server: Channel) => Promise<Welcome>;
-  /** Forgets its password. */
+  /** Releases the session's hold on the password in memory. */
   release: () => void;
 }
 
-/** What a client's earlier connections to a server have shown. */
+/** What earlier server connections have shown during this client's login. */
 interface Progress extends Manner {
   trials: number;
-  /** The client has been asked for SCRAM, and its answer stays to be read. */
+  /** The client has been sent AuthenticationSASL, and its SASLInitialResponse is waiting unread in the channel. */
   hasAnswered?: true;
 }
 
-/** A login in which the server has said how the client must prove itself. */
+/** A login in which the server has responded to the StartupMessage, normally with an authentication request. */
 interface Asked {
   client: Channel;
   server: Channel;
   startup: Startup;
   progress: Progress;
   request: Message;
-  /** What the server has said before that, and the client has not been told yet. */
+  /** Messages that the server sent before `request`, and that have not been forwarded to the client yet. */
   before: Buffer[];
 }
 
-/** One for each connector. */
+/** Each connector has one instance. */
 export class Admissions {
   readonly startups = new Startups();
   readonly #options: Pick<KeepingOptions, "passwordFor" | "onOutdated">;
   readonly #progress = new WeakMap<Socket, Progress>();
   readonly #typed = new HeldSecrets<Typed>();
   readonly #verdicts = new LineVerdicts();
-  /** The file's passwords with which sessions have moved. The keys of SCRAM are kept with these bytes. */
+  /**
+   * The passwords from `password_file` with which sessions have moved. The buffers are reused, because derived SCRAM
+   * keys are cached by buffer identity.
+   */
   readonly #lines = new Map<string, Buffer>();
 
   constructor(options: Pick<KeepingOptions, "passwordFor" | "onOutdated">) {
     this.#options = options;
   }
 
-  /** With a reason the session cannot be kept, and all further bytes pass unread. */
+  /**
+   * Runs the login. If it resolves with a reason, the session cannot be kept and all further bytes pass uninspected.
+   */
   async admit(client: Channel, server: Channel): Promise<Admitted | CutReason> {
     const progress = this.#progress.get(client.link.raw) ?? { isPlain: false, isTrial: false, trials: 0 };
     const startup = await this.startups.pass({ client, server }, progress);
@@ -96,7 +107,10 @@ export class Admissions {
     throw new BeginAgain();
   }
 
-  /** No client gets this connection. */
+  /**
+   * Uses this server connection only to test the password in `password_file`, and then restarts the login. No client
+   * ever gets this connection.
+   */
   async #tryLine(asked: Asked): Promise<never> {
     const { server, startup, request } = asked;
     if (request.type === "E") throw new ServerRefused(request.body);
@@ -115,7 +129,7 @@ export class Admissions {
     const line = wantsPassword ? this.#lineFor(startup, server) : undefined;
     const canMove = !startup.isReplication && !server.isFallback;
     const mayAsk = client.endsTls && (client.isEncrypted || client.isLocal);
-    // SCRAM cannot be relayed from one TLS connection to another: the server would take it for an attack.
+    // SCRAM cannot be relayed between two TLS connections: channel binding would make the server treat it as an attack.
     const mustComplete = isScram && client.isEncrypted;
     const isRelayed = !wantsPassword || !mayAsk || (!canMove && !mustComplete);
     let password: Credential | null = null;
@@ -133,16 +147,21 @@ export class Admissions {
     const welcome = await relay(client, server);
     if (!welcome || !canMove) return "not-supported";
     if (wantsPassword && line === undefined && !password) return "no-password";
-    // A pooler's hash must not replace the password of other sessions, which outlasts a new salt or method.
+    // A pooler's hash is stored under its own key. It must not replace the password of other sessions, which stays
+    // valid when the salt or method changes.
     const account = `${startup.user}\0${startup.database}\0${Buffer.isBuffer(password) ? "password" : "hash"}`;
     const typed = password && this.#typed.hold(account, { password, line });
-    // Its client may have insisted on SCRAM, so that no false server learns the password.
+    // The client may have insisted on SCRAM so that a rogue server cannot learn the password. Later logins must then
+    // use SCRAM too.
     const session = { startup, typed, isPlain: asked.progress.isPlain, isScramOnly: isScram && !typed };
     const logInAgain = (next: Channel): Promise<Welcome> => this.#logInAgain(next, session);
     return { startup, welcome, needsLine: wantsPassword && !typed, logInAgain, release: () => typed?.release() };
   }
 
-  /** Passes on the first answer of a client without TLS, unless a server with TLS would reject it, as it does Npgsql's. */
+  /**
+   * Forwards the SASLInitialResponse of a client without TLS. An encrypted server would reject some, such as Npgsql's,
+   * because of their channel binding flag. The connector then uses `password_file`, or connects again without TLS.
+   */
   async #relayScram(asked: Asked, line: string | undefined): Promise<void> {
     const { client, server, request, progress } = asked;
     await tellBefore(asked);
@@ -160,7 +179,10 @@ export class Admissions {
     return this.#beginAgain(asked, { isPlain: true });
   }
 
-  /** Uses the line on both sides. If there is none or it is outdated, asks the client for its password, and resolves with that. */
+  /**
+   * Completes SCRAM on both sides with the password from `password_file`, and resolves with null. If the file has none
+   * or it is outdated, asks the client for its password and resolves with that.
+   */
   async #completeScram(asked: Asked, line: string | undefined): Promise<Credential | null> {
     const { client, server, request } = asked;
     const begin = () => beginScram(server, mechanismsIn(request));
@@ -184,7 +206,10 @@ export class Admissions {
     return { scram: recovered.keys };
   }
 
-  /** Null if the line is outdated. Begins again, with a trial, if that is not known. */
+  /**
+   * Returns the SCRAM keys for the file's password, or null if it is outdated. If that is not known yet, restarts the
+   * login with a trial connection.
+   */
   async #keysOf(asked: Asked, challenge: Challenge, line: string): Promise<ScramKeys | null> {
     const { trials } = asked.progress;
     const keys = await this.#verdicts.of(challenge, line);
@@ -209,10 +234,10 @@ export class Admissions {
   }
 }
 
-/** Completes SCRAM on both sides, with a client that has been asked for it. */
+/** Completes SCRAM on both sides. The client must already have been sent AuthenticationSASL. */
 async function useKeys(client: Channel, challenge: Challenge, keys: ScramKeys): Promise<void> {
   const last = await challengeClient(client, challenge, keys);
-  // A wrong password is refused by the server, and is in its log.
+  // If the client's proof is wrong, a wrong proof is sent on, so that the server refuses the login and logs it.
   await challenge.answer(last && keys);
   if (last) await client.write(last);
 }
@@ -225,13 +250,16 @@ function cannotRelay(): Error {
   );
 }
 
-/** As libpq's `prefer` does: `pg_hba.conf` may have other rules for connections without TLS. */
+/**
+ * Whether to retry without TLS, as libpq does with `sslmode=prefer`: `pg_hba.conf` may have other rules for unencrypted
+ * connections.
+ */
 function mayTryPlain({ client, server, request }: Asked): boolean {
   const isRejected = request.type === "E" && errorIn(request.body).sqlState === INVALID_AUTHORIZATION;
   return isRejected && server.prefersTls && server.isEncrypted && !client.isEncrypted;
 }
 
-/** Before its request a server may name the version of the protocol that it speaks. */
+/** Reads the authentication request, which NegotiateProtocolVersion and NoticeResponse messages may precede. */
 async function readRequest(server: Channel): Promise<Pick<Asked, "request" | "before">> {
   for (const before: Buffer[] = []; ;) {
     const said = await readMessage(server, MAX_LOGIN_BYTES);
@@ -252,7 +280,10 @@ async function askPassword(asked: Asked): Promise<Buffer> {
   return Buffer.from(body.subarray(0, -1));
 }
 
-/** Relays the rest of a login. Resolves with null as soon as it is clear that the connector could not repeat it. */
+/**
+ * Relays the rest of a login up to ReadyForQuery. Resolves with null as soon as the server uses a method that the
+ * connector could not repeat.
+ */
 async function relay(client: Channel, server: Channel): Promise<Welcome | null> {
   const welcome: Welcome = { key: null, parameters: [] };
   for (;;) {
@@ -268,7 +299,10 @@ async function relay(client: Channel, server: Channel): Promise<Welcome | null> 
   }
 }
 
-/** The server's error, with a hint if it misses a certificate that the client may well have. */
+/**
+ * Rebuilds the server's ErrorResponse. It adds a hint if the server demands a client certificate, which the client may
+ * well have sent to the connector.
+ */
 function explained(body: Buffer, client: Channel): Buffer {
   const { sqlState, text } = errorIn(body);
   const needsHint = client.isEncrypted && sqlState === INVALID_AUTHORIZATION && /[cz]ertifi/i.test(text);

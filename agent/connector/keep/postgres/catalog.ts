@@ -1,4 +1,7 @@
-/** What a database's functions, views, policies and other objects may do to a session that uses them. Spec: KEEP-3 */
+/**
+ * Reads from the system catalogs what a database's functions, views, policies and other objects may do to a session
+ * that uses them. Spec: KEEP-3
+ */
 import { asBytes, type Questions, statement } from "./questions.ts";
 import {
   HAS_DATE,
@@ -15,21 +18,24 @@ import { CannotMove } from "../errors.ts";
 
 const MAX_CATALOG_BYTES = 33_554_432;
 const MAX_CATALOG_NAMES = 10_000;
-/** Of functions that call each other. Beyond it, every session counts as a caller. */
+/** How many levels of function calls are followed. Beyond this depth, every session counts as a caller. */
 const MAX_DEPTH = 16;
 const FRESH_FOR_MS = 1_000;
-/** A name that every session has sent. */
+/** The empty name has no words, so it matches every session. */
 const EVERYONE = "";
 
-/** `dates`: the server keeps statements of it prepared that have a date in a literal. */
+/** `dates` means that the server keeps statements of the object prepared that have a date literal. */
 type Effect = Sign | "dates";
-/** For the others it is enough to know that some object has them. */
+/**
+ * For these effects, the objects that lead to them are traced. For the others it is enough to know that some object has
+ * them.
+ */
 const TRACED = new Set<Effect>(["set-unknown", "set-local-unknown", "hidden", "set-parsing", "dates"]);
 
 export class Catalog {
-  /** Of custom settings that are set or read anywhere. */
+  /** The names of the custom settings that any object sets or reads. */
   readonly names = new Set<string>();
-  /** The names of the objects through which a statement can have an effect. */
+  /** For each effect, the names of the objects through which a statement can cause it. */
   readonly ways = new Map<Effect, string[]>();
 
   /** Whether a session that has sent these words may have run something with this effect. */
@@ -38,13 +44,13 @@ export class Catalog {
   }
 }
 
-/** Whatever the session has set. These end with the transaction. */
+/** Overrides the session's settings for the catalog queries. The overrides end with the transaction. */
 const PLAIN = statement(`SELECT pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true),
   pg_catalog.set_config('statement_timeout', '0', true), pg_catalog.set_config('jit', 'off', true)`);
 
 const versionsIn = (table: string): string => `(SELECT (count(*), sum(xmin::text::int8))::text FROM ${table})`;
 const OWN_OBJECTS = ["proc", "rewrite", "policy", "attrdef", "constraint", "trigger"];
-/** It changes with each change of what is read below, and costs far less. */
+/** Computes a value that changes whenever anything that is read below changes, and is far cheaper to query. */
 const STAMP_SQL = `SELECT concat(${[
   ...OWN_OBJECTS.map((kind) => `pg_${kind} WHERE oid >= 16384`),
   "pg_class WHERE oid >= 16384 AND relpersistence <> 't'",
@@ -55,11 +61,13 @@ const STAMP_SQL = `SELECT concat(${[
   .map(versionsIn)
   .join()}, (SELECT oid FROM pg_database WHERE datname = current_database()))`;
 
-/** In a stored expression: a call of `setseed`, `current_setting` or `set_config`. */
+/**
+ * Matches a call of `setseed`, `current_setting` or `set_config` in a stored expression tree, by the function's OID.
+ */
 const CALLS = "':funcid (1599|2077|2078|3294) '";
 const asSets = (list: string): string =>
   `(SELECT string_agg(format('; set local "%s"', split_part(one, '=', 1)), '') FROM unnest(${list}) one)`;
-/** Rows of an object, its language and its text. `$1` matches all texts that may matter. */
+/** Returns each object's id, language and source. `$1` is a pattern for all sources that may matter. */
 const TEXTS_SQL = `
   SELECT tableoid || ':' || oid, language, ${asBytes("source")} FROM (
     SELECT p.tableoid, p.oid, lanname::text, CASE WHEN prosrc = '' THEN pg_get_functiondef(p.oid)
@@ -84,7 +92,10 @@ const MAY_MATTER = [
   String.raw`'(now|today|tomorrow|yesterday)'|\d\d[-/.]\d\d?[-/.]\d`,
 ].join("|");
 
-/** The names of all that leads to the objects `$1`, or to functions whose source has one of the words `$2`. */
+/**
+ * Returns the names of all objects that lead to the objects in `$1`, or to functions whose source has one of the words
+ * in `$2`.
+ */
 const WAYS_SQL = `
   WITH RECURSIVE reached (class, id) AS (
     SELECT split_part(one, ':', 1)::oid, split_part(one, ':', 2)::oid FROM unnest(string_to_array($1, ' ')) one
@@ -138,7 +149,10 @@ function findingsIn(text: string, language: string): { names: string[]; effects:
   return { names, effects };
 }
 
-/** The server knows what depends on an object, except for the source of functions: that is searched for the names, level by level. */
+/**
+ * Lists the names through which a statement can reach these objects. `pg_depend` does not cover function bodies, so
+ * those are searched for the names, level by level.
+ */
 async function waysTo(questions: Questions, objects: string[]): Promise<string[]> {
   const names = new Set<string>();
   for (let depth = 0, words = ""; depth < MAX_DEPTH; depth += 1) {
@@ -155,21 +169,24 @@ async function waysTo(questions: Questions, objects: string[]): Promise<string[]
 
 interface Reading {
   beganMs: number;
-  /** Null while it is under way. */
+  /** Null while the read is in progress. */
   endedMs: number | null;
   result: Promise<{ stamp: string; catalog: Catalog }>;
 }
 
-/** One session reads a database's catalog for all that leave with it. */
+/** Caches each database's catalog, so that one session reads it for all sessions that move at the same time. */
 export class Catalogs {
   readonly #latest = new Map<string, Reading>();
 
-  /** The catalog as it was at some time after `sinceMs`, by `performance.now()`: it has all that a session idle since then has used. */
+  /**
+   * Returns the catalog as of some time after `sinceMs`, by `performance.now()`. It then covers everything that a
+   * session idle since that time has used.
+   */
   async get(database: string, questions: Questions, sinceMs: number): Promise<Catalog> {
     for (;;) {
       const latest = this.#latest.get(database);
       const isFresh = latest && performance.now() - (latest.endedMs ?? Infinity) < FRESH_FOR_MS;
-      // The session that was asked may have ended: then the next one asks.
+      // The session that was reading the catalog may have ended. In that case the next session reads it.
       const known = await latest?.result.catch(() => undefined);
       if (known && isFresh && latest.beganMs > sinceMs) return known.catalog;
       if (this.#latest.get(database) !== latest) continue;

@@ -1,7 +1,7 @@
-/** A part of node-postgres, which exports it without types. */
+/** Types for a module of node-postgres that ships without them. */
 declare module "pg/lib/crypto/cert-signatures.js" {
   namespace signatures {
-    /** A name such as `SHA-256`. Throws for a signature that it does not know. */
+    /** Returns a name such as `SHA-256`. Throws for an unknown signature algorithm. */
     function signatureAlgorithmHashFromCertificate(certificate: Buffer): string;
   }
   export default signatures;

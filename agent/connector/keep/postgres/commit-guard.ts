@@ -1,11 +1,12 @@
 /**
- * Stands between a client of PostgreSQL and all else, so that no cancelled commit is reported as a success.
+ * The filter closest to a PostgreSQL client. It makes sure that a cancelled commit is never reported as a success.
  *
- * A cancel ends a commit's wait for a replica, and the server then warns, and reports success. The warning ends the session here. With
- * `client_min_messages = error` there is none. So a success that comes although a cancel was passed on is held back, and the session is
- * asked whether a warning could have been missed.
+ * A cancel ends a commit's wait for a synchronous standby. The server then sends a warning and reports success, and
+ * this filter ends the session when it sees the warning. With `client_min_messages = error` there is no warning. So if
+ * a success arrives after a cancel was forwarded, it is held back while the session is queried to see whether a warning
+ * could have been suppressed.
  *
- * A batch is what one ReadyForQuery answers. Spec: COMMIT-1
+ * A batch is the group of messages that one ReadyForQuery answers. Spec: COMMIT-1
  */
 import { ByteQueue, NOTHING } from "../../bytes.ts";
 import type { SessionEnds } from "../../protocol/wire-protocol.ts";
@@ -19,21 +20,27 @@ import { Signals } from "./signals.ts";
 const [RESOLUTION_UNKNOWN, QUERY_CANCELED, INSUFFICIENT_PRIVILEGE] = ["08007", "57014", "42501"];
 const MAX_HELD_BYTES = 1_048_576;
 const NOTICE = 0x4e;
-/** The field with the routine's name, which is not translated. */
+/** The warning's R (routine) field. Unlike the message text, it is never translated. */
 const CANCELLED_WAIT = Buffer.from("\0RSyncRepWaitForLSN\0");
 const OF_INTEREST = /pg_(?:cancel|terminate)_backend|pg_backend_pid|client_min_messages|set_config\W{1,9}\$\d/i;
-/** Such a setting may have ended with its transaction. */
+/**
+ * Matches SQL that may suppress warnings. It is remembered, because a transaction-local setting is gone by the time of
+ * the check.
+ */
 const MAY_HIDE = /client_min_messages(?!\W{1,9}(?:to\W{1,9})?(?:warning|notice|info|log|debug))/i;
 
 const OWN = "interrex_cancelled_commit";
 const CLOSE_OWN = message("C", `S${OWN}\0`);
-/** What the session says of a commit's warning: there is no wait, it is hidden, a function may have hidden it, or it is sent. */
+/**
+ * Tells what happens to a commit's warning: `none` if commits do not wait, `hidden` if it is suppressed, `unsure` if a
+ * function may have suppressed it, or `sent`.
+ */
 const WARNINGS_SQL = `SELECT CASE
   WHEN pg_catalog.current_setting('synchronous_standby_names') = '' OR pg_catalog.pg_is_in_recovery() THEN 'none'
   WHEN pg_catalog.current_setting('client_min_messages') NOT SIMILAR TO 'warning|notice|info|log|debug%' THEN 'hidden'
   WHEN EXISTS (SELECT FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ILIKE '%client_min_messages%') THEN 'unsure'
   ELSE 'sent' END`;
-/** It leaves the client's unnamed statement alone. */
+/** The check uses a named statement, because a Query message would destroy the client's unnamed statement. */
 const QUESTION = Buffer.concat([
   CLOSE_OWN,
   message("P", `${OWN}\0${WARNINGS_SQL}\0`, int16(0)),
@@ -42,9 +49,9 @@ const QUESTION = Buffer.concat([
   CLOSE_OWN,
   message("S"),
 ]);
-/** The cancel may still hit the question. */
+/** The check is retried, because the cancel may still hit it. */
 const MAX_QUESTIONS = 3;
-/** Of a DataRow with one column. */
+/** The offset of the value in a DataRow with one column. */
 const VALUE_AT = HEADER_BYTES + 6;
 
 export class CommitGuard {
@@ -60,28 +67,36 @@ export class CommitGuard {
     reads: (type) => this.#readsAnswer(type),
     judge: (type, whole, next) => this.#answer(type, whole, next),
   });
-  /** The batches that were sent whole, and those that are answered. */
+  /** The numbers of batches that were completely sent, and that were answered. */
   #sent = 0;
   #answered = 0;
   #isUnsynced = false;
   #syncsAfterExecute = 0;
-  /** The latest batch with a Flush behind an Execute: its client may be waiting for a CommandComplete. */
+  /**
+   * The latest batch with a Flush after an Execute. Its client may be waiting for the CommandComplete, which therefore
+   * cannot be held back.
+   */
   #flushed = -1;
   #lastRequest = "";
   #lastAnswer = "";
   #status = "I";
-  /** Parse and Close in the batch that is being sent, and their answers in the one that is being answered. */
+  /**
+   * The Parse and Close messages of the batch being sent, and their responses in the batch being answered. The keys are
+   * the types of ParseComplete and CloseComplete.
+   */
   #requested = { "1": 0, "3": 0 };
   #confirmed = { "1": 0, "3": 0 };
-  /** The answers to those that `Signals` has added, in their order. */
+  /**
+   * The responses to the Close and Parse messages that `Signals` has inserted, in order. The client must not get them.
+   */
   readonly #unwanted: { batch: number; type: string; nth: number }[] = [];
   #mayHide = false;
   #bindsSettings = false;
-  /** From a CommandComplete on, what the client may not see yet. */
+  /** The messages that the client may not see yet, starting with a CommandComplete. */
   readonly #held = new ByteQueue();
-  /** Of the batch that is being answered, as far as it came after a cancel. */
+  /** What the responses of the current batch have shown since a cancel. */
   #batch = { hasCommitted: false, isRolledBack: false, error: "" };
-  /** `isDue` until it is sent. */
+  /** The running check for suppressed warnings. `isDue` is true until it has been sent. */
   #question: { count: number; isDue: boolean; answer: string } | null = null;
   #hasEnded = false;
 
@@ -92,12 +107,12 @@ export class CommitGuard {
     this.#ends = options.ends;
   }
 
-  /** Whether the client waits for the answer to something that has passed. */
+  /** Whether the client is waiting for the response to a request that was forwarded. */
   get isAwaited(): boolean {
     return this.#isOpen || this.#held.length > 0;
   }
 
-  /** Whether the client has sent something that is not answered. */
+  /** Whether the client has sent something that the server has not answered. */
   get #isOpen(): boolean {
     return this.#sent > this.#answered || this.#isUnsynced;
   }
@@ -106,7 +121,10 @@ export class CommitGuard {
     return this.#held.length === 0 && !this.#up.isKeeping && !this.#down.isKeeping && !this.#hasEnded;
   }
 
-  /** Whether an error can follow what the client has got, and neither side has said goodbye. */
+  /**
+   * Whether the connector may send an ErrorResponse now: the client's stream is at a message boundary, and neither side
+   * has ended the session.
+   */
   get mayInterrupt(): boolean {
     return this.#down.isAtBorder && !this.#hasEnded && this.#lastAnswer !== "E" && this.#lastRequest !== "X";
   }
@@ -156,7 +174,7 @@ export class CommitGuard {
     return undefined;
   }
 
-  /** Returns whether the text may signal a session. */
+  /** Records what the SQL text reveals. Returns whether it may call `pg_cancel_backend` or `pg_terminate_backend`. */
   #note(text: string): boolean {
     this.#mayHide ||= MAY_HIDE.test(text);
     this.#bindsSettings ||= /set_config\W{1,9}\$\d/i.test(text);
@@ -185,7 +203,7 @@ export class CommitGuard {
         return;
       case "c":
       case "f":
-        // During COPY FROM STDIN the server has ignored each Sync.
+        // CopyDone or CopyFail: the server ignored every Sync that was sent during COPY FROM STDIN.
         this.#isUnsynced ||= this.#syncsAfterExecute > 0;
         this.#sent = Math.max(this.#answered, this.#sent - this.#syncsAfterExecute);
         this.#syncsAfterExecute = 0;
@@ -219,7 +237,8 @@ export class CommitGuard {
     const { cancels } = this.seat;
     if (type === "E" && (!cancels.isEmpty || this.#signals.isUnderWay)) this.#failed(whole);
     if (!cancels.isEmpty) return this.#afterCancel(type, whole);
-    // By the extended protocol it comes before the commit, and some drivers take it for the end. The warning would be next.
+    // In the extended protocol, CommandComplete comes before the implicit commit, and some drivers treat it as the
+    // final result. Hold it until the next message shows whether the warning follows.
     if (type === "C" && (next === undefined || next === NOTICE) && this.#isMoreDue) {
       const before = this.#held.take();
       this.#held.push(whole);
@@ -228,7 +247,7 @@ export class CommitGuard {
     return this.#release(whole);
   }
 
-  /** Whether the server will say more without the client, and the client expects nothing before that. */
+  /** Whether the server will send more without further input, and the client expects nothing before that. */
   get #isMoreDue(): boolean {
     return this.#sent > this.#answered && this.#flushed < this.#answered;
   }
@@ -246,7 +265,7 @@ export class CommitGuard {
     if (this.#batch.error === QUERY_CANCELED) this.seat.cancels.explain();
   }
 
-  /** Holds back all from the first CommandComplete on, until the batch's end shows what the cancel has done. */
+  /** Holds back everything from the first CommandComplete on, until ReadyForQuery shows what the cancel has done. */
   #afterCancel(type: string, whole: Buffer): Buffer | undefined {
     if (type === "C") {
       const tag = textAt(whole, HEADER_BYTES);
@@ -316,7 +335,7 @@ export class CommitGuard {
     this.#held.take();
     this.#up.stop();
     this.#down.stop();
-    // When the error is on its way.
+    // Close the connection only after the error has been forwarded.
     queueMicrotask(() => this.#ends.refuse(NOTHING));
     const refusal = { message: `terminating connection: ${CANCELLED_COMMIT}`, hint: UNKNOWN_OUTCOME };
     return encodeRefusal(refusal, RESOLUTION_UNKNOWN);

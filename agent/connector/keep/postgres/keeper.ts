@@ -1,4 +1,4 @@
-/** Keeps sessions of PostgreSQL. */
+/** Implements `Keeper` for PostgreSQL sessions. */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { NOTHING } from "../../bytes.ts";
 import { readFirstPacket } from "../../first-packet.ts";
@@ -22,7 +22,7 @@ import { int32, message, textAt } from "./messages.ts";
 import { type SessionState, States } from "./state.ts";
 
 const ADMIN_SHUTDOWN = "57P01";
-/** The length and the code of a request to cancel. The key follows. */
+/** The length and the request code of a CancelRequest. The process id and the secret key follow. */
 const CANCEL_HEAD_BYTES = 8;
 const MAY_BE_LOST = {
   message:
@@ -63,7 +63,7 @@ export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
   };
 }
 
-/** A key begins with the pid. */
+/** `key` is the body of BackendKeyData, which begins with the process id. */
 function placeOf(server: Channel, key: Buffer | null): Place {
   return { member: server.target.member, id: key && key.length >= 4 ? key.readInt32BE(0) : 0 };
 }

@@ -1,24 +1,25 @@
 /**
- * Custom settings that a session first names after a move, by setting them. It may have had a value of each that was lost, and that would
- * show again when the SET is undone. So it may read one only while a SET is certainly in force. Spec: KEEP-3
+ * Tracks the custom settings that a session names for the first time after a move, by setting them. The move may have
+ * lost an earlier value, which should reappear when the SET is undone. So the session may read such a setting only
+ * while a SET is certainly in effect. Spec: KEEP-3
  */
 import type { Mention } from "./texts.ts";
 
 const RESETS = /\b(?:reset|discard)\b/i;
 const SETS_DEFAULT = /\b(?:default|null)\b/i;
 const ROLLS_BACK = /\b(?:rollback|abort)\b/i;
-/** Its SET may not run, or not last to the end of the text. */
+/** In such a text, a SET may not run, or may not last to the end of the text. */
 const IS_UNSURE = /\b(?:do|function|procedure|prepare|commit|end)\b/i;
-/** A parameter may make it local. */
+/** Unless `set_config` is passed a literal `false`, a parameter may make the change transaction-local. */
 const MAY_BE_LOCAL = /set_config(?![^;]{0,4096}\bfalse\b)/i;
 
 export class LateNames {
   readonly #all = new Set<string>();
-  /** Those whose SET has committed. */
+  /** The settings whose SET has committed. */
   readonly #settled = new Set<string>();
-  /** Those that were set in the open transaction, and whether that outlasts it. */
+  /** The settings that were set in the open transaction, and whether each change outlasts it. */
   readonly #open = new Map<string, boolean>();
-  /** How long a SET of the present request is in force. */
+  /** How long a SET in the current request stays in effect. */
   #holdsFor: "nothing" | "transaction" | "session" = "transaction";
 
   has(name: string): boolean {
@@ -29,7 +30,7 @@ export class LateNames {
     return this.#all.has(name) && !this.#settled.has(name) && !this.#open.has(name);
   }
 
-  /** Before the mentions of a text. */
+  /** Call this before the settings that an SQL text mentions are recorded. */
   beginText(text: string, mentions: Mention[]): void {
     const sets = mentions.some(({ use }) => use === "set" || use === "set-local");
     if (!sets && this.#all.size === 0) return;
@@ -40,7 +41,7 @@ export class LateNames {
     this.#holdsFor = undoes || IS_UNSURE.test(text) ? "nothing" : MAY_BE_LOCAL.test(text) ? "transaction" : "session";
   }
 
-  /** Before the mentions whose names are parameters. */
+  /** Call this before the settings whose names are parameters of a Bind are recorded. */
   beginBind(): void {
     this.#holdsFor = "transaction";
   }

@@ -1,4 +1,4 @@
-/** The connector's own login at PostgreSQL, with a password that it knows. */
+/** Logs in to PostgreSQL with a password that the connector knows. */
 import { createHash } from "node:crypto";
 import type { Channel } from "../channel.ts";
 import { errorIn, message, type Message, readMessage } from "./messages.ts";
@@ -7,14 +7,14 @@ import { beginScram, deriveKeys, SCRAM, type ScramKeys } from "./scram.ts";
 import type { Startup } from "./startup.ts";
 import { CannotMove, ServerUnavailable } from "../errors.ts";
 
-/** A password, or what a pooler has in its place for one method. */
+/** A password, or the MD5 hash or SCRAM keys that a pooler has instead, which work for one method only. */
 export type Credential = Buffer | { md5: string } | { scram: ScramKeys };
 
-/** What a server says between the authentication and its first ReadyForQuery. */
+/** What the server sends between AuthenticationOk and the first ReadyForQuery. */
 export interface Welcome {
-  /** For a request to cancel. */
+  /** The body of BackendKeyData, which a CancelRequest needs. */
   key: Buffer | null;
-  /** The bodies of its ParameterStatus messages. */
+  /** The bodies of the ParameterStatus messages. */
   parameters: Buffer[];
 }
 
@@ -23,7 +23,10 @@ export function note(welcome: Welcome, { type, body }: Message): void {
   if (type === "S") welcome.parameters.push(body);
 }
 
-/** Logs in as the client did, on a connection that is as `server_tls` says. Without a password the server must ask for none. */
+/**
+ * Repeats the client's login. The caller must have negotiated TLS according to `server_tls`. Without a password, this
+ * fails if the server asks for one.
+ */
 export async function logIn(
   server: Channel,
   { packet, user }: Startup,
@@ -45,7 +48,10 @@ export async function logIn(
   }
 }
 
-/** Answers a server's request for the password. Throws `ServerRefused`, or leaves the server's verdict to be read. */
+/**
+ * Responds to an authentication request. Throws `ServerRefused`, or leaves the server's AuthenticationOk or
+ * ErrorResponse unread.
+ */
 export async function prove(
   server: Channel,
   asked: Message,
@@ -69,10 +75,10 @@ function md5(...parts: (Buffer | string)[]): string {
   return hash.digest("hex");
 }
 
-/** The error for a server's ErrorResponse. */
+/** Converts the body of an ErrorResponse into an error to throw. */
 export function failureIn(body: Buffer): Error {
   const { sqlState, text } = errorIn(body);
   if (/^57P0[123]$/.test(sqlState)) return new ServerUnavailable(`not now (${sqlState})`, sqlState !== "57P01");
-  // Other texts can quote a statement or the value of a setting.
+  // The messages of other error classes are left out, because they can quote a statement or the value of a setting.
   return new Error(/^(?:28|3D|53)/.test(sqlState) ? `${text} (${sqlState})` : `the server answered ${sqlState}`);
 }

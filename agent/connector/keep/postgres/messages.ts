@@ -1,11 +1,14 @@
-/** Messages of PostgreSQL's protocol after the startup: a type, four bytes of length, and the body. Text is kept as bytes (latin1). */
+/**
+ * Builds and reads the PostgreSQL messages that follow the startup: a type byte, a four-byte length and the body. Text
+ * is decoded as latin1, so that each character is one byte.
+ */
 import type { Channel } from "../channel.ts";
 import { CannotMove } from "../errors.ts";
 
 export const HEADER_BYTES = 5;
-/** Of a longer message only so much is in memory at a time. */
+/** A longer message is processed in parts of this size. */
 export const MAX_PART_BYTES = 1_048_576;
-/** A part begins with the end of the one before, so that no name is missed at the border. */
+/** Each part repeats the end of the previous one, so that no name is missed at the boundary. */
 const OVERLAP_BYTES = 1_024;
 
 export interface Message {
@@ -29,7 +32,7 @@ export function int16(value: number): Buffer {
   return int32(value).subarray(2);
 }
 
-/** The text that begins at `at` and ends with a zero byte, or with the body. */
+/** Reads the NUL-terminated string that starts at `at`. Without a terminator, it extends to the end of the body. */
 export function textAt(body: Buffer, at: number): string {
   const end = body.indexOf(0, at);
   return body.toString("latin1", at, end < 0 ? body.length : end);
@@ -44,7 +47,7 @@ export async function readMessage(channel: Channel, maxBytes: number): Promise<M
   return { type: whole.toString("latin1", 0, 1), body: whole.subarray(HEADER_BYTES) };
 }
 
-/** The SQLSTATE and the text of an ErrorResponse. */
+/** Returns the SQLSTATE (C) and message (M) fields of an ErrorResponse. */
 export function errorIn(body: Buffer): { sqlState: string; text: string } {
   const fields = body.toString("utf8").split("\0");
   const field = (code: string): string => fields.find((each) => each.startsWith(code))?.slice(1) ?? "";
@@ -52,21 +55,21 @@ export function errorIn(body: Buffer): { sqlState: string; text: string } {
 }
 
 export interface Watcher {
-  /** A message begins. Returns whether its body is wanted. */
+  /** Called when a message begins. Returns whether its body is wanted. */
   begins: (type: string) => boolean;
-  /** A wanted body, or a part of a long one. Its memory is used again afterwards. */
+  /** Called with a wanted body, or with a part of a long one. The buffer is reused after the call. */
   body: (type: string, part: Buffer, position: "whole" | "first" | "later") => void;
 }
 
-/** Finds the messages in one direction of a session, without holding a byte back. Spec: KEEP-5 */
+/** Finds the message boundaries in one direction of a session, without holding any bytes back. Spec: KEEP-5 */
 export class MessageScanner {
   readonly #watcher: Watcher;
   readonly #header = Buffer.alloc(HEADER_BYTES);
   #headerBytes = 0;
   #type = "";
-  /** Of the present body. */
+  /** The bytes of the current body that are still to come. */
   #left = 0;
-  /** Null for a body that is not wanted. */
+  /** The buffer that collects the body, or null if the body is not wanted. */
   #part: Buffer | null = null;
   #filled = 0;
   #isFirstPart = true;
@@ -76,7 +79,7 @@ export class MessageScanner {
     this.#watcher = watcher;
   }
 
-  /** Whether the bytes so far end with a whole message. Never again after a length that no message can have. */
+  /** Whether the bytes so far end at a message boundary. After an invalid length, this stays false for good. */
   get isAtBorder(): boolean {
     return this.#headerBytes === 0 && this.#left === 0 && !this.#isLost;
   }

@@ -1,15 +1,17 @@
 /**
- * A prepared `SELECT *` fails with 0A000 once its table has other columns, and many drivers then prepare it again. It must fail in the same
- * way on the next server, where it would otherwise return rows of a form that its client does not expect. So it is prepared there while
- * temporary views with one more column hide its tables, in a transaction that is rolled back. Spec: KEEP-1
+ * Recreates prepared statements whose result type is outdated. A prepared `SELECT *` fails with 0A000 once its table
+ * has other columns, and many drivers then prepare it again. It must fail in the same way on the next server, which
+ * would otherwise return rows that the client does not expect. So it is prepared there in a transaction that is rolled
+ * back, while temporary views with one extra column shadow its tables. Spec: KEEP-1
  */
 import { type Answer, type Questions, statement } from "./questions.ts";
 
 const EXTRA_COLUMN = "interrex_outdated";
 
 /**
- * The statements that make views for those of the names `$1` that are tables. There are none if they could not run, or would fire
- * triggers; or if a table has a namesake, since the statement may then work again under another `search_path`.
+ * Generates a CREATE TEMPORARY VIEW for each name in `$1` that is a table. It returns no rows if these statements could
+ * not run or would fire event triggers. It also returns none if two tables share a name, because the prepared statement
+ * might then work again under another `search_path`.
  */
 const VIEWS_SQL = `
   WITH tables AS (
@@ -24,19 +26,25 @@ const VIEWS_SQL = `
     AND NOT EXISTS (SELECT FROM pg_catalog.pg_event_trigger WHERE evtenabled <> 'D')
     AND NOT EXISTS (SELECT FROM tables GROUP BY relname HAVING pg_catalog.count(*) > 1)`;
 
-/** Whether this is the answer to a Describe of such a statement. Drivers know it by the server's routine, too. */
+/**
+ * Whether a Describe failed with "cached plan must not change result type". Drivers also recognize this error by its
+ * routine field.
+ */
 export function isOutdated(answer: Answer | undefined): boolean {
   const fields = answer?.error?.toString("latin1").split("\0") ?? [];
   return fields.includes("C0A000") && fields.includes("RRevalidateCachedQuery");
 }
 
-/** What hides the tables among `words`; nothing if that cannot be done. */
+/**
+ * Returns the statements that create views to shadow the tables among `words`. The list is empty if that is not
+ * possible.
+ */
 export async function viewsFor(questions: Questions, words: string[]): Promise<string[]> {
   const [rows = []] = await questions.results(statement(VIEWS_SQL, words.join("\n")));
   return rows.flat();
 }
 
-/** Returns whether each of them then fails as it did. */
+/** Prepares the statements against the views. Returns whether each then fails as it did on the old server. */
 export async function prepareOutdated(
   questions: Questions,
   views: string[],

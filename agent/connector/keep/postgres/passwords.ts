@@ -1,4 +1,4 @@
-/** What the connector knows of accounts' passwords, in memory only. Spec: TLS-3 */
+/** What the connector knows about the passwords of PostgreSQL accounts. It is kept in memory only. Spec: TLS-3 */
 import { createHash } from "node:crypto";
 import type { Channel } from "../channel.ts";
 import type { Credential } from "./login.ts";
@@ -7,29 +7,38 @@ import { MAX_LOGIN_BYTES, ServerRefused } from "./requests.ts";
 import { type Challenge, deriveKeys, type Salting, type ScramKeys } from "./scram.ts";
 
 const INVALID_PASSWORD = "28P01";
-/** A line with `*` for the user matches whatever strangers name. */
+/**
+ * The cache needs a limit, because a line with `*` as the user matches any name that an unauthenticated client sends.
+ */
 const MAX_VERDICTS = 4_096;
 
-/** A password that clients have sent, and the server has accepted. */
+/** A password that a client has sent and the server has accepted. */
 export interface Typed {
   password: Credential;
-  /** What the file had at that time. */
+  /** The account's password in `password_file` at that time. */
   line: string | undefined;
 }
 
 /**
- * Whether a line of the file has the password that the server has. A client's proof can only be checked against the line, so an outdated
- * one would lock the account out. A new password has a new salt: the line is tried once for each.
+ * Remembers whether a password in `password_file` is still the one that the server has. A client's SCRAM proof can only
+ * be checked against the file, so an outdated line would lock the account out. A new password gets a new salt, so each
+ * password is tested once per salt.
  */
 export class LineVerdicts {
   readonly #verdicts = new Map<string, Promise<ScramKeys | null | undefined>>();
 
-  /** The line's keys; null if it is outdated, and undefined if it has not been tried. Waits for a trial that has begun. */
+  /**
+   * Returns the SCRAM keys of the file's password, null if it is outdated, or undefined if it has not been tested.
+   * Waits for a test in progress.
+   */
   async of(salting: Salting, line: string): Promise<ScramKeys | null | undefined> {
     return this.#verdicts.get(keyOf(salting, line));
   }
 
-  /** Answers `challenge` with the line, unless that has been tried. Resolves with whether it was refused. Throws `ServerRefused`. */
+  /**
+   * Answers `challenge` with the file's password, unless that has been tested already. Resolves with whether the server
+   * refused the password. Throws `ServerRefused` for other errors.
+   */
   async try(server: Channel, challenge: Challenge, line: string): Promise<boolean> {
     const key = keyOf(challenge, line);
     if (this.#verdicts.has(key)) return false;
@@ -60,7 +69,10 @@ async function tryLine(server: Channel, challenge: Challenge, line: string): Pro
   return keys;
 }
 
-/** Rejects when the server has closed. Until then the session counts towards the account's limit. */
+/**
+ * Sends Terminate, and rejects once the server has closed the connection. Until then the session counts towards the
+ * account's connection limit.
+ */
 async function leave(server: Channel): Promise<void> {
   for (;;) if ((await readMessage(server, MAX_LOGIN_BYTES)).type === "Z") await server.write(message("X"));
 }

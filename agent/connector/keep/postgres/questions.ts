@@ -1,33 +1,33 @@
-/** The connector's own requests in a session of PostgreSQL. */
+/** Runs the connector's own queries inside a PostgreSQL session. */
 import { randomUUID } from "node:crypto";
 import type { Channel } from "../channel.ts";
 import { failureIn } from "./login.ts";
 import { errorIn, int16, int32, message, type Message, readMessage } from "./messages.ts";
 import { CannotMove } from "../errors.ts";
 
-/** The texts of all prepared statements and the values of all settings together. */
+/** The limit for the texts of all prepared statements and the values of all settings together. */
 const MAX_STATE_BYTES = 8_388_608;
-/** The unnamed statement is the client's, which may still need it. */
+/** The connector's queries use a named statement, because the client may still need the unnamed one. */
 export const OWN = "interrex_keep_sessions";
-/** A `statement` that fails is left prepared, until this or the next one. */
+/** A `statement` that fails stays prepared until this Close message or the next `statement`. */
 export const CLOSE = message("C", `S${OWN}\0`);
 const SYNC = message("S");
 const BINARY = Buffer.concat([int16(1), int16(1)]);
 
-/** The answer to the messages up to a Sync. */
+/** The server's response to the messages up to one Sync. */
 export interface Answer {
   rows: string[][];
-  /** For each statement, the number of rows up to its end. */
+  /** For each statement, the index in `rows` after its last row. */
   ends: number[];
-  /** The bodies of its ParameterDescription and RowDescription messages. */
+  /** The bodies of the ParameterDescription and RowDescription messages. */
   description: string;
-  /** The body of its ErrorResponse. */
+  /** The body of the ErrorResponse, if there was one. */
   error: Buffer | null;
   isIdle: boolean;
 }
 
 export class Questions {
-  /** Messages that the server has sent unasked: notifications, and changes of parameters. */
+  /** The asynchronous messages that the server has sent: NotificationResponse and ParameterStatus. */
   readonly unasked: Message[];
   readonly #server: Channel;
   readonly #maxBytes: number;
@@ -39,12 +39,18 @@ export class Questions {
     this.unasked = unasked;
   }
 
-  /** For answers that are not the session's state, and have a limit of their own. */
+  /**
+   * Returns an instance for the same session with its own size limit, for results that are not part of the session's
+   * state.
+   */
   beside(maxBytes: number): Questions {
     return new Questions(this.#server, maxBytes, this.unasked);
   }
 
-  /** Sends each batch with a Sync, all at once. A batch is one transaction. Rejects if the server ends the session. */
+  /**
+   * Pipelines the batches, each followed by a Sync. Each batch is one transaction. Rejects if the server ends the
+   * session.
+   */
   async ask(...batches: Buffer[][]): Promise<Answer[]> {
     await this.#server.write(Buffer.concat(batches.flatMap((batch) => batch.concat(SYNC))));
     const answers: Answer[] = [];
@@ -52,7 +58,10 @@ export class Questions {
     return answers;
   }
 
-  /** The rows of each of these statements. Rejects unless they are certainly the answer to them, and no client's. */
+  /**
+   * Returns the rows of each statement. A random marker is selected first, and the call rejects unless it comes back,
+   * so a response to the client can never be mistaken for these results.
+   */
   async results(...statements: Buffer[]): Promise<string[][][]> {
     const mark = randomUUID();
     const [answer] = await this.ask([statement(`SELECT '${mark}'::pg_catalog.text`), ...statements]);
@@ -82,8 +91,8 @@ export class Questions {
 }
 
 /**
- * By the extended protocol, which refuses a text with several statements. Values and results are binary, so they must be `text`, which is
- * in the client's encoding, or `bytea`.
+ * Builds the extended-protocol messages for one statement. That protocol refuses a text with several statements.
+ * Parameters and results use the binary format, so they must be `bytea`, or `text`, which is in the client's encoding.
  */
 export function statement(sql: string, ...values: string[]): Buffer {
   const bound = values.flatMap((value) => [int32(value.length), value]);
@@ -96,17 +105,17 @@ export function statement(sql: string, ...values: string[]): Buffer {
   ]);
 }
 
-/** SQL for a text as its bytes in the database, which do not depend on `client_encoding`. */
+/** Builds SQL that converts a text to its bytes in the database encoding, which do not depend on `client_encoding`. */
 export function asBytes(text: string): string {
   return `pg_catalog.convert_to(${text}, pg_catalog.getdatabaseencoding())`;
 }
 
-/** SQL for the reverse. */
+/** Builds SQL for the reverse of `asBytes`. */
 export function asText(bytes: string): string {
   return `pg_catalog.convert_from(${bytes}, pg_catalog.getdatabaseencoding())`;
 }
 
-/** NULL is read as an empty text. */
+/** Parses a DataRow. NULL is returned as an empty string. */
 function cellsIn(row: Buffer): string[] {
   const cells: string[] = [];
   for (let at = 2; at < row.length;) {

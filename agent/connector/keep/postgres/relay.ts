@@ -1,16 +1,17 @@
-/** Finds PostgreSQL's messages in one direction, and lets them be changed. Spec: KEEP-5 */
+/** Splits one direction of a PostgreSQL session into messages, and lets a handler replace them. Spec: KEEP-5 */
 import { ByteQueue, NOTHING } from "../../bytes.ts";
 import { HEADER_BYTES } from "./messages.ts";
 
-/** A longer message passes unread. */
+/** A longer message passes uninspected. */
 const MAX_READ_BYTES = 65_536;
 
 export interface Judge {
-  /** Whether a message of this type is waited for until it is whole. */
+  /** Whether a message of this type is buffered until it is complete, so that `handle` can inspect it. */
   reads: (type: string) => boolean;
   /**
-   * `whole` has its header, and is null for one that is not read; its memory is used again afterwards. `next` is the byte behind it, if
-   * that has arrived. A result takes the place of `whole`, or goes before a message that is not read.
+   * Called for each message. `frame` includes the header, and is null for a message that is not inspected; its buffer
+   * is reused after the call. `next` is the byte after the message, if that has arrived. A returned buffer replaces
+   * `frame`, or is inserted before a message that is not inspected.
    */
   judge: (type: string, whole: Buffer | null, next: number | undefined) => Buffer | undefined;
 }
@@ -18,7 +19,7 @@ export interface Judge {
 export class MessageRelay {
   readonly #judge: Judge;
   readonly #kept = new ByteQueue();
-  /** What is still to come of a message that is not read. Infinite after a length that no message can have. */
+  /** The bytes that are still to come of a message that is not inspected. It is infinite after an invalid length. */
   #left = 0;
   #isStopped = false;
 
@@ -26,28 +27,28 @@ export class MessageRelay {
     this.#judge = judge;
   }
 
-  /** Whether the bytes that have passed end with a whole message. */
+  /** Whether the forwarded bytes end at a message boundary. */
   get isAtBorder(): boolean {
     return this.#left === 0;
   }
 
-  /** Whether it waits for the rest of a message. */
+  /** Whether a partial message is buffered. */
   get isKeeping(): boolean {
     return this.#kept.length > 0;
   }
 
-  /** Nothing passes any more, but the result for the message that is being judged. */
+  /** Drops all further bytes, except the handler's result for the current message. */
   stop(): void {
     this.#isStopped = true;
   }
 
-  /** Takes the next bytes, and returns those that pass now, possibly in the memory of `chunk`. */
+  /** Takes the next chunk and returns the bytes to forward now, which may share memory with `chunk`. */
   pass(chunk: Buffer): Buffer {
     if (this.#isStopped) return NOTHING;
     return this.#kept.feed(chunk, (bytes, passed) => this.#scan(bytes, passed));
   }
 
-  /** Adds to `passed`, and returns how many bytes are dealt with. */
+  /** Appends the bytes to forward to `passed`, and returns how many input bytes were consumed. */
   #scan(bytes: Buffer, passed: Buffer[]): number {
     let from = 0;
     let at = 0;

@@ -1,4 +1,4 @@
-/** The messages in which PostgreSQL asks who a client is, the answers, and the errors that end a login. */
+/** PostgreSQL's authentication requests, the client's responses to them, and the errors that end a login. */
 import { encodeRefusal } from "../../refusal.ts";
 import type { Channel } from "../channel.ts";
 import { type Message, readMessage } from "./messages.ts";
@@ -18,12 +18,15 @@ export class ServerRefused extends Error {
   }
 }
 
-/** The connector's own refusal. The text is logged, so it must hold nothing that a client has sent. */
+/**
+ * Builds the connector's own refusal of a login. The text is logged, so it must not contain anything that a client has
+ * sent.
+ */
 export function refusal(text: string, sqlState = "28000", hint = "This error comes from the connector."): LoginRefused {
   return new LoginRefused(text, encodeRefusal({ message: text, hint }, sqlState));
 }
 
-/** What a server asks for; null for a message of another kind. */
+/** Returns the code of an Authentication message, or null for a message of another type. */
 export function askIn({ type, body }: Message): number | null {
   return type === "R" && body.length >= 4 ? body.readUInt32BE(0) : null;
 }
@@ -32,7 +35,10 @@ export function mechanismsIn(said: Message): string[] {
   return askIn(said) === ASK.sasl ? said.body.toString("latin1", 4).split("\0") : [];
 }
 
-/** The data of the server's next message, which must be this request. Throws `ServerRefused`. */
+/**
+ * Reads the server's next message, which must be the expected authentication request, and returns its data. Throws
+ * `ServerRefused`.
+ */
 export async function readAsk(server: Channel, expected: number): Promise<string> {
   const said = await readMessage(server, MAX_LOGIN_BYTES);
   if (said.type === "E") throw new ServerRefused(said.body);
@@ -40,7 +46,7 @@ export async function readAsk(server: Channel, expected: number): Promise<string
   return said.body.toString("latin1", 4);
 }
 
-/** The body of a client's answer to a request. */
+/** Reads the body of the client's PasswordMessage, SASLInitialResponse or SASLResponse. */
 export async function readAnswer(client: Channel): Promise<Buffer> {
   const { type, body } = await readMessage(client, MAX_LOGIN_BYTES);
   if (type !== "p") throw refusal("expected a password response", "08P01");

@@ -1,4 +1,7 @@
-/** SCRAM-SHA-256 (RFC 5802 and 7677) in PostgreSQL's messages: the connector as a server's client, and as a client's server. */
+/**
+ * SCRAM-SHA-256 (RFC 5802 and 7677) in PostgreSQL's messages. The connector acts as the client towards a server, and as
+ * the server towards a client.
+ */
 import { createHash, createHmac, pbkdf2, randomBytes, timingSafeEqual, type X509Certificate } from "node:crypto";
 import { TLSSocket } from "node:tls";
 import { promisify } from "node:util";
@@ -13,15 +16,15 @@ export const SCRAM = "SCRAM-SHA-256";
 const SCRAM_PLUS = "SCRAM-SHA-256-PLUS";
 const BOUND = "p=tls-server-end-point,,";
 const KEY_BYTES = 32;
-/** As in `pg_authid`: iterations, salt, StoredKey and ServerKey. */
+/** A SCRAM secret as `pg_authid` stores it: iterations, salt, StoredKey and ServerKey. */
 const SECRET = /^SCRAM-SHA-256\$([1-9]\d{0,9}):([\w+/=]+)\$([\w+/]{43}=):([\w+/]{43}=)$/;
 /** PostgreSQL's default is 4,096. */
 const MAX_ITERATIONS = 1_000_000;
-/** The identifiers of Ed25519 and Ed448, whose signatures have no hash to bind a channel with. */
+/** The DER-encoded OIDs of Ed25519 and Ed448. Their signatures define no hash for channel binding. */
 const EDWARDS = ["06032b6570", "06032b6571"].map((hex) => Buffer.from(hex, "hex"));
 
 export interface Salting {
-  /** In base64. */
+  /** The salt in base64. */
   salt: string;
   iterations: number;
 }
@@ -31,13 +34,19 @@ export interface ScramKeys {
   server: Buffer;
 }
 
-/** One at a time, so that strangers leave Node's other threads to the agent's files and names. */
+/**
+ * Keys are derived one at a time, so that unauthenticated clients leave the rest of Node's thread pool to the agent's
+ * file I/O and DNS lookups.
+ */
 let deriving: Promise<unknown> = Promise.resolve();
 
-/** All sessions of an account move with one password, and the same salt. */
+/** Derived keys are cached, because all sessions of an account move with the same password and salt. */
 const derived = new WeakMap<Buffer, Salting & { keys: ScramKeys }>();
 
-/** `server` is the one that has named the salt: nothing is computed for a login that has ended meanwhile. Spec: TLS-4 */
+/**
+ * `server` is the connection that sent the salt. Nothing is computed if it has closed while this waited in the queue.
+ * Spec: TLS-4
+ */
 export async function deriveKeys(password: Buffer, { salt, iterations }: Salting, server: Channel): Promise<ScramKeys> {
   const known = (): ScramKeys | null => {
     const last = derived.get(password);
@@ -58,13 +67,16 @@ export async function deriveKeys(password: Buffer, { salt, iterations }: Salting
   return queued;
 }
 
-/** An exchange with a server, which has named its salt and waits for the proof. */
+/** An exchange in which the server has sent its server-first-message and waits for the client's proof. */
 export interface Challenge extends Salting {
-  /** Resolves when the server has accepted the proof, and proved that it knows the password. Null sends a wrong one. */
+  /**
+   * Sends the proof, and resolves when the server has accepted it and proved that it knows the password. Null sends a
+   * wrong proof on purpose.
+   */
   answer: (keys: ScramKeys | null) => Promise<void>;
 }
 
-/** Binds the exchange to the server's certificate where that is offered. Throws `ServerRefused`. */
+/** Starts SCRAM with a server, with channel binding if the server offers it. Throws `ServerRefused`. */
 export async function beginScram(server: Channel, mechanisms: string[]): Promise<Challenge> {
   const { stream } = server.link;
   const mayBind = stream instanceof TLSSocket && mechanisms.includes(SCRAM_PLUS);
@@ -90,23 +102,28 @@ export async function beginScram(server: Channel, mechanisms: string[]): Promise
   return { salt, iterations, answer };
 }
 
-/** Asks a client for SCRAM. libpq refuses an offer of channel binding on a connection without TLS. */
+/**
+ * Sends AuthenticationSASL to a client. Channel binding is offered only over TLS, because libpq refuses the offer
+ * otherwise.
+ */
 export function offerScram(client: Channel): Promise<void> {
   const bound = bindingOf(client.link.certificate) ? `${SCRAM_PLUS}\0` : "";
   return client.write(message("R", int32(ASK.sasl), bound, `${SCRAM}\0\0`));
 }
 
 /**
- * Whether a server that has offered `mechanisms` would take this first answer of a client for an attack. With the flag
- * "y" a client says that it was offered no channel binding. Its proof covers the flag, so that cannot be changed.
+ * Whether a server that offered `mechanisms` would treat this SASLInitialResponse as a downgrade attack. The GS2 flag
+ * "y" says that the client was not offered channel binding. The client's proof covers the flag, so the connector cannot
+ * change it.
  */
 export function deniesOffer(initial: Buffer, mechanisms: string[]): boolean {
   return mechanisms.includes(SCRAM_PLUS) && initial.toString("latin1", SCRAM.length + 5).startsWith("y,");
 }
 
 /**
- * Has a client prove that it knows the password of `keys`. Follows `offerScram`. Resolves with the exchange's last
- * message, which is for the client once the server has agreed; with null if the proof is wrong. Throws `LoginRefused`.
+ * Makes a client prove that it knows the password behind `keys`. Call it after `offerScram`. Resolves with the
+ * AuthenticationSASLFinal to send once the server has accepted the login, or with null if the proof is wrong. Throws
+ * `LoginRefused`.
  */
 export async function challengeClient(client: Channel, salting: Salting, keys: ScramKeys): Promise<Buffer | null> {
   const { proof, signed } = await readProof(client, salting);
@@ -115,9 +132,9 @@ export async function challengeClient(client: Channel, salting: Salting, keys: S
 }
 
 /**
- * PgBouncer sends an account's SCRAM secret in place of a password that it does not know. It can still complete SCRAM,
- * and its proof and the secret together give the keys. Only the server can tell whether they are right: `last` is for
- * the client once it has agreed. Resolves with null if `password` is no secret.
+ * PgBouncer sends an account's SCRAM secret if it does not know the password. It can still complete SCRAM, and its
+ * proof together with the secret yields the keys. Only the server can tell whether they are right, so `finalMessage`
+ * must not be sent before the server accepts them. Resolves with null if `password` is not a SCRAM secret.
  */
 export async function recoverKeys(
   client: Channel,
@@ -141,7 +158,8 @@ async function readProof(client: Channel, salting: Salting): Promise<{ proof: Bu
   const binding = mechanism === SCRAM_PLUS ? offered : null;
   const isWhole = header !== undefined && initial.readUInt32BE(mechanism.length + 1) === text.length;
   if (!isWhole || (mechanism !== SCRAM && !binding)) throw refusal("malformed SCRAM message", "08P01");
-  // With "y" a client says that it could bind, and was not offered that: somebody has removed the offer.
+  // The GS2 flag "y" says that the client supports channel binding but was not offered it. If the connector did offer
+  // it, somebody has removed the offer.
   const headers = binding ? [BOUND] : offered ? ["n,,"] : ["n,,", "y,,"];
   if (!headers.includes(header)) throw refusal("SCRAM channel binding negotiation error");
   const nonce = `${own}${newNonce()}`;
@@ -155,7 +173,7 @@ async function readProof(client: Channel, salting: Salting): Promise<{ proof: Bu
   return { proof: Buffer.from(proof, "base64"), signed: `${first},${challenge},${final}` };
 }
 
-/** The data of `tls-server-end-point` (RFC 5929); null if there are none. */
+/** Returns the channel binding data for `tls-server-end-point` (RFC 5929), or null if the certificate has none. */
 function bindingOf(certificate: X509Certificate | undefined): Buffer | null {
   if (!certificate || EDWARDS.some((identifier) => certificate.raw.includes(identifier))) return null;
   try {

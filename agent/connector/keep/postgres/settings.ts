@@ -1,8 +1,14 @@
-/** Takes a session's settings and roles, gives them to another, and reads them back there. Spec: KEEP-1 */
+/**
+ * Saves a session's settings and roles, restores them in another session, and reads them back there to verify them.
+ * Spec: KEEP-1
+ */
 import { asBytes, asText, type Questions, statement } from "./questions.ts";
 import { nameOf } from "./texts.ts";
 
-/** Settings that decide what a statement does or answers. They must be the same even where they come from the server's configuration. */
+/**
+ * The settings that affect what a statement does or returns. They must match on the next server even if they come from
+ * the server's configuration.
+ */
 const MEANINGS =
   `array_nulls backslash_quote bytea_output check_function_bodies client_encoding DateStyle default_table_access_method
   default_tablespace default_text_search_config default_transaction_deferrable default_transaction_isolation
@@ -13,8 +19,9 @@ const OF_SESSION = ["session", "client", "user", "database", "database user", "g
 
 const listOf = (words: string[]): string => words.map((word) => `'${word}'`).join();
 /**
- * Rows of a name, a value, a source, a context, and the default of a real number that the session has set. `$1` has the names of custom settings, with
- * spaces between them. `pg_backend_pid()` keeps the query from a parallel worker, which lacks the custom settings that were reset.
+ * Returns each setting's name, value, source and context, and its default if it is a real number that the session has
+ * set. `$1` lists the names of custom settings, separated by spaces. `pg_backend_pid()` keeps the query out of parallel
+ * workers, which lack custom settings that were reset.
  */
 const SETTINGS_SQL = `
   SELECT ${asBytes("name")}, ${asBytes("pg_catalog.current_setting(name)")}, source, context,
@@ -32,31 +39,39 @@ const ASK_ROLES = statement(
 );
 const [NO_ROLE, RESET_ALL] = [statement("SET ROLE NONE"), statement("RESET ALL")];
 const SET_SQL = `SELECT pg_catalog.set_config(${asText("$1")}, ${asText("$2")}, false) IS NULL`;
-/** It makes a custom setting exist. */
+/** Resetting a custom setting also creates it. */
 const RESET_SQL = `SELECT pg_catalog.set_config(${asText("$1")}, NULL, false) IS NULL`;
 const SET_IF_ABSENT_SQL = `${SET_SQL} WHERE pg_catalog.current_setting(${asText("$1")}, true) IS NULL`;
 
-/** What a session has at one moment, by names in lower case. */
+/** A session's settings at one moment, by lower-case name. */
 interface View {
   values: Map<string, string>;
-  /** The names of those that it has set itself. Of a custom one that cannot be told. */
+  /**
+   * The settings that the session has set itself. All custom settings are included, because their source is unknown.
+   */
   own: Set<string>;
-  /** Settings of loaded libraries that are as the server has them. Another process may not have loaded these yet. */
+  /**
+   * The settings of loaded libraries that the session has not changed. Another backend may not have loaded those
+   * libraries yet.
+   */
   ofLibraries: Map<string, string>;
-  /** Those of them that the session may read, and could set. */
+  /** The library settings that the session may read by name, and is allowed to set. */
   named: Set<string>;
-  /** The real numbers that it has given to settings of libraries. The server shows six digits of each. */
+  /** The real numbers that the session has assigned to library settings. The server shows only six digits of each. */
   rounded: { shown: number; isDefault: boolean }[];
 }
 
 export interface Settings {
   names: string[];
   present: View;
-  /** What `DISCARD ALL` would leave: the defaults as they were at the login. */
+  /** The state that `DISCARD ALL` would leave: the defaults as they were at the login. */
   initial: View;
 }
 
-/** The session is of no use afterwards: it is reset. The user of the login sees settings that a role may not. */
+/**
+ * Reads the settings and roles. This resets them, so the session cannot be used afterwards. The settings are read as
+ * the login user, who may see some that the current role cannot.
+ */
 export async function takeSettings(questions: Questions, names: Iterable<string>): Promise<Settings> {
   const ask = statement(SETTINGS_SQL, [...names].join(" "));
   const [roles, , user, , , present, , initial, initialUser, , initialRoles] = await questions.results(
@@ -77,7 +92,7 @@ export async function takeSettings(questions: Questions, names: Iterable<string>
   return { ...views, names: [...new Set([...names, ...dotted])] };
 }
 
-/** `user` is the answer to `ASK_ROLES` without a role. */
+/** `user` is the result of `ROLES_QUERY` with no role set. */
 function viewOf(rows: string[][] = [], [roles = []]: string[][] = [], [user = []]: string[][] = []): View {
   const values = new Map(ROLES.map((name, index) => [name, roles[index] ?? ""]));
   values.set("is_superuser of the session's user", user.at(-1) ?? "");
@@ -98,7 +113,7 @@ function viewOf(rows: string[][] = [], [roles = []]: string[][] = [], [user = []
   return view;
 }
 
-/** Rejects unless the new session then has the same, and would have the same after a `RESET`. */
+/** Rejects unless the new session ends up with the same settings, and would also have the same ones after a `RESET`. */
 export async function giveSettings(questions: Questions, { names, present, initial }: Settings): Promise<void> {
   const ask = statement(SETTINGS_SQL, names.join(" "));
   const set = (name: string): Buffer => statement(SET_SQL, name, present.values.get(name) ?? "");
@@ -113,13 +128,13 @@ export async function giveSettings(questions: Questions, { names, present, initi
     ...[...present.own].map((name) => (isDefault(name) ? statement(RESET_SQL, name) : set(name))),
     ...[...present.named].map((name) => statement(SET_IF_ABSENT_SQL, name, present.ofLibraries.get(name) ?? "")),
     ask,
-    // A role may lack the right to set what the session's user has set.
+    // The roles are set last, because a role may lack the privilege to set what the session's user has set.
     set("session_authorization"),
     ASK_ROLES,
     set("role"),
     ASK_ROLES,
   );
-  // A custom setting that was set once is empty after a reset.
+  // A custom setting that was once set is empty after a reset, so a missing setting counts as empty here.
   const changed = differenceOf(initial, viewOf(results[3], results[0], results[4]), "");
   if (changed !== undefined)
     throw new Error(
@@ -129,7 +144,9 @@ export async function giveSettings(questions: Questions, { names, present, initi
   if (wrong !== undefined) throw new Error(`${wrong} has another value after it was restored`);
 }
 
-/** The name of a setting in which they differ. */
+/**
+ * Returns the name of a setting in which the two snapshots differ. `absent` is the value assumed for a missing setting.
+ */
 function differenceOf(saved: View, now: View, absent: string | undefined): string | undefined {
   return [...saved.values.keys(), ...now.values.keys()].find(
     (name) =>

@@ -1,4 +1,7 @@
-/** Leads a session's calls of `pg_cancel_backend` and `pg_terminate_backend` to the sessions that they mean. Spec: SIGNAL-1 */
+/**
+ * Translates the process ids in a session's calls of `pg_cancel_backend` and `pg_terminate_backend`, so that they reach
+ * the intended session after a move. Spec: SIGNAL-1
+ */
 import { type Landing, landLater } from "../cancels.ts";
 import { ambiguous, type Seat, type SessionIds } from "../session-ids.ts";
 import { HEADER_BYTES, message, textAt } from "./messages.ts";
@@ -13,16 +16,19 @@ const COMMENT_OR_STRING = String.raw`--[^\n]*|/\*[^]*?(?:\*/|$)|\be'(?:[^'\\]|\\
 const NOT_CODE = new RegExp(String.raw`${COMMENT_OR_STRING}|(?<![\w$])\$([a-z_]\w{0,62})?\$[^]*?(?:\$\1\$|$)`, "gi");
 const NOT_CODE_OF_DO = new RegExp(COMMENT_OR_STRING, "gi");
 
-/** The text with spaces for its comments and strings. The body of a DO is code. */
+/** Replaces comments and strings with spaces. The body of a DO is kept, because it is executed. */
 function codeOf(text: string): string {
   const blank = (found: string): string => (found.startsWith('"') ? found : " ".repeat(found.length));
   const code = text.replaceAll(NOT_CODE, blank);
-  // What is stored runs later, when its number may mean another session.
+  // Ignore calls in CREATE and PREPARE. They run later, when the id may mean another session.
   if (/^\s*(?:create|prepare)\b[^;]*;?\s*$/i.test(code.trim())) return "";
   return /^\s*do\b/i.test(code) ? text.replaceAll(NOT_CODE_OF_DO, blank) : code;
 }
 
-/** The value of a Bind's parameter, if it is a number. `at` is where the formats begin. */
+/**
+ * Returns the value of a Bind's parameter `number` if it is an integer, or else null. `at` is the offset of the count
+ * of format codes.
+ */
 function parameterIn(bind: Buffer, at: number, number: number): number | null {
   if (at + 2 > bind.length || number < 1) return null;
   const formats = bind.readUInt16BE(at);
@@ -37,7 +43,10 @@ function parameterIn(bind: Buffer, at: number, number: number): number | null {
   return /^\+?\d{1,10}$/.test(text) ? Number(text) : null;
 }
 
-/** An argument that is `id`, or fails with `text`. Only the server knows all its sessions, so it looks for one with the named id. */
+/**
+ * Builds an SQL expression that evaluates to `id`. It fails with `text` if `id` is null, or if the server has a backend
+ * with the `named` id. Only the server knows all its backends, so the check runs there.
+ */
 function checked(named: string, id: number | null, text: string): string {
   const fails = `pg_catalog.count(*) ${id === null ? ">=" : ">"} 0`;
   const value = `CASE WHEN ${fails} THEN '${text}' ELSE '${id ?? 0}' END`;
@@ -46,18 +55,18 @@ function checked(named: string, id: number | null, text: string): string {
 
 interface Statement {
   text: string;
-  /** The rest of its Parse. */
+  /** The rest of the Parse message, which holds the parameter types. */
   types: Buffer;
-  /** Whether the server has another text under its name. */
+  /** Whether the server has a rewritten text under this statement's name. */
   isChanged: boolean;
 }
 
 export class Signals {
   readonly #ids: SessionIds;
   readonly #seat: Seat;
-  /** Those that may call one of the functions, by name. */
+  /** The prepared statements that may call one of the two functions, by name. */
   readonly #statements = new Map<string, Statement>();
-  /** The session's cancels that the server has not answered yet. */
+  /** The cancels sent by this session that the server has not answered yet. */
   #landings: { batch: number; land: Landing }[] = [];
 
   constructor(ids: SessionIds, seat: Seat) {
@@ -73,7 +82,10 @@ export class Signals {
     return this.#landings.length > 0;
   }
 
-  /** What takes the place of a Query that names one of the functions. `batch` counts the ReadyForQuery before its own. */
+  /**
+   * Returns the replacement for a Query message that names one of the functions, if it needs one. `batch` is the number
+   * of ReadyForQuery messages that precede its own.
+   */
   query(whole: Buffer, batch: number): Buffer | undefined {
     const text = textAt(whole, HEADER_BYTES);
     const led = this.#lead(text, batch, () => null);
@@ -95,25 +107,29 @@ export class Signals {
     this.#statements.set(name, { text, types, isChanged: false });
   }
 
-  /** The client has closed the statement, or put one in its place that was not read. */
+  /** Called when the client has closed the statement, or replaced it with one that was not inspected. */
   forget(name: string): void {
     this.#statements.delete(name);
   }
 
-  /** A number means what it does when the statement runs. Returns a Close and a Parse that must go before this Bind, if any. */
+  /**
+   * Ids are translated at each Bind, because their meaning may have changed since the Parse. Returns a Close and a
+   * Parse to send before the Bind, if the statement must be rewritten.
+   */
   bind(whole: Buffer, batch: number): Buffer | undefined {
     const nameAt = HEADER_BYTES + textAt(whole, HEADER_BYTES).length + 1;
     const name = textAt(whole, nameAt);
     const statement = this.#statements.get(name);
     if (!statement) return undefined;
     const led = this.#lead(statement.text, batch, (number) => parameterIn(whole, nameAt + name.length + 1, number));
-    // It stays so: the server skips these messages after an error.
+    // The flag is never cleared, because after an error the server skips the messages that would restore the original
+    // text.
     statement.isChanged ||= led !== statement.text;
     if (!statement.isChanged) return undefined;
     return Buffer.concat([message("C", `S${name}\0`), message("P", `${name}\0${led}\0`, statement.types)]);
   }
 
-  /** `wasDenied`: it has failed for lack of a privilege. */
+  /** Completes the cancels up to this batch. `wasDenied` means that the batch failed with insufficient_privilege. */
   answered(batch: number, wasDenied: boolean): void {
     const over = this.#landings.filter((each) => each.batch <= batch);
     this.#landings = this.#landings.slice(over.length);
@@ -144,12 +160,12 @@ export class Signals {
         }
         if (id === null) continue;
       }
-      // A session that is terminated says nothing more.
+      // Only cancels are tracked. A terminated session sends no further response.
       if (kind.toLowerCase() === "cancel") cancelled.add(id);
     }
     for (const id of cancelled) {
       const land = this.#ids.cancel(id, this.#seat);
-      // An expression may have reached other sessions before the one that was denied.
+      // An expression may have cancelled other sessions before it was denied, so it never counts as failed.
       this.#landings.push({ batch, land: id === null ? () => land() : land });
     }
     return led + text.slice(from);

@@ -1,4 +1,4 @@
-/** The beginning of a connection to PostgreSQL: the requests for encryption on both sides, and the startup packet. */
+/** Handles the start of a PostgreSQL connection on both sides: SSLRequest, GSSENCRequest and the StartupMessage. */
 import { TLSSocket } from "node:tls";
 import { readFirstPacket } from "../../first-packet.ts";
 import { readFirstAnswer } from "../../protocol/wire-protocol.ts";
@@ -27,24 +27,24 @@ interface Ends {
 }
 
 export interface Manner {
-  /** `server_tls` is `prefer`, and the server's rules have rejected this client with TLS. */
+  /** Connect without TLS, because `server_tls` is `prefer` and `pg_hba.conf` has rejected this client with TLS. */
   isPlain: boolean;
-  /** The connection is for trying a line of the file. */
+  /** The connection only tests a password from `password_file`. */
   isTrial: boolean;
 }
 
-/** Servers that have said that they have no TLS. Each takes the request once. */
+/** The server connections that have declined TLS. A server accepts only one SSLRequest per connection. */
 const declined = new WeakSet<Channel>();
 
-/** One for each connector. */
+/** Each connector has one instance. */
 export class Startups {
-  /** Whether the server that was asked last has TLS. */
+  /** Whether the server that was last sent an SSLRequest supports TLS. */
   #hasTls = false;
 
   /**
-   * Where TLS ends in the connector: answers a client's requests for encryption, until its startup packet or its request to cancel has
-   * come, which stays to be read. A client is not offered TLS that would end at a server without it. So where that is in doubt and
-   * `server` is null, the request stays to be read. Spec: TLS-2
+   * Used when the connector terminates TLS. Answers the client's SSLRequest and GSSENCRequest until its StartupMessage
+   * or CancelRequest arrives, which is left unread. A client is not offered TLS that would end at a server without TLS.
+   * If that is not known yet and `server` is null, the SSLRequest is left unread. Spec: TLS-2
    */
   async receive(client: Channel, server: Channel | null): Promise<void> {
     for (let requests = 0; ; requests += 1) {
@@ -75,8 +75,8 @@ export class Startups {
   }
 
   /**
-   * Reads a client's startup packet, sends it as `server_tls` says, and waits for the server's answer. Resolves with null if the client
-   * itself encrypts to the server. Spec: DOOR-4, TLS-1
+   * Reads the client's StartupMessage, sends it to the server according to `server_tls`, and waits for the response.
+   * Resolves with null if the client negotiates encryption with the server itself. Spec: DOOR-4, TLS-1
    */
   async pass({ client, server }: Ends, { isPlain, isTrial }: Manner): Promise<Startup | null> {
     if (client.endsTls) await this.receive(client, server);
@@ -92,7 +92,10 @@ export class Startups {
     return startupIn(packet);
   }
 
-  /** Does nothing a second time. Throws unless the connection is then as `server_tls` says. */
+  /**
+   * Negotiates TLS with the server; a second call sends nothing. Throws unless the connection then satisfies
+   * `server_tls`.
+   */
   async negotiateTls(server: Channel): Promise<void> {
     if (server.isEncrypted || !server.wantsTls) return;
     if (!declined.has(server)) {
@@ -108,7 +111,7 @@ export class Startups {
   }
 }
 
-/** Waits for a client's whole packet, or for the beginning of its handshake. */
+/** Waits for a complete packet from the client, or for the start of a TLS handshake, without consuming it. */
 async function peekPacket(client: Channel): Promise<{ kind: string; length: number }> {
   const head = await client.peek(HEAD_BYTES);
   const { kind } = readFirstPacket(head);
@@ -118,12 +121,14 @@ async function peekPacket(client: Channel): Promise<{ kind: string; length: numb
   return { kind: readFirstPacket(await client.peek(length)).kind, length };
 }
 
-/** What the connector cannot read, it cannot encrypt. */
+/** A packet that the connector cannot parse is refused, because it could not apply `server_tls` to that connection. */
 function unsupported(): Error {
   return refusal("invalid startup packet: the connector supports protocol 3 of PostgreSQL", "08P01");
 }
 
-/** As in PostgreSQL, the client must name the protocol: so no client of another one can be led here. */
+/**
+ * Like PostgreSQL, this requires ALPN for direct TLS, so that a client of another protocol cannot be redirected here.
+ */
 async function acceptDirectTls(client: Channel): Promise<void> {
   await client.acceptTls(ALPN);
   const { stream } = client.link;
@@ -131,7 +136,7 @@ async function acceptDirectTls(client: Channel): Promise<void> {
     throw refusal("a direct TLS connection needs the ALPN protocol postgresql", "08P01");
 }
 
-/** Passes a client's requests for encryption to the server. Resolves with whether that has agreed to one. */
+/** Forwards the client's SSLRequest and GSSENCRequest to the server. Resolves with whether the server accepted one. */
 async function relayRequests({ client, server }: Ends): Promise<boolean> {
   for (;;) {
     const { kind, length } = await peekPacket(client);
@@ -139,14 +144,17 @@ async function relayRequests({ client, server }: Ends): Promise<boolean> {
     const packet = await client.read(length);
     const answer = await untilAnswered({ client, server }, packet, () => server.write(packet));
     if (answer === (kind === "ssl-request" ? "S" : "G")) return true;
-    // Some clients take any other answer for a no, and would continue in the clear.
+    // Some clients treat any other response as a refusal, and would continue unencrypted.
     if (answer !== "N") throw new Error("the server did not answer the request for encryption");
     await client.write(await server.read(1));
     if (kind === "ssl-request") declined.add(server);
   }
 }
 
-/** Only what the server's rules look at. The client has not proved itself, and its settings could load a library, for example. */
+/**
+ * Builds a StartupMessage with only the parameters that `pg_hba.conf` looks at. The client has not authenticated, and
+ * its other settings could, for example, load a library.
+ */
 function forTrial(packet: Buffer): Buffer {
   const pairs = packet.toString("latin1", HEAD_BYTES).match(/[^\0]*\0[^\0]*\0/g) ?? [];
   const kept = pairs.filter((pair) => /^(?:user|database|replication)\0/.test(pair));
@@ -162,7 +170,10 @@ function startupIn(packet: Buffer): Startup {
   return { packet, user, database: values.get("database") || user, isReplication };
 }
 
-/** Resolves with the first byte of the answer, which stays to be read. Without one, `packet` is left for the next server. */
+/**
+ * Calls `send`, and resolves with the first byte of the response without consuming it. On failure, `packet` is put back
+ * into the client's channel for the next server.
+ */
 async function untilAnswered({ client, server }: Ends, packet: Buffer, send: () => Promise<void>): Promise<string> {
   try {
     await send();

@@ -1,4 +1,6 @@
-/** Asks an idle session of PostgreSQL for its state, and gives that to another. Spec: KEEP-1, KEEP-3 */
+/**
+ * Reads the state of an idle PostgreSQL session, and restores it in a session on another server. Spec: KEEP-1, KEEP-3
+ */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Channel } from "../channel.ts";
 import type { Activity } from "./activity.ts";
@@ -16,7 +18,7 @@ export interface SessionState {
   statements: Statements;
 }
 
-/** Rows of reasons. */
+/** Returns a `CutReason` in a row for each thing that the session holds and that cannot move. */
 const ASK_HOLDINGS = statement(`
   SELECT 'temporary-objects'::pg_catalog.text WHERE pg_catalog.pg_my_temp_schema() <> 0 AND EXISTS (
     SELECT FROM pg_catalog.pg_depend
@@ -26,25 +28,32 @@ const ASK_HOLDINGS = statement(`
   UNION ALL SELECT 'cursors' FROM pg_catalog.pg_cursor() WHERE is_holdable
   UNION ALL SELECT 'listen' FROM pg_catalog.pg_listening_channels()`);
 
-/** One for each connector. */
+/** Each connector has one instance. */
 export class States {
-  /** See `Traces`. */
+  /** The custom settings that any session has named recently. See `SessionTraces`. */
   readonly commonNames = new Set<string>();
   readonly #declared: string[];
   readonly #catalogs = new Catalogs();
 
-  /** `declared`: the names in `keep_settings`. With any, they are taken for all that are computed. */
+  /**
+   * `declared` holds the names in `keep_settings`. If there are any, they are assumed to cover every setting whose name
+   * is computed.
+   */
   constructor(declared: readonly string[]) {
     this.#declared = declared.flatMap((name) => nameOf(Buffer.from(name).toString("latin1")) ?? []);
   }
 
-  /** Why the session cannot move, by its own statements; with `catalog`, also by what these may have run. */
+  /**
+   * Returns why the session cannot move, judging by its own statements. With `catalog`, it also considers the objects
+   * that those may have run.
+   */
   obstacleOf(traces: Traces, catalog?: Catalog): CutReason | null {
     const { isTooLarge, wordsAtChange } = traces;
     const has = (sign: Sign): boolean => shows(sign, traces, catalog);
     if (isTooLarge) return "too-large";
     if (has("hidden") || (wordsAtChange && catalog?.reaches(wordsAtChange, "dates"))) return "hidden-state";
-    // A local setting leaves only an empty text in place of NULL, and that is restored for each name that is known to be read.
+    // A transaction-local setting leaves only an empty string instead of NULL, and that is restored for every name that
+    // is known to be read.
     const mayLose = has("set-unknown") || (has("set-local-unknown") && has("peek-unknown"));
     return mayLose && this.#declared.length === 0 ? "unknown-settings" : null;
   }
@@ -53,7 +62,10 @@ export class States {
     await this.#catalogs.get(database, new Questions(server), performance.now());
   }
 
-  /** The state, after which the session is of no more use; or why it stays. `unasked` is what the server has sent for the client. */
+  /**
+   * Returns the session's state, after which the session cannot be used, or the reason why it must stay.
+   * `asyncMessages` holds what the server has sent for the client in the meantime.
+   */
   async take(
     server: Channel,
     { database, activity }: { database: string; activity: Activity },
@@ -75,7 +87,8 @@ export class States {
     const held = holdings?.[0]?.[0] as CutReason | undefined;
     if (held) return stays(held);
     const catalog = await this.#catalogs.get(database, questions, activity.idleSinceMs);
-    // An idle session learns of a reloaded configuration only now.
+    // An idle session learns of a reloaded configuration only at its next query, so ParameterStatus messages may just
+    // have arrived.
     hear();
     const obstacle = this.obstacleOf(traces, catalog);
     if (obstacle) return stays(obstacle);
@@ -90,7 +103,10 @@ export class States {
     return { state: { settings, statements }, unasked };
   }
 
-  /** Rejects unless the new session is then the same. Returns the bodies of the ParameterStatus messages that the server has sent. */
+  /**
+   * Rejects unless the new session ends up with the same state. Returns the bodies of the ParameterStatus messages that
+   * the server has sent.
+   */
   async give(server: Channel, { settings, statements }: SessionState, activity: Activity): Promise<Buffer[]> {
     const questions = new Questions(server);
     await giveSettings(questions, settings);

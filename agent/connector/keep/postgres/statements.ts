@@ -1,4 +1,6 @@
-/** Prepares a session's statements again on another server, if they mean the same there. Spec: KEEP-1, KEEP-3 */
+/**
+ * Prepares a session's statements again on another server, provided that they mean the same there. Spec: KEEP-1, KEEP-3
+ */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Unnamed } from "./activity.ts";
 import { failureIn } from "./login.ts";
@@ -16,19 +18,21 @@ export const ASK_STATEMENTS = statement(`
 interface Statement {
   name: string;
   text: string;
-  /** Of its parameters. */
+  /** The type OIDs of the parameters. */
   types: number[];
-  /** By SQL's PREPARE, not by a Parse. */
+  /** Whether it was created by the SQL command PREPARE instead of a Parse message. */
   isFromSql: boolean;
-  /** Of its parameters and its result, as the server gives it. */
+  /** The bodies of its ParameterDescription and RowDescription. */
   description: string;
-  /** Only of a statement with a name that several objects have. */
+  /** The EXPLAIN output. It is set only if the statement uses a name that several objects have. */
   plan: string | null;
 }
 
 export interface Statements {
   named: Statement[];
-  /** Those whose tables have other columns by now, and the views that make them so again. */
+  /**
+   * The statements whose tables now have other columns, and the views that recreate this condition on the next server.
+   */
   outdated?: { statements: Statement[]; views: string[] };
   unnamed: { parse: Buffer; description: string } | null;
 }
@@ -36,16 +40,24 @@ export interface Statements {
 export interface Past {
   traces: Traces;
   unnamed: Unnamed | null;
-  /** Whether the session may have changed a setting by which literals are read, for a part of a request. */
+  /**
+   * Whether the session may have changed a setting that affects the parsing of literals for only a part of a request.
+   */
   setsParsing: boolean;
 }
 
-/** The server keeps the whole text in which PREPARE stood. */
+/**
+ * The server keeps the whole query string that contained the PREPARE, so it is safe to run again only if it has no
+ * other statement.
+ */
 const IS_ONE_PREPARE = /^\s*prepare\s(?!\s*transaction\s)[^;]*[;\s]*$/i;
-/** What the server answers if a statement cannot be parsed again, or would give other columns. */
+/** The SQLSTATE classes of a statement that can no longer be parsed, or would return other columns. */
 const IS_INVALID = /^(?:0A|22|26|3[4F]|42)/;
 
-/** `rows` are those of `ASK_STATEMENTS`. */
+/**
+ * Returns the statements to prepare on the next server, or the reason why they cannot move. `rows` is the result of
+ * `STATEMENTS_QUERY`.
+ */
 export async function checkStatements(
   questions: Questions,
   rows: string[][],
@@ -88,7 +100,8 @@ export async function checkStatements(
   const isRecoded = past.unnamed.changes !== past.traces.changes && /[\u0080-\u00ff]/.test(lastText);
   if (!isRecoded && !isAmbiguous(lastText) && !readsOtherwise(lastText, past.unnamed, past))
     return { named, outdated, unnamed: { parse: past.unnamed.parse, description: last.description } };
-  // Most sessions have one left over that they will never use again. If one does, it gets an error.
+  // Most sessions have a leftover unnamed statement that they never use again, so one that has run is dropped. A
+  // session that does use it gets an error.
   return past.unnamed.hasRun ? { named, outdated, unnamed: null } : "stale-statements";
 }
 
@@ -112,8 +125,8 @@ function describe(name: string): Buffer {
 }
 
 /**
- * Those of the names `$1` that several visible objects have. A statement keeps the one that it found at first, also if another has been
- * made since that would be found now. Each table and view has a type of its name.
+ * Returns the names in `$1` that several visible objects have. A prepared statement keeps the object that it found
+ * first, even if a newer one would be found now. Tables and views are covered by their row types in `pg_type`.
  */
 const AMBIGUOUS_SQL = `
   SELECT name::pg_catalog.text FROM pg_catalog.unnest(pg_catalog.string_to_array($1, pg_catalog.chr(10))::pg_catalog.name[]) name, LATERAL (
@@ -130,11 +143,11 @@ function identifiersIn(text: string, { traces }: Past): string[] {
   const plain = text.match(/[a-z_\u0080-\u00ff][\w$\u0080-\u00ff]*/gi) ?? [];
   const folded = plain.map((word) => word.replaceAll(/[A-Z]+/g, (letters) => letters.toLowerCase()));
   const quoted = [...text.matchAll(/"([^"\n]{1,63})"/g)].map(([, name = ""]) => name);
-  // In some encodings a part of a character looks like ASCII.
+  // In some encodings, a byte of a multibyte character looks like ASCII, so non-ASCII words count only in UTF8.
   return [...folded, ...quoted].filter((word) => traces.isUnicode || !/[\u0080-\u00ff]/.test(word));
 }
 
-/** The plan names the objects with their schemas. Nothing is executed. */
+/** Builds an EXPLAIN VERBOSE, whose output names each object with its schema. The statement is not executed. */
 function explain({ name, types }: Statement): Buffer[] {
   const values = types.length === 0 ? "" : `(${types.map(() => "NULL").join()})`;
   return [
@@ -148,7 +161,7 @@ function planIn(answer: Answer | undefined): string {
   return answer?.rows.join("\n") ?? "";
 }
 
-/** Nothing of the client's is executed. Returns whether the unnamed statement is there again. */
+/** Prepares the statements without executing any. Returns whether the unnamed statement was restored. */
 export async function prepareAgain(questions: Questions, { named, outdated, unnamed }: Statements): Promise<boolean> {
   if (outdated && outdated.statements.length > 0) {
     const requests = outdated.statements.map((each) => ({ prepare: prepare(each), describe: describe(each.name) }));

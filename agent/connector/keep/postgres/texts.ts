@@ -1,26 +1,36 @@
 /**
- * What a text of SQL tells about state that the server cannot be asked for. Nothing is parsed: a pattern is found in strings and comments
- * too, because these may be run. Every repetition is bounded, so the time is linear. Texts are bytes (latin1).
+ * Finds in SQL text the signs of session state that cannot be queried from the server. Nothing is parsed: patterns also
+ * match in strings and comments, because those may be executed. Every repetition is bounded, so the time is linear.
+ * Texts are bytes, decoded as latin1.
  */
 
-/** `peek` is `current_setting(name, true)`: of all ways to read a setting, the only one that does not fail if it is lost. */
+/**
+ * `peek` is `current_setting(name, true)`. It is the only way to read a setting that does not fail if the setting was
+ * lost.
+ */
 export type Use = "set" | "set-local" | "read" | "peek";
 
 export interface Mention {
   use: Use;
-  /** In lower case. A number is that of the parameter which holds the name. Null if the name is computed. */
+  /**
+   * The setting's name in lower case, or the number of the parameter that holds the name, or null if the name is
+   * computed.
+   */
   name: string | number | null;
 }
 
-/** What running a text may do to a session. */
+/** What running an SQL text may do to a session. */
 export type Sign =
   | `${Use}-unknown`
-  /** It leaves state that no query shows. */
+  /** The text leaves state that no query can read. */
   | "hidden"
-  /** It changes a setting by which literals are read. */
+  /** The text changes a setting that affects the parsing of literals. */
   | "set-parsing";
 
-/** The server reports each change of these, unless it is undone before the next ReadyForQuery. */
+/**
+ * The server sends a ParameterStatus for each change of these settings, unless the change is undone before the next
+ * ReadyForQuery.
+ */
 export const REPORTED_PARSING = ["datestyle", "timezone", "intervalstyle", "standard_conforming_strings"];
 const PARSING = [...REPORTED_PARSING, "lc_monetary"];
 
@@ -31,7 +41,7 @@ const NAME = String.raw`[\w$.\u0080-\u00ff-]{1,255}`;
 const IS_NAME = new RegExp(`^${NAME}$`);
 const DOTTED = String.raw`${PART}(?:\s?\.\s?${PART}){1,8}`;
 const NOTABLE = String.raw`"?(?:seed(?="?\s{0,20}(?:=|to\b))|time\s{1,20}zone|${PARSING.join("|")})\b`;
-/** The name is continued by `||` or `format()`, or has escapes. */
+/** Matches a name that is continued by `||` or `format()`, or that has Unicode escapes. */
 const UNFINISHED = String.raw`[\w."]{0,255}(?:%|(?:'{1,4}|\$\w{0,63}\$)\s{0,200}(?:\|\||,))|u&"`;
 const MENTIONS = new RegExp(
   String.raw`\b(?:(set|reset|show)\b${GAP}(?:(session|local)\b${GAP})?(?:(${UNFINISHED})|("[\w$-]{1,63}\.${NAME}"|${DOTTED})|(${NOTABLE}))|(set_config|current_setting)"?${GAP}\()`,
@@ -44,7 +54,10 @@ const FIRST_ARGUMENT = new RegExp(
 const MAX_CALL_BYTES = 4_096;
 const MAX_CALLS = 256;
 
-/** The settings that a text names: all that have a dot, and the few others that matter. The session is asked which are real. */
+/**
+ * Lists the settings that a text names: all names with a dot, and the few others that matter. The session is later
+ * queried to see which of them exist.
+ */
 export function mentionsIn(text: string): Mention[] {
   const mentions: Mention[] = [];
   let calls = 0;
@@ -66,10 +79,13 @@ export function mentionsIn(text: string): Mention[] {
   return mentions;
 }
 
-/** A string that is run, or kept in a variable, begins here. */
+/** Matches the opening of a string that is executed or assigned to a variable. */
 const BEGINS_DYNAMIC_SQL = /(?:\bexecute|:=|\b(?:format|concat)\s?\()[\s(]*(?:e?'+|\$\w*\$)\s*$/i;
 
-/** `at` is behind the parenthesis. Unless the call `isRead` to its end, the worse is assumed. */
+/**
+ * Analyzes a call of `set_config` or `current_setting`. `at` is the offset after the opening parenthesis. Unless the
+ * call is read to its end (`isRead`), the worse case is assumed.
+ */
 function callAt(text: string, at: number, { isSet, isRead }: { isSet: boolean; isRead: boolean }): Mention {
   FIRST_ARGUMENT.lastIndex = at;
   const found = FIRST_ARGUMENT.exec(text);
@@ -81,13 +97,13 @@ function callAt(text: string, at: number, { isSet, isRead }: { isSet: boolean; i
   return { use: given && /^\s*false\s*$/i.test(given[1] ?? "false") ? "read" : "peek", name };
 }
 
-/** Not so `('app.') || key`. */
+/** Whether the match covers the whole first argument, which is not the case in `('app.') || key`. */
 function endsArgument(text: string): boolean {
   const depth = text.split("(").length - text.split(")").length;
   return depth < 0 || (depth === 0 && text.endsWith(","));
 }
 
-/** Null if the call does not end in this text. */
+/** Splits the arguments of a call. Returns null if the call does not end in this text. */
 function argumentsIn(text: string): string[] | null {
   const found: string[] = [];
   let [depth, from] = [0, 0];
@@ -102,12 +118,14 @@ function argumentsIn(text: string): string[] | null {
   return null;
 }
 
-/** As the server compares names. Null if no setting can be called so. */
+/**
+ * Folds a setting's name to lower case, as the server does to compare names. Returns null if it is not a valid name.
+ */
 export function nameOf(text: string): string | null {
   return IS_NAME.test(text) ? text.replaceAll(/[A-Z]/g, (letter) => letter.toLowerCase()) : null;
 }
 
-/** Strings that look like names of custom settings. A computed name is often one of them. */
+/** Lists the strings that look like names of custom settings. A computed name is often one of them. */
 export function quotedNamesIn(text: string): string[] {
   return (text.match(/(?<=')[a-z_][\w$]{0,63}(?:\.[\w$]{1,63}){1,8}(?=')/gi) ?? []).map((name) => name.toLowerCase());
 }
@@ -118,12 +136,12 @@ export function signOf({ use, name }: Mention): Sign | null {
   return name === "seed" ? "hidden" : PARSING.includes(name) ? "set-parsing" : null;
 }
 
-/** The numbers in a text that sets a library's setting. */
+/** Lists the numbers in a text. It is used on texts that set a library's setting. */
 export function numbersIn(text: string): number[] {
   return (text.match(/(?<![\w$.])\.?\d[\d.]{0,64}(?:e[+-]?\d{1,3})?/gi) ?? []).map(Number);
 }
 
-/** Functions that leave something in the server's process. */
+/** The functions that leave state in the backend process. */
 export const HIDING_FUNCTIONS = [
   "setseed",
   "dblink_connect(?:_u)?",
@@ -139,16 +157,22 @@ const HIDES = new RegExp(
   "i",
 );
 
-/** Whether it calls one of these functions, loads a library, or has code for an interpreter, which has global variables. */
+/**
+ * Whether the text calls one of `STATEFUL_FUNCTIONS`, loads a library, or has code for an interpreter that has global
+ * variables.
+ */
 export function hidesState(text: string): boolean {
   return HIDES.test(text);
 }
 
-/** What is dropped; or what is kept: a quoted name, or all from where it is not plain what is data. */
+/**
+ * Matches the strings and comments to remove. Group 1 is kept: a quoted identifier, or the whole rest of the text from
+ * the point where data can no longer be told from code.
+ */
 const DATA =
   /\be'[^'\\]*(?:(?:\\[^]|'')[^'\\]*)*'|'[^']*'|--[^\n\r]*|\/\*[^*/]*\*\/|("[^"]*"|(?:["']|\be'|\/\*|\$[^\s$]{0,63}\$|\b(?:do(?!\s+(?:update|nothing)\b)|function|procedure)\b)[^]*)/gi;
 
-/** The text without its comments and strings, as far as these are certainly not run. `standard_conforming_strings` must be on. */
+/** Removes the comments and strings that are certainly not executed. `standard_conforming_strings` must be on. */
 export function codeIn(text: string): string {
   return text.replace(DATA, "$1 ");
 }
@@ -157,9 +181,9 @@ const MOMENT = String.raw`(?:now|today|tomorrow|yesterday)\b`;
 const CHANGES_UNSEEN = new RegExp(
   [
     String.raw`(?:'|\$[a-z_]{0,63}\$)[^'a-z]{0,30}${MOMENT}[^'(]{0,30}['$]`,
-    // By transform_null_equals, unless it is an assignment.
+    // A comparison with NULL depends on `transform_null_equals`. Assignments are excluded.
     String.raw`=(?<![<>!:]=|(?:\bset|,)\s{0,200}[a-z_"][\w."]{0,130}\s{0,20}=)[\s(]{0,20}null\b|\bnull[\s)]{0,20}=`,
-    // By array_nulls, timezone_abbreviations and lc_monetary.
+    // These literals depend on `array_nulls`, `timezone_abbreviations` and `lc_monetary`.
     String.raw`\{[^{}':]{0,1000}\bnull\b`,
     String.raw`\d:\d\d(?::[\d.]{1,10})?\s?(?![ap]m|utc|gmt)[a-z]{2,5}\s?['$]`,
     String.raw`'\s?::\s?money\b|\bmoney\s?'`,
@@ -172,12 +196,15 @@ export function hasUnstableLiteral(text: string): boolean {
   return CHANGES_UNSEEN.test(text);
 }
 
-/** Whether it may have a date, a time, an interval or a backslash in a literal. */
+/** Whether the text may have a date, a time, an interval or a backslash in a literal. */
 export function dependsOnParsing(text: string): boolean {
   const strings = text.slice(text.indexOf("'") + 1, Math.max(0, text.lastIndexOf("'")));
   return /(?<![$\w])\d/.test(strings) || /\\|\$(?:[a-z_]\w{0,63})?\$/i.test(text);
 }
 
-/** PL/pgSQL keeps a function's statements prepared. Their literals cannot be told from other strings, so only plain cases count. */
+/**
+ * PL/pgSQL keeps a function's statements prepared. Their date literals cannot be told from other strings, so only
+ * obvious cases count.
+ */
 export const HAS_DATE = /['$]\d{2,4}[-/.]\d\d?[-/.]\d/;
 export const HAS_MOMENT = new RegExp(`'${MOMENT}'::(?:date|time)|(?:date|timestamp(?:tz)?|zone) '${MOMENT}'`, "i");

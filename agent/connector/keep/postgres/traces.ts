@@ -1,4 +1,4 @@
-/** What a session's own statements have told about state that the server cannot be asked for. Spec: KEEP-3 */
+/** Records what a session's own statements reveal about state that cannot be queried from the server. Spec: KEEP-3 */
 import { isAscii, isUtf8 } from "node:buffer";
 import { createHash } from "node:crypto";
 import { LateNames } from "./late-names.ts";
@@ -15,52 +15,67 @@ import {
 } from "./texts.ts";
 import { Words } from "./words.ts";
 
-/** More names of custom settings, or statements that bind one, and the session does not move. */
+/**
+ * A session does not move if it has more custom settings than this, or more statements that take a setting's name as a
+ * parameter.
+ */
 export const MAX_NAMES = 1_000;
 const MAX_COMMON_NAMES = 256;
 const MAX_NUMBERS = 64;
 const MAX_PARSINGS = 4_096;
 const [SET_CONFIG_OID, SETSEED_OID, FIRST_USER_OID] = [2_078, 1_599, 16_384];
 
-/** When a statement was parsed. */
+/** The conditions under which a statement was parsed. */
 export interface Parsing {
-  /** How often the settings by which literals are read had changed. */
+  /** How often the settings that affect the parsing of literals had changed by then. */
   changes: number;
-  /** Something has run since the last ReadyForQuery, so the server may not have reported a change. */
+  /** Something had run since the last ReadyForQuery, so the server may not have reported a change yet. */
   isMidway: boolean;
 }
 
 export class Traces {
-  /** Of custom settings, which are in no catalog. */
+  /** The names of custom settings, which no catalog lists. */
   readonly names = new Set<string>();
   readonly signs = new Set<Sign>();
   readonly words = new Words();
   readonly late = new LateNames();
-  /** The words up to the last change of a setting by which literals are read; null before the first. */
+  /**
+   * The words sent up to the last change of a setting that affects the parsing of literals. It is null before the first
+   * change.
+   */
   wordsAtChange: Words | null = null;
   changes = 0;
   isTooLarge = false;
-  /** Whether the client's encoding and the database's are UTF8. */
+  /** Whether `client_encoding` and `server_encoding` are both UTF8. */
   isUnicode = true;
   hasStandardStrings = true;
-  /** The names for which the session was asked at its last move; null before the first. */
+  /** The names of the settings that were queried at the session's last move. It is null before the first move. */
   asked: ReadonlySet<string> | null = null;
-  /** It has moved after it set local settings by computed names. */
+  /** The session has moved after it set transaction-local settings with computed names. */
   mayLackLocals = false;
-  /** It is about to read a setting that a move may have lost, in the way that would not fail. */
+  /**
+   * The session is about to call `current_setting(name, true)` for a setting that a move may have lost, which would
+   * return NULL instead of failing.
+   */
   isInDoubt = false;
   readonly #common: Set<string>;
-  /** The latest of those that stood in statements which set a setting with a dot. */
+  /** The latest numbers that appeared in statements that set a setting with a dot in its name. */
   #numbers: number[] = [];
-  /** By digest of the text: the earliest parsing, since a later one may have failed. */
+  /** By digest of the SQL text, the conditions of its earliest Parse, because a later one may have failed. */
   readonly #parsings = new Map<number, Parsing>();
 
-  /** `common` has the latest names of all sessions. Those of one application read the same settings, sooner or later. */
+  /**
+   * `common` holds the names that any session has used recently. The sessions of one application read the same settings
+   * sooner or later.
+   */
   constructor(common = new Set<string>()) {
     this.#common = common;
   }
 
-  /** Takes a text that the client sends, or a later part of one. Returns its mentions of parameters, if it `hasParameters`. */
+  /**
+   * Inspects an SQL text from the client, or a later part of a long one. If it `hasParameters`, returns the mentions
+   * whose names are parameters.
+   */
   read(text: string, { hasParameters, isLater }: { hasParameters: boolean; isLater: boolean }): Mention[] {
     this.words.add(isLater || !this.hasStandardStrings ? text : codeIn(text));
     if (hidesState(text)) this.signs.add("hidden");
@@ -89,7 +104,7 @@ export class Traces {
     if (sign === "peek-unknown" && this.mayLackLocals) this.isInDoubt = true;
     if (name === "lc_monetary" && sign !== null) this.parsingChanged();
     if (typeof name !== "string" || !isLegible || !name.includes(".")) return;
-    // A copy: a part of a string keeps the whole of it in memory.
+    // Store a copy, because a substring keeps the whole original string in memory.
     const copy = bytes.toString("latin1");
     const isSet = use === "set" || use === "set-local";
     if (isSet && this.late.has(name)) this.late.set(copy, use === "set-local");
@@ -104,19 +119,22 @@ export class Traces {
     if (mayBeLost && isSet) this.late.set(copy, use === "set-local");
   }
 
-  /** Whether a number that the server shows is the default or one that the session has written, and cannot be a longer one. */
+  /**
+   * Whether a rounded number that the server shows is exact: it is the default or a number that the session wrote, and
+   * the session wrote no longer number that rounds to it.
+   */
   isExact({ shown, isDefault }: { shown: number; isDefault: boolean }): boolean {
     const alike = this.#numbers.filter((number) => Math.abs(number - shown) <= Math.abs(shown) * 1e-5);
     return alike.every((number) => number === shown) && (isDefault || alike.length > 0);
   }
 
-  /** Settings can stand in the startup packet as parameters, and in `options`. */
+  /** Records the custom settings in the StartupMessage, where they can be parameters or part of `options`. */
   startedWith(packet: Buffer): void {
     const names = packet.toString("latin1").match(/[a-z_][\w$]{0,63}(?:\.[\w$]{1,63}){1,8}/gi) ?? [];
     for (const name of names.slice(0, MAX_NAMES / 2)) this.names.add(name.toLowerCase());
   }
 
-  /** A call by the fast-path interface. */
+  /** Records a FunctionCall message of the fast-path interface. */
   called(oid: number): void {
     if (oid === SET_CONFIG_OID) this.signs.add("set-unknown").add("set-parsing");
     if (oid === SETSEED_OID) this.signs.add("hidden");
@@ -135,7 +153,9 @@ export class Traces {
     this.#parsings.set(key, { changes: earliest.changes, isMidway: isMidway || earliest.isMidway });
   }
 
-  /** Of a statement that was not seen, such as one that a function has prepared, the worst is assumed. */
+  /**
+   * For a statement that the connector has not seen, such as one that a function prepared, the worst case is assumed.
+   */
   parsingOf(text: string): Parsing {
     return (this.#parsings.size < MAX_PARSINGS && this.#parsings.get(digestOf(text))) || { changes: 0, isMidway: true };
   }

@@ -1,8 +1,11 @@
-/** The words that a session has sent, in fixed memory: a Bloom filter. A word is a run of ASCII letters, digits and `_`, in any case. */
+/**
+ * A Bloom filter of the words that a session has sent, so that they take a fixed amount of memory. A word is a run of
+ * ASCII letters, digits and `_`, and case is ignored.
+ */
 
 const BITS = 32_768;
 const [FNV_BASIS, FNV_PRIME] = [0x81_1c_9d_c5 | 0, 0x01_00_01_93];
-/** By code: the character in lower case, or 0 for one that ends a word. */
+/** Maps each character code to its lower-case code, or to 0 if the character ends a word. */
 const FOLDED = Uint8Array.from({ length: 256 }, (_, code) => {
   const character = String.fromCodePoint(code);
   return /\w/.test(character) ? character.toLowerCase().charCodeAt(0) : 0;
@@ -19,12 +22,12 @@ export class Words {
     eachBit(text, (byte, mask) => (this.#bits[byte] = (this.#bits[byte] ?? 0) | mask));
   }
 
-  /** The session has run something without naming it. */
+  /** Makes every word match, for a session that has run something without naming it. */
   addAll(): void {
     this.#bits.fill(0xff);
   }
 
-  /** Whether each word of `name` may have been sent. So it is true of a name without words. */
+  /** Whether every word of `name` may have been sent. This is always true for a name without words. */
   mayHave(name: string): boolean {
     let isMissing = false;
     eachBit(name, (byte, mask) => (isMissing ||= ((this.#bits[byte] ?? 0) & mask) === 0));
