@@ -1,7 +1,10 @@
 /**
- * Watches the lease's deadline beside the agent. The agent reports each lease that it has stored. When that lease ends
- * and the agent is gone or silent, the guardian kills every process of the server. It starts nothing, writes none of
- * the agent's files and releases no epoch: an agent does that when it finds the server dead.
+ * The guardian is a separate process that enforces the lease's deadline if the agent cannot. The agent reports each
+ * lease to it. When that lease expires and the agent is gone or silent, the guardian kills every process of the
+ * database server.
+ *
+ * It starts nothing, writes none of the agent's files and releases no epoch. An agent releases the epoch when it finds
+ * the server dead.
  */
 import { statSync } from "node:fs";
 import { createServer, type Socket } from "node:net";
@@ -15,21 +18,27 @@ import { killAll } from "./kill.ts";
 import { GUARDIAN_VERSION, LineReader, lineOf, type Line, type AgentReport, asLeaseView, asLease } from "./lines.ts";
 import { listenAsGuardian } from "./socket.ts";
 
-/** How often the clocks are read while a lease runs: a timer's own clock does not advance while the machine sleeps. */
+/**
+ * How often the clocks are read while a lease runs. One long timer would not do, because timers do not advance while
+ * the machine is suspended.
+ */
 const POLL_EVERY_MS = 250;
-/** Grace after the guardian's own start: its agent may know of extensions that are not on disk. */
+/**
+ * After its own start the guardian waits this long before it kills, because the agent may know of a lease extension
+ * that is not on disk yet.
+ */
 const START_TIMEOUT_MS = 500;
 const RETRY_KILL_MS = 20;
 const HOUSEKEEPING_MS = 5_000;
-/** Without an agent and without a server the guardian ends after this long. */
+/** The guardian exits after this long without an agent and without a server. */
 const IDLE_MS = 60_000;
 
 export interface GuardianOptions {
   stateDirectory: string;
-  /** What is known before the agent reports. */
+  /** The state to assume until the agent sends its first report. */
   report: AgentReport;
   log: (event: string, data: Record<string, unknown>) => void;
-  /** There is nothing left to guard, or another guardian has taken over. */
+  /** Called when there is nothing left to guard, or when another guardian has taken over. */
   onEnd: () => void;
 }
 
@@ -45,9 +54,12 @@ export class Guardian {
   #isAtTheEnd = false;
   #isKilling = false;
   #lastError: string | null = null;
-  /** Why the last kill failed. */
+  /** The error of the last attempt to kill the server; null if that attempt did not fail. */
   #trouble: string | null = null;
-  /** The epoch whose server this guardian has killed. A server that is started after that starts read-only. */
+  /**
+   * The epoch whose server this guardian has killed. It is killed only once, because a server that is started
+   * afterwards starts read-only.
+   */
   #killedEpoch: number | null = null;
   #idleSinceMs: number | null = null;
 
@@ -58,7 +70,7 @@ export class Guardian {
     this.#readFiles();
   }
 
-  /** Listens for the agent and begins to watch; settles when an agent can connect. */
+  /** Listens for the agent and starts watching the deadline. Resolves when an agent can connect. */
   async start(): Promise<void> {
     const server = createServer((socket) => this.#meet(socket));
     await new Promise<void>((resolve, reject) => {
@@ -71,8 +83,8 @@ export class Guardian {
   }
 
   /**
-   * Reads the clocks and acts on them, whatever has woken the guardian. Never throws, and whatever error a look ends
-   * with, another one follows: nothing else watches the deadline.
+   * Reads the clocks and acts on the deadline. It never throws, and an error schedules another check, because nothing
+   * else watches the deadline.
    */
   look(): void {
     if (this.#timer) clearTimeout(this.#timer);
@@ -83,14 +95,17 @@ export class Guardian {
     }
   }
 
-  /** Logs an error, and looks again a little later. */
+  /** Logs an error unless it repeats the previous one, and schedules another check. */
   stumble(error: unknown): void {
     if (String(error) !== this.#lastError) this.#options.log("stumbled", { error: String(error) });
     this.#lastError = String(error);
     this.#lookIn(POLL_EVERY_MS);
   }
 
-  /** Spec: FENCE-5, GUARD-1, GUARD-3 */
+  /**
+   * Rests, waits or kills, as the lease demands. The server outlives its agent only for as long as the lease runs.
+   * Spec: FENCE-5, GUARD-1, GUARD-3
+   */
   #act(): void {
     if (this.#isKilling) return;
     const verdict = this.#verdict();
@@ -106,12 +121,14 @@ export class Guardian {
         return this.#lookIn(Math.min(verdict.forMs, POLL_EVERY_MS));
       case "kill":
         if (this.#killedEpoch === this.#report.held.attempted) return;
+        // The agent's files may hold an extension that was never reported, so read them and decide again before
+        // killing.
         if (this.#meetTheEnd()) return this.look();
         void this.#kill();
     }
   }
 
-  /** Spec: GUARD-2 */
+  /** Decides from the present clocks, not from the timer that fired, which may be late. Spec: GUARD-2 */
   #verdict(): Verdict {
     const clocks = readClocks();
     const { held, isFencing, fenceMs } = this.#report;
@@ -122,8 +139,8 @@ export class Guardian {
   }
 
   /**
-   * Once per lease, at its end: looks for an extension in the agent's files, and wakes an agent whose timer is late.
-   * Spec: GUARD-2
+   * Runs once when a lease expires: reads the agent's files in case they hold an extension, and wakes an agent whose
+   * timer is late. Returns false if that was done already. Spec: GUARD-2
    */
   #meetTheEnd(): boolean {
     if (this.#isAtTheEnd) return false;
@@ -138,7 +155,7 @@ export class Guardian {
     this.#timer = setTimeout(() => this.look(), Math.max(1, Math.ceil(ms)));
   }
 
-  /** Spec: GUARD-1 */
+  /** Kills the server, unless a report that arrives meanwhile makes that unnecessary. Spec: GUARD-1 */
   async #kill(): Promise<void> {
     this.#isKilling = true;
     const { dataDirectory, held } = this.#report;
@@ -152,7 +169,7 @@ export class Guardian {
       const data = { epoch: held.attempted, agent: this.#agent === null ? "gone" : "silent", processes: killed };
       log(isDone ? "killed" : "called-off", { ...data, tookMs: Math.round(performance.now() - beganMs) });
     } catch (error) {
-      // Retried without end, but logged once.
+      // The kill is retried indefinitely, so the same error is logged only once.
       if (String(error) !== this.#trouble) log("cannot-kill", { epoch: held.attempted, error: String(error) });
       trouble = String(error);
     }
@@ -190,8 +207,8 @@ export class Guardian {
         this.#agent = socket;
         this.#hasMetAgent = true;
         const { kind: _, ...report } = line;
-        // An agent that has lost its state file reports no epoch. That does not end a reign which the guardian still
-        // watches.
+        // An agent that has lost its state file reports no epoch. Its report is merged with the known state, so that
+        // the guardian still enforces the lease of a server that may be writable.
         const { held } = this.#report;
         const isOver = held.attempted <= held.released || this.#killedEpoch === held.attempted;
         this.#report = isOver ? report : { ...report, held: newest(held, report.held, this.#bootId) };
@@ -207,7 +224,7 @@ export class Guardian {
     }
   }
 
-  /** The files of an agent that has ended may hold more than its last report. */
+  /** Reads the agent's files again, because an agent may have stored a change and exited before it reported it. */
   #part(socket: Socket): void {
     if (this.#agent !== socket) return;
     this.#agent = null;
@@ -218,7 +235,7 @@ export class Guardian {
 
   #keepHouse(): void {
     const { stateDirectory, log, onEnd } = this.#options;
-    // Until the reign's server is stopped the guardian stays, whatever has happened to the files.
+    // While the server may be writable the guardian must not exit, even if the state directory was deleted.
     const isGuarding = this.#verdict().kind !== "rest" && this.#killedEpoch !== this.#report.held.attempted;
     if (this.#isKilling || isGuarding) return;
     if (identityOf(stateDirectory) !== this.#directory) {
@@ -240,7 +257,7 @@ export class Guardian {
     try {
       return serverProcesses(dataDirectory).length > 0;
     } catch {
-      // Processes that cannot be examined may be the server's.
+      // A process that cannot be inspected may belong to the server.
       return true;
     }
   }
@@ -251,7 +268,10 @@ function identityOf(directory: string): string | null {
   return stat ? `${stat.dev}:${stat.ino}` : null;
 }
 
-/** What the agent has stored; null when it cannot be read: then the last report stands. */
+/**
+ * Reads the lease state from the agent's files. Returns null if they are unreadable, and the caller then keeps the last
+ * report.
+ */
 export function readMetadata(stateDirectory: string): LeaseView | null {
   const state = readJson(join(stateDirectory, "state.json"));
   if (state === null) return null;
@@ -262,7 +282,7 @@ export function readMetadata(stateDirectory: string): LeaseView | null {
   }
 }
 
-/** A missing or torn lease file counts as no lease. */
+/** A missing or partly written lease file counts as no lease. */
 function readLease(stateDirectory: string): LeaseView["lease"] {
   try {
     return asLease(readJson(join(stateDirectory, "lease.json"))?.["lease"] ?? null);

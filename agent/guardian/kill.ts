@@ -1,4 +1,4 @@
-/** How the guardian ends a server: SIGKILL to all its processes at once. */
+/** How the guardian kills a server: it sends SIGKILL to all of the server's processes at once. */
 import { setImmediate as turn } from "node:timers/promises";
 import { postmasterSeen } from "../engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal } from "../os/processes.ts";
@@ -8,19 +8,23 @@ import { until } from "../os/wait.ts";
 const POLL_EVERY_MS = 2;
 
 /**
- * Kills until two scans in a row find nothing, and returns how many processes were killed. Asks `mayGoOn` before each
- * kill, after the agent's reports up to the scan have been read: a server that was started after its epoch was released
- * is left alone. Null when `mayGoOn` has called it off.
+ * Kills the server's processes until two scans in a row find none, and returns how many were killed. Returns null if
+ * `shouldContinue` cancelled the kill.
+ *
+ * `shouldContinue` is called before each round, after all reports that the agent sent before the scan have been read.
+ * So a server that was started after its epoch was released is not killed.
  */
 export async function killAll(dataDirectory: string, mayGoOn: () => boolean): Promise<number | null> {
   const killed = new Set<number>();
-  // One scan of the process table is no snapshot: a child may start behind it, while its parent ends ahead of it.
+  // A scan of the process table is not atomic. It can miss both a child that is forked during the scan and its parent
+  // that exits, so one empty scan proves nothing.
   let emptyScans = 0;
   const areAllGone = () => emptyScans === 2;
   await until({ everyMs: () => (emptyScans > 0 ? 0 : POLL_EVERY_MS) }, async () => {
     const pids = serverProcesses(dataDirectory);
     const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
-    // What is on the socket is read within one turn of the event loop. The first turn may have begun before the scan.
+    // One turn of the event loop reads the pending reports from the socket. Two are needed, because the first may have
+    // begun before the scan.
     await turn();
     await turn();
     if (!mayGoOn()) return true;
@@ -33,7 +37,7 @@ export async function killAll(dataDirectory: string, mayGoOn: () => boolean): Pr
   return areAllGone() ? killed.size : null;
 }
 
-/** Stops the postmaster first, so that it starts no more processes. */
+/** Suspends the postmaster first, so that it cannot fork new processes. */
 function killThese(pids: number[], postmaster: number | null): void {
   const isKnown = postmaster !== null && pids.includes(postmaster);
   if (isKnown) signal(postmaster, "SIGSTOP");
@@ -42,11 +46,11 @@ function killThese(pids: number[], postmaster: number | null): void {
   for (const pid of pids) hurryAlong(pid);
 }
 
-/** A killed process needs the processor to end. */
+/** Raises the priority of a killed process, because it needs CPU time to exit. */
 function hurryAlong(pid: number): void {
   try {
     hurry(pid);
   } catch {
-    // The process has ended already, or the guardian's account may not change it.
+    // The process has exited already, or the guardian's account may not change its priority.
   }
 }

@@ -1,30 +1,39 @@
 /**
- * What the guardian knows of the lease, and what it must do. All times count from the lease's end, not from when a
- * process woke up: an agent that was frozen past the end gets no extra time.
+ * What the guardian knows about the lease, and the decision that follows from it. All grace periods count from the
+ * lease's expiry, not from when a process woke up, so an agent that was suspended past the expiry gets no extra time.
  */
 import { covers, remainingMs } from "#shared/core/member/lease.ts";
 import type { HeldLease, MemberDurable } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
 
-/** The server may be writable exactly while `attempted` is above `released`. */
+/**
+ * The part of the agent's state that the guardian needs. The server may be writable only while `attempted` is above
+ * `released`.
+ */
 export type LeaseView = Pick<MemberDurable, "attempted" | "released" | "policy" | "policyVersion" | "lease">;
 
-/** The agent is not connected, is connected and not fencing, or has reported that it is fencing. */
+/**
+ * `gone`: the agent is not connected. `silent`: it is connected, but has not reported a fence. `fencing`: it has
+ * reported one.
+ */
 export type Attendance = "gone" | "silent" | "fencing";
 
-/** How long after the lease's end a connected agent may take to say that it is fencing. */
+/** How long after the lease's expiry a connected agent has to report that it is fencing. */
 export const SILENCE_MS = 40;
-/** How much of its fence bound a fencing agent may use up after the lease's end. */
+/**
+ * The fraction of `fenceMs` that a fencing agent gets after the lease's expiry. The rest is left for the guardian's own
+ * kill.
+ */
 const FENCING_SHARE = 0.6;
 
 export type Verdict =
-  /** Nothing can be writable, or the lease has no end. */
+  /** The server cannot be writable, or the lease does not expire (MAINTENANCE). */
   | { kind: "rest" }
-  /** `isOver`: the lease has ended, and the agent still has time to fence. */
+  /** With `isOver` the lease has expired, but the agent still has time to fence. */
   | { kind: "wait"; forMs: number; isOver: boolean }
   | { kind: "kill" };
 
-/** What the guardian must do now. Spec: GUARD-1, GUARD-3 */
+/** Decides whether the guardian must kill the server now, wait, or do nothing. Spec: GUARD-1, GUARD-3 */
 export function judge(
   held: LeaseView,
   agent: { attendance: Attendance; fenceMs: number },
@@ -37,7 +46,7 @@ export function judge(
   return forMs > 0 ? { kind: "wait", forMs, isOver: leftMs <= 0 } : { kind: "kill" };
 }
 
-/** Negative after the lease's end; minus infinity without a lease of the epoch. */
+/** Negative after the lease's expiry. Minus infinity if there is no lease for the attempted epoch and this boot. */
 function leaseLeftMs({ lease, attempted }: LeaseView, { bootId, clocks }: { bootId: string; clocks: Clocks }): number {
   if (lease === null || lease.epoch !== attempted || lease.bootId !== bootId) return Number.NEGATIVE_INFINITY;
   return remainingMs(lease, bootId, clocks);
@@ -54,7 +63,10 @@ function patienceMs({ attendance, fenceMs }: { attendance: Attendance; fenceMs: 
   }
 }
 
-/** Merges news `b` into `a`: the higher number counts, and `b`'s lease if it began or ends later. Spec: GUARD-2 */
+/**
+ * Merges the update `b` into `a`. The higher epochs and policy version win, and `b`'s lease wins if it began or ends
+ * later. Spec: GUARD-2
+ */
 export function newest(a: LeaseView, b: LeaseView, bootId: string): LeaseView {
   const policyOf = b.policyVersion > a.policyVersion ? b : a;
   return {
@@ -70,7 +82,8 @@ function laterLease(a: HeldLease | null, b: HeldLease | null, bootId: string): H
   if (b === null || b.bootId !== bootId) return a;
   if (a === null || a.bootId !== bootId) return b;
   if (a.epoch !== b.epoch) return a.epoch > b.epoch ? a : b;
-  // A late reply can bring a longer lease, which began before the one that promises have given meanwhile.
+  // A late reply can bring a lease that ends later, although it began before the lease that promises have extended
+  // meanwhile.
   if (b.base.bootMs + b.ttlMs > a.base.bootMs + a.ttlMs) return b;
   return a.base.bootMs >= b.base.bootMs ? a : b;
 }

@@ -1,17 +1,20 @@
 /**
- * The messages between agent and guardian: one JSON document a line. Both run under one account, but may be of two
- * builds. Lines are checked by hand, because the guardian loads no library.
+ * The messages between the agent and the guardian, one JSON document per line. Both processes run under the same
+ * account, but may be of different versions. Messages are validated by hand, because the guardian loads no library.
  */
 import type { HeldLease } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { LeaseView } from "./lease-view.ts";
 
-/** Must grow with every change of what the guardian does or says: a running guardian of a lower version is replaced. */
+/**
+ * Increase this with every change to the guardian's behaviour or messages. A running guardian of a lower version is
+ * then replaced.
+ */
 export const GUARDIAN_VERSION = 4;
 
 const MAX_LINE_BYTES = 65_536;
 
-/** The agent's report. It is always complete, and sent when any of it has changed. */
+/** The agent's report. It is sent in full whenever any field changes. */
 export interface AgentReport {
   dataDirectory: string;
   fenceMs: number;
@@ -22,18 +25,18 @@ export interface AgentReport {
 export type Line =
   /** The guardian's first message. */
   | { kind: "hello"; version: number; pid: number }
-  /** The agent's report; also the last message of a guardian that yields. */
+  /** The agent's report. A guardian that yields also sends it to its successor, as its last message. */
   | ({ kind: "told" } & AgentReport)
-  /** Guardian to agent: the lease has ended by the guardian's clocks. */
+  /** From the guardian to the agent: the lease has expired according to the guardian's clocks. */
   | { kind: "look" }
-  /** A newer guardian to an older one: end, I take over. */
+  /** From a newer guardian to an older one: hand over the report and exit. */
   | { kind: "yield" };
 
 export function lineOf(line: Line): string {
   return `${JSON.stringify(line)}\n`;
 }
 
-/** Splits text into lines. Throws on a line that is not valid: the connection must then be closed. */
+/** Splits a stream into messages. Throws on an invalid line, and the caller must then close the connection. */
 export class LineReader {
   #rest = "";
 
@@ -66,7 +69,7 @@ function parseLine(text: string): Line {
   }
 }
 
-/** Throws if `value` is no lease view. Checks only what the guardian needs of the agent's state. */
+/** Throws if `value` is not a lease view. It validates only the fields of the agent's state that the guardian needs. */
 export function asLeaseView(value: unknown): LeaseView {
   const raw = asRecord(value);
   return {

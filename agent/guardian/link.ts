@@ -1,6 +1,6 @@
 /**
- * The agent's connection to its guardian. A guardian that runs is used, none is started twice, and one that ends is
- * replaced at once. Every connection begins with a complete report, so earlier reports do not matter.
+ * The agent's connection to its guardian. It connects to a running guardian if there is one, starts one otherwise, and
+ * replaces one that exits at once. Every connection begins with a complete report, so lost reports do not matter.
  */
 import { closeSync, openSync } from "node:fs";
 import type { Socket } from "node:net";
@@ -14,23 +14,25 @@ import { GUARDIAN_VERSION, LineReader, lineOf, type Line } from "./lines.ts";
 import { connectGuardian } from "./socket.ts";
 import { startProcess, type ChildProcess } from "../os/programs.ts";
 
-/** The program is beside this file among the sources, and beside the agent's in a bundle. */
+/** The guardian's entry point is next to this file in the sources, and next to the agent's in a bundle. */
 const PROGRAM = fileURLToPath(new URL(import.meta.url.endsWith(".ts") ? "main.ts" : "guardian.cjs", import.meta.url));
-/** The guardian needs little memory; these limits keep its garbage small. */
+/** The guardian needs little memory. These limits keep V8 from accumulating garbage. */
 const SMALL = ["--max-old-space-size=16", "--max-semi-space-size=1"];
-/** Only the sources cause that warning, and a Node before 20.11 does not start with this flag. */
+/** Only running from the TypeScript sources causes this warning, and Node before 20.11 does not start with the flag. */
 const NODE_FLAGS = PROGRAM.endsWith(".ts") ? [...SMALL, "--disable-warning=ExperimentalWarning"] : SMALL;
-/** The pause before a guardian that does not come up is started again. It doubles each time, up to the longest. */
+/** The delay before the next attempt when no guardian comes up. It doubles each time, up to `MAX_RETRY_MS`. */
 const FIRST_RETRY_MS = 50;
 const LONGEST_RETRY_MS = 5_000;
-/** A guardian speaks first, and at once. One that hangs says nothing. */
+/**
+ * A guardian sends `hello` as soon as the agent connects. Without it after this long, the guardian is taken to hang.
+ */
 const HELLO_MS = 2_000;
 
 export interface GuardianLinkOptions {
   stateDirectory: string;
   dataDirectory: string;
   fenceMs: number;
-  /** The lease has ended by the guardian's clocks: the agent must check the time. */
+  /** Called when the lease has expired according to the guardian's clocks. The agent must then check its deadlines. */
   onLook: () => void;
   log: Logger;
 }
@@ -38,7 +40,7 @@ export interface GuardianLinkOptions {
 export class GuardianLink {
   readonly #options: GuardianLinkOptions;
   #socket: Socket | null = null;
-  /** Whether the guardian has said hello on the connection. */
+  /** Whether the guardian has sent `hello` on the present connection. */
   #isMet = false;
   #helloTimer: NodeJS.Timeout | null = null;
   #isSilent = false;
@@ -55,7 +57,7 @@ export class GuardianLink {
     this.#connect();
   }
 
-  /** True as soon as a guardian is connected; false if none is within `patienceMs`. */
+  /** Resolves to true as soon as a guardian is connected, or to false after `timeoutMs`. */
   async met(patienceMs: number): Promise<boolean> {
     if (this.#isMet) return true;
     return new Promise((resolve) => {
@@ -67,7 +69,10 @@ export class GuardianLink {
     });
   }
 
-  /** Reports what has been stored, if it has changed. Must be called before anything depends on it. */
+  /**
+   * Sends the state to the guardian if it has changed. Call this before any effect that depends on the change, such as
+   * opening the server.
+   */
   tell(state: Pick<MemberState, "durable" | "phase">): void {
     if (this.#reported?.state.durable === state.durable && this.#reported.state.phase === state.phase) return;
     const { attempted, released, policy, policyVersion, lease } = state.durable;
@@ -78,7 +83,7 @@ export class GuardianLink {
     this.#say();
   }
 
-  /** Disconnects from the guardian, which continues. */
+  /** Disconnects from the guardian, which keeps running. */
   stop(): void {
     this.#stopped = true;
     if (this.#retryTimer) clearTimeout(this.#retryTimer);
@@ -88,7 +93,7 @@ export class GuardianLink {
   #say(): void {
     const line = this.#reported?.line;
     const socket = this.#socket;
-    // A guardian that does not read gets only the newest report once it reads again.
+    // Reports are not queued for a guardian that does not read. It gets the newest one when the socket drains.
     if (!socket || !this.#isMet || line === undefined || line === this.#said || socket.writableNeedDrain) return;
     this.#said = line;
     socket.write(line);
@@ -133,7 +138,7 @@ export class GuardianLink {
         this.#options.log.info({ pid: line.pid, version: line.version }, "guardian stands");
         this.#say();
         this.#onMet();
-        // The old guardian watches the deadline until the new one has taken over.
+        // The old guardian keeps watching the deadline until the new one has taken over.
         if (line.version < GUARDIAN_VERSION) this.#start();
         return;
       case "look":
@@ -157,11 +162,11 @@ export class GuardianLink {
     this.#isMet = false;
     this.#isSilent = false;
     if (this.#stopped) return;
-    // It still holds the directory's lock, so no other one could take its place.
+    // A guardian that hangs still holds the directory's lock, so starting another one would not help.
     if (isSilent)
       return this.#retry(`process ${this.#pidOnDisk()} does not answer: kill it, and another one is started`);
     if (wasMet) this.#options.log.warn("guardian lost");
-    // A guardian that has yielded has a successor, which listens already or will in a moment.
+    // Reconnect first: if the guardian has yielded, its successor is listening already or will be in a moment.
     if (wasMet) this.#connect();
     else this.#start();
   }
@@ -170,7 +175,10 @@ export class GuardianLink {
     return readIfReadable(join(this.#options.stateDirectory, "guardian.pid"))?.trim() ?? "of the guardian";
   }
 
-  /** Starts a guardian. Its first output, or its end, decides what follows. Spec: GUARD-4 */
+  /**
+   * Starts a guardian, and connects when it prints "ready". Any other output, or its exit, leads to a retry.
+   * Spec: GUARD-4
+   */
   #start(): void {
     if (this.#isStarting || this.#stopped) return;
     let child: ChildProcess;
@@ -220,7 +228,7 @@ export class GuardianLink {
   }
 }
 
-/** Null if the log cannot be opened, as on a full disk: the guardian works without it. */
+/** Returns null if the log cannot be opened, as on a full disk. The guardian also works without a log. */
 function openLog(path: string): number | null {
   try {
     return openSync(path, "a", 0o600);

@@ -11,7 +11,7 @@ import { hurry } from "../os/priority.ts";
 import { GUARDIAN_VERSION, type AgentReport } from "./lines.ts";
 import { askToYield, succeed } from "./succession.ts";
 
-/** If the host runs out of memory, the kernel should end other processes first. */
+/** If the host runs out of memory, the kernel should kill other processes first. */
 const OOM_SCORE = "-900";
 const STDOUT = 1;
 const STDERR = 2;
@@ -20,7 +20,7 @@ const [stateDirectory = "", dataDirectory = "", fenceMs = ""] = process.argv.sli
 void run();
 
 async function run(): Promise<void> {
-  // A guardian of an older build, which used another kind of lock, may still run there.
+  // Even if the lock is free, a guardian of an older version may be running, because it used another kind of lock.
   const report = lockState(stateDirectory, "guardian")
     ? ((await askToYield(stateDirectory)) ?? noReport())
     : await succeed(stateDirectory);
@@ -33,7 +33,7 @@ function noReport(): AgentReport {
   return { dataDirectory, fenceMs: Number(fenceMs), held, isFencing: false };
 }
 
-/** Spec: GUARD-4 */
+/** Starts the guardian. The caller holds the directory's lock, so there is only one. Spec: GUARD-4 */
 async function guard(known: AgentReport): Promise<void> {
   attempt("priority", () => hurry(process.pid));
   attempt("memory", () => writeFileSync("/proc/self/oom_score_adj", OOM_SCORE));
@@ -43,11 +43,12 @@ async function guard(known: AgentReport): Promise<void> {
   process.on("uncaughtException", (error) => guardian.stumble(error));
   log("started", { version: GUARDIAN_VERSION });
   writeSync(STDOUT, "ready\n");
-  // The next guardian then starts without compiling. A guardian usually ends by a kill, which could not store this.
+  // This lets the next guardian start without compiling. Node would write the cache at exit, but a guardian usually
+  // ends by being killed.
   keepCompiled();
 }
 
-/** Does what improves the guardian and may be refused. */
+/** Runs an optional step. The guardian also works if the system does not permit it. */
 function attempt(what: string, act: () => void): void {
   try {
     act();

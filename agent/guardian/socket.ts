@@ -1,15 +1,18 @@
-/** The guardian's socket. */
+/** The Unix socket in the state directory on which the guardian listens. */
 import type { Server, Socket } from "node:net";
 import { connectIn, listenIn } from "../os/private-socket.ts";
 
 const NAME = "guardian.sock";
 
-/** Connects. The result comes as an event. */
+/** Starts connecting. Success or failure is emitted as an event of the socket. */
 export function connectGuardian(stateDirectory: string): Socket {
   return connectIn(stateDirectory, NAME);
 }
 
-/** Listens in place of an earlier guardian. Only the holder of the directory's lock may do that. Spec: GUARD-4 */
+/**
+ * Listens on the socket, replacing that of an earlier guardian. Only the holder of the directory's lock may call this.
+ * Spec: GUARD-4
+ */
 export function listenAsGuardian(server: Server, stateDirectory: string): void {
   listenIn(server, stateDirectory, NAME);
 }

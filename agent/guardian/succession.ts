@@ -1,4 +1,7 @@
-/** How a guardian of a newer build replaces an older one: it starts first, and takes over the old one's report. */
+/**
+ * How a guardian of a newer version replaces an older one. The new one starts first, and takes over the old one's last
+ * report.
+ */
 import { once } from "node:events";
 import { lockState } from "../os/lock.ts";
 import { GUARDIAN_VERSION, LineReader, lineOf, type AgentReport } from "./lines.ts";
@@ -7,10 +10,13 @@ import { until } from "../os/wait.ts";
 import { Deadline } from "../os/deadline.ts";
 
 const DEADLINE_MS = 2_000;
-/** The kernel frees the lock a moment after it has closed the connection of the same process. */
+/** When a process exits, the kernel closes its connections a moment before it releases its lock. */
 const LOCK_RETRY_MS = 2;
 
-/** Replaces the directory's guardian and returns its last report; null if it is not older, or stays. Spec: GUARD-4 */
+/**
+ * Takes over from an older guardian and returns its last report. Returns null if the running guardian is not older, or
+ * does not exit in time. Spec: GUARD-4
+ */
 export async function succeed(stateDirectory: string): Promise<AgentReport | null> {
   const patience = { everyMs: LOCK_RETRY_MS, deadline: new Deadline(DEADLINE_MS) };
   const known = await askToYield(stateDirectory);
@@ -18,7 +24,10 @@ export async function succeed(stateDirectory: string): Promise<AgentReport | nul
   return (await until(patience, () => lockState(stateDirectory, "guardian"))) ? known : null;
 }
 
-/** Asks the directory's guardian to end and returns its last report; null if it is not older, or stays. */
+/**
+ * Asks the running guardian to exit and returns its last report. Returns null if there is none, it is not older, or it
+ * does not close the connection in time.
+ */
 export async function askToYield(stateDirectory: string): Promise<AgentReport | null> {
   const socket = connectGuardian(stateDirectory);
   const reader = new LineReader();

@@ -1,4 +1,7 @@
-/** What the connector and the backup process have in common: they log through the agent, and show it that they are alive. */
+/**
+ * Setup that the agent's child processes share (the connector and the backup process): they log through the agent, and
+ * send it heartbeats.
+ */
 import { Socket } from "node:net";
 import { watchStandstills } from "../os/standstill.ts";
 import { surviveFaults } from "./faults.ts";
@@ -16,7 +19,7 @@ export type ChildMessage =
 const HEARTBEAT_EVERY_MS = 1_000;
 const AGENT_DESCRIPTOR = 3;
 
-/** To the agent that has started this process. */
+/** The socket to the agent that started this process. */
 export function inheritedSocket(): Socket {
   return new Socket({ fd: AGENT_DESCRIPTOR });
 }
@@ -27,7 +30,7 @@ export function startChild(send: (message: ChildMessage) => void): ChildLog {
     (fields, text = "") =>
       send({ kind: "log", level, ...(typeof fields === "string" ? { fields: {}, text: fields } : { fields, text }) });
   const log = { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error") };
-  // The agent that has read it may be gone.
+  // The agent that reads this pipe may have exited, which must not end this process.
   process.stderr.on("error", () => {});
   watchStandstills();
   surviveFaults(log);

@@ -4,7 +4,7 @@ import { dirname } from "node:path";
 
 const { flushCompileCache, getCompileCacheDir } = module as Partial<typeof module>;
 
-/** Stores what has been compiled so far, without waiting for the end of the process. */
+/** Writes the code compiled so far to the cache. Node would otherwise do that only at exit. */
 export function keepCompiled(): void {
   flushCompileCache?.();
 }

@@ -1,4 +1,4 @@
-/** Each connector process listens on a socket in the state directory, by which the next agent finds it. */
+/** Each connector process listens on a socket in the state directory, so that a restarted agent can find it. */
 import { once } from "node:events";
 import { existsSync, readdirSync, rmSync } from "node:fs";
 import type { Socket } from "node:net";
@@ -11,13 +11,16 @@ export function connectorSocketName(pid: number): string {
   return `connector.${pid}.sock`;
 }
 
-/** Also of those that have exited. */
+/** The pids of all connector sockets, including those left by processes that have exited. */
 export function connectorPids(stateDirectory: string): number[] {
   const names = existsSync(stateDirectory) ? readdirSync(stateDirectory) : [];
   return names.flatMap((name) => Number(CONNECTOR_SOCKET.exec(name)?.[1]) || []);
 }
 
-/** Null if the process has exited; its socket is then removed. The kernel also connects to one that hangs. */
+/**
+ * Returns null if the process has exited, and then removes its socket. A connection does not prove that the process
+ * works, because the kernel also accepts it for one that hangs.
+ */
 export async function dialConnector(stateDirectory: string, pid: number): Promise<Socket | null> {
   const name = connectorSocketName(pid);
   const socket = connectIn(stateDirectory, name);

@@ -1,4 +1,4 @@
-/** The events of the member's machine, in words. */
+/** The log level and the message for each event of the member's state machine. */
 import type { MemberLogEvent } from "#shared/core/member/state.ts";
 import type { ReleaseCause } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
@@ -41,7 +41,7 @@ export function sentenceOf(event: MemberLogEvent): Said {
     case "promises-held":
       return [
         "info",
-        `the primary of epoch ${event.epoch} writes on without the coordinator, by the promises of ${event.by.join(", ") || "nobody else"}`,
+        `the primary of epoch ${event.epoch} keeps writing without the coordinator, with promises from ${event.by.join(", ") || "nobody else"}`,
       ];
     case "promise-missing":
       return ["warn", missingPromise(event)];

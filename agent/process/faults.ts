@@ -1,7 +1,9 @@
-/** Keeps an unexpected error from ending more than the session or task in which it arose. Spec: PROC-1 */
+/**
+ * Confines an unexpected error to the session or task in which it occurred, so that the process survives. Spec: PROC-1
+ */
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
 
-/** A client may be able to cause the same fault again and again. */
+/** Logging is rate-limited, because a client may be able to trigger the same error repeatedly. */
 const LOG_EVERY_MS = 1_000;
 const MAX_STACK_CHARS = 4_000;
 
@@ -15,7 +17,7 @@ let log: FaultLog | null = null;
 let count = 0;
 let loggedMs = Number.NEGATIVE_INFINITY;
 
-/** From now on the process logs and counts uncaught errors, and continues. Only `crash` ends it. */
+/** From now on the process logs and counts uncaught errors, and keeps running. Only `crash` ends it. */
 export function surviveFaults(faultLog: FaultLog): void {
   log = faultLog;
   process.on("uncaughtException", (error) => {
@@ -25,7 +27,10 @@ export function surviveFaults(faultLog: FaultLog): void {
   });
 }
 
-/** Before `surviveFaults` the error counts as uncaught, so no test overlooks it. */
+/**
+ * Logs and counts an unexpected error. If `surviveFaults` was not called, the error is rethrown as uncaught, so that no
+ * test misses it.
+ */
 export function reportFault(where: string, error: unknown): void {
   if (!log) return crash(error);
   count += 1;
@@ -34,7 +39,7 @@ export function reportFault(where: string, error: unknown): void {
   log.error({ error: stackOf(error), faults: count }, `internal error in ${where}: please report it`);
 }
 
-/** Returns undefined if `work` throws. */
+/** Runs `work`. If it throws, reports the error and returns undefined. */
 export function contain<T>(where: string, work: () => T): T | undefined {
   try {
     return work();
@@ -44,7 +49,7 @@ export function contain<T>(where: string, work: () => T): T | undefined {
   }
 }
 
-/** For an error in work without which the process would be useless: its restart is the remedy. */
+/** Ends the process, so that it is restarted. Use it for an error in work without which the process is useless. */
 export function crash(cause: unknown): void {
   process.nextTick(() => {
     throw new FatalError(String(cause), { cause });

@@ -1,7 +1,7 @@
-/** The log for people (`log_format = "text"`): one sentence a line, followed by its facts. */
+/** The human-readable log format (`log_format = "text"`): one message per line, followed by its fields. */
 import { fstatSync } from "node:fs";
 
-/** By pino's number for the level: its name, and syslog's priority. */
+/** Maps pino's level number to the level's name and its syslog priority. */
 const LEVELS: Record<number, [name: string, priority: number]> = {
   20: ["DEBUG", 7],
   30: ["INFO", 6],
@@ -10,13 +10,19 @@ const LEVELS: Record<number, [name: string, priority: number]> = {
   60: ["FATAL", 2],
 };
 
-/** Whether systemd's journal reads this descriptor. The variable is also inherited by processes whose output goes elsewhere. */
+/**
+ * Whether this descriptor leads to systemd's journal. `JOURNAL_STREAM` being set is not enough, because processes with
+ * redirected output inherit it too.
+ */
 export function isJournal(descriptor: number, environment: NodeJS.ProcessEnv): boolean {
   const { dev, ino } = fstatSync(descriptor, { bigint: true });
   return environment["JOURNAL_STREAM"] === `${dev}:${ino}`;
 }
 
-/** Makes a line of text of a line of pino's. The journal takes the priority from the prefix, and adds time and host itself. */
+/**
+ * Converts one of pino's JSON lines to text. The journal reads the priority from the prefix, and adds the time and host
+ * itself.
+ */
 export function textLine(json: string, isForJournal: boolean): string {
   const { level, time, msg = "", ...rest } = JSON.parse(json) as { level: number; time: number; msg?: string };
   const [name, priority] = LEVELS[level] ?? ["INFO", 6];
@@ -26,7 +32,7 @@ export function textLine(json: string, isForJournal: boolean): string {
   return `${prefix}${line.replaceAll(/\p{Cc}+/gu, " ")}\n`;
 }
 
-/** Leaves out what says nothing. */
+/** Flattens a record into `key=value` pairs, omitting null and empty strings. */
 function factsOf(record: object, path: string): string[] {
   return Object.entries(record).flatMap(([key, value]: [string, unknown]) => {
     if (value === null || value === "") return [];

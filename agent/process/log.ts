@@ -1,6 +1,7 @@
 /**
- * Writes the agent's log to stderr, and never makes the agent wait. If the log's reader hangs, lines beyond the
- * buffer are dropped and counted. If the disk is full, lines are lost. An agent that waited would miss its lease.
+ * Writes the agent's log to stderr without ever blocking, because a blocked agent would fail to extend its lease. If
+ * the log's reader hangs, lines that do not fit into the buffer are dropped and counted. If the disk is full, lines are
+ * lost.
  */
 import { fstatSync, writeSync } from "node:fs";
 import { Writable } from "node:stream";
@@ -13,13 +14,13 @@ import { pause } from "../os/wait.ts";
 type LogFormat = "json" | "text";
 
 const STDERR = 2;
-/** Enough for hours of an agent at rest, or minutes of one in trouble. */
+/** The buffer holds hours of an idle agent's log, or minutes during an incident. */
 const MAX_BYTES = 1_048_576;
-/** pino's number for the level. These lines report a broken invariant, and are never dropped. */
+/** pino's number for the level `fatal`. Such lines report a broken invariant, and are never dropped. */
 const FATAL = 60;
 const METADATA = Symbol.for("pino.metadata");
 
-/** Spec: LOG-1 */
+/** A destination for pino that drops lines instead of blocking or buffering without a limit. Spec: LOG-1 */
 export class LogStream {
   /** Makes pino set `lastLevel` before each line. */
   readonly [METADATA] = true;
@@ -28,7 +29,7 @@ export class LogStream {
   readonly #onFlow: (dropped: number) => void;
   #dropped = 0;
 
-  /** `onFlow`: the log is being read again, and this many lines were dropped meanwhile. */
+  /** `onResume` is called with the number of dropped lines when the log is being read again. */
   constructor(out: Writable, onFlow: (dropped: number) => void) {
     this.#out = out;
     this.#onFlow = onFlow;
@@ -42,7 +43,7 @@ export class LogStream {
     else this.#dropped += 1;
   }
 
-  /** Settles when everything is written, or after this long. */
+  /** Resolves when everything is written, or after `timeoutMs`. */
   async flush(withinMs: number): Promise<void> {
     if (this.#out.writableLength === 0) return;
     await Promise.race([new Promise((resolve) => this.#out.once("drain", resolve)), pause(withinMs)]);
@@ -56,9 +57,8 @@ export class LogStream {
 }
 
 /**
- * This process's stderr. A file takes each line at once or not at all. Only the reader of a pipe or socket can stand
- * still.
- * Spec: LOG-1
+ * This process's stderr as a stream. Only a pipe or socket needs buffering, because its reader can stall. A write to a
+ * file succeeds or fails at once. Spec: LOG-1
  */
 export function stderrOut(): Writable {
   const stat = fstatSync(STDERR);
@@ -77,13 +77,16 @@ class FileOut extends Writable {
     try {
       writeSync(this.#fd, line);
     } catch {
-      // A log that cannot be written cannot report that.
+      // There is nowhere to report that the log cannot be written.
     }
     done();
   }
 }
 
-/** In JSON an event's message is its kind, on which programs rely. */
+/**
+ * Logs an event of the member's state machine. In the JSON format the message is the event's kind, which programs rely
+ * on.
+ */
 export function logEvent(
   log: Pick<Logger, "debug" | "info" | "warn" | "error">,
   reason: MemberLogEvent,
@@ -100,7 +103,10 @@ export function logEvent(
 const RENEWALS: ReadonlySet<MemberLogEvent["kind"]> = new Set(["promises-held", "promise-given", "promise-refused"]);
 const REPEAT_AFTER_MS = 60_000;
 
-/** Promises are renewed every second, maybe for hours. The same renewal is passed on once a minute. */
+/**
+ * Wraps `emit` so that an identical promise event is logged only once a minute. Promises are renewed every second,
+ * possibly for hours.
+ */
 export function withFewRenewals(
   tell: (event: MemberLogEvent) => void,
   nowMs = () => performance.now(),
@@ -114,14 +120,14 @@ export function withFewRenewals(
   };
 }
 
-/** What pino needs to write this format to stderr. */
+/** The options that make pino write this format to stderr. */
 export function formatOptions(format: LogFormat, host: string): LoggerOptions {
   if (format === "json") return { base: { host } };
   const isForJournal = isJournal(STDERR, process.env);
   return { base: null, hooks: { streamWrite: (line) => textLine(line, isForJournal) } };
 }
 
-/** Reports a message once, however often it is repeated. */
+/** Wraps `emit` so that it skips a message that equals the previous one. */
 export function tellOfChange(tell: (message: string) => void): (message: string) => void {
   let last = "";
   return (message) => {

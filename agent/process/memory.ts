@@ -1,46 +1,53 @@
-/** Keeps the agent small, to leave the host's memory to the database, and its garbage out of a failover's way. */
+/**
+ * Tunes V8 so that the agent leaves the host's memory to the database, and so that garbage collection does not slow
+ * down a failover.
+ */
 import { getHeapStatistics, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { keepCompiled } from "./compile-cache.ts";
 import type { ProcessName } from "#shared/domain/processes.ts";
 
 const FLAGS = [
-  // Few of an agent's objects live long: more room for new ones would only be filled.
+  // Few of the agent's objects live long, so a larger young generation would only fill with garbage.
   "--semi-space-growth-factor=1",
-  // What only a failover needs must not be compiled again for it.
+  // Keep the bytecode of rarely used functions, so that a failover does not have to compile them again.
   "--no-flush-bytecode",
   "--expose-gc",
 ];
 /**
- * What runs with each poll would be optimised just when polls come fast: in a failover, for 10 ms of the processor. So only
- * code that runs ten times as often is, as for reading a log. Node 20 has no such compiler.
+ * By default Maglev would optimise the polling code just when polls become frequent, which costs 10 ms of CPU time
+ * during a failover. With a ten times higher threshold it optimises only really hot code, such as a log reader. Node 20
+ * has no Maglev.
  */
 const OPTIMISE_LATE = Number.parseInt(process.versions.node, 10) >= 22 ? ["--invocation-count-for-maglev=4000"] : [];
-/** None of the agent's code is hot. */
+/** No code of the agent is hot enough to be worth TurboFan. */
 const AGENT_FLAGS = ["--no-turbofan", ...OPTIMISE_LATE];
 /**
- * How often all garbage is collected beside a server, in 15 ms. Left to itself, V8 waits until the memory for it runs out. That happens
- * when much is done at once: in a failover, where it costs 50 ms of the processor.
+ * The interval of a forced full garbage collection on a database host, which takes 15 ms. By itself V8 collects only
+ * when its heap fills up. That happens under load, such as in a failover, where it costs 50 ms of CPU time.
  */
 const COLLECT_EVERY_MS = 60_000;
-/** A connector has no failover to prepare for, and its sessions wait for each collection. Without any it grows for half an hour. */
+/**
+ * A connector collects less often, because its sessions pause for each collection and it has no failover to prepare
+ * for. Without forced collections its heap grows for half an hour.
+ */
 const CONNECTOR_COLLECTS_EVERY_MS = 300_000;
 
 let liveBytes: number | null = null;
 
-/** What the last collection of all garbage has left, buffers included; null before the first. */
+/** The heap size after the last full collection, including buffers; null before the first. */
 export function liveHeapBytes(): number | null {
   return liveBytes;
 }
 
 /**
- * Keeps the process small from now on. To be called after the start, which it would slow down. Compiled code is only
- * found again under the flags under which it was stored, so it is stored first.
+ * Limits the memory use of this process from now on. Call it after startup, which these flags would slow down. The
+ * compile cache is saved first, because cached code is used only under the V8 flags with which it was saved.
  */
 export function staySmall(name: ProcessName): void {
   keepCompiled();
   for (const flag of name === "agent" ? [...FLAGS, ...AGENT_FLAGS] : FLAGS) setFlagsFromString(flag);
-  // The flag gives the function only to contexts that are made after it.
+  // `--expose-gc` adds the function only to contexts that are created after the flag is set.
   const gc = runInNewContext("gc") as () => void;
   const collect = (): void => {
     gc();

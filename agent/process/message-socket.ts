@@ -1,11 +1,11 @@
 /**
- * Lines of JSON between the processes of one host. The two ends may be of different versions, so messages only ever gain optional
- * fields, and a receiver ignores a kind that it does not know.
+ * Newline-delimited JSON messages between the processes of one host. The two ends may be of different versions, so a
+ * message may only gain optional fields, and a receiver ignores kinds that it does not know.
  */
 import type { Socket } from "node:net";
 import { contain } from "./faults.ts";
 
-/** Of one message, and of all that the other end has not read yet. Beyond it the connection is closed. */
+/** The limit for one message, and for all unsent messages together. Exceeding it closes the connection. */
 const MAX_CHARS = 16 * 1_024 * 1_024;
 
 export interface Message {
@@ -23,7 +23,7 @@ export class MessageSocket<In extends Message, Out extends Message> {
     for (const event of ["error", "end"]) socket.on(event, () => socket.destroy());
   }
 
-  /** Never waits, and never throws. */
+  /** Never blocks and never throws. */
   send(message: Out): void {
     if (this.socket.writableLength > MAX_CHARS) this.socket.destroy();
     else if (this.socket.writable) this.socket.write(`${JSON.stringify(message)}\n`);
@@ -42,7 +42,7 @@ export class MessageSocket<In extends Message, Out extends Message> {
   }
 }
 
-/** The parser's error would quote the line, which may hold a secret. */
+/** Returns null instead of throwing, because the error of `JSON.parse` quotes the line, which may hold a secret. */
 function parse(line: string): Message | null {
   try {
     const message = JSON.parse(line) as Partial<Message> | null;

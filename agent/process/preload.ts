@@ -2,8 +2,8 @@
 import { config } from "zod";
 import { raisePriority } from "../os/priority.ts";
 
-/** When an agent restarts, its host is often at its busiest, and a lease may be running out. */
+/** The priority is raised first, because a restarting agent often finds its host busy and its lease about to expire. */
 export const isAhead = raisePriority();
 
-/** An agent reads few replies: compiling a parser for each schema would cost more than it saves. */
+/** An agent parses few replies, so zod's compilation of a parser for each schema would cost more than it saves. */
 config({ jitless: true });

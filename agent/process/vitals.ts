@@ -1,4 +1,4 @@
-/** What each process of a host measures of itself. */
+/** The health figures that each Interrex process measures about itself. */
 import { longestDelayMs } from "../os/standstill.ts";
 import { faultCount } from "./faults.ts";
 
@@ -12,7 +12,10 @@ export function readVitals(): Vitals {
   return { loopDelayMs: longestDelayMs(), faults: faultCount(), residentBytes: residentBytes() };
 }
 
-/** It is read from a file, for which a connector with too many clients has no descriptor left. */
+/**
+ * Returns 0 on failure. Node reads the value from /proc, and a connector with too many clients has no file descriptor
+ * left for that.
+ */
 function residentBytes(): number {
   try {
     return process.memoryUsage.rss();

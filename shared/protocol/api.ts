@@ -1,4 +1,6 @@
-/** The HTTP API's bodies: what operators, consoles and scripts exchange with the coordinator. */
+/**
+ * The request and response bodies of the HTTP API, which operators, consoles and scripts exchange with the coordinator.
+ */
 import * as z from "zod";
 import { SEVERITIES } from "../domain/problems/declare.ts";
 import { type Settings, SETTING_KEYS, SETTINGS, type SettingRow } from "../domain/settings.ts";
@@ -9,7 +11,7 @@ import { CONFIG_FIELDS } from "./config.ts";
 
 const MAX_MS = 86_400_000;
 
-/** `min` is left to `checkSettings`, whose refusal names the remedy. */
+/** The schema of one setting. It leaves `min` to `checkSettings`, whose error message also names the remedy. */
 export function schemaOf({ type, max, choices, meaning }: SettingRow): z.ZodType {
   const text = choices ? z.enum(choices) : z.string().max(1_000);
   const number = z
@@ -34,7 +36,10 @@ export const zSettingsInForce = z.strictObject(
   },
 );
 
-/** `PATCH /v1/dataservices/{s}/settings`: what is left out stays as it is. At a creation it takes its default. */
+/**
+ * `PATCH /v1/dataservices/{s}/settings`. An omitted setting stays unchanged, or gets its default when a dataservice is
+ * created.
+ */
 export const zSettingsChange = zSettingsInForce
   .partial()
   .extend({
@@ -58,7 +63,9 @@ const zSync = z.strictObject({
   onLoss: z.enum(["block", "degrade"]).default("block"),
 });
 
-/** Cloudflare's names: western and eastern North America, South America, western and eastern Europe ... */
+/**
+ * Cloudflare's location hints: western and eastern North America, South America, western and eastern Europe, and so on.
+ */
 export const zLocation = z
   .enum(["wnam", "enam", "sam", "weur", "eeur", "apac", "oc", "afr", "me"])
   .describe("Cloudflare starts no object in sam, afr and me, and takes a region nearby");
@@ -69,9 +76,9 @@ export const zCreate = z.strictObject({
   members: z.array(zMemberSpec).min(1).max(15),
   /** The member that is, or becomes, the first primary. Needed unless the dataservice is watched. */
   primary: zName.optional(),
-  /** Only watch the servers, beside another manager or none, until the command `adopt`. */
+  /** Only watch the servers until the command `adopt`. Another cluster manager may still be in control. */
   watch: z.boolean().default(false),
-  /** Hosts that carry only a connector. */
+  /** Hosts that run only a connector. */
   routers: z.array(zName).max(100).default([]),
   durability: zDurability.default("async"),
   sync: zSync.optional(),
@@ -79,16 +86,16 @@ export const zCreate = z.strictObject({
   restored: z.boolean().default(false),
   /** The same as `settings.autoRejoin`. */
   autoRejoin: z.boolean().default(false),
-  /** On Cloudflare: the region where the coordinator runs. It never moves. The region of the caller if left out. */
+  /** On Cloudflare: the region where the coordinator runs, which never changes. The default is the caller's region. */
   location: zLocation.optional(),
   settings: zSettingsChange.default({}),
 });
 
-/** The answer to a creation. The agents' tokens are shown only here. */
+/** The response to creating a dataservice. The agents' tokens are shown only here. */
 export const zCreated = z.strictObject({
   name: zName,
   tokens: z.array(z.strictObject({ host: zName, token: z.string() })),
-  /** Settings that are accepted and contradict each other, with the remedy. Missing if there are none. */
+  /** Settings that were accepted although they contradict each other, with the remedy. Absent if there are none. */
   warnings: z.array(z.strictObject({ code: z.string(), detail: z.string(), remedy: z.string() })).optional(),
 });
 
@@ -110,7 +117,7 @@ export const zStateReason = z.discriminatedUnion("kind", [
   z.strictObject({ kind: z.literal("failover-aborted") }),
 ]);
 
-/** How far a member's data directory has been rebuilt, and how long the rest will take. Null: not known. */
+/** The progress of rebuilding a member's data directory, and the estimated time left. Null means unknown. */
 const zCopy = z.strictObject({
   member: zName,
   copiedBytes: z.int(),
@@ -121,7 +128,10 @@ const zCopy = z.strictObject({
 /** One operation: its kind, its progress and its transcript. */
 export const zOperation = z.strictObject({
   op: z.int(),
-  /** The command that asked for it. `kind` uses only those of the first release. Missing from an older coordinator. */
+  /**
+   * The command that started the operation. `kind` is coarser, because it keeps to the values of the first release. An
+   * older coordinator omits this.
+   */
   command: z.string().optional(),
   /** Only while the data directory of a member is being copied. */
   copy: zCopy.optional(),
@@ -142,7 +152,10 @@ export const zOperation = z.strictObject({
     "datasource-recover",
   ]),
   requestedBy: z.enum(["automatic", "operator"]),
-  /** Who asked for it: `admin`, or `operator:ID:LABEL`. Missing from an automatic one, and from one before version 0.3. */
+  /**
+   * Who requested it: `admin`, or `operator:ID:LABEL`. Absent for automatic operations, and for those from before
+   * version 0.3.
+   */
   by: z.string().optional(),
   state: z.enum(["running", "succeeded", "failed"]),
   /** A stable code for the failure; empty otherwise. */
@@ -165,14 +178,20 @@ export const zProblemLine = z.strictObject({
   severity: z.enum(SEVERITIES).optional(),
   detail: z.string(),
   remedy: z.string(),
-  /** The commands of the console that the remedy names, and what the sentences were made from. Both since version 0.3. */
+  /**
+   * The console commands that the remedy names, and the values from which the texts were built. Both exist since
+   * version 0.3.
+   */
   commands: z.array(z.string()).optional(),
   facts: z
     .record(z.string(), z.union([z.string(), z.number(), z.boolean(), z.null(), z.array(z.string()).readonly()]))
     .optional(),
 });
 
-/** What the agent ran when it was last heard. Missing if the coordinator has not heard it since its own start, or is older. */
+/**
+ * The agent's version at its last poll. Absent if it has not polled since the coordinator started, or if the
+ * coordinator is older.
+ */
 const zAgentVersion = z.string().optional();
 
 /** `GET /v1/dataservices/{s}`: what `ls` shows. */
@@ -181,7 +200,9 @@ export const zStatus = z.strictObject({
   /** The coordinator's clock when it answered. Missing from an older coordinator. */
   wallMs: z.number().optional(),
   founded: z.boolean(),
-  /** What delays the bootstrap: the members that it waits for, or an obstacle, as a stable code and as a sentence. */
+  /**
+   * What delays the bootstrap: the members that have not reported, or a blocker, as a stable code and as a sentence.
+   */
   founding: z
     .strictObject({
       waitsFor: z.array(zName),
@@ -209,37 +230,46 @@ export const zStatus = z.strictObject({
   coordinator: z.strictObject({
     name: z.string(),
     state: z.enum(["online", "restoring", "restored"]),
-    /** Only while it decides nothing because of a copy of it. `state` is `restoring` then. */
+    /**
+     * Present only while this coordinator makes no decisions because another copy of it exists. `state` is `restoring`
+     * then.
+     */
     standing: z.enum(["taking-over", "superseded", "standby"]).optional(),
-    /** Its own address. Only with `standby`. */
+    /** This coordinator's own address. Present only with `standby`. */
     url: z.string().optional(),
-    /** Only if it decides, and has one. `online`: that has a current copy. `unknownTo`: hosts that lack its address. */
+    /**
+     * Present only if this coordinator decides and has a standby. `online` means that the standby has a current copy.
+     * `unknownTo` lists the hosts that lack its address.
+     */
     standby: z
       .strictObject({ url: z.string(), state: z.enum(["online", "missing"]), unknownTo: z.array(zName) })
       .optional(),
-    /** Only with `standing`: the address of the other coordinator of its pair. */
+    /** The address of the other coordinator of the pair. Present only with `standing`. */
     otherUrl: z.string().optional(),
     generation: z.int(),
     /** Missing from an older coordinator. */
     version: z.string().optional(),
   }),
   /**
-   * The lease that was granted last; null when there is none. `leftMs` is what is left of it by the coordinator's count, and
-   * null while no time ends it. Missing from an older coordinator.
+   * The lease that was granted last; null if there is none. `leftMs` is the time left by the coordinator's count, and
+   * null while the lease does not expire. An older coordinator omits this.
    */
   lease: z
     .strictObject({ member: zName, epoch: z.int(), ttlMs: z.number(), leftMs: z.number().nullable() })
     .nullable()
     .optional(),
-  /** The replicas that must acknowledge a commit. `settled` if a failover needs to ask no others. */
+  /** The replicas that must acknowledge a commit. `settled` means that a failover needs to consult no others. */
   durability: z.strictObject({
-    /** What is promised (`mode`), and what it is being changed to (`goal`). Equal while nothing changes. */
+    /**
+     * The guaranteed durability (`mode`), and the one that it is being changed to (`goal`). They are equal unless a
+     * change is running.
+     */
     mode: zDurability,
     goal: zDurability,
     k: z.int(),
     members: z.array(zName),
     settled: z.boolean(),
-    /** Why commits are not observed to wait as promised: something is `broken`, or the primary is `unseen`. */
+    /** Why it is not confirmed that commits wait for replicas: something is `broken`, or the primary is `unseen`. */
     doubt: z.strictObject({ kind: z.enum(["broken", "unseen"]), detail: z.string() }).optional(),
   }),
   /** The operation under way. */
@@ -248,10 +278,10 @@ export const zStatus = z.strictObject({
       op: z.int(),
       kind: z.string(),
       step: z.string(),
-      /** For people: it completes "It waits for". Missing from an older coordinator, like `canCancel`. */
+      /** Text for people that completes "It waits for". An older coordinator omits this and `canCancel`. */
       waitsFor: z.string().optional(),
       canCancel: z.boolean().optional(),
-      /** Those that a switch waits for, as they were when the wait began. */
+      /** The open transactions that a switch waits for, as they were when the wait began. */
       transactions: z.strictObject({ count: z.int(), oldest: z.array(zTransaction) }).optional(),
       copy: zCopy.optional(),
     })
@@ -262,10 +292,16 @@ export const zStatus = z.strictObject({
       role: zRole,
       state: zState,
       reason: zStateReason,
-      /** The reason's exact code; `reason` uses only those of the first release. Missing from an older coordinator. */
+      /**
+       * The exact code of the reason. `reason` is coarser, because it keeps to the values of the first release. An
+       * older coordinator omits this.
+       */
       cause: z.string().optional(),
       status: z.enum(["ok", "diminished", "warn", "critical", "shunned"]),
-      /** A coordinator that does not decide does not hear this member: `state` is only what it has stored. */
+      /**
+       * Set if the coordinator does not decide and gets no polls from this member. `state` is then only the stored
+       * value.
+       */
       isUnknown: z.literal(true).optional(),
       /** Since when the member is in this state, by the coordinator's wall clock. */
       sinceWallMs: z.number(),
@@ -273,7 +309,10 @@ export const zStatus = z.strictObject({
       /** How much of the log is applied, as a display number; null if unknown. */
       progress: z.number().nullable(),
       latencyMs: z.number().nullable(),
-      /** The agent read what it reports after this time, by the coordinator's clock. Missing from an older one. */
+      /**
+       * The agent observed the reported values after this time, on the coordinator's clock. An older coordinator omits
+       * this.
+       */
       observedAfterWallMs: z.number().nullable().optional(),
       writable: z.boolean(),
       endpoint: zEndpoint.nullable(),
@@ -282,7 +321,7 @@ export const zStatus = z.strictObject({
         role: zRole,
         state: z.enum(["online", "synchronizing", "offline", "degraded", "unknown"]),
         upstream: zName.nullable(),
-        /** Only from `replicator-offline` until `replicator-online` is obeyed. */
+        /** Present from the command `replicator-offline` until `replicator-online` has been carried out. */
         order: z.enum(["stopping", "offline", "starting"]).optional(),
       }),
       dataserver: z.strictObject({
@@ -290,7 +329,10 @@ export const zStatus = z.strictObject({
         engine: z.string(),
         version: z.string(),
       }),
-      /** PostgreSQL's logical replication slots; of a replica only the copies of its primary's. Missing if unknown. */
+      /**
+       * PostgreSQL's logical replication slots. For a replica these are only the copies of its primary's slots. Absent
+       * if unknown.
+       */
       logicalSlots: z.array(z.string()).optional(),
       connections: z.strictObject({ created: z.int(), active: z.int() }),
       tags: z.array(z.string()),
@@ -307,13 +349,22 @@ export const zStatus = z.strictObject({
       active: z.int(),
       /** The sessions by the member that serves them. Missing from an older coordinator. */
       targets: z.array(z.strictObject({ member: zName, created: z.int(), active: z.int() })).optional(),
-      /** Whether it has `keep_sessions`. Missing, as `wouldCut` is, while its host is silent and for agents before 0.4.0. */
+      /**
+       * Whether the connector has `keep_sessions`. This and `wouldCut` are absent while its host is silent, and for
+       * agents before 0.4.0.
+       */
       keepsSessions: z.boolean().optional(),
-      /** The open sessions that a switch would cut for reasons that are known without asking them. It may cut more. */
+      /**
+       * The open sessions that a switch would cut, as far as the connector knows without querying them. A switch may
+       * cut more.
+       */
       wouldCut: z
         .array(
           z.strictObject({
-            /** As in the transcript of a switch, or `not-kept` without `keep_sessions`. Newer agents may know more. */
+            /**
+             * The reason as a switch's transcript gives it, or `not-kept` without `keep_sessions`. Newer agents may
+             * report other reasons.
+             */
             reason: z.string(),
             count: z.int(),
             /** For readers on a replica: only a switch to this member cuts them. */
@@ -327,24 +378,27 @@ export const zStatus = z.strictObject({
   ),
   /** The problems and their remedies, the most urgent first. Missing from an older coordinator. */
   problems: z.array(zProblemLine).optional(),
-  /** Only with `?accepts=true`: the usual commands that would work now without force, as the console types them. */
+  /** Only with `?accepts=true`: the common commands that would succeed now without force, in the console's syntax. */
   accepts: z.array(z.string()).optional(),
-  /** Only while the dataservice is watched. `founded` is false then, and `primary` and the datasources are what is observed. */
+  /**
+   * Present only while the dataservice is watched. `founded` is false then, and `primary` and the datasources show what
+   * is observed.
+   */
   watch: z
     .strictObject({
-      /** More than one is a split brain, and `primary` is null. */
+      /** The members that accept writes. More than one is a split brain, and `primary` is null then. */
       writable: z.array(zName),
       /** The other manager on each member's host. */
       managers: z.array(zOtherManager.omit({ remedy: true }).extend({ member: zName })),
-      /** How often the primary was lost or moved, and a server has accepted writes again. */
+      /** How often the primary was lost or moved, with a server accepting writes again afterwards. */
       losses: z.int(),
-      /** What `adopt` would refuse now; `manager-unseen` only without force. */
+      /** The problems for which `adopt` would be refused now. Force overrides `manager-unseen`. */
       lacks: z.array(zProblemLine),
     })
     .optional(),
   /** Only once a host names a backup tool. */
   backups: zBackupSummary.optional(),
-  /** Only if a host has a site. The active one is that of the present or last primary. */
+  /** Present only if a host has a site. The active site is that of the present or last primary. */
   sites: z
     .array(z.strictObject({ name: zName, isActive: z.boolean(), members: z.array(zName), routers: z.array(zName) }))
     .optional(),
@@ -352,8 +406,8 @@ export const zStatus = z.strictObject({
 
 const zPolicy = z.enum(["automatic", "manual", "maintenance"]);
 /**
- * `PUT /v1/dataservices/{s}/durability`: the same as the command `set-durability`. The operation ends when the
- * primary's whole server was seen to use the new setting. `sync` is left out with `async`.
+ * `PUT /v1/dataservices/{s}/durability`: the same as the command `set-durability`. The operation ends when all
+ * processes of the primary's server were seen to use the new setting. Omit `sync` with `async`.
  */
 export const zDurabilityChange = z.strictObject({ durability: zDurability, sync: zSync.optional() });
 
@@ -364,7 +418,7 @@ export const zShownLoss = z.strictObject({
   unit: z.literal("transactions").optional(),
 });
 
-/** In the answer to a change of settings: the hosts that have not confirmed it, separated by commas. */
+/** The response header that lists the hosts which have not confirmed a change of settings, separated by commas. */
 export const UNCONFIRMED_HEADER = "Interrex-Unconfirmed";
 
 /** The fields that commands can take. */
@@ -415,16 +469,19 @@ export const zOperatorCommand = z.discriminatedUnion(
 /** `PUT /v1/dataservices/{s}/policy`: the same as the command `set-policy`. */
 export const zPolicyChange = z.strictObject({ policy: zPolicy });
 
-/** 202: the operation to follow. */
+/** The body of a 202 response: the operation that was started, whose progress the client can follow. */
 export const zAccepted = z.strictObject({ operation: zOperation });
 
-/** One line of the event log: a typed reason and when it happened. */
+/** One entry of the event log. */
 export const zEvent = z.strictObject({
   id: z.int(),
   wallMs: z.number(),
   kind: z.string(),
   data: z.record(z.string(), z.unknown()),
-  /** The event as a sentence, its topic, and whether it is a mere step of the protocol. All since version 0.3. */
+  /**
+   * The event as a sentence, its topic, and whether it is only an internal step of the protocol. All exist since
+   * version 0.3.
+   */
   text: z.string().optional(),
   topic: z.string().optional(),
   isInternal: z.boolean().optional(),
@@ -443,7 +500,7 @@ export const zOperations = z.strictObject({ operations: z.array(zOperation), nex
 const zSample = z.strictObject({
   wallMs: z.number(),
   primary: zName.nullable(),
-  /** Where the primary's log ends: how fast that grows says how much is written. */
+  /** Where the primary's log ends. Its growth shows the write rate. */
   logBytes: z.number().nullable(),
   /** How old the data of each replica is; null if unknown. */
   latencyMs: z.record(zName, z.number().nullable()),
@@ -451,7 +508,7 @@ const zSample = z.strictObject({
 /** `GET /v1/dataservices/{s}/samples` */
 export const zSamples = z.strictObject({ samples: z.array(zSample) });
 
-/** `GET /v1/dataservices`: what exists, by name, and the newest deletions. */
+/** `GET /v1/dataservices`: the existing dataservices by name, and the most recently deleted ones. */
 export const zDataservices = z.strictObject({
   dataservices: z.array(z.strictObject({ name: zName, createdWallMs: z.number() })),
   deleted: z.array(
@@ -483,20 +540,20 @@ export const zToken = z.strictObject({
   host: zName.nullable(),
   label: z.string().nullable(),
   createdWallMs: z.number(),
-  /** Of a join line that no agent has used yet. */
+  /** Set for the token of a join line that no agent has used yet. */
   expiresWallMs: z.number().optional(),
 });
 export const zTokens = z.strictObject({ tokens: z.array(zToken) });
-/** The answer to the creation of a token. Its text is shown only here. */
+/** The response to creating a token. The token's text is shown only here. */
 export const zTokenCreated = zToken.extend({ token: z.string() });
 
-/** The format of the messages: that of Standard Webhooks, Slack or PagerDuty. */
+/** The format of the messages, which depends on the receiver. `standard` follows Standard Webhooks. */
 const zWebhookTemplate = z.enum(["standard", "slack", "pagerduty", "teams", "heartbeat"]);
 
 /** `POST /v1/dataservices/{s}/webhooks` */
 export const zWebhookSpec = z.strictObject({
   url: z.string().min(1).max(2_000),
-  /** If it is left out, the address and `routingKey` decide. */
+  /** If omitted, it is derived from the URL and `routingKey`. */
   template: zWebhookTemplate.optional(),
   /** PagerDuty only: the integration key of the service to alert. */
   routingKey: z
@@ -522,11 +579,11 @@ export const zWebhook = z.strictObject({
   createdWallMs: z.number(),
   /** This field and the next are missing from an older coordinator. */
   template: zWebhookTemplate.optional(),
-  /** When its receiver answered that it wants no more messages; null while the webhook is enabled. */
+  /** When the receiver responded that it wants no more messages; null while the webhook is enabled. */
   disabledWallMs: z.number().nullable().optional(),
 });
 export const zWebhooks = z.strictObject({ webhooks: z.array(zWebhook) });
-/** The answer to the creation of a webhook. Its secret is shown only here. */
+/** The response to creating a webhook. Its secret is shown only here. */
 export const zWebhookCreated = zWebhook.extend({ secret: z.string() });
 
 /** One event on its way to one webhook. */
@@ -535,7 +592,7 @@ export const zDelivery = z.strictObject({
   eventId: z.int(),
   /** The event's kind. */
   type: z.string(),
-  /** `dead` after the last try: only a manual retry sends it again. */
+  /** A delivery is `dead` after its last attempt has failed. Only a manual retry sends it again. */
   state: z.enum(["pending", "delivered", "dead"]),
   tries: z.int(),
   createdWallMs: z.number(),
@@ -543,7 +600,10 @@ export const zDelivery = z.strictObject({
   endedWallMs: z.number().nullable(),
   lastError: z.string().nullable(),
 });
-/** `pending` in the order of delivery, oldest first; the others newest first. Only a request for one state has pages. */
+/**
+ * `pending` is in the order of delivery, oldest first, and the others are newest first. Only a request for a single
+ * state is paginated.
+ */
 export const zDeliveries = z.strictObject({
   pending: z.array(zDelivery),
   delivered: z.array(zDelivery),

@@ -1,9 +1,9 @@
-/** The HTTP API's forms for backups. */
+/** The HTTP API's schemas for backups. */
 import * as z from "zod";
 import type { ListedKind } from "../domain/jobs.ts";
 import { zName } from "./wire.ts";
 
-/** The last part of the path of each kind of job, and the field of its list. */
+/** For each kind of job, the last segment of its path, which is also the name of the list in the response. */
 export const JOB_LISTS = { backup: "backups", verify: "verifications" } as const satisfies Record<ListedKind, string>;
 
 /** `POST /v1/dataservices/{s}/backups`, and `/verifications` */

@@ -1,4 +1,4 @@
-/** The HTTP API's forms for the dataservice's CA, which signs the certificates of its connectors. */
+/** The HTTP API's schemas for the dataservice's CA, which signs the certificates of its connectors. */
 import * as z from "zod";
 
 export const MAX_CERTIFICATE_NAMES = 100;

@@ -1,4 +1,7 @@
-/** The servers' configuration on the wire and in the HTTP API, and the transcript of a change. */
+/**
+ * The schemas of the servers' configuration in polls, replies and the HTTP API, and the transcript of a configuration
+ * change.
+ */
 import * as z from "zod";
 import type { ConfigEnd, ConfigEvent } from "../domain/config-change.ts";
 import { MAX_CONFIG } from "../domain/server-config.ts";

@@ -1,17 +1,19 @@
-/** Copies of what a coordinator stores: for its standby, for a move, and in a backup. */
+/** The schemas for copies of a coordinator's storage, which are made for its standby, for a move, and for a backup. */
 import * as z from "zod";
 import { zAddress, zName } from "./wire.ts";
 
 /** A request with this header is refused by a standby, which would otherwise answer from its copy. */
 export const DECIDING_HEADER = "interrex-deciding";
-/** Of its JSON. The object holds all its rows in memory at once. */
+/** The limit for a copy's JSON. The Durable Object holds all rows of a copy in memory at once. */
 export const MAX_COPY_BYTES = 32 * 1_048_576;
 
 const zCount = z.int().min(0);
 
 export const zPair = z.strictObject({ id: zCount, own: zAddress, other: zAddress, isEnded: z.boolean() });
 
-/** Fields of later versions are ignored, because two coordinators are upgraded one after the other. */
+/**
+ * The state of one coordinator of a pair. Unknown fields are ignored, because the two are upgraded one after the other.
+ */
 export const zSide = z.object({
   role: z.enum(["deciding", "taking-over", "superseded"]),
   number: zCount,

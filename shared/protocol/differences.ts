@@ -1,4 +1,4 @@
-/** `GET /v1/dataservices/{s}/differences`: how each member's server is configured otherwise than the primary's. */
+/** `GET /v1/dataservices/{s}/differences`: how the configuration of each member's server differs from the primary's. */
 import * as z from "zod";
 import { EFFECTS } from "../domain/differences.ts";
 import { zName } from "./wire.ts";

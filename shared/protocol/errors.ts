@@ -2,8 +2,8 @@ import type { ShownLoss } from "../domain/commands.ts";
 import type { Address } from "../domain/standby.ts";
 
 /**
- * Every refusal of the HTTP API: a stable code, its status, and whether a retry can help. Codes are never renamed; the
- * prose beside them may change.
+ * Every error of the HTTP API: its stable code, its status, and whether a retry can help. Codes are never renamed, but
+ * titles may change.
  */
 export const ERRORS = {
   "invalid-request": { status: 400, retryable: false, title: "The request is not of the documented shape" },
@@ -73,11 +73,14 @@ export interface Problem {
   code: ErrorCode;
   detail: string;
   retryable: boolean;
-  /** From a standby, and after a move: the coordinator that decides. */
+  /** The address of the coordinator that decides. A standby sets it, and so does the old coordinator after a move. */
   coordinator?: Address;
   /** With `loss-not-accepted`: the value for `acceptLoss` that accepts this loss and no greater one. */
   loss?: ShownLoss;
-  /** For an agent that has lost its state: the signed order to stop its server, which writes beside the primary. */
+  /**
+   * For an agent that has lost its state: the signed order to stop its server, which is writable although another
+   * member is the primary.
+   */
   fenceOrder?: string;
 }
 

@@ -1,23 +1,23 @@
-/** Which events a person asks for, in the console and on the page. */
+/** Filters the event log, for the console and the status page. */
 import type { EventLine } from "./api.ts";
 
 export const TOPICS = ["primary", "members", "durability", "problems", "operators", "coordinator", "watch"] as const;
 export type Topic = (typeof TOPICS)[number];
 
-/** What is left out does not restrict. */
+/** An omitted field matches every event. */
 export interface EventFilter {
   sinceWallMs?: number | undefined;
   untilWallMs?: number | undefined;
-  /** An event passes if it names one of these hosts. */
+  /** An event matches if it names one of these hosts. */
   members?: readonly string[] | undefined;
-  /** Topics, kinds, or the first words of kinds: `failover` stands for `failover-started` too. */
+  /** Topics, kinds, or the first words of kinds: `failover` also matches `failover-started`. */
   kinds?: readonly string[] | undefined;
   /** A token's label or id, or `admin`. */
   by?: string | undefined;
   withoutInternal?: boolean | undefined;
 }
 
-/** The label in `operator:ID:LABEL`, or else what there is. */
+/** The name to show for a requester: the label in `operator:ID:LABEL`, or else the kind and id. */
 export function personOf(by: string): string {
   const [kind, id, label] = by.split(":");
   return label ?? (id === undefined ? by : `${kind} ${id}`);
@@ -37,7 +37,7 @@ export function passes(event: EventLine, filter: EventFilter): boolean {
   );
 }
 
-/** Names are compared whole: `db1` is not `db1.example.com`. */
+/** Whether any value in `value` equals `name`. Only complete names match, so `db1` does not match `db1.example.com`. */
 function mentions(value: unknown, name: string): boolean {
   return typeof value === "object" && value !== null
     ? Object.values(value).some((each) => mentions(each, name))

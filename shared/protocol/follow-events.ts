@@ -1,8 +1,8 @@
 /**
- * Following a dataservice's event log: each event once, in order, whatever happens to the connection.
+ * Follows a dataservice's event log, and yields each event once and in order, even if the connection breaks.
  *
- * Events come by the live stream. The coordinator ends a stream on which nothing happens, so that it can sleep. Then the
- * log is asked for page by page until it has something new, which also works with a coordinator that has no streams.
+ * Events normally arrive on the live stream. The coordinator closes an idle stream so that it can hibernate. The log is
+ * then polled page by page until it has a new event, which also works with a coordinator that has no streams.
  */
 import { createParser } from "eventsource-parser";
 import type { EventLine, Events } from "./api.ts";
@@ -10,15 +10,15 @@ import type { EventLine, Events } from "./api.ts";
 export interface EventLog {
   /** The next events after `after`. */
   page: (after: number) => Promise<Events>;
-  /** The text of the live stream of events after `after`, piece by piece. */
+  /** The text of the live stream of events after `after`, in chunks. */
   stream: (after: number) => AsyncIterable<string>;
-  /** Waits until the next page may be asked for. */
+  /** Waits until the next page may be requested. */
   pause: () => Promise<void>;
-  /** Whether the log may answer again after this error. */
+  /** Whether the error is transient, so that a retry may succeed. */
   isPassing: (error: unknown) => boolean;
 }
 
-/** Yields the events after `after`, until the caller ends it or an error comes that does not pass. */
+/** Yields the events after `after`, until the caller stops or a permanent error occurs. */
 export async function* followEvents(log: EventLog, after: number): AsyncGenerator<EventLine[], never> {
   let reached = after;
   for (;;) {
@@ -36,14 +36,14 @@ export async function* followEvents(log: EventLog, after: number): AsyncGenerato
   }
 }
 
-/** Asks until there are events after `after`. */
+/** Polls until there are events after `after`. */
 async function nextPage(log: EventLog, after: number): Promise<EventLine[]> {
   let from = after;
   for (;;) {
     try {
       const { events, last } = await log.page(from);
       if (events.length > 0) return events;
-      // The log was deleted or put back since: this one is read from its start.
+      // The log was deleted or restored from a backup meanwhile, so it is read from its start.
       if (last < from) from = 0;
       else await log.pause();
     } catch (error) {

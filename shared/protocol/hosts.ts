@@ -1,4 +1,4 @@
-/** The HTTP API's forms for the hosts of a dataservice: members, and hosts that carry only a connector. */
+/** The HTTP API's schemas for the hosts of a dataservice: members, and hosts that run only a connector. */
 import * as z from "zod";
 import { STREAM_TAG } from "../domain/successor.ts";
 import { zAgentKeys, zName, zEndpoint } from "./wire.ts";
@@ -8,9 +8,9 @@ const zPriority = z.int().min(0).max(1_000);
 /** `POST /v1/dataservices/{s}/members` */
 export const zMemberToAdd = z.strictObject({
   name: zName,
-  /** The higher wins a tie between equally advanced candidates. */
+  /** Between equally advanced candidates the higher priority wins. */
   priority: zPriority.default(100),
-  /** It replicates and can be read from, and is never made the primary. */
+  /** The member replicates and serves readers, but is never promoted. */
   neverPrimary: z.boolean().default(false),
   site: zName.optional(),
 });
@@ -24,7 +24,7 @@ export const zMemberChange = z
 
 /** `POST /v1/dataservices/{s}/members/{m}/replace` */
 export const zReplacement = z.strictObject({
-  /** Also a host that is still heard, or a former primary that may still accept writes. */
+  /** Replace the host even if it still polls, or is an old primary that may still accept writes. */
   force: z.boolean().default(false),
 });
 
@@ -49,7 +49,7 @@ export const zSiteChange = z.strictObject({ site: zName.nullable(), hosts: z.arr
  */
 export const zConnectorOrder = z.strictObject({ order: z.enum(["online", "drain", "offline"]) });
 
-/** The only time that the token of the new host's agent is shown. */
+/** The response to adding a host. The token for its agent is shown only here. */
 export const zHostAdded = z.strictObject({ host: zName, token: z.string() });
 
 export const zHostRemoved = z.strictObject({ removed: zName });
@@ -64,7 +64,7 @@ export type HostAdded = z.output<typeof zHostAdded>;
 
 export const zHostView = z.object({
   host: zName,
-  /** Whether the host has a database server; one that carries only a connector has none. */
+  /** Whether the host has a database server, and not only a connector. */
   isMember: z.boolean(),
   /** Whether this member is never made the primary. Absent for a router, and from an earlier coordinator. */
   isNeverPrimary: z.boolean().optional(),
@@ -73,26 +73,32 @@ export const zHostView = z.object({
   durability: z.enum(["async", "sync"]),
   /** The key of the peer channel, as each reply to a poll has it. Absent from an earlier coordinator. */
   peerKey: z.string().optional(),
-  /** The primary, or the first one before the bootstrap; absent while there is none. A former one may still have that role. */
+  /**
+   * The primary, or before the bootstrap the member that is to be the first one. Absent while there is none. In
+   * `members` an old primary may still have the role `primary`.
+   */
   primary: zName.optional(),
   /** The dataservice is only watched: setup changes nothing in a server. `primary` is then the one that is observed. */
   watched: z.literal(true).optional(),
-  /** What the members' servers are; absent until one has reported. */
+  /** The members' database engine; absent until a member has reported. */
   engine: z.enum(["postgres", "mariadb", "mysql"]).optional(),
-  /** For the login that `rex agent setup --join` makes for replicas; only members get it. */
+  /** The password of the replication login that `rex agent setup --join` creates. Only members get it. */
   replicationPassword: z
     .string()
     .regex(/^[0-9a-f]+$/)
     .optional(),
-  /** What the host had that this one replaces; absent once this one has reported. */
+  /**
+   * The agent settings of the host that this one replaces, and whether it had a backup timer. Absent once this host has
+   * reported.
+   */
   legacy: z.object({ keys: zAgentKeys, hasTimer: z.boolean() }).optional(),
-  /** For `stream_tag` of a member that has replaced another host. */
+  /** The value for `stream_tag`, if this member has replaced another host. */
   streamTag: z.string().regex(STREAM_TAG).optional(),
   members: z.array(
     z.object({
       member: zName,
       role: z.enum(["primary", "replica"]),
-      /** Where clients and replicas reach its server; null until its agent was heard. */
+      /** Where clients and replicas reach its server; null until its agent has polled. */
       server: zEndpoint.nullable(),
       /** Where the other agents reach its agent; null if unknown. */
       agent: zEndpoint.nullable(),

@@ -1,4 +1,4 @@
-/** The sentences that the console, the page and chat messages make of an incident's figures. */
+/** Formats incidents as text, for the console, the status page and chat messages. */
 import { formatDurationInTwoUnits } from "../domain/durations.ts";
 import { utcDateAndTime } from "../domain/utc.ts";
 import type { Incident, IncidentLine, Incidents } from "./incidents.ts";
@@ -27,7 +27,7 @@ export function titleOf({ kind, oldPrimary, newPrimary }: IncidentLine): string 
   return `${kind} from ${oldPrimary}${newPrimary === null ? "" : ` to ${newPrimary}`}`;
 }
 
-/** The parts of a report that have anything to say. */
+/** The sections of an incident report, without the empty ones. */
 export function sectionsOf({
   cause,
   evidence,

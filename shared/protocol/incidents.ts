@@ -1,18 +1,21 @@
-/** The times without writes. The console, the page and webhooks show these bodies, and add nothing to them. */
+/**
+ * The schemas of incidents, the periods in which no writes were possible. The console, the status page and webhooks
+ * show these bodies, and add nothing to them.
+ */
 import * as z from "zod";
 
 const zSpan = z.strictObject({ fromWallMs: z.number(), toWallMs: z.number() });
 
 const zIncidentLine = z.strictObject({
   id: z.int(),
-  /** In an `interruption` the primary has stayed. */
+  /** In an `interruption` the primary did not change. */
   kind: z.enum(["switch", "failover", "interruption"]),
   isPlanned: z.boolean(),
   fromWallMs: z.number(),
   /** Null while it lasts. */
   toWallMs: z.number().nullable(),
   durationMs: z.number(),
-  /** Clients may have written for a part of that time. */
+  /** The duration is an upper bound: clients may have been able to write for a part of it. */
   isAtMost: z.boolean(),
   oldPrimary: z.string(),
   newPrimary: z.string().nullable(),
@@ -36,13 +39,16 @@ export const zIncident = zIncidentLine.extend({
 });
 
 export const zIncidents = z.strictObject({
-  /** Of the last 30 days, or since incidents are recorded. Null before the first primary. */
+  /** Covers the last 30 days, or the time since recording began. Null before the first primary. */
   availability: zSpan
     .extend({
       percent: z.number(),
       plannedMs: z.number(),
       unplannedMs: z.number(),
-      /** In which the coordinator heard no member. It counts as available, unless it is part of an incident. */
+      /**
+       * The time in which the coordinator got no poll from any member. It counts as available, unless it is part of an
+       * incident.
+       */
       unobservedMs: z.number(),
     })
     .nullable(),

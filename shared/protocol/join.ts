@@ -1,4 +1,7 @@
-/** A join line: one word with all that a host needs to become part of a dataservice. It holds a token, so it is a secret. */
+/**
+ * A join line is a single string with everything that a host needs to join a dataservice. It contains a token, so it is
+ * a secret.
+ */
 import * as z from "zod";
 import { isName } from "../domain/names.ts";
 
@@ -16,14 +19,17 @@ const PREFIX = "rex_join_";
 const VERSION = "1";
 const NONE = "-";
 
-/** The fields between spaces, then their checksum, in base64url. All fields are ASCII without spaces. */
+/** Encodes the fields and their checksum, separated by spaces, in base64url. All fields are ASCII without spaces. */
 export function joinLine({ coordinator, fingerprint, dataservice, host, token }: Join): string {
   const fields = [VERSION, coordinator, fingerprint ?? NONE, dataservice, host, token].join(" ");
   const text = `${fields} ${checksum(fields)}`;
   return PREFIX + z.util.uint8ArrayToBase64url(Uint8Array.from(text, (letter) => letter.charCodeAt(0)));
 }
 
-/** Finds the join line in pasted text. A refusal says why and what to do, and quotes nothing of the text. */
+/**
+ * Finds and parses the join line in pasted text. A refusal gives the reason and the remedy, and never quotes the text,
+ * which may hold a secret.
+ */
 export function parseJoin(text: string): Join | { refusal: string } {
   const [word, ...others] = new Set(text.match(/rex_join_[\w-]*/g));
   if (word === undefined) {
@@ -57,7 +63,7 @@ function decoded(text: string): string {
   }
 }
 
-/** FNV-1a. It finds accidents, not forgeries. */
+/** FNV-1a. It detects accidental damage, not forgery. */
 function checksum(text: string): string {
   let hash = 0x81_1c_9d_c5;
   for (let at = 0; at < text.length; at += 1) hash = Math.imul(hash ^ text.charCodeAt(at), 0x01_00_01_93);

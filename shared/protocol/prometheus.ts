@@ -1,19 +1,19 @@
 /**
- * Prometheus' text format, version 0.0.4. Client libraries count events within one process. These metrics are read from a state that
- * outlives processes, so a table of them and this renderer are enough.
+ * Renders Prometheus' text format, version 0.0.4. A client library would count events within one process, but these
+ * metrics are read from state that outlives processes. So a table of metrics and this renderer are enough.
  */
 
 export const PROMETHEUS_TYPE = "text/plain; version=0.0.4; charset=utf-8";
 
 export interface Sample {
   labels?: Readonly<Record<string, string>>;
-  /** Null: not known, and left out. */
+  /** Null if the value is unknown. The sample is then omitted. */
   value: number | null;
-  /** Of a summary, which has two samples for each set of labels. */
+  /** Only for a summary, which has two samples for each set of labels. */
   suffix?: "_sum" | "_count" | undefined;
 }
 
-/** One metric, and how its samples are read from what `T` holds. */
+/** One metric, and how its samples are read from a `T`. */
 export interface Metric<T> {
   name: string;
   type: "gauge" | "counter" | "summary";
@@ -21,7 +21,7 @@ export interface Metric<T> {
   samplesOf: (view: T) => readonly Sample[];
 }
 
-/** Every metric once, with the samples of all views. */
+/** Renders each metric once, with the samples of all views. */
 export function renderMetrics<T>(metrics: readonly Metric<T>[], views: readonly T[]): string {
   return metrics
     .map(({ name, type, help, samplesOf }) => {

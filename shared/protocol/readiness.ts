@@ -15,7 +15,10 @@ export const zReadiness = z.strictObject({
   dataservice: zName,
   /** Whether nothing would stop or hurt a failover: `findings` is empty. */
   ready: z.boolean(),
-  /** The dataservice is only watched: `findings` also has what `adopt` lacks, and the rest is what would hold after it. */
+  /**
+   * The dataservice is only watched. `findings` then includes what blocks `adopt`, and the other fields describe the
+   * state after an adoption.
+   */
   isWatched: z.literal(true).optional(),
   /** The address of the standby coordinator, if there is one. */
   standby: z.string().optional(),
@@ -23,7 +26,10 @@ export const zReadiness = z.strictObject({
   backups: zBackupSummary.optional(),
   /** Absent before version 0.5. It is never a finding. */
   tolerance: zTolerance.optional(),
-  /** Who would take over by itself if the primary failed now; null if nobody would. `code` then says why. */
+  /**
+   * The member that would be promoted automatically if the primary failed now. Null if there is none, and `code` then
+   * says why.
+   */
   successor: zName.nullable(),
   code: z.string(),
   detail: z.string(),
@@ -31,7 +37,7 @@ export const zReadiness = z.strictObject({
   members: z.array(
     z.strictObject({
       member: zName,
-      /** `successor` would be elected. A `candidate` could be, and another member comes first. */
+      /** The `successor` would be elected. A `candidate` is eligible, but ranks behind it. */
       verdict: z.enum(["primary", "successor", "candidate", "excluded"]),
       /** Why it cannot be elected, as a stable code; empty if it can. */
       code: z.string(),
@@ -41,15 +47,18 @@ export const zReadiness = z.strictObject({
   ),
   /** The most urgent first. */
   findings: z.array(zFinding),
-  /** The warnings of the hosts' checks, and whose check is old or missing. Both are absent before version 0.3. */
+  /**
+   * The warnings from the hosts' checks, and the hosts whose check is old or missing. Both are absent before version
+   * 0.3.
+   */
   warnings: z.array(zFinding).optional(),
   checks: z
     .array(
       z.strictObject({
         host: zName,
-        /** Since its last check began; null if there is none. */
+        /** The time since its last check began; null if there was none. */
         ageMs: z.number().nullable(),
-        /** Whether a check that was asked for is still to come. */
+        /** Whether a requested check is still outstanding. */
         isPending: z.boolean(),
       }),
     )
@@ -64,5 +73,5 @@ export const zCheckReport = z.strictObject({
 
 export type Readiness = z.infer<typeof zReadiness>;
 
-/** The requirement that a host reaches the standby coordinator. */
+/** The code of the check that a host can reach the standby coordinator. */
 export const STANDBY_CHECK = "standby-coordinator";

@@ -1,7 +1,13 @@
-/** Agents of protocol version 3 report the lines of their checks by name alone. Nothing else knows a check by its name. */
+/**
+ * Compatibility with agents of protocol version 3, which report check results by name only. This file maps those names
+ * to codes, so that nothing else depends on them.
+ */
 import { AGENT_DOWN, type CheckResult, NO_DATA, OTHER_DOWN, UNANSWERED } from "../domain/host-check.ts";
 
-/** The lines that can repeat a problem: the name, with the member that it is about, the code, `sameAs`, and that of a warning. */
+/**
+ * The checks that can duplicate a known problem. Each row has the pattern of the name (which captures the member
+ * concerned), the code, `sameAs`, and what is added to `sameAs` for a warning.
+ */
 const LINES: [RegExp, string, string[]?, string[]?][] = [
   [/^server(?: answers)?$/, "server-answers", UNANSWERED],
   [/^data directory$/, "data-directory", NO_DATA],
@@ -25,7 +31,7 @@ const LINES: [RegExp, string, string[]?, string[]?][] = [
 
 type Coded = Pick<CheckResult, "code"> & { subject?: string; sameAs: string[] };
 
-/** Any other line gets a code that is made of its name. */
+/** Adds the code to a check result. A name that is not in the table gets a code derived from it. */
 export function withCode<Line extends { name: string; level?: string }>(line: Line): Line & Coded {
   const { name, level } = line;
   const [pattern, code, always = [], ofWarning = []] = LINES.find(([each]) => each.test(name)) ?? [];

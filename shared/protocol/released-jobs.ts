@@ -1,4 +1,7 @@
-/** Agents of protocol version 3 have a field for each kind of job. The coordinator translates, so its machine knows only `jobs`. */
+/**
+ * Compatibility with agents of protocol version 3, which have a separate field for each kind of job. Polls and replies
+ * are translated here, so that the state machine knows only `jobs`.
+ */
 import type { Poll, Reply } from "../domain/messages.ts";
 import { KNOWS_JOBS } from "../domain/protocol-history.ts";
 

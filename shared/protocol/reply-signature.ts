@@ -1,12 +1,12 @@
 /**
- * What a reply's signature proves: a holder of the agent's token gave exactly this answer to exactly that poll.
+ * A reply's signature proves that a holder of the agent's token sent exactly this reply to exactly that poll.
  *
- * A reply carries authority: a lease, a promotion, the end of a reign. So a reply that a proxy has stored, invented, or
+ * A reply carries authority: a lease, a promotion, the end of a reign. So a reply that a proxy has cached, invented, or
  * swapped with another host's must be refused, even if it is well formed. Otherwise db1 could obey the promotion that
  * was meant for db2, under db2's lease, and two servers would write.
  */
 
-/** HMAC-SHA256 over `signedPartOf`, keyed with the agent's token, in base64url. */
+/** HMAC-SHA256 over the result of `buildSignedReplyText`, keyed with the agent's token, in base64url. */
 export const REPLY_SIGNATURE_HEADER = "interrex-reply";
 
 /** The text that is signed: both bodies exactly as they were sent. Spec: NET-1 */
@@ -14,7 +14,10 @@ export function signedPartOf(poll: string, reply: string): string {
   return JSON.stringify(["interrex-reply-1", poll, reply]);
 }
 
-/** The text that is signed for the `fenceOrder` of a refusal. No reply can be mistaken for it. Spec: ID-3 */
+/**
+ * The text that is signed for the `fenceOrder` of an error response. Its prefix keeps the signature of a reply from
+ * passing for it. Spec: ID-3
+ */
 export function signedFenceOrder(poll: string): string {
   return JSON.stringify(["interrex-fence-1", poll]);
 }

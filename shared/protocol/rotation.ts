@@ -1,13 +1,16 @@
-/** The forms of a rotation: in polls and replies, and in the HTTP API. */
+/** The schemas for the rotation of secrets, in polls, replies and the HTTP API. */
 import * as z from "zod";
 import { DATASERVICE_SECRETS, MAX_SECRETS_WAIT_CHARS, ROTATION_STAGES } from "../domain/secrets.ts";
 
-/** A host that was away for more changes of the CA joins again. */
+/** A host that has missed more CA changes than this must join again. */
 export const MAX_REPLACED_CAS = 200;
 
 const zPem = z.string().min(1).max(65_536);
 const zRevision = z.string().max(64);
-/** Passwords and keys go into files and statements as they are. */
+/**
+ * Only hexadecimal digits are allowed, because passwords and keys are written into files and SQL statements without
+ * escaping.
+ */
 const zDigits = z.string().regex(/^[\da-f]{16,64}$/);
 
 export const zTrust = z.strictObject({ ca: zPem, replaces: z.array(zDigits).max(MAX_REPLACED_CAS) });

@@ -1,4 +1,4 @@
-/** The operation under way, in the words of `ls` and the status page. */
+/** Describes the running operation, for `ls` and the status page. */
 import { copyText } from "../domain/copy-progress.ts";
 import { transactionLines } from "../domain/transactions.ts";
 import type { Status } from "./api.ts";
@@ -8,7 +8,7 @@ export interface OperationText {
   sessions: string[];
 }
 
-/** An older coordinator tells only the step. */
+/** An older coordinator sends no `waitsFor`, so only the step can be shown. */
 export function describeOperation(operation: NonNullable<Status["operation"]>): OperationText {
   const { op, kind, step, waitsFor, copy, transactions } = operation;
   const doing = waitsFor === undefined ? `is at the step '${step}'` : `waits for ${waitsFor}`;

@@ -1,4 +1,7 @@
-/** One measurement for the charts of the status page. The coordinator takes some all the time, and an open page more. */
+/**
+ * Builds one measurement for the charts of the status page. The coordinator takes samples regularly, and an open page
+ * takes additional ones.
+ */
 import { lsnBytes } from "../domain/position.ts";
 import type { Sample, Status } from "./api.ts";
 

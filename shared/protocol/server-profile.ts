@@ -1,4 +1,7 @@
-/** A server's profile in polls and replies; protocol version 4. */
+/**
+ * The schemas of a server's profile, the configuration by which members are compared. Polls and replies carry it since
+ * protocol version 4.
+ */
 import * as z from "zod";
 import { MAX_PROFILE } from "../domain/server-profile.ts";
 

@@ -1,4 +1,7 @@
-/** `GET /v1/dataservices/{s}/tolerance`: what the timing tolerates, and how near the hosts have come to it. */
+/**
+ * `GET /v1/dataservices/{s}/tolerance`: how long a disturbance the timing settings tolerate, and how close the hosts
+ * have come to that limit.
+ */
 import * as z from "zod";
 import { zName } from "./wire.ts";
 

@@ -1,6 +1,6 @@
 /**
- * The transcript of an operation, in the words that operators of Tungsten's console know. It is made from typed reasons
- * when it is requested. No decision depends on its prose.
+ * Renders the transcript of an operation, in the wording that operators know from Tungsten's console. It is built from
+ * typed events on request, and no decision depends on its text.
  */
 import { type CutCount, cutText, remedyFor } from "../domain/kept-sessions.ts";
 import type { Durability, Role, State } from "../domain/datasource.ts";
@@ -16,7 +16,7 @@ import { NOT_LOWER_ON_STANDBYS } from "../domain/engines.ts";
 import type { AdoptionEvent } from "../domain/watch.ts";
 import { counted } from "../domain/plural.ts";
 
-/** The reasons that a transcript shows. Everything else that an operation noted stays in the event log. */
+/** The events that a transcript shows. An operation's other events appear only in the event log. */
 export type TranscriptEvent =
   | ConfigEvent
   | AdoptionEvent
@@ -102,18 +102,21 @@ export type TranscriptEvent =
   | { kind: "recovery-failed"; member: MemberName; code: string; detail: string }
   | { kind: "command-result"; member: MemberName; id: string; outcome: string; code: string; detail: string };
 
-/** What the wording depends on besides the reasons: the dataservice, the coordinator, and the kind of operation. */
+/** What the wording depends on besides the events: the dataservice, the coordinator, and the kind of operation. */
 export interface TranscriptContext {
   dataservice: string;
-  /** The coordinator's name. It stands where other consoles name the host that coordinates. */
+  /** The coordinator's name. It appears where Tungsten's console names the coordinating host. */
   coordinator: string;
   operation: string;
   isRunning?: boolean;
 }
 
-/** What the transcript has said so far, as far as it changes the wording of the next reason. */
+/** What the earlier events of the transcript imply for the wording of the next one. */
 interface Telling extends TranscriptContext {
-  /** Whether this is an operator's operation that has locked the policy. What its command already says is left out. */
+  /**
+   * Whether this is an operator's operation that has locked the policy. Lines that would only repeat the command are
+   * then omitted.
+   */
   isLocked: boolean;
   /** The primary that the newest failover replaces, and why. */
   deposed: MemberName | null;
@@ -122,7 +125,7 @@ interface Telling extends TranscriptContext {
   isPrimaryInDoubt: boolean;
 }
 
-/** The reasons of kind `K`; some kinds share a shape. */
+/** The events of kind `K`. `Extract` would not do, because some kinds share one member of the union. */
 type EventOf<K, R = TranscriptEvent> = R extends { kind: infer Kinds } ? (K extends Kinds ? R : never) : never;
 
 type Renderers = { [K in TranscriptEvent["kind"]]: (reason: EventOf<K>, telling: Telling) => string[] };
@@ -164,7 +167,7 @@ const LINES: Renderers = {
       ? ["WARNING: TOO FEW SLAVES ARE LEFT, SO COMMITS WILL WAIT. TO CONTINUE WITHOUT THEM: set durability async"]
       : []),
   ],
-  // An operator's own command has already said so.
+  // If an operator ordered the fence, the transcript shows that already.
   "primary-fencing": ({ member, cause }, { dataservice: s }) =>
     cause.startsWith("operator-") ? [] : [`FENCING '${member}@${s}': ${spelled(cause)}`],
   "upstream-asked": ({ member, answer }, { dataservice: s }) => [
@@ -178,7 +181,7 @@ const LINES: Renderers = {
     return [`EVALUATING SLAVE: ${member}(${progress}, datasource-group-id=0)`];
   },
   "candidate-passed-over": ({ member, why }, { isLocked, deposed, cause }) => {
-    // In a switch the target is settled. In an operator's failover it is known which primary has failed.
+    // Nothing needs explaining in a switch, whose target is fixed, or for the failed primary in an operator's failover.
     const isKnown = cause === "switch" || (isLocked && member === deposed);
     return isKnown ? [] : [`PASSED OVER: ${member}(${spelled(why)})`];
   },
@@ -388,14 +391,16 @@ function leftTheLog(
   return `'${member}@${dataservice}' DIVERGED FROM THE MASTER'S LOG AT ${fork.lsn} OF TIMELINE ${fork.timeline}: ${amountText(amount)} UP TO ${end} ARE NOT ON THE MASTER`;
 }
 
-/** What the operation does to each of its members. */
+/** The name of the action that the operation performs on each of its members. */
 function deedOf({ operation }: TranscriptContext): string {
   if (operation === "datasource-provision") return "PROVISION";
   if (operation === "datasource-restore") return "RESTORE";
   return operation === "restart" || operation === "datasource-restart" ? "RESTART" : "RECOVERY";
 }
 
-/** What an operator can do about a member that was not recovered. If a code is missing here, the detail says it. */
+/**
+ * What an operator can do about a member that was not recovered. For other codes the event's detail gives the remedy.
+ */
 const RECOVERY_REMEDIES: Record<string, string> = {
   "manager-stopped": "start its agent, then recover it again",
   "server-does-not-start": "its server's error log says why",
@@ -412,7 +417,7 @@ const PROOFS: Record<string, string> = {
   asserted: "ASSERTED BY THE OPERATOR, WITHOUT PROOF",
 };
 
-/** What follows if a host has not confirmed a request. */
+/** The consequence of a host not confirming a request, by kind of request. */
 const UNCONFIRMED: Record<string, string> = {
   policy: "THE OLD POLICY APPLIES THERE UNTIL THE AGENT REPORTS AGAIN",
   routes: "A CONNECTOR THERE MAY SEND READERS TO THIS DATA SOURCE UNTIL IT HEARS OF THE CHANGE",
@@ -424,16 +429,19 @@ const UNCONFIRMED: Record<string, string> = {
 
 const ROLES: Record<Role, string> = { primary: "master", replica: "slave" };
 
-/** The transcript of one operation's reasons, in order. It only grows at its end, so that clients can follow it. */
+/**
+ * Renders the events of one operation, in order. Lines are only ever appended, so that clients can follow a running
+ * operation.
+ */
 export function transcriptOf(reasons: readonly { kind: string }[], context: TranscriptContext): string[] {
   const all = reasons.filter(isTold);
   const isPrimaryInDoubt = all.some((reason) => reason.kind === "switch-undone" && reason.serving === null);
-  // Whether the primary still serves is known only when the switch has been undone. Spec: SWITCH-9
+  // While the operation runs, the lines from the rollback on are held back. They say whether the primary still serves,
+  // which is known only once the switch has been undone. Spec: SWITCH-9
   const undoing = all.findIndex((reason) => reason.kind === "switch-rolled-back" && reason.step !== "stopping");
   let telling: Telling = { ...context, isLocked: false, deposed: null, cause: null, isPrimaryInDoubt };
   return (context.isRunning && undoing >= 0 ? all.slice(0, undoing) : all).flatMap((reason, index, told) => {
-    // A completed failover reports the opening itself, after the shunning, because operators' scripts expect that
-    // order.
+    // `failover-completed` prints the opening itself, after the shunning, because operators' scripts expect that order.
     const isTwice = reason.kind === "primary-opened" && told[index + 1]?.kind === "failover-completed";
     const lines = isTwice ? [] : linesOf(reason, telling);
     telling = tellingAfter(telling, reason);
@@ -441,7 +449,9 @@ export function transcriptOf(reasons: readonly { kind: string }[], context: Tran
   });
 }
 
-/** Each function of LINES takes the reasons of its own key. The compiler cannot see that connection. */
+/**
+ * The cast is safe, because each function in `LINES` takes the events of its own key. The compiler cannot infer that.
+ */
 function linesOf(reason: TranscriptEvent, telling: Telling): string[] {
   return (LINES[reason.kind] as (reason: TranscriptEvent, telling: Telling) => string[])(reason, telling);
 }
@@ -457,7 +467,8 @@ function isTold(reason: { kind: string }): reason is TranscriptEvent {
 }
 
 /**
- * Scripts wait for these exact texts: a failed member has the dataservice's name, a shunned or recovered one does not.
+ * Scripts wait for these exact texts. A failed member is shown with the dataservice's name, and a shunned or recovered
+ * one without it.
  */
 function datasourceSet(member: MemberName, to: State, { dataservice, operation }: Telling): string {
   const isRecovery = operation === "recover" || operation === "datasource-recover";

@@ -1,4 +1,4 @@
-/** The versions that a status names. */
+/** Extracts the agents' versions from a status. */
 import type { Status } from "./api.ts";
 
 /** By host, members first. A host whose version is unknown is left out. */

@@ -1,8 +1,8 @@
-/** What `ls` and the status page say of a watched dataservice. */
+/** The notice that `ls` and the status page show for a watched dataservice. */
 import { listed } from "../domain/problems/declare.ts";
 import type { Status } from "./api.ts";
 
-/** Empty unless it is watched. */
+/** Returns an empty string unless the dataservice is watched. */
 export function watchText({ dataservice, watch }: Status): string {
   if (!watch) return "";
   const { managers, losses, lacks } = watch;

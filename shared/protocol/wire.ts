@@ -1,5 +1,5 @@
 /**
- * What travels between an agent and the coordinator: one poll, one reply.
+ * The schemas of the messages between an agent and the coordinator: the poll and its reply.
  *
  * Every time in a reply is a duration that the agent counts from sending the poll. Clock times of different hosts are
  * never compared.
@@ -56,7 +56,7 @@ export const zPosition = z.strictObject({
   timeline: zTimeline,
   lsn: zLsn,
   history: z.array(z.strictObject({ timeline: zTimeline, endLsn: zLsn })).max(1_000),
-  /** The newest transaction that somebody wrote on a replica, which no other server has. */
+  /** The newest errant transaction: one that was written directly on a replica, and that no other server has. */
   own: z.string().min(1).max(64).optional(),
 });
 
@@ -80,7 +80,7 @@ export const zServerReport = z.discriminatedUnion("state", [
 /** Where clients and replicas reach the server. */
 export const zEndpoint = z.strictObject({ host: zHostAddress, port: zPort });
 
-/** The server's own replication. */
+/** The state of the server's incoming replication. */
 export const zReceiver = z.discriminatedUnion("state", [
   /** Receiving from `upstream`. */
   z.strictObject({ state: z.literal("streaming"), upstream: zName.nullable() }),
@@ -128,7 +128,7 @@ export const zCommandResult = z.strictObject({
   outcome: z.enum(["accepted", "done", "failed", "refused"]),
   /** A stable code for a failure or refusal; empty otherwise. */
   code: z.string().max(64),
-  /** What was found out or counted; empty otherwise. */
+  /** What the task has found or counted; empty otherwise. */
   value: z.string().max(MAX_TOLD.value),
   /** For people; no decision depends on it. */
   detail: z.string().max(MAX_TOLD.detail),
@@ -147,7 +147,7 @@ export const zConnectorReport = z.strictObject({
   active: zCount,
   /** The same, for each member that served them. */
   targets: z.array(z.strictObject({ member: zName, created: zCount, active: zCount })).max(100),
-  /** With `keep_sessions`: what has become of the sessions in the latest switch; protocol version 3. */
+  /** With `keep_sessions`: what happened to the sessions in the latest switch. Since protocol version 3. */
   sessions: z
     .strictObject({
       epoch: zCount,
@@ -232,7 +232,7 @@ export const zPromise = z.strictObject({
   long: z.strictObject({ id: zMark, asker: zMark }).optional(),
 });
 
-/** The number of a coordinator that has taken over from another, and its signature. */
+/** The address of a coordinator, and the CA to trust for it. */
 export const zAddress = z.strictObject({
   url: z.url({ protocol: /^https?$/ }).max(2_048),
   ca: z.string().max(65_536).nullable(),
@@ -291,14 +291,15 @@ const zBackupReport = z.strictObject({
   canRestore: z.boolean(),
   due: zJobId.optional(),
   run: zJobRun.optional(),
-  /** Protocol version 4. */
+  /** The state of the log archive; protocol version 4. */
   archive: zArchiveReport.optional(),
   hasTimer: z.boolean().optional(),
 });
 
+/** The number of a coordinator that has taken over from another, and its signature. */
 export const zInstallation = z.strictObject({ number: zCount, mac: z.string().max(128) });
 
-/** Spec: TOKEN-3 */
+/** Settings of an agent, which a host that replaces it can take over. Spec: TOKEN-3 */
 export const zAgentKeys = z
   .record(
     z
@@ -326,7 +327,7 @@ export const zPoll = z.strictObject({
   dataservice: zName,
   /** The member or router host that this agent speaks for. */
   host: zName,
-  /** How often this agent has started. Fsynced before the first poll of a start. */
+  /** How often this agent has started. The number is synced to disk before the first poll of each start. */
   startCount: zCount,
   /** Grows with every poll since that start. */
   seq: zCount,
@@ -347,9 +348,12 @@ export const zPoll = z.strictObject({
   version: zCount,
   mac: z.string().max(2_048),
   incarnation: z.string().max(64),
-  /** The boot that the agent runs under and the directory of its state; missing from agents of an earlier version. */
+  /** Identifies the kernel's boot and the agent's state directory; missing from agents of an earlier version. */
   place: z.string().max(128).nullable().default(null),
-  /** How long this agent may need to fence. The wait for the end of its lease grows with it, so it is limited. */
+  /**
+   * How long this agent may need to fence. It is limited, because the coordinator adds it to the wait for a lease's
+   * expiry.
+   */
   fenceMs: zCount.max(MAX_FENCE_MS),
   /** Whether a lease firewall closes the server's port when the lease ends. */
   hasLeaseDoor: z.boolean(),
@@ -358,7 +362,7 @@ export const zPoll = z.strictObject({
   awaitsFirewall: z.literal(true).optional(),
   /** The version of the newest sync set that this member has received. */
   syncSeen: zCount,
-  /** Which servers of other members have answered; protocol version 4. */
+  /** Which servers of other members this host could reach; protocol version 4. */
   reach: z
     .array(
       z.strictObject({
@@ -384,7 +388,7 @@ export const zPoll = z.strictObject({
       report: zServerReport,
       /** Read when the server last answered; null before that. */
       position: zPosition.nullable(),
-      /** Whether the data directory holds nothing that is still to be read; missing from older agents. */
+      /** Whether the server has read all of the log in its data directory; missing from older agents. */
       isWhole: z.boolean().default(false),
       /** The furthest position that the data directory was seen to reach; missing from agents of an earlier version. */
       furthest: zPosition.nullable().default(null),
@@ -395,17 +399,17 @@ export const zPoll = z.strictObject({
       receiver: zReceiver,
       /** The newest nonce when this observation began; missing from agents of an earlier version. */
       lookedAfter: z.string().max(100).nullable().default(null),
-      /** Where the shutdown checkpoint of a server that was stopped in good order begins. */
+      /** Where the shutdown checkpoint begins, if the server was shut down cleanly. */
       shutdownLsn: zLsn.nullable(),
       /** Where the log of a dead server ends; missing from agents of an earlier version. */
       tail: zLogPoint.nullable().default(null),
-      /** The session block of a switch. */
+      /** `shut` while a switch blocks client sessions. */
       door: z.enum(["open", "shut"]),
       /** A rebuild was begun and not finished. */
       isDamaged: z.boolean(),
       /** The sync set that the running server uses. */
       sync: zSyncSet.nullable(),
-      /** Both are missing from agents of protocol version 1. */
+      /** This field and the next are missing from agents of protocol version 1. */
       wroteOutsideReign: z.boolean().default(false),
       health: zHealth.default(NOTHING_SAID),
     })
@@ -415,12 +419,15 @@ export const zPoll = z.strictObject({
   peer: zEndpoint.nullable(),
   results: z.array(zCommandResult).max(64),
   promises: z.array(zPromise).max(100),
-  /** These four: protocol version 5. */
+  /** This field and the next three exist since protocol version 5. */
   returnedPromises: zLongPromiseIds.optional(),
   machine: zMark.optional(),
   waived: z.array(zName).max(100).optional(),
   localReigns: zLocalReigns.optional(),
-  /** The highest installation that this host has heard, and the electorate as it knows it; protocol version 3. */
+  /**
+   * The highest installation that has replied to this host, and the electorate as the host knows it; protocol version
+   * 3.
+   */
   installation: zInstallation.extend({ electorate: z.array(zName).max(100) }).optional(),
   /** For how long no coordinator that decides has replied; protocol version 3. */
   unansweredMs: zCount.optional(),
@@ -431,9 +438,9 @@ export const zPoll = z.strictObject({
   secrets: zSecretsReport.optional(),
   /** What the host's service manager is doing with the server; protocol version 3. */
   hostOrder: z.enum(["stop", "start"]).optional(),
-  /** Protocol version 5. */
+  /** The host's processes that have a problem; protocol version 5. */
   processes: z.partialRecord(z.enum(PROCESS_NAMES), z.enum(PROCESS_TROUBLES)).optional(),
-  /** Protocol version 5. */
+  /** How the server of `epoch` exited; protocol version 5. */
   serverExit: z
     .strictObject({
       epoch: zCount,
@@ -448,13 +455,13 @@ export const zPoll = z.strictObject({
   backup: zBackupReport.optional(),
   /** The newest job of each kind; protocol version 4. */
   jobs: z.partialRecord(z.enum(JOB_KINDS), zJobRun).optional(),
-  /** For a host that replaces this one; protocol version 4. */
+  /** The agent's settings, kept for a host that may replace this one; protocol version 4. */
   agentKeys: zAgentKeys.optional(),
-  /** Of a host that has replaced another; protocol version 4. */
+  /** Set on a host that has replaced another; protocol version 4. */
   streamTag: z.string().regex(STREAM_TAG).optional(),
   /** The server's configuration, by which members are compared; protocol version 4. */
   profile: zProfileReport.optional(),
-  /** Protocol version 4. */
+  /** The version of the managed configuration on this host, and the outcome of the last order; protocol version 4. */
   config: zConfigReport.optional(),
   /** Whether the host is ready to be managed, and who manages it now; protocol version 4. */
   watch: zWatchReport.optional(),
@@ -470,7 +477,7 @@ const zCommandHead = { id: zId, op: zCount, epoch: zCount, deadlineMs: zCount };
 
 /** What the coordinator can command a member to do. */
 export const zCommand = z.discriminatedUnion("kind", [
-  /** Found this member as the primary while its server already serves. No session is interrupted. */
+  /** Bootstrap this member as the primary while its server is already serving. No session is interrupted. */
   z.strictObject({ kind: z.literal("adopt"), ...zCommandHead }),
   /** Open the server in `epoch`; always sent together with its lease. */
   z.strictObject({
@@ -487,7 +494,7 @@ export const zCommand = z.discriminatedUnion("kind", [
     ...zCommandHead,
     proof: z.enum(["founded", "released", "expired", "revoked", "asserted"]),
   }),
-  /** Make the server unable to write, for certain, and report `released`. */
+  /** Make certain that the server cannot write, and report `released`. */
   z.strictObject({
     kind: z.literal("fence"),
     ...zCommandHead,
@@ -525,7 +532,9 @@ export const zCommand = z.discriminatedUnion("kind", [
   }),
   /** Start a stopped server, read-only. */
   z.strictObject({ kind: z.literal("start"), ...zCommandHead }),
-  /** Rebuild the data directory as a copy of `upstream`; protocol version 2, as the two below. */
+  /**
+   * Rebuild the data directory as a copy of `upstream`. This command and the next two exist since protocol version 2.
+   */
   z.strictObject({
     kind: z.literal("provision"),
     ...zCommandHead,
@@ -533,9 +542,9 @@ export const zCommand = z.discriminatedUnion("kind", [
     automatic: zAutomatic,
     fromBackup: z.literal(true).optional(),
   }),
-  /** Stop a read-only server in good order, and start it again. */
+  /** Shut a read-only server down cleanly, and start it again. */
   z.strictObject({ kind: z.literal("restart"), ...zCommandHead }),
-  /** End the copy under way. */
+  /** Cancel the running copy. */
   z.strictObject({ kind: z.literal("cancel"), ...zCommandHead }),
 ]);
 
@@ -552,8 +561,8 @@ export const zLease = z.strictObject({
 });
 
 /**
- * Where a connector sends traffic. The proof holds for `validMs`, counted from sending the poll. Once it has ended, the
- * connector forwards no byte.
+ * Where a connector sends traffic. The proof is valid for `validMs`, counted from sending the poll. Once it has
+ * expired, the connector forwards nothing.
  */
 export const zRoute = z.discriminatedUnion("service", [
   /** While `hold` is set, open sessions continue and new connections wait. */
@@ -588,14 +597,14 @@ export const zReply = z.strictObject({
   nextPollMs: zCount,
   policy: z.enum(["automatic", "manual", "maintenance"]),
   policyVersion: zCount,
-  /** Set if this reply grants or extends a lease. Null changes nothing about the time left. */
+  /** Set if this reply grants or extends a lease. Null leaves the held lease as it is. */
   lease: zLease.nullable(),
-  /** The only authoritative refusal: the holder's reign in this epoch is over. */
+  /** Tells the holder that its reign in this epoch is over. No error response has that authority. */
   leaseEnded: z.strictObject({ epoch: zCount, mac: z.string().max(128) }).nullable(),
   commands: z.array(zCommand).max(16),
   /** The sync set for this member's server, used at once or when it becomes the primary. */
   sync: zSyncSet.nullable(),
-  /** What the other members need of the log; protocol version 2. */
+  /** From which position each other member still needs the log; protocol version 2. */
   logNeeds: z
     .array(z.strictObject({ member: zName, from: zLsn.nullable() }))
     .max(100)
@@ -622,28 +631,36 @@ export const zReply = z.strictObject({
     .optional(),
   /** The id of each job that the agent is to run; protocol version 4. */
   jobs: z.partialRecord(z.enum(JOB_KINDS), zJobId).optional(),
-  /** The same in protocol version 3. */
+  /** This field and the next take the place of `jobs` in protocol version 3. */
   check: zId.optional(),
   backup: zJobId.optional(),
-  /** Protocol version 4. */
+  /** The order to try, apply or report a configuration; protocol version 4. */
   config: zConfigOrder.optional(),
-  /** Answers the host's order `stop`: no switch is to be waited for; protocol version 3. */
+  /**
+   * The response to `hostOrder: "stop"`: the server may stop without waiting for a switch. Since protocol version 3.
+   */
   mayStop: z.literal(true).optional(),
-  /** The servers to which the agent is to connect; protocol version 4. */
+  /** The servers whose reachability the agent is to probe; protocol version 4. */
   reach: z
     .array(z.strictObject({ server: zUpstream, id: z.string().max(64), everyMs: z.int().min(100) }))
     .max(100)
     .optional(),
-  /** Asks for the server's configuration; protocol version 4. */
+  /** Requests the server's profile; protocol version 4. */
   profile: zProfileOrder.optional(),
   /** The dataservice is only watched; protocol version 4. */
   watched: z.literal(true).optional(),
-  /** These two: protocol version 5. */
+  /**
+   * The long promises that this primary is to return, and the id of this host's own once it was returned. Both exist
+   * since protocol version 5.
+   */
   returnPromises: zLongPromiseIds.optional(),
   promiseReturned: zMark.optional(),
   /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
   barred: z.array(zName).max(200).optional(),
-  /** The hosts to nudge if the poll brought news; the other agents that can be reached; and the key that all share. */
+  /**
+   * `call` lists the hosts to nudge if the poll brought news. `peers` are the other agents' addresses, and `peerKey` is
+   * the key that all agents share.
+   */
   call: z.array(zName).max(200),
   peers: z.array(z.strictObject({ host: zName, endpoint: zEndpoint })).max(200),
   peerKey: z.string().max(128),
@@ -654,7 +671,7 @@ export const zReply = z.strictObject({
   coordinators: zCoordinators.optional(),
 });
 
-/** What a primary asks of a member of its electorate, over the peer channel. */
+/** A primary's request for a promise from a member of its electorate, over the peer channel. */
 export const zPromiseRequest = z.strictObject({
   holder: zName,
   epoch: z.int().min(1),
@@ -663,13 +680,13 @@ export const zPromiseRequest = z.strictObject({
   continues: z.int().min(1).optional(),
 });
 
-/** The body of its answer, unless that is an ordinary promise. */
+/** The response body for a refusal or a long promise. An ordinary promise needs none. */
 export const zPromiseAnswer = z.object({ refusal: zMark.optional(), extraMs: zCount.max(MAX_PROMISE_MS).optional() });
 
-/** What a connector asks of a replica's agent, over the peer channel. */
+/** A connector's request to a replica's agent, over the peer channel: may this replica serve readers? */
 export const zReaderQuestion = z.strictObject({ primary: zName, epoch: z.int().min(1), maxLatencyMs: zCount });
 
-/** Fails to compile if a schema differs from its type in the domain. */
+/** Fails to compile if a schema differs from its type in `shared/domain`. */
 type Same<A, B> = [A] extends [B] ? ([B] extends [A] ? true : never) : never;
 const sameShapes: [
   Same<z.infer<typeof zPoll>, Poll>,

@@ -1,9 +1,9 @@
 /**
- * Which replicas the listener for readers may use, and until when.
+ * Which replicas the connector's read-only port may use, and until when.
  *
- * Unlike the proofs of one reign, two lists of replicas contradict each other: a member that is only on the older list
- * may have been promoted since, or may lag too far behind. So only the newest list counts, for the time that came with
- * it, and sessions on a member that it does not name are cut at once.
+ * Proofs for the same primary all remain true, but two lists of replicas contradict each other: a member that is only
+ * on the older list may have been promoted since, or may lag too far behind. So only the newest list counts, for its
+ * own validity period, and sessions on a member that it omits are cut at once.
  */
 import type { Route, Upstream } from "../../domain/messages.ts";
 import type { Epoch } from "../../domain/reign.ts";
@@ -11,19 +11,18 @@ import { READ_WRITE, type RouteState } from "./route-proof.ts";
 import { type Destination, type RouteRules, type ReadOnlyRoute, type RouteChange, sameTarget } from "./route-rules.ts";
 
 export interface ReadOnlyState {
-  /** The highest epoch that a list has named. */
+  /** The highest epoch of any list received. */
   epoch: Epoch;
-  /** When the request for this list was sent; ms of the connector's clock. */
+  /** When the request for this list was sent, in ms on the connector's clock. */
   sentMs: number;
   targets: Upstream[];
-  /** The first instant, in ms of the connector's clock, at which the list no longer holds. */
+  /** When the list expires, in ms on the connector's clock. It is already invalid at this instant. */
   validUntilMs: number;
 }
 
 /**
- * Takes a list that answers a request sent at `sentMs`. Ignores a lower epoch (a late reply), an older list of the same
- * epoch, and times that are not numbers.
- * Spec: READ-1
+ * Applies a list that answers a request sent at `sentMs`. It ignores a lower epoch (a late reply), an older list of the
+ * same epoch, and times that are not finite. Spec: READ-1
  */
 function acceptReadOnlyRoute(
   state: ReadOnlyState,
@@ -47,8 +46,8 @@ function listed({ epoch, targets, validUntilMs }: ReadOnlyState, nowMs: number):
 }
 
 /**
- * The rules of the listener for readers. A session is bound to its replica, not to the epoch in which it began: it goes
- * on when another member is promoted.
+ * The rules of the read-only port. A session is bound to its replica, not to the epoch in which it began, so it
+ * continues when another member is promoted.
  */
 export const READ_ONLY: RouteRules<ReadOnlyState, ReadOnlyRoute> = {
   unheard: { epoch: 0, sentMs: Number.NEGATIVE_INFINITY, targets: [], validUntilMs: Number.NEGATIVE_INFINITY },
@@ -66,13 +65,12 @@ export interface FallbackState {
 }
 
 /**
- * The rules of the readers' port when it may also lead to the primary. Readers go to the replicas of the newest list,
- * and if none of them can serve a reader, to the primary under the writers' proof.
+ * The rules of the read-only port when it may fall back to the primary. Readers go to the replicas of the newest list.
+ * If none of those can serve a reader, it goes to the primary, under the proof for writers.
  *
- * A session keeps the kind of proof that it began with. On the primary it is held, paused and cut like a writer's, even
- * if its server is on a list of replicas later. On a replica it is cut when the replica is promoted. Without
- * `read_only_fallback` these rules receive no writers' route, so they know no primary.
- * Spec: READ-3
+ * A session keeps the kind of proof with which it began. On the primary it is held, paused and cut like a writer's
+ * session, even if that server later appears on a list of replicas. On a replica it is cut when the replica is
+ * promoted. Without `read_only_fallback` these rules receive no read-write route, so they know no primary. Spec: READ-3
  */
 export const READ_ONLY_OR_PRIMARY: RouteRules<FallbackState, Route> = {
   unheard: { replicas: READ_ONLY.unheard, primary: READ_WRITE.unheard },

@@ -1,28 +1,33 @@
 /**
- * Which primary the listener for writers may use, and until when.
+ * Which primary the connector's read-write port may use, and until when.
  *
- * A proof says that an epoch stands until an instant of this host's clock. Proofs of one reign may arrive in any order
- * and by different ways. Each of them is true by itself, so the one that runs longest counts. For the question where
- * new connections may go, the newest route counts.
+ * A proof guarantees that an epoch lasts until some instant on this host's clock. Proofs of one reign may arrive in any
+ * order, from the coordinator or from the primary's agent. Each is true by itself, so the one that expires last counts.
+ * Whether and where new connections are accepted is decided by the newest route.
  */
 import type { Epoch } from "../../domain/reign.ts";
 import { type Destination, type ReadWriteRoute, type RouteChange, type RouteRules, sameTarget } from "./route-rules.ts";
 
 export interface RouteProof extends Destination {
-  /** The first instant, in ms of the connector's clock, at which the proof no longer holds. */
+  /** When the proof expires, in ms on the connector's clock. It is already invalid at this instant. */
   validUntilMs: number;
 }
 
 export interface RouteState {
-  /** The highest epoch that a route has named. */
+  /** The highest epoch of any route received. */
   epoch: Epoch;
-  /** When the request was sent whose answer set `accepting` and the target; ms of the connector's clock. */
+  /** When the request was sent whose response set `accepting` and the target, in ms on the connector's clock. */
   sentMs: number;
   /** The proof of `epoch`; null while its primary is unknown. */
   proof: RouteProof | null;
-  /** Whether new connections may go to the proof's target; false when the newest route named no target or held them. */
+  /**
+   * Whether new connections may go to the proof's target. False if the newest route has no target, or has `hold` set.
+   */
   accepting: boolean;
-  /** The latest instant at which the target's agent is known to have reported it open; absent if routes do not say. */
+  /**
+   * The latest instant at which the target's agent is known to have reported its server open. Absent if the routes have
+   * no `heardMsAgo`.
+   */
   heardMs?: number;
   /** When a client last found no server running at the target. */
   downMs?: number;
@@ -31,9 +36,8 @@ export interface RouteState {
 export const NO_ROUTE: RouteState = { epoch: 0, sentMs: Number.NEGATIVE_INFINITY, proof: null, accepting: false };
 
 /**
- * Takes a route that answers a request sent at `sentMs`. Ignores a lower epoch (a late reply) and times that are not
- * numbers.
- * Spec: SWITCH-2, DOOR-1
+ * Applies a route that answers a request sent at `sentMs`. It ignores a lower epoch (a late reply) and times that are
+ * not finite. Spec: SWITCH-2, DOOR-1
  */
 export function acceptRoute(
   state: RouteState,
@@ -56,7 +60,7 @@ export function acceptRoute(
   return decided({ ...state, sentMs }, false);
 }
 
-/** `acceptRoute`, and how recent the route's knowledge of its target is. Spec: DOOR-7 */
+/** Like `acceptRoute`, but also records when the target's agent last reported. Spec: DOOR-7 */
 function acceptDated(before: RouteState, route: ReadWriteRoute, sentMs: number): ReturnType<typeof acceptRoute> {
   const { state, change } = acceptRoute(before, route, sentMs);
   if (change === "ignored" || route.heardMsAgo === undefined) return { state, change };
@@ -65,15 +69,14 @@ function acceptDated(before: RouteState, route: ReadWriteRoute, sentMs: number):
 }
 
 /**
- * Whether the target was found down after its agent's last report. Every server starts read-only, so one that answers
- * there next is no primary, although the proof still runs.
- * Spec: DOOR-7
+ * Whether the target was found down after its agent's last report. Every server starts read-only, so the next server to
+ * answer there is not a primary, even though the proof is still valid. Spec: DOOR-7
  */
 function isInDoubt({ heardMs = Infinity, downMs = -Infinity }: RouteState): boolean {
   return heardMs <= downMs;
 }
 
-/** Whether bytes may pass on `destination` at `nowMs`. Spec: DOOR-1 */
+/** Whether data may be forwarded to and from `destination` at `nowMs`. Spec: DOOR-1 */
 export function covers(state: RouteState, destination: Destination, nowMs: number): boolean {
   const proof = state.proof;
   return (
@@ -85,7 +88,7 @@ export function covers(state: RouteState, destination: Destination, nowMs: numbe
 }
 
 /**
- * Whether `destination` is over for good: a later epoch has begun, or the primary of the same epoch has another address.
+ * Whether `destination` can never be used again, because a later epoch has begun or the primary's address has changed.
  * Spec: DOOR-3
  */
 export function isSuperseded(state: RouteState, destination: Destination): boolean {
@@ -93,13 +96,13 @@ export function isSuperseded(state: RouteState, destination: Destination): boole
   return state.proof !== null && !sameTarget(state.proof.target, destination.target);
 }
 
-/** The proof under which a new connection may be dialled at `nowMs`; null when it has to wait. */
+/** The proof under which a new connection may be opened at `nowMs`; null if the client has to wait. */
 export function dialable(state: RouteState, nowMs: number): RouteProof | null {
   if (isInDoubt(state)) return null;
   return state.accepting && state.proof && nowMs < state.proof.validUntilMs ? state.proof : null;
 }
 
-/** The rules of the listener for writers. */
+/** The rules of the read-write port. */
 export const READ_WRITE: RouteRules<RouteState, ReadWriteRoute> = {
   unheard: NO_ROUTE,
   accept: acceptDated,
@@ -111,6 +114,7 @@ export const READ_WRITE: RouteRules<RouteState, ReadWriteRoute> = {
   reachable: ({ proof }, nowMs) => (proof && nowMs < proof.validUntilMs ? [proof] : []),
   covers,
   isSuperseded,
+  // A writer may move only to a primary that has all its commits. Otherwise the move would hide a lost commit.
   // Spec: KEEP-4
   mayMove: (from, to) => to.epoch === from.epoch || to.inherits === from.epoch,
   proofEndsMs: ({ proof }) => (proof ? [proof.validUntilMs] : []),

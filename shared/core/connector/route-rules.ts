@@ -1,4 +1,6 @@
-/** How a service of the connector interprets its routes: functions over a state of its own. */
+/**
+ * The interface by which each port of the connector interprets its routes: pure functions over that port's own state.
+ */
 import type { Route, Upstream } from "../../domain/messages.ts";
 import type { Epoch } from "../../domain/reign.ts";
 
@@ -9,38 +11,50 @@ export type ReadOnlyRoute = Extract<Route, { service: "read-only" }>;
 export interface Destination {
   epoch: Epoch;
   target: Upstream;
-  /** Set for a reader's destination to the primary: it comes after every replica, and its proof is the writers'. */
+  /**
+   * Set if a reader is sent to the primary. This destination is tried after every replica, and needs the proof for
+   * writers.
+   */
   isFallback?: boolean;
-  /** The earlier epoch of which this primary has every commit, because a switch has handed over to it. */
+  /** An earlier epoch all of whose commits this primary has, because it took over in a switch. */
   inherits?: Epoch | undefined;
 }
 
-/** `changed`: waiting connections may find another server than before. `renewed`: at most, the proof runs longer. */
+/**
+ * `changed`: waiting connections should try again, because the usable servers may differ. `renewed`: at most the
+ * proof's expiry has moved.
+ */
 export type RouteChange = "ignored" | "renewed" | "changed";
 
-/** Every instant is in ms of the connector's clock. */
+/** All times are in ms on the connector's clock. */
 export interface RouteRules<State, AnyRoute extends Route> {
   /** The state before the first route. */
   unheard: State;
-  /** Takes a route that answers a request sent at `sentMs`. */
+  /** Applies a route that answers a request sent at `sentMs`. */
   accept: (state: State, route: AnyRoute, sentMs: number) => { state: State; change: RouteChange };
-  /** Takes note that no server was running on `destination` at `nowMs`; absent where that changes nothing. */
+  /** Records that no server was running at `destination` at `nowMs`. Absent if the rules do not use that. */
   foundDown?: (state: State, destination: Destination, nowMs: number) => State;
-  /** Where a new connection may be dialled at `nowMs`; none when it has to wait. */
+  /** The destinations to which a new connection may be opened at `nowMs`; empty if the client has to wait. */
   dialable: (state: State, nowMs: number) => Destination[];
-  /** Where sessions may be open at `nowMs`, also while new connections have to wait. */
+  /** The destinations on which sessions may be open at `nowMs`, even if new connections have to wait. */
   reachable: (state: State, nowMs: number) => Destination[];
-  /** Whether bytes may pass on `destination` at `nowMs`. */
+  /** Whether data may be forwarded to and from `destination` at `nowMs`. */
   covers: (state: State, destination: Destination, nowMs: number) => boolean;
-  /** Whether `destination` is over for good. */
+  /** Whether `destination` can never be used again. */
   isSuperseded: (state: State, destination: Destination) => boolean;
-  /** Whether a session that has left `from` may continue on `to` without being told; absent where it always may. */
+  /**
+   * Whether a session that has left `from` may continue on `to` without its client being told. Absent if that is always
+   * allowed.
+   */
   mayMove?: (from: Destination, to: Destination) => boolean;
-  /** For each proof the first instant at which it no longer holds; empty while no server is named. */
+  /** When each proof expires; empty while the routes name no server. */
   proofEndsMs: (state: State) => number[];
 }
 
-/** For how long after `nowMs` bytes may pass on `destination` at least: until the first proof ends. Spec: DOOR-2 */
+/**
+ * For how long after `nowMs` data may certainly be forwarded on `destination`, which is until the first proof expires.
+ * Spec: DOOR-2
+ */
 export function coveredForMs<State>(
   rules: Pick<RouteRules<State, Route>, "covers" | "proofEndsMs">,
   state: State,

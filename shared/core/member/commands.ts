@@ -1,6 +1,9 @@
 /**
- * How a member carries out commands. Each one is first compared with what the member has seen: an operation or epoch
- * below the highest seen is outdated, and its sender does not know it. What a command changes is on disk first.
+ * How a member carries out the coordinator's commands.
+ *
+ * Commands can be delayed or repeated, so each is first compared with the highest operation and epoch that the member
+ * has seen, and an outdated one is refused. What a command changes in the durable state is on disk before the server is
+ * touched.
  */
 import type { Command, CommandResult } from "../../domain/messages.ts";
 import { mayOpenWith, needsFirewall } from "./lease-firewall.ts";
@@ -21,15 +24,17 @@ import {
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
 
-/**
- * Handles one command of a reply, and the lease that came with it. A repetition is recognised by its id.
- * Spec: ID-6, POLL-6, FREEZE-3
- */
+/** Handles one command of a reply, together with the lease that came in the same reply. Spec: ID-6, POLL-6, FREEZE-3 */
 export function obey(ctx: StepContext, command: Command, lease: HeldLease | null): void {
+  // The coordinator repeats a command until a poll lists its id. A repetition of one that has a result, or is queued,
+  // must not run a second time.
   if (ctx.live.results.some((known) => known.id === command.id)) return;
   if (ctx.phase.kind === "closed" && ctx.phase.queued?.command.id === command.id) return;
+  // A delayed command must not undo what came later: an old `follow` would end a newer freeze, and an old `promote`
+  // would open a second primary.
   if (command.op < ctx.durable.opSeen) return refuse(ctx, command, "operation-superseded");
   if (command.epoch < ctx.durable.epochSeen) return refuse(ctx, command, "epoch-superseded");
+  // Both numbers are stored, so that older commands are still refused after a restart of the agent.
   if (command.op > ctx.durable.opSeen || command.epoch > ctx.durable.epochSeen) {
     setDurable(ctx, { opSeen: command.op, epochSeen: command.epoch });
   }
@@ -38,18 +43,21 @@ export function obey(ctx: StepContext, command: Command, lease: HeldLease | null
 
 const OF_A_FAILOVER: ReadonlySet<Command["kind"]> = new Set(["ask-upstream", "freeze", "fetch-tail", "promote"]);
 
-/** Whether a command ends the task under way. A fetch, and a `follow` on MariaDB and MySQL, wait for a backlog. Spec: CHOOSE-10 */
+/**
+ * Whether `command` cancels the running task. `fetch-tail`, and `follow` on MariaDB and MySQL, wait until a backlog is
+ * applied, which would otherwise hold up a failover. Spec: CHOOSE-10
+ */
 function callsOff(command: Command, running: Running): boolean {
   if (command.kind === "cancel" || running.kind === "fetch-tail") return true;
   return running.kind === "follow" && OF_A_FAILOVER.has(command.kind);
 }
 
-/** Carries out a command, or lets it wait for the task under way. */
+/** Carries out a command. If the member is closed and a task is running, the command is queued until that task ends. */
 export function perform(ctx: StepContext, command: Command, lease: HeldLease | null): void {
   const { phase } = ctx;
   if (phase.kind === "closed" && phase.running !== null) {
     if (callsOff(command, phase.running)) ctx.effects.push({ kind: "cancel-copy" });
-    // Only one command waits: a newer one replaces it.
+    // The queue holds one command. The one that is replaced gets a result, so that the coordinator stops repeating it.
     if (phase.queued) refuse(ctx, phase.queued.command, "operation-superseded");
     ctx.phase = { ...phase, queued: { command, lease } };
     return;
@@ -88,36 +96,44 @@ export function perform(ctx: StepContext, command: Command, lease: HeldLease | n
       return rebuild(ctx, command);
     case "restart":
       return restart(ctx, command);
-    // A copy that was under way has ended: this command has waited for that.
+    // Nothing is left to do: if a task was running, this command has cancelled it above and was queued until it ended.
     case "cancel":
       return answer(ctx, result(command, "done", ""));
   }
 }
 
-/** Spec: FOUND-3 */
+/** Makes a server that already accepts writes the first primary, without interrupting its sessions. Spec: FOUND-3 */
 function adopt(ctx: StepContext, command: CommandOf<"adopt">, lease: HeldLease | null): void {
+  // Only the bootstrap adopts. Afterwards a server that is writable without a lease must be fenced, not accepted.
   if (ctx.phase.kind !== "observing") return refuseOpening(ctx, command, "wrong-phase");
   const { report } = ctx.live.view;
+  // Adopting does not start or promote the server, so the member would report a primary that accepts no writes.
   if (report.state !== "running" || !report.writable) return refuseOpening(ctx, command, "server-down");
   openUnder(ctx, command, lease);
 }
 
-/** Spec: CHOOSE-1 */
+/** Promotes this member's read-only server to be the primary of the command's epoch. Spec: CHOOSE-1 */
 function promote(ctx: StepContext, command: CommandOf<"promote">, lease: HeldLease | null): void {
+  // In the other phases the server may still be writable in an earlier epoch, which must be fenced and released first.
   if (ctx.phase.kind !== "observing" && ctx.phase.kind !== "closed") return refuseOpening(ctx, command, "wrong-phase");
   const { report } = ctx.live.view;
+  // After an unfinished rebuild the data directory may be incomplete, and must not become the primary's.
   if (ctx.durable.isDamaged) return refuseOpening(ctx, command, "damaged");
-  // At the bootstrap nobody waits for a primary yet, so one slow probe must not cost this member its role. The coordinator repeats
-  // a command that gets no result.
+  // During the bootstrap no client is waiting for a primary, so one slow probe should not cost this member its role.
+  // The command gets no result, and the coordinator repeats it.
   if (ctx.phase.kind === "observing" && report.state === "unresponsive") return;
+  // After a restart the server may have less log than it was elected with. Spec: OPEN-11
   if (report.state !== "running") return refuseOpening(ctx, command, "server-down");
+  // Somebody else has made this server writable, so it may hold writes that belong to no reign.
   if (!report.inRecovery) return refuseOpening(ctx, command, "server-writable");
+  // The old primary may still be writing on this member's promise, so opening would create a second writer. The
+  // coordinator may not know of that promise, which is why the member checks it. Spec: ALONE-4
   if (isBound(ctx, command)) return refuseOpening(ctx, command, "promised");
   openUnder(ctx, command, lease);
 }
 
 /**
- * Opens the server for `adopt` and `promote`. "Attempted" is on disk before the server is touched.
+ * The checks that `adopt` and `promote` share, followed by the opening.
  * Spec: OPEN-1, OPEN-2, OPEN-3, FOUND-3, ALONE-2, KERNEL-3
  */
 function openUnder(
@@ -126,12 +142,18 @@ function openUnder(
   lease: HeldLease | null,
 ): void {
   const { epoch } = command;
+  // Each epoch is opened at most once. The coordinator may have started the next epoch on this member's release, so a
+  // late or repeated command would create a second writer.
   if (epoch <= ctx.durable.attempted || epoch <= ctx.durable.released) {
     return refuseOpening(ctx, command, "already-attempted");
   }
+  // Without a running lease for this epoch, as after a delayed reply, the coordinator may already have promoted another
+  // member.
   if (!lease || lease.epoch !== epoch || remainingMs(lease, ctx.live.bootId, ctx.clocks) <= 0) {
     return refuseOpening(ctx, command, "no-lease");
   }
+  // If the lease was granted with a firewall, the coordinator will not wait for a fence when it expires. The server
+  // must not open without one then.
   if (!mayOpenWith(ctx, lease)) return refuseOpening(ctx, command, "no-door");
   beginOpening(ctx, command, lease, command);
   take(ctx, command);
@@ -139,7 +161,10 @@ function openUnder(
 
 type Opening = { deadlineMs: number } & ({ kind: "adopt" } | { kind: "promote"; timeline: number });
 
-/** Opens the server in the epoch of `lease`. Spec: OPEN-2 */
+/**
+ * Starts opening the server in the epoch of `lease`. `attempted` is on disk before the task runs, so an agent that dies
+ * in between knows at its next start that the server may be writable. Spec: OPEN-2
+ */
 export function beginOpening(ctx: StepContext, how: Opening, lease: HeldLease, command: Running["command"]): void {
   const { epoch } = lease;
   const mustWait = needsFirewall(ctx, lease);
@@ -147,7 +172,7 @@ export function beginOpening(ctx: StepContext, how: Opening, lease: HeldLease, c
     founded: true,
     attempted: epoch,
     ownEpoch: epoch,
-    // The new reign accepts all that this server's log holds.
+    // Everything in this server's log becomes part of the new reign.
     wroteOutsideReign: false,
     lease,
     frozenOp: null,
@@ -165,9 +190,8 @@ export function beginOpening(ctx: StepContext, how: Opening, lease: HeldLease, c
 }
 
 /**
- * An epoch that is refused is never opened here. Its release lets the coordinator continue at once. A member that is open
- * or fencing releases it only when its fence is done.
- * Spec: OPEN-3
+ * Refuses to open, and releases the epoch: this member will never open in it, not even for a late copy of the command.
+ * So the coordinator can elect another member without waiting for the lease to expire. Spec: OPEN-3
  */
 function refuseOpening(ctx: StepContext, command: CommandOf<"adopt"> | CommandOf<"promote">, code: RefusalCode): void {
   const { phase } = ctx;
@@ -181,42 +205,58 @@ function refuseOpening(ctx: StepContext, command: CommandOf<"adopt"> | CommandOf
       return;
     case "opening":
     case "open":
+      // A later epoch proves that this member's reign is over. A release covers all earlier epochs too, so the server
+      // must be fenced first.
       if (epoch > phase.epoch) fence(ctx, { releases: epoch, cause: "lease-lost", restart: true, command: null });
       return;
     case "fencing":
+      // The server may still be writable, so the release has to wait for the end of the running fence.
       ctx.phase = { ...phase, releases: Math.max(phase.releases, epoch) };
       return;
   }
 }
 
-/** Spec: FREEZE-3 */
+/**
+ * Makes the server replicate from the command's upstream, which ends a freeze. It fails on a damaged data directory,
+ * because log must not be applied to incomplete data, and on a server that is not running. Spec: FREEZE-3
+ */
 function follow(ctx: StepContext, command: CommandOf<"follow">): void {
   if (!becomeClosed(ctx, command)) return;
   const { report } = ctx.live.view;
   if (ctx.durable.isDamaged) return fail(ctx, command, "damaged");
   if (report.state !== "running") return fail(ctx, command, "server-down");
+  // A writable server may hold writes that the upstream lacks, so it must not simply continue from there.
   if (!report.inRecovery) return fail(ctx, command, "server-writable");
   setDurable(ctx, { frozenOp: null, frozenEpoch: null, upstream: command.upstream });
   ctx.live = { ...ctx.live, frozenOp: null };
   runClosed(ctx, command, { kind: "follow", upstream: command.upstream, deadlineMs: command.deadlineMs });
 }
 
-/** Spec: FREEZE-3 */
+/**
+ * Stops the server from receiving log, so that its position is final and the election can rely on it. It fails on a
+ * server that is not running, whose position is unknown. Spec: FREEZE-3
+ */
 function freeze(ctx: StepContext, command: CommandOf<"freeze">): void {
   if (!becomeClosed(ctx, command)) return;
   if (ctx.live.view.report.state !== "running") return fail(ctx, command, "server-down");
+  // The freeze is stored now, so that this member gives the old primary no more promises. Polls report it only when the
+  // task has succeeded (`live.frozenOp`), because until then the server may still receive log.
   setDurable(ctx, { frozenOp: command.op, frozenEpoch: command.epoch, upstream: null });
   ctx.live = { ...ctx.live, frozenOp: null };
   runClosed(ctx, command, { kind: "freeze", deadlineMs: command.deadlineMs });
 }
 
+/** Starts the server read-only. A half-rebuilt or empty data directory is refused, because no server can run on it. */
 function start(ctx: StepContext, command: CommandOf<"start">): void {
   if (!becomeClosed(ctx, command)) return;
   if (isUseless(ctx)) return refuse(ctx, command, "damaged");
   runClosed(ctx, command, startOf(ctx, command.deadlineMs));
 }
 
-/** Spec: RESTART-1 */
+/**
+ * Stops a read-only server cleanly, and starts it again. Like `start`, it refuses an unusable data directory.
+ * Spec: RESTART-1
+ */
 function restart(ctx: StepContext, command: CommandOf<"restart">): void {
   if (!becomeClosed(ctx, command)) return;
   if (isUseless(ctx)) return refuse(ctx, command, "damaged");
@@ -224,7 +264,10 @@ function restart(ctx: StepContext, command: CommandOf<"restart">): void {
   runClosed(ctx, command, { kind: "restart", isAlone: ctx.durable.wroteOutsideReign, deadlineMs });
 }
 
-/** Sessions count as blocked from when the task is given until the command's deadline. */
+/**
+ * Blocks client sessions for a switch. They count as blocked from the start of the task until the command's deadline,
+ * so the block also ends if the coordinator disappears.
+ */
 function shut(ctx: StepContext, command: CommandOf<"shut">): void {
   const { drainMs, heir: successor, deadlineMs } = command;
   if (!runOpen(ctx, command, { kind: "shut", drainMs, successor, deadlineMs })) return;
@@ -232,7 +275,10 @@ function shut(ctx: StepContext, command: CommandOf<"shut">): void {
   if (phase.kind === "open") ctx.phase = { ...phase, sessionBlock: { base: ctx.clocks, forMs: deadlineMs } };
 }
 
-/** Runs a task on an open server. An earlier task continues, but its command is answered as superseded. */
+/**
+ * Runs a task on the open primary, and returns false if the command was refused. An earlier task keeps running, but its
+ * command is reported as superseded, because the phase tracks only one task.
+ */
 function runOpen(ctx: StepContext, command: Command, task: Parameters<typeof run>[1]): boolean {
   const { phase } = ctx;
   if (phase.kind !== "open") {
@@ -246,13 +292,21 @@ function runOpen(ctx: StepContext, command: Command, task: Parameters<typeof run
   return true;
 }
 
+/**
+ * Checks whether the old primary's server still accepts writes. Only a closed member does that for an election: in
+ * other phases it is no candidate, and the task would replace the running one. Spec: UPSTREAM-1
+ */
 function askUpstream(ctx: StepContext, command: CommandOf<"ask-upstream">): void {
   if (ctx.phase.kind !== "closed")
     return refuse(ctx, command, ctx.phase.kind === "observing" ? "not-founded" : "wrong-phase");
   runClosed(ctx, command, { kind: "ask-upstream", upstream: command.upstream, deadlineMs: command.deadlineMs });
 }
 
-/** Spec: CHOOSE-10 */
+/**
+ * Fetches the end of the dead primary's log from its agent, so that commits which reached no replica are not lost. It
+ * needs a closed member with intact data and a running server, because that server has to apply the log before its
+ * promotion. Spec: CHOOSE-10
+ */
 function fetchTail(ctx: StepContext, command: CommandOf<"fetch-tail">): void {
   if (ctx.phase.kind !== "closed")
     return refuse(ctx, command, ctx.phase.kind === "observing" ? "not-founded" : "wrong-phase");
@@ -263,11 +317,11 @@ function fetchTail(ctx: StepContext, command: CommandOf<"fetch-tail">): void {
   runClosed(ctx, command, { kind: "fetch-tail", from, epoch, until, deadlineMs });
 }
 
-/** Spec: RECOVER-2, PROVISION-1 */
+/** Replaces the data directory's content, by a rewind or by a new copy. Spec: RECOVER-2, PROVISION-1 */
 function rebuild(ctx: StepContext, command: CommandOf<"rebuild"> | CommandOf<"provision">): void {
   if (!becomeClosed(ctx, command)) return;
   const { upstream, deadlineMs, automatic } = command;
-  // Its disk may only not be mounted.
+  // An empty data directory may just be a disk that is not mounted, so only an operator may have it filled.
   if (automatic && ctx.live.view.isEmpty === true) return refuse(ctx, command, "damaged");
   const copy = { upstream, deadlineMs, ...(automatic && { automatic }) };
   ctx.live = { ...ctx.live, wasDamaged: ctx.durable.isDamaged };
@@ -276,14 +330,15 @@ function rebuild(ctx: StepContext, command: CommandOf<"rebuild"> | CommandOf<"pr
   runClosed(ctx, command, { kind: "rebuild", fork: command.fork, ...copy });
 }
 
-/** Spec: FOUND-1 */
+/** Handles the coordinator's order to fence, in any phase. Spec: FOUND-1 */
 function obeyFence(ctx: StepContext, command: CommandOf<"fence">): void {
   const { phase } = ctx;
   switch (phase.kind) {
     case "observing":
       return fenceUnfounded(ctx, command);
     case "closed":
-      // A closed member has released this epoch or never begun it, and will not open in it, whatever arrives later.
+      // The server is read-only or down, so the epoch can be released at once. Storing the release makes the member
+      // refuse a `promote` of that epoch that is still on its way.
       if (command.epoch > ctx.durable.released) {
         setDurable(ctx, { released: command.epoch, releaseCause: "commanded" });
       }
@@ -297,7 +352,8 @@ function obeyFence(ctx: StepContext, command: CommandOf<"fence">): void {
         restart: false,
         command,
         patienceMs: patienceOf(ctx, command),
-        // A promotion under way could open the server afterwards. Spec: PROOF-8
+        // Only an open server may be demoted instead of stopped. In `opening` the running promotion could make it
+        // writable again afterwards. Spec: PROOF-8
         mayDemote: command.mayDemote === true && phase.kind === "open",
       });
     case "fencing":
@@ -306,27 +362,33 @@ function obeyFence(ctx: StepContext, command: CommandOf<"fence">): void {
 }
 
 /**
- * The agent of the first primary only observes until it has opened its server, and so does one that has lost its state. If the
- * coordinator tells it to fence, it does so, and releases all epochs so far: without another member nothing else could end
- * the reign. It leaves a server alone that does not answer, which may serve clients and only refuse the agent's login.
- * Spec: ID-3
+ * Fences a member that is not bootstrapped, and releases all epochs up to the command's. This is the first primary
+ * before it has opened, or a primary whose agent has lost its state. Without another member, nothing else could end its
+ * reign. Spec: ID-3
  */
 function fenceUnfounded(ctx: StepContext, command: CommandOf<"fence">): void {
   const { state } = ctx.live.view.report;
+  // A server that does not answer is left alone. It may be serving clients and only refusing the agent's login.
   if (state !== "stopped" && state !== "running") return refuse(ctx, command, "not-founded");
   setDurable(ctx, { founded: true });
   take(ctx, command);
   fence(ctx, { releases: command.epoch, cause: "commanded", restart: false, command });
 }
 
-/** How long an orderly stop may take: no longer than the lease. After that the fence bound counts. Spec: SWITCH-5 */
+/**
+ * How long a clean shutdown may take before the fence escalates and `fenceMs` starts to count. It is capped by the rest
+ * of the lease, because otherwise the lease could expire while the agent still waits. Spec: SWITCH-5
+ */
 function patienceOf(ctx: StepContext, { patienceMs }: CommandOf<"fence">): number {
   const { lease } = ctx.durable;
   const leftMs = lease ? remainingMs(lease, ctx.live.bootId, ctx.clocks) : 0;
   return Math.floor(Math.max(0, Math.min(patienceMs, leftMs)));
 }
 
-/** A fence under way answers the newest command that asked for it. */
+/**
+ * Attaches the command to the running fence instead of starting another. An earlier command for that fence is reported
+ * as superseded.
+ */
 function joinFence(
   ctx: StepContext,
   phase: Extract<StepContext["phase"], { kind: "fencing" }>,
@@ -341,9 +403,8 @@ function joinFence(
 }
 
 /**
- * Founds a member that only observes, with its first `follow`, `freeze`, `start` or `rebuild`. If the phase does not
- * allow the command, refuses it and returns false.
- * Spec: FOUND-4
+ * Returns whether the member is closed, and refuses the command otherwise: commands for a replica must not touch a
+ * server that may be the primary. A member that only observes is bootstrapped by its first such command. Spec: FOUND-4
  */
 function becomeClosed(ctx: StepContext, command: Command): boolean {
   if (ctx.phase.kind === "closed") return true;
@@ -352,6 +413,8 @@ function becomeClosed(ctx: StepContext, command: Command): boolean {
     return false;
   }
   const { report } = ctx.live.view;
+  // A writable server that Interrex does not manage yet may be serving clients. Once bootstrapped, the agent would
+  // fence it.
   if (report.state === "running" && !report.inRecovery) {
     refuse(ctx, command, "server-writable");
     return false;

@@ -1,4 +1,8 @@
-/** One step of the member's state machine while it is computed, in the same manner as the coordinator's. */
+/**
+ * The working state of one step of the member's state machine, and the helpers that all its handlers share. Handlers
+ * replace `durable`, `phase` and `live`, and append effects and log events. The coordinator's machine is built the same
+ * way.
+ */
 import type { Clocks } from "../../domain/clocks.ts";
 import { type CommandResult, MAX_TOLD, type ReleaseCause } from "../../domain/messages.ts";
 import type { Epoch } from "../../domain/reign.ts";
@@ -34,34 +38,42 @@ export function setDurable(ctx: StepContext, patch: Partial<MemberDurable>): voi
   ctx.durable = { ...ctx.durable, ...patch };
 }
 
-/** What identifies this state among its copies for longest; null if unknown. */
+/**
+ * The most stable id that tells this state directory from copies of it: the machine's id, or else the location under
+ * this boot. Null if neither is known.
+ */
 export function homeOf({ machine, place }: MemberLive): string | null {
   return machine ?? place;
 }
 
-/** Whether no coordinator has answered this state on this machine. Spec: ID-13, ID-16 */
+/**
+ * Whether this state may have been copied from another host: the coordinator last answered it somewhere else.
+ * Spec: ID-13, ID-16
+ */
 export function mayBeCopy({ durable, live }: Pick<StepContext, "durable" | "live">): boolean {
   return (
     durable.place !== null && live.place !== null && durable.place !== live.place && durable.place !== live.machine
   );
 }
 
-/** Whether a task puts other data into the data directory. */
+/** Whether a task replaces the content of the data directory. */
 export function isRebuild(task: TaskKind): boolean {
   return task === "rebuild" || task === "provision";
 }
 
-/** Whether the data may not be relied on: a rebuild is under way, or was not finished. */
+/** Whether the data directory is unreliable, because a rebuild is running or was not finished. */
 export function isDataInDoubt({ durable, phase }: Pick<StepContext, "durable" | "phase">): boolean {
   return durable.isDamaged || (phase.kind === "closed" && phase.running !== null && isRebuild(phase.running.kind));
 }
 
-/** Whether no server can run in the data directory for long, or it holds no data at all. */
+/** Whether the data directory is unreliable or empty, so that starting a server in it is pointless. */
 export function isUseless(state: Pick<StepContext, "durable" | "phase" | "live">): boolean {
   return isDataInDoubt(state) || state.live.view.isEmpty === true;
 }
 
-/** Reports to the coordinator at once. With `concernsOthers`, other hosts may be nudged afterwards. */
+/**
+ * Requests an immediate poll, at most one per step. With `concernsOthers`, other hosts may be nudged after the reply.
+ */
 export function pollNow(ctx: StepContext, concernsOthers = true): void {
   const known = ctx.effects.find((effect) => effect.kind === "poll");
   if (known && (known.concernsOthers || !concernsOthers)) return;
@@ -69,17 +81,18 @@ export function pollNow(ctx: StepContext, concernsOthers = true): void {
 }
 
 /**
- * Whether to wait for a server's end instead of fencing it. In MAINTENANCE its operator has probably stopped it, and
- * may be starting it again. So only the old processes must end, and a new server is left alone. This does not hold if
- * an opening was begun and never seen to end: a server that is found read-only may then open a moment later.
- * Spec: POLICY-5
+ * Whether to wait for the old server's processes to exit instead of fencing. In MAINTENANCE the operator has probably
+ * stopped the server and may be restarting it, so a new read-only server is left alone.
+ *
+ * This does not apply if a promotion began and was never seen to finish, because a server that is read-only now may
+ * then become writable a moment later. Spec: POLICY-5
  */
 function mustBeGentle({ durable }: StepContext, cause: ReleaseCause): boolean {
   const isOpened = durable.opened >= durable.attempted;
   return durable.policy === "maintenance" && isOpened && (cause === "server-died" || cause === "found-in-recovery");
 }
 
-/** The task after which a server can certainly not write as a primary any more. */
+/** Builds the task after whose success the server certainly cannot write as a primary. */
 export function fenceTask(ctx: StepContext, isGentle: boolean, patienceMs: number, mayDemote = false): TaskOf {
   const deadlineMs = ctx.live.fenceMs;
   return isGentle
@@ -88,9 +101,8 @@ export function fenceTask(ctx: StepContext, isGentle: boolean, patienceMs: numbe
 }
 
 /**
- * Starts the server, read-only. After writes outside any reign it receives no log: it would follow a timeline by its
- * number alone, although its own log differs.
- * Spec: FENCE-7
+ * Builds the task that starts the server read-only. A server that wrote outside any reign starts without replication:
+ * it would follow a timeline by its number alone, although its own log has diverged. Spec: FENCE-7
  */
 export function startOf({ durable }: StepContext, deadlineMs: number): TaskOf {
   return { kind: "start", isAlone: durable.wroteOutsideReign, deadlineMs };
@@ -106,13 +118,16 @@ export function startTask(ctx: StepContext, task: TaskOf): number {
   return id;
 }
 
-/** Runs a task that the phase waits for. Of its command only the reference is kept, which the result carries. */
+/** Starts a task that the phase waits for. Only the command's id and operation are kept, for its result. */
 export function run(ctx: StepContext, task: TaskOf, command: Running["command"]): Running {
   const id = startTask(ctx, task);
   return { id, kind: task.kind, command: command && { id: command.id, op: command.op } };
 }
 
-/** Founds this member: from here on the agent controls its read-only server. */
+/**
+ * Marks this member as bootstrapped. From now on the agent controls the server, and fences it if it is writable without
+ * a lease.
+ */
 export function beFounded(ctx: StepContext): void {
   setDurable(ctx, { founded: true });
   ctx.phase = { kind: "closed", running: null, queued: null };
@@ -120,8 +135,8 @@ export function beFounded(ctx: StepContext): void {
 }
 
 /**
- * Stores a result, which every poll lists from then on, in place of an earlier one of the same command. Long output of
- * programs is shortened: a poll that is too long is refused, and so would be every later one.
+ * Stores a result for the following polls, replacing an earlier result of the same command. Long output is shortened,
+ * because the coordinator refuses a poll that is too long, and every later poll would repeat the result.
  */
 export function noteResult(ctx: StepContext, result: CommandResult): void {
   const others = ctx.live.results.filter((entry) => entry.id !== result.id);
@@ -129,7 +144,7 @@ export function noteResult(ctx: StepContext, result: CommandResult): void {
   ctx.live = { ...ctx.live, results: [...others, { ...result, value, detail }].slice(-RESULTS_KEPT) };
 }
 
-/** The beginning says what it was, and the end says how it ended. */
+/** Cuts out the middle, because the beginning says what was run and the end says how it failed. */
 function shortened(text: string, most: number): string {
   if (text.length <= most) return text;
   const head = Math.floor(most / 4);
@@ -145,9 +160,8 @@ export function answer(ctx: StepContext, result: CommandResult): void {
 }
 
 /**
- * Fences the server. The phase ends only when the server can certainly not write; then the epoch `releases` is
- * released. The command of an interrupted task is answered: left "accepted", it would be waited for and never repeated.
- * Spec: LEASE-10
+ * Starts fencing the server. The phase `fencing` lasts until the server certainly cannot write, and only then is the
+ * epoch `releases` released. Spec: LEASE-10
  */
 export function fence(
   ctx: StepContext,
@@ -156,7 +170,7 @@ export function fence(
     cause: ReleaseCause;
     restart: boolean;
     command: Running["command"];
-    /** How long an orderly stop may take before it is hurried; 0 when left out. */
+    /** How long a clean shutdown may take before the fence escalates. The default is 0. */
     patienceMs?: number;
     mayDemote?: boolean;
   },
@@ -164,6 +178,8 @@ export function fence(
   const { phase } = ctx;
   const overtaken =
     phase.kind === "closed" || phase.kind === "opening" || phase.kind === "open" ? phase.running?.command : null;
+  // The command of the interrupted task needs a final result. Left as "accepted", the coordinator would wait for it and
+  // never repeat it.
   if (overtaken) answer(ctx, { ...overtaken, outcome: "failed", code: "fenced", value: "", detail: "" });
   const isGentle = mustBeGentle(ctx, how.cause);
   const running = run(ctx, fenceTask(ctx, isGentle, how.patienceMs ?? 0, how.mayDemote), how.command);

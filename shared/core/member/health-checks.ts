@@ -1,6 +1,6 @@
 /**
- * Whether load balancers may send clients to this host. That depends on the member's state, never on the server alone: a server that
- * is open although its lease is over gets no writers.
+ * The health checks that tell load balancers whether to send clients to this host. They depend on the member's state,
+ * never on the server alone: a server that is still writable after its lease has expired gets no writers.
  */
 import type { Clocks } from "../../domain/clocks.ts";
 import { type OwnDatasource, isInRecovery, type ReaderQuestion, type Upstream } from "../../domain/messages.ts";
@@ -10,7 +10,7 @@ import { receiverOf } from "./poll.ts";
 import { routeOf } from "./promises.ts";
 import type { MemberState } from "./state.ts";
 
-/** `code` is a stable word: `ok` where clients may come, and otherwise why they may not. */
+/** `code` is stable. It is `ok` if clients may be sent here, and otherwise gives the reason. */
 export interface Verdict {
   isOk: boolean;
   code:
@@ -43,19 +43,21 @@ export interface Verdict {
   detail: string;
 }
 
-/** The coordinator's last report of this member, and how long ago it answered; null when it never has. */
+/** What the coordinator last reported about this member, and how long ago it replied. Null if it never has. */
 export interface CoordinatorView {
   datasource: OwnDatasource | null;
   answeredMsAgo: number | null;
 }
 
-/** After this time without a reply, a replica must stream to get readers. It does not follow the setting `silent_ms`. */
+/**
+ * After this long without a reply from the coordinator, a replica gets readers only while it streams. This is
+ * independent of the setting `silent_ms`.
+ */
 const SILENT_MS = 10_000;
 
 /**
- * Whether writers may come. While a switch ends the sessions here the answer stays yes: a load balancer that marks this host down
- * might cut the transactions that the switch waits for.
- * Spec: CHECK-1
+ * Whether writers may be sent here. It stays true while a switch drains the sessions, because a load balancer that
+ * marks this host as down might cut the transactions that the switch is waiting for. Spec: CHECK-1
  */
 export function checkPrimary(state: MemberState, clocks: Clocks): Verdict {
   const { durable, phase } = state;
@@ -75,14 +77,18 @@ export function checkPrimary(state: MemberState, clocks: Clocks): Verdict {
   }
 }
 
-/** Whether readers may come; `mostLag` is how much of the primary's log may be missing here, in the engine's unit. Spec: CHECK-2 */
+/**
+ * Whether readers may be sent here. `maxLag` limits how much of the primary's log may be unapplied, in the engine's
+ * unit. Spec: CHECK-2
+ */
 export function checkReplica(state: MemberState, known: CoordinatorView, mostLag: number | null): Verdict {
   const { host } = state.durable;
   const obstacle = whyNoStandby(state);
   if (obstacle) return obstacle;
   const { datasource, answeredMsAgo } = known;
   if (datasource && datasource.state !== "online") return no(datasource.state, `${host} is ${datasource.state}`);
-  // While the coordinator is heard a replica without a stream serves on: there may be no primary at this moment.
+  // While the coordinator replies, a replica without a stream keeps serving readers, because there may be no primary at
+  // the moment. Without both, nothing limits how stale its data becomes.
   const isHeard = answeredMsAgo !== null && answeredMsAgo < SILENT_MS;
   if (!isHeard && !isStreaming(state)) {
     return no("cut-off", `${host} has no contact with the coordinator or a primary: its data is becoming stale`);
@@ -95,7 +101,10 @@ export function checkReplica(state: MemberState, known: CoordinatorView, mostLag
   return checkLag(state, datasource, mostLag);
 }
 
-/** Whether commits wait for this replica, or whether they do not: the coordinator's last reply counts. */
+/**
+ * Passes if this replica is synchronous (`isWanted`) or asynchronous (otherwise), according to the coordinator's last
+ * reply.
+ */
 export function checkAcknowledging(
   { durable: { host } }: MemberState,
   known: CoordinatorView,
@@ -106,7 +115,10 @@ export function checkAcknowledging(
   return isSync === isWanted ? yes(detail) : no(isSync ? "synchronous" : "asynchronous", detail);
 }
 
-/** Whether the server replicates from a primary, whatever an operator has made of its member. */
+/**
+ * Whether the server replicates from a primary, regardless of the state (offline, shunned) that an operator has given
+ * the member.
+ */
 export function checkReplicating(state: MemberState, known: CoordinatorView, mostLag: number | null): Verdict {
   const obstacle = whyNoStandby(state);
   if (obstacle) return obstacle;
@@ -119,7 +131,9 @@ function isStreaming(state: MemberState): boolean {
   return receiverOf(state).state === "streaming";
 }
 
-/** Null where the server runs read-only as a member's, and its data is whole. */
+/**
+ * Returns the failed check, or null if the member is bootstrapped, its server runs read-only, and its data is complete.
+ */
 export function whyNoStandby(state: MemberState): Verdict | null {
   const { durable, phase, live } = state;
   const { host } = durable;
@@ -148,7 +162,10 @@ export function writingLeftMs(state: MemberState, clocks: Clocks): number {
   return state.durable.policy === "maintenance" ? Infinity : route.validMs;
 }
 
-/** How much of the primary's log is not applied here, in the engine's unit, as far as is known; null when nothing is. */
+/**
+ * How much of the primary's known log is not applied here, in the engine's unit. Null if the applied position is
+ * unknown.
+ */
 export function logLag({ live: { view } }: MemberState, datasource: OwnDatasource | null): number | null {
   if (view.applied === null) return null;
   const ends = [datasource?.primaryEnd, view.position?.lsn].flatMap((lsn) => (lsn ? [Number(lsnBytes(lsn))] : []));
@@ -167,7 +184,10 @@ function checkLag(state: MemberState, datasource: OwnDatasource | null, most: nu
   return yes(`${host} is a replica`);
 }
 
-/** No lease stands behind a server that is only watched, so it gets no clients. Spec: TRIAL-1 */
+/**
+ * A server that is only watched has no lease, so nothing guarantees that it is the only primary, and it gets no
+ * clients. Spec: TRIAL-1
+ */
 function notFounded({ durable: { dataservice, host }, live: { isWatched, view } }: MemberState): Verdict {
   if (isWatched !== true) return no("not-founded", `${dataservice} is not bootstrapped yet`);
   const { report } = view;
@@ -186,17 +206,23 @@ function no(code: Verdict["code"], detail: string): Verdict {
   return { isOk: false, code, detail };
 }
 
-// A replica's answer to connectors that ask whether it may serve readers (Spec: READ-2). They ask only while the
-// coordinator does not answer, under the proof of the primary's own agent. So replicas of a replaced one are not asked.
+// Connectors ask a replica whether it may serve readers only while the coordinator does not reply, and only under a
+// proof from the primary's own agent. So the replicas of a replaced primary are not asked. Spec: READ-2
 
-/** Where readers reach this member's server; null if it may not serve them under that primary. Spec: READ-2 */
+/**
+ * The address at which readers reach this member's server, or null if it may not serve them under the given primary.
+ * Spec: READ-2
+ */
 export function readableUnder(state: MemberState, { primary, epoch, maxLatencyMs }: ReaderQuestion): Upstream | null {
   const { durable, live, phase } = state;
   const { report, latencyMs } = live.view;
-  // A member that is being promoted serves no readers, so that nobody writes through their port.
+  // A member that is being promoted serves no readers, so that nobody can write through the read-only port. A later
+  // epoch means that the given primary has been replaced.
   if (phase.kind !== "closed" || isDataInDoubt(state) || durable.epochSeen > epoch) return null;
   if (!isInRecovery(report) || report.writable) return null;
   const receiver = receiverOf(state);
+  // Without a stream from this very primary the replica could be arbitrarily stale, because `latencyMs` covers only the
+  // log that it has received.
   if (receiver.state !== "streaming" || receiver.upstream !== primary) return null;
   if (latencyMs === null || latencyMs > maxLatencyMs) return null;
   return { member: durable.host, ...live.endpoint };

@@ -1,19 +1,18 @@
 /**
- * The furthest position that this member's log has reached, and how a shorter log is recognised (Spec: ID-14).
+ * Tracks the furthest position that this member's log has reached, in order to detect a log that has become shorter.
  *
- * A server loses nothing that it has flushed, neither by a crash nor by a restart. If its log ends earlier than before,
- * its data directory is an older copy, and lacks what the server may have acknowledged.
+ * A server never loses what it has flushed, neither by a crash nor by a restart. If its log ends earlier than before,
+ * its data directory was replaced by an older copy, which may lack acknowledged commits. Spec: ID-14
  */
 import { furtherPosition, hasReached, syncedPosition } from "../../domain/position.ts";
 import { isDataInDoubt, setDurable, type StepContext } from "./context.ts";
 
-/**
- * Notes how far the log reaches. The log of an unfounded member is not relied on. That of a dead server may only be in
- * the kernel's memory, and be lost with the host.
- */
+/** Records how far the log reaches, in `durable.furthest`. */
 export function recordHighestPosition(ctx: StepContext): void {
   const { durable, live } = ctx;
   const { position, applied, report } = live.view;
+  // Recording these would cause false alarms. Nothing relies on the log before the bootstrap or during a rebuild. The
+  // end of a dead server's log may be only in the page cache, and be lost with the host.
   if (!durable.founded || isDataInDoubt(ctx) || position === null || report.state === "stopped") return;
   const synced = syncedPosition(position, applied);
   if (synced === null) return;
@@ -21,7 +20,7 @@ export function recordHighestPosition(ctx: StepContext): void {
   if (mark !== durable.furthest) setDurable(ctx, { furthest: mark });
 }
 
-/** Whether a server that accepts writes has less log than before. Spec: ID-14 */
+/** Whether a writable server has less log than it had before. Spec: ID-14 */
 export function hasLostLog({ live, durable }: Pick<StepContext, "live" | "durable">): boolean {
   const { report, position } = live.view;
   const { furthest: mark } = durable;

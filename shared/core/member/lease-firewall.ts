@@ -3,15 +3,15 @@
  * exactly as long as the lease runs, and closes the port by itself, whatever becomes of the agent.
  *
  * After every step the rule that the phase needs is compared with the one requested last. If they differ, the step
- * requests the new rule. The firewall stands before the server opens, is extended with each lease, stays as it is
- * during a fence, and goes when the server is dead or read-only.
+ * requests the new rule. The firewall is installed before the server opens, is extended with each lease, stays as it is
+ * during a fence, and is removed when the server is dead or read-only.
  *
  * The primary reports a firewall in its polls only while it is known to close no later than the lease. The coordinator
  * then waits for the end of that lease without the fence bound. So the firewall is removed only when the server is
- * closed. If the kernel refuses an extension, the agent asks again until the firewall closes the port. Then the server
- * is fenced, and opened again without a firewall.
+ * closed. If the kernel refuses an extension, the agent retries until the firewall closes the port. Then the server is
+ * fenced, and opened again without a firewall.
  *
- * Rules that could not be removed keep the port closed. So no server is opened beside rules of which nobody knows.
+ * Rules that could not be removed keep the port closed. So no server is opened while unknown rules may be installed.
  */
 import type { TaskCode } from "../../domain/task-codes.ts";
 import type { Clocks } from "../../domain/clocks.ts";
@@ -21,59 +21,78 @@ import { covers, remainingMs } from "./lease.ts";
 import type { FirewallRule, HeldLease, FirewallState, MemberEvent, MemberState } from "./state.ts";
 import { fence, type StepContext } from "./context.ts";
 
-/** Whether this member may open its server under `lease`. One that counts on a firewall needs one. Spec: KERNEL-1 */
+/**
+ * Whether this member may open its server under `lease`. A lease that was granted with a firewall needs one, because
+ * the coordinator will not wait for a fence. Any other lease is refused if the configuration requires a firewall, or if
+ * old rules may keep clients out. Spec: KERNEL-1
+ */
 export function mayOpenWith({ live }: Pick<StepContext, "live">, lease: HeldLease): boolean {
   const { isAble, isRequired } = live.leaseFirewall;
   const isLongEnough = lease.ttlMs >= MIN_LEASE_MS;
   return lease.hasLeaseDoor ? isAble && isLongEnough : !isRequired && !isLeftBehind(live.leaseFirewall);
 }
 
-/** Whether rules may close the port that the kernel has not removed when it was last asked. Spec: KERNEL-3 */
+/** Whether the last nftables request failed, so that old rules may still block the server's port. Spec: KERNEL-3 */
 function isLeftBehind({ asked, askedId, stands }: FirewallState): boolean {
   return stands?.kind !== "none" && asked === null && askedId > 0;
 }
 
-/** Whether an opening under `lease` waits for the kernel: for its firewall, or for the end of an earlier one. */
+/**
+ * Whether an opening under `lease` must wait for nftables, either to install its firewall or to remove an earlier one.
+ */
 export function needsFirewall({ live }: Pick<StepContext, "live">, lease: HeldLease): boolean {
   return lease.hasLeaseDoor || live.leaseFirewall.stands?.kind !== "none";
 }
 
 /**
- * The firewall that an earlier agent has set before it opened this server. This agent knows of no later end than that
- * of the stored lease. `opened` is the last epoch whose opening that agent saw succeed.
- * Spec: KERNEL-3
+ * At startup, assumes that the previous agent's firewall is still installed, and closes the port when the stored lease
+ * expires. So a slow `nft` does not cost a healthy primary. `opened` is the last epoch that the previous agent saw
+ * open. Spec: KERNEL-3
  */
 export function presumeFirewall(ctx: StepContext, { opened }: Pick<MemberState["durable"], "opened">): void {
   const { phase, durable, live } = ctx;
   const { lease } = durable;
+  // Only an opening that was seen to succeed proves that its firewall was installed.
   if (phase.kind !== "open" || opened < phase.epoch || lease === null || live.leaseFirewall.stands !== null) return;
   setFirewall(ctx, { stands: ruleUnder(durable, lease), isPresumed: true });
 }
 
-/** Whether a poll reports a firewall. Spec: KERNEL-4 */
+/**
+ * Whether polls report a firewall. The coordinator then does not wait for a fence, so a false report could allow two
+ * writers. Spec: KERNEL-4
+ */
 export function declaresFirewall({ phase, durable, live }: MemberState): boolean {
   const { isAble, stands, isPresumed } = live.leaseFirewall;
   if (!isAble) return false;
+  // An opening under such a lease waits for the firewall, and fails without it.
   if (phase.kind !== "open") return true;
+  // The previous agent's rules may have been deleted, so they count only once the kernel has confirmed this agent's.
   if (isPresumed) return false;
+  // After MAINTENANCE a rule without a deadline would not close the port when the lease expires.
   return stands?.kind === "lease" || (stands?.kind === "endless" && durable.policy === "maintenance");
 }
 
-/** Whether MAINTENANCE is stored, and the kernel may still close the port when the lease ends. Spec: COMMAND-2 */
+/**
+ * Whether the policy is MAINTENANCE, but the kernel may still close the port when the lease expires. `set policy` waits
+ * for this to end, because otherwise stopping the agent would cut off the clients. Spec: COMMAND-2
+ */
 export function awaitsFirewall({ phase, durable, live }: MemberState): boolean {
   const { stands, isPresumed } = live.leaseFirewall;
   const staysOpen = !isPresumed && (stands?.kind === "endless" || stands?.kind === "none");
   return durable.policy === "maintenance" && phase.kind === "open" && !staysOpen;
 }
 
-/** How long until the firewall closes the port; null if it has no end, or none is known to stand. Spec: KERNEL-3 */
+/**
+ * The time until the firewall closes the port. Null if it has no deadline, or none is known to be installed.
+ * Spec: KERNEL-3
+ */
 export function firewallLeftMs(
   { phase, durable, live }: Pick<MemberState, "phase" | "durable" | "live">,
   clocks: Clocks,
 ): number | null {
   if (phase.kind !== "open" && phase.kind !== "opening") return null;
   const { stands } = live.leaseFirewall;
-  // The firewall of an earlier epoch is replaced before the server opens.
+  // The firewall of an earlier epoch is replaced before the server opens, so its deadline must not end this epoch.
   if (stands?.kind !== "lease" || stands.lease.epoch !== phase.epoch) return null;
   const hasNoExpiry = durable.policy === "maintenance" && covers(durable, phase.epoch, { bootId: live.bootId, clocks });
   return hasNoExpiry ? null : remainingMs(stands.lease, live.bootId, clocks);
@@ -87,23 +106,24 @@ export function updateFirewall(ctx: StepContext): void {
   if (rule === null || (leaseFirewall.asked !== null && isSame(leaseFirewall.asked, rule))) return;
   const id = leaseFirewall.askedId + 1;
   setFirewall(ctx, { asked: rule, askedId: id });
-  // First among the effects of this step, because an opening waits for it.
+  // This effect goes first, because an opening waits for the newest request that was made before it.
   ctx.effects.unshift({ kind: "firewall", id, rule });
 }
 
-/** Handles the kernel's answer. Only that to the newest request counts. */
+/** Handles the result of a firewall request. */
 export function recordFirewall(
   ctx: StepContext,
   { id, outcome }: Extract<MemberEvent, { kind: "firewall-set" }>,
 ): void {
   const { asked, askedId, stands, isPresumed } = ctx.live.leaseFirewall;
+  // A newer request replaces the rule, so the result of an older one does not say what is installed.
   if (id !== askedId || asked === null) return;
   if (!outcome.ok) return noteFailure(ctx, asked, outcome);
   if (isPresumed || stands?.kind !== asked.kind) ctx.events.push({ kind: "lease-door", stands: asked.kind });
   setFirewall(ctx, { stands: asked, isPresumed: false });
 }
 
-/** The request is repeated with the next event. */
+/** Handles a failed request. Clearing `requested` makes the next event repeat it. */
 function noteFailure(
   ctx: StepContext,
   asked: FirewallRule,
@@ -112,7 +132,7 @@ function noteFailure(
   const { phase, durable } = ctx;
   const { stands, isPresumed } = ctx.live.leaseFirewall;
   ctx.events.push({ kind: "lease-door-failed", code, detail });
-  // Where no rules were, there are none now, unless a late transaction was carried out that makes some.
+  // If no rules were installed, there are still none, unless the request timed out and the kernel may yet carry it out.
   const isStillNone = stands?.kind === "none" && (asked.kind === "none" || code !== "nft-late");
   const failed = { asked: null, stands: isStillNone ? stands : null, isPresumed: false };
   if (phase.kind !== "open") {
@@ -120,17 +140,18 @@ function noteFailure(
     return setFirewall(ctx, failed);
   }
   const isCountedOn = durable.lease?.hasLeaseDoor === true;
-  // A kernel that refuses may have lost the earlier agent's rules.
+  // A kernel that refuses the rules may also have lost those of the previous agent.
   const isInDoubt = isPresumed && isCountedOn && code === "nft-refused";
-  // The present firewall stands until it closes the port. Until then an extension may still succeed.
+  // The installed firewall still closes the port in time, so the server can stay open. Until then a retry may succeed.
   if (!isInDoubt && (stands?.kind === "lease" || stands?.kind === "endless")) return setFirewall(ctx, { asked: null });
   giveUpFirewall(ctx);
   setFirewall(ctx, failed);
-  // The coordinator counts on this firewall, and it is unknown whether it will close.
+  // The coordinator relies on this firewall and will not wait for a fence, but the port may not close when the lease
+  // expires. So the server is fenced now.
   if (isCountedOn) fence(ctx, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
 }
 
-/** The next opening goes without a firewall, unless one is required. */
+/** Makes the next opening go without a firewall, unless the configuration requires one. */
 export function giveUpFirewall(ctx: StepContext): void {
   setFirewall(ctx, { isAble: ctx.live.leaseFirewall.isAble && ctx.live.leaseFirewall.isRequired });
 }
@@ -138,19 +159,21 @@ export function giveUpFirewall(ctx: StepContext): void {
 /** The rule that the present phase needs; null leaves the firewall as it is. */
 function ruleFor({ phase, durable, live }: StepContext): FirewallRule | null {
   switch (phase.kind) {
-    // An agent that has lost its state does not know the server's lease. The coordinator may count on its firewall.
+    // An agent that has lost its state does not know the server's lease. The coordinator may rely on its firewall, so
+    // that is removed only if the server cannot write.
     case "observing":
       return isClosed(live.view.report) ? { kind: "none" } : null;
     case "closed":
       return { kind: "none" };
-    // An orderly stop sends the replicas the rest of the log. If it outlasts the lease, the firewall closes by itself.
+    // A clean shutdown needs the port to send the replicas the rest of the log. If it outlasts the lease, the firewall
+    // closes by itself.
     case "fencing":
       return null;
     case "opening":
     case "open": {
       const { lease } = durable;
       const { isAble, stands } = live.leaseFirewall;
-      // An open server keeps a firewall that the coordinator may count on, even if a request for it has failed.
+      // An open server keeps a firewall that the coordinator may rely on, even if a request for it has failed.
       const isWanted = lease !== null && (isAble || lease.hasLeaseDoor || (stands !== null && stands.kind !== "none"));
       if (!isWanted) return { kind: "none" };
       return ruleUnder(durable, lease);
@@ -162,11 +185,15 @@ function ruleUnder({ policy }: Pick<MemberState["durable"], "policy">, lease: He
   return policy === "maintenance" ? { kind: "endless" } : { kind: "lease", lease };
 }
 
-/** Whether the server certainly accepts no writes. One that is starting, or does not answer, may. */
+/** Whether the server certainly accepts no writes. A server that is starting or unresponsive might accept them. */
 function isClosed(report: ServerReport): boolean {
   return report.state === "stopped" || (report.state === "running" && !report.writable);
 }
 
+/**
+ * nftables counts whole seconds, and may close the port a second early. A very short lease leaves no room for that.
+ * Spec: KERNEL-1
+ */
 function unableForShortLeases(ctx: StepContext): void {
   const { lease } = ctx.durable;
   if (ctx.live.leaseFirewall.isAble && lease !== null && lease.ttlMs < MIN_LEASE_MS)

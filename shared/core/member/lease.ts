@@ -1,35 +1,39 @@
 /**
- * The lease, as its holder counts it: by the largest of three clocks, since *sending* the poll that brought it. The
- * coordinator counts from handling that poll, which is later. So the holder is always the first to call the lease over.
+ * The lease as its holder counts it: by the fastest of three clocks (monotonic, boot and wall time), since *sending*
+ * the poll that brought it. The coordinator counts from handling that poll, which is later. So the lease always expires
+ * for its holder before the coordinator may promote another member.
  */
 import { largestElapsedMs, type Clocks } from "../../domain/clocks.ts";
 import type { HeldLease, MemberDurable } from "./state.ts";
 
-/** What is left of a lease, in milliseconds; never above zero on another boot of the kernel. Spec: LEASE-2, LEASE-6 */
+/** The time left on a lease, in ms; negative after its expiry. Spec: LEASE-2, LEASE-6 */
 export function remainingMs(lease: HeldLease, bootId: string, clocks: Clocks): number {
+  // The monotonic and boot clocks restart with the kernel, so after a reboot they would make the lease look younger
+  // than it is.
   if (lease.bootId !== bootId) return 0;
+  // The clock that has advanced most counts, because the monotonic clock may stand still while a virtual machine is
+  // paused.
   return lease.ttlMs - largestElapsedMs(lease.base, clocks);
 }
 
-/**
- * Whether a lease of `epoch` is held and still runs. While this member knows the policy to be MAINTENANCE, no time ends
- * it. Only an operator sets that policy, and the coordinator counts no end either until this member confirms another.
- * Spec: LEASE-1, LEASE-2, POLICY-2
- */
+/** Whether this member holds an unexpired lease for `epoch`. Spec: LEASE-1, LEASE-2, POLICY-2 */
 export function covers(
   { lease, policy }: Pick<MemberDurable, "lease" | "policy">,
   epoch: number,
   now: { bootId: string; clocks: Clocks },
 ): boolean {
+  // The coordinator waits only for the lease of the epoch that it ends, so a lease of another epoch protects nothing.
   if (lease === null || lease.epoch !== epoch) return false;
+  // In MAINTENANCE only a reboot ends a lease. That is safe because the coordinator does not let it expire either,
+  // until this member has confirmed another policy.
   if (policy === "maintenance") return lease.bootId === now.bootId;
   return remainingMs(lease, now.bootId, now.clocks) > 0;
 }
 
 /**
- * Whether a write that needs no fsync changes only how long a lease runs, the coordinator's version and how far the log
- * was seen to reach. Such a write may be lost with the agent's process: the next one then knows an earlier end.
- * Spec: ID-5
+ * For a change that needs no fsync: whether it affects only the lease's expiry, the coordinator's version and
+ * `furthest`. Such a change may be written in the background. If the agent dies first, the next one finds an earlier
+ * expiry, which is safe. Spec: ID-5
  */
 export function isExtension(before: MemberDurable, after: MemberDurable): boolean {
   const { opened, incarnation, lease } = after;

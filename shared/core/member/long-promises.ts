@@ -1,51 +1,68 @@
 /**
- * Long promises. Nobody can be promoted while nobody reaches the coordinator, so a member that does not reach it promises for longer
- * than it is asked to. The primary then outlasts that member's pause or reboot. Its right to write stays as short as a lease, for
- * guardian, firewall and connectors: the long promise only stands for the answers that do not come.
+ * Long promises. No member can be promoted while none reaches the coordinator, so a member that cannot reach it
+ * promises for longer than requested. The primary then keeps writing while that member is paused or reboots.
  *
- * The primary holds long promises in memory alone. The coordinator asks them back, and tells each giver when that is done.
- * Spec: ALONE-8
+ * The lease that the guardian, the firewall and the connectors see stays as short as ever. The long promise only
+ * substitutes for the giver's missing responses when the primary extends that lease.
+ *
+ * The primary holds long promises only in memory. The coordinator asks it to return them, and tells each giver when
+ * that is done. Spec: ALONE-8
  */
 import { type Clocks, clocksAfter, smallestElapsedMs } from "../../domain/clocks.ts";
 import type { Reply } from "../../domain/messages.ts";
 import { pollNow, setDurable, type StepContext } from "./context.ts";
 import type { MemberState } from "./state.ts";
 
-/** A promise grows with the outage, because it delays the replacement of a primary whose host is lost meanwhile. */
+/**
+ * A promise is extended by this multiple of the outage so far. It starts small, because it delays the failover if the
+ * primary's host is lost meanwhile.
+ */
 const OUTAGE_TIMES = 10;
 export const MAX_EXTRA_MS = 180_000;
-/** A reply that is late by less is no outage. */
+/** A reply that is late by less than this does not count as an outage. */
 const MIN_OUTAGE_MS = 2_000;
-/** The margin of a lease does not cover the drift of two clocks over minutes. */
+/**
+ * The primary counts only this fraction of the extra time, because a lease's margin does not cover the drift between
+ * two clocks over minutes.
+ */
 const COUNTED_SHARE = 0.9;
 
-/** For how much longer than it is asked this member promises now. */
+/** How much longer than requested this member promises now. */
 export function extraPromiseMs({ live, clocks }: StepContext): number {
   if (live.answered === null) return 0;
   const outageMs = smallestElapsedMs(live.answered, clocks) - live.nextPollMs - MIN_OUTAGE_MS;
   return Math.min(MAX_EXTRA_MS, Math.max(0, Math.floor(outageMs * OUTAGE_TIMES)));
 }
 
-/** Until when an answer to a request of `sent` stands for later ones; null if it may have been returned on its way. */
+/**
+ * Until when a promise requested at `sent` substitutes for later responses. Null if it is to be treated as an ordinary
+ * promise.
+ */
 export function longUntilOf({ live }: StepContext, sent: Clocks, extraMs: number): Clocks | null {
+  // A reply that arrived after the request may have asked for this very promise back. Its giver would then be free
+  // while the primary still relied on it.
   if (extraMs === 0 || (live.nonceClocks !== null && sent.monoMs <= live.nonceClocks.monoMs)) return null;
   return clocksAfter(sent, Math.floor(extraMs * COUNTED_SHARE));
 }
 
-/** Changes with every promise, so that the return of an earlier one does not end it. */
+/** An id that changes with every promise given, so that the return of an earlier promise does not end a later one. */
 export function promiseIdOf({ durable, live }: Pick<MemberState, "durable" | "live">): string {
   return `${durable.startCount}.${live.promisesGiven}`;
 }
 
-/** The holder's part and the giver's part in a reply. */
+/**
+ * Handles long promises in a reply. The primary drops those that it is asked to return. A giver whose promise was
+ * returned shortens it to an ordinary one.
+ */
 export function returnLongPromises(ctx: StepContext, { returnPromises = [], promiseReturned }: Reply): void {
   const isNews = returnPromises.length > ctx.live.returnedPromises.length;
   ctx.live = { ...ctx.live, returnedPromises: returnPromises };
   forgetLongPromises(ctx, (name) => returnPromises.some(({ by }) => by === name));
   if (isNews) pollNow(ctx, false);
   const { promise } = ctx.durable;
+  // The primary may rely on any promise that was given after the one that it has returned.
   if (!promise?.long || promiseReturned !== promiseIdOf(ctx)) return;
-  // The holder may have extended its right to write by this promise until a moment ago.
+  // The promise does not end at once, because the primary may have used it to extend its lease until a moment ago.
   const { long, ...ordinary } = promise;
   setDurable(ctx, { promise: { ...ordinary, bindsMs: long.firmMs, base: ctx.clocks } });
 }

@@ -1,4 +1,4 @@
-/** What a host reports in one poll. */
+/** Builds the poll in which a host reports its state to the coordinator. */
 import type { RebuildReport } from "../../domain/auto-rebuild.ts";
 import { type Clocks, smallestElapsedMs } from "../../domain/clocks.ts";
 import type { JobRuns } from "../../domain/jobs.ts";
@@ -43,12 +43,12 @@ interface Sending extends Pick<
   watch?: HostWatch | undefined;
 }
 
-/** The poll of a host that has only a connector: the same head, no server. */
+/** Builds the poll of a host that runs only a connector. It has the common fields, and no server. */
 export function routerPollOf(state: Pick<MemberState, "durable" | "live">, sending: Sending): Poll {
   return { ...headOf(state, sending), hasLeaseDoor: false, leaseRemainingMs: null, server: null, results: [] };
 }
 
-/** Poll number `seq`, with the state at the moment of sending. */
+/** Builds a member's poll from its state at the moment of sending. */
 export function pollOf(state: MemberState, sending: Sending): Poll {
   const { durable, live, phase } = state;
   const { lease } = durable;
@@ -148,7 +148,10 @@ function headOf(
   };
 }
 
-/** The results of a check can be many times larger than the rest. A poor link must not cost the lease because of them. */
+/**
+ * Drops the results of the host check, which can be many times larger than the rest of the poll. On a poor link they
+ * must not cost the lease.
+ */
 function withoutCheck(jobs: JobRuns): JobRuns {
   const { check: _, ...others } = jobs;
   return others;
@@ -162,7 +165,9 @@ function promisesOf(state: Pick<MemberState, "durable" | "live">, clocks: Clocks
   return remaining > 0 ? [{ holder: promise.holder, epoch: promise.epoch, remainingMs: remaining, ...long }] : [];
 }
 
-/** The problems that the engine has found. If a missing promise keeps the server closed, that comes first. */
+/**
+ * The problems that the engine has found. If a missing promise is why the server is closed, that problem comes first.
+ */
 function healthOf(state: MemberState): ServerHealth {
   const { health } = state.live.view;
   const missed = missedPromises(state);
@@ -172,15 +177,20 @@ function healthOf(state: MemberState): ServerHealth {
   return { ...health, troubles: [trouble, ...health.troubles].slice(0, MAX_TROUBLES.count) };
 }
 
-/** What the server receives, and from which member. Spec: FREEZE-2 */
+/** Whether the server receives log, and from which member. Spec: FREEZE-2 */
 export function receiverOf({ durable, live }: Pick<MemberState, "durable" | "live">): Receiver {
   const { streaming, configured } = live.view.receiver;
   if (streaming) return { state: "streaming", upstream: nameOf(durable.upstream, configured) };
   if (configured) return { state: "ended", upstream: nameOf(durable.upstream, configured) };
-  // Only a freeze that was carried out counts. Before that the server may still begin to receive.
+  // A freeze is reported only once it was carried out. Before that the server may still receive log, and the election
+  // would rely on a position that is not final.
   return live.frozenOp === null ? { state: "none" } : { state: "frozen", op: live.frozenOp };
 }
 
+/**
+ * The member that the server replicates from. Null if the server's configured address is not the one that the agent was
+ * told to follow.
+ */
 function nameOf(upstream: (Endpoint & { member: string }) | null, configured: Endpoint | null): string | null {
   if (!upstream || !configured) return null;
   return upstream.host === configured.host && upstream.port === configured.port ? upstream.member : null;

@@ -1,13 +1,14 @@
 /**
- * Promises: the right to write without the coordinator.
+ * Promises let a primary extend its lease without the coordinator.
  *
- * A promise says: "While it runs, I do not open in your place because time has ended your reign." A primary that has
- * the promise of every member which could be elected needs no lease for that long, because no second writer can appear.
- * It counts the promise from sending its request, by its largest clock, for as long as a lease. The giver counts from
- * hearing the request, by its smallest clock, for the whole wait that would have ended such a lease. So the primary is
- * always the first to call a promise over, as with a lease.
+ * A promise says: "While it runs, I will not be promoted merely because your lease has timed out." If every member that
+ * could be elected has promised, no second writer can appear, so the primary may extend its lease by itself.
  *
- * A majority is not enough: when the coordinator is back, it may elect any member that it can reach.
+ * The primary counts one lease from sending its request, by its fastest clock. The giver counts from receiving the
+ * request, by its slowest clock, for the whole time that a coordinator would wait for such a lease to expire. So the
+ * primary always stops writing before the giver is free.
+ *
+ * A majority is not enough, because a returning coordinator may elect any member that it can reach.
  */
 import { largestElapsedMs, smallestElapsedMs, type Clocks } from "../../domain/clocks.ts";
 import type { PromiseRequest, Route } from "../../domain/messages.ts";
@@ -19,23 +20,38 @@ import type { GivenPromise, HeldLease, MemberEvent, MemberState, Promised, Promi
 import { extraPromiseMs, longUntilOf } from "./long-promises.ts";
 import { homeOf, mayBeCopy, setDurable, type StepContext } from "./context.ts";
 
-/** The share of a lease by which an answer may be late before it is missed, and the pause between two requests. */
+/**
+ * A reply is overdue when it is late by this fraction of the lease. The same time passes between two requests for
+ * promises.
+ */
 const MISSED_SHARE = 0.1;
-/** A lease that is meant to outlast disturbances has little left after one. So answers are missed sooner, and asked for more often. */
+/**
+ * A lease that is meant to outlast disturbances has little time left after one. So replies are overdue sooner, and
+ * missing promises are requested more often.
+ */
 const TOLERANT = { soonerMs: 700, askAgainMs: 250 };
-/** The share for the first poll of a process. */
+/** The fraction that applies until this process has had its first reply. */
 const MISSED_AT_FIRST_SHARE = 0.02;
 
-/** Whether the coordinator's answer is so late that the agent must use its peers and ask for promises. Spec: ALONE-5 */
+/**
+ * Whether the coordinator's reply is so overdue that the agent must also poll through its peers, and request promises.
+ * Spec: ALONE-5
+ */
 export function isAlone(state: Pick<MemberState, "durable" | "live">, clocks: Clocks): boolean {
   return untilAloneMs(state, clocks) <= 0;
 }
 
-/** Spec: NET-3, ONE-3 */
+/**
+ * The time until the coordinator's reply is overdue. It is infinite for a member without a lease, which has nothing to
+ * extend. Spec: NET-3, ONE-3
+ */
 function untilAloneMs({ durable: { lease }, live }: Pick<MemberState, "durable" | "live">, clocks: Clocks): number {
   if (live.answered === null || lease === null) return Number.POSITIVE_INFINITY;
+  // A coordinator that is still taking over replies, but grants no lease. Without promises the lease would expire
+  // meanwhile.
   if (live.isUndecided) return 0;
-  // A new process polls at once, and most of its lease may have run out since the one before it died.
+  // A new process waits only briefly, because it polls at once, and most of its lease may have elapsed since the
+  // previous agent died.
   const patienceMs = live.answeredSeq === 0 ? lease.ttlMs * MISSED_AT_FIRST_SHARE : live.nextPollMs + missedMs(lease);
   return patienceMs - largestElapsedMs(live.answered, clocks);
 }
@@ -44,12 +60,14 @@ function missedMs({ ttlMs }: HeldLease): number {
   return ttlMs * MISSED_SHARE - (isTolerantLease(ttlMs) ? TOLERANT.soonerMs : 0);
 }
 
-/** How long until promises must be asked for; null while none are needed. */
+/** The time until the next request for promises; null while none are needed. */
 export function untilAskingMs(state: MemberState, clocks: Clocks): number | null {
   const { phase, durable, live } = state;
   const { lease, policy, promiseBindsMs } = durable;
+  // Promises only extend the running lease of an open primary. They never open a server. Spec: ALONE-2
   if (phase.kind !== "open" || lease?.epoch !== phase.epoch || live.answered === null) return null;
-  // In MAINTENANCE no time ends the right to write.
+  // In MAINTENANCE the lease does not expire. And until a lease has brought the electorate and the length of promises,
+  // the primary does not know whom to ask, or for how long.
   if (policy === "maintenance" || promiseBindsMs === 0 || !durable.electorate.members.includes(durable.host))
     return null;
   const untilDue = remainingMs(lease, live.bootId, clocks) - leftWhenDueMs(lease.ttlMs);
@@ -58,29 +76,38 @@ export function untilAskingMs(state: MemberState, clocks: Clocks): number | null
   return Math.max(0, untilAloneMs(state, clocks), untilDue, untilAgain);
 }
 
-/** Asks the other members for promises when it is time. An electorate of one needs none, and the primary writes on. */
+/**
+ * Requests promises from the other members if that is due. A primary that is alone in its electorate needs none, and
+ * extends its lease by itself.
+ */
 export function askForPromises(ctx: StepContext): void {
   if (untilAskingMs(ctx, ctx.clocks) !== 0 || ctx.phase.kind !== "open") return;
   const { epoch } = ctx.phase;
   noteMissing(ctx, epoch);
   ctx.live = { ...ctx.live, asked: ctx.clocks };
   requestPromises(ctx, { epoch, bindsMs: ctx.durable.promiseBindsMs });
-  // Long promises may stand for all answers.
+  // No response may come to trigger the extension: either no promise is needed, or long promises substitute for the
+  // members that are silent.
   if (neededOf(ctx).length === 0 || ctx.live.missing) prolong(ctx, epoch);
 }
 
-/** Asks every other member of the electorate, also one that is waived: it may be back. */
+/**
+ * Sends the request to every other member of the electorate. That includes waived members, which may be reachable
+ * again.
+ */
 export function requestPromises(ctx: StepContext, asked: Pick<PromiseRequest, "epoch" | "bindsMs">): void {
   const { host: holder, localReigns = [], attempted } = ctx.durable;
   const [of, asker] = [othersOf(ctx), homeOf(ctx.live)];
+  // This is the last epoch that a coordinator started. Givers need it to tell whether a coordinator has assigned a
+  // later one to another member.
   const continues = attempted - localReigns.length;
   const request = { holder, ...asked, ...(asker !== null && { asker }), ...(continues < asked.epoch && { continues }) };
   if (of.length > 0) ctx.effects.push({ kind: "ask-promises", of, request });
 }
 
 /**
- * Before it asks again, the primary reports whose promises are missing: once, unless another member is missing as well.
- * Spec: ALONE-7
+ * Records whose promises are missing before the next request. This is logged once, and again only if another member
+ * goes missing. Spec: ALONE-7
  */
 function noteMissing(ctx: StepContext, epoch: Epoch): void {
   const { live, durable, clocks } = ctx;
@@ -96,7 +123,7 @@ function noteMissing(ctx: StepContext, epoch: Epoch): void {
   ctx.events.push({ kind: "promise-missing", epoch, of, leftMs });
 }
 
-/** The members that were asked since the present right to write began, and have not promised since. */
+/** The members that were asked for a promise since the present lease began, and have not given one since. */
 function missingPromises(ctx: StepContext, epoch: Epoch): MemberName[] {
   const { live, durable, clocks } = ctx;
   const { lease } = durable;
@@ -107,8 +134,8 @@ function missingPromises(ctx: StepContext, epoch: Epoch): MemberName[] {
 }
 
 /**
- * The members whose promises were missing when the right to write ended, while the server is closed for that reason.
- * Spec: ALONE-7
+ * The members whose missing promises made the lease expire. Empty unless the server is being fenced, or is still
+ * closed, for that reason. Spec: ALONE-7
  */
 export function missedPromises({ phase, durable, live }: MemberState): MemberName[] {
   const { missing } = live;
@@ -120,18 +147,20 @@ export function missedPromises({ phase, durable, live }: MemberState): MemberNam
   return isClosed && missing?.epoch === end.epoch && end.cause === "lease-lost" ? missing.of : [];
 }
 
-/** Handles a member's promise. */
+/** Handles a promise from another member, and extends the lease if all needed promises are there. */
 export function recordPromise(
   ctx: StepContext,
   { sent, by, epoch, bindsMs, extraMs = 0 }: Extract<MemberEvent, { kind: "promised" }>,
 ): void {
   const { phase, live, clocks } = ctx;
+  // A late promise must not revive a lease that has ended, and a promise for another epoch or from outside the
+  // electorate protects nothing.
   if (phase.kind !== "open" || phase.epoch !== epoch || !othersOf(ctx).includes(by)) return;
-  // The lease has become longer since the request.
+  // The lease has become longer since the request, so this promise would end while the primary still writes.
   if (bindsMs < ctx.durable.promiseBindsMs) return;
   const known: Promised = live.promised.epoch === epoch ? live.promised : { epoch, by: {} };
   const before = known.by[by];
-  // Of several answers of one member, the one to the newest request binds it longest.
+  // Responses can arrive out of order. Keep the one to the newest request, which binds the member longest.
   if (before && largestElapsedMs(before, clocks) <= largestElapsedMs(sent, clocks)) return;
   const longUntil = longUntilOf(ctx, sent, extraMs);
   const long = longUntil && { longUntil: { ...known.longUntil, [by]: longUntil } };
@@ -141,7 +170,10 @@ export function recordPromise(
   prolong(ctx, epoch);
 }
 
-/** Extends the right to write, counted from the oldest request that the others' promises answer. Spec: ALONE-4 */
+/**
+ * Extends the lease on the strength of promises. It counts from the oldest request among them, because that promise
+ * ends first. Spec: ALONE-4
+ */
 function prolong(ctx: StepContext, epoch: number): void {
   const { durable, live, clocks } = ctx;
   const { lease } = durable;
@@ -149,42 +181,50 @@ function prolong(ctx: StepContext, epoch: number): void {
   const by = neededOf(ctx);
   const sent = by.map((name) => promisedAt(ctx, epoch, name));
   const base = oldestOf([clocks, ...sent]);
+  // A member that has not promised could be promoted, so a single missing promise prevents the extension.
   if (base === null) return;
   const { ttlMs, hasLeaseDoor } = lease;
   const promised: HeldLease = { epoch, ttlMs, base, bootId: live.bootId, hasLeaseDoor };
+  // Old promises must not shorten a lease that the coordinator has granted since.
   if (!endsLater(promised, lease, { bootId: live.bootId, clocks })) return;
   setDurable(ctx, { lease: promised });
   ctx.events.push({ kind: "promises-held", epoch, by });
 }
 
-/** The latest moment from which a member's promise can be counted. A long one is used only once its giver is missed. */
+/**
+ * The latest moment from which a lease may be counted on this member's promise; undefined without a promise. A long
+ * promise is used only once its giver has stopped responding.
+ */
 function promisedAt({ live: { promised, missing } }: StepContext, epoch: Epoch, name: MemberName): Clocks | undefined {
   if (promised.epoch !== epoch) return undefined;
   const [sent, longUntil] = [promised.by[name], promised.longUntil?.[name]];
   return sent && longUntil && missing?.of.includes(name) && longUntil.monoMs > sent.monoMs ? longUntil : sent;
 }
 
-/** The members without whose promises the right to write ends. Spec: ALONE-9 */
+/**
+ * The members whose promises are needed to extend the lease: the rest of the electorate, except those that an operator
+ * has waived. Spec: ALONE-9
+ */
 function neededOf(ctx: StepContext): MemberName[] {
   return othersOf(ctx).filter((name) => !ctx.durable.waived?.includes(name));
 }
 
 /**
- * This agent's proof for connectors that its member reigns, for as long as that may certainly write; null while its
- * server is not open. Like every proof it counts from sending the question.
- * Spec: DOOR-6
+ * The route by which this agent proves to connectors that its member is the primary. Like every proof, it counts from
+ * when the connector sent its request. Null unless the server is open under a running lease. Spec: DOOR-6
  */
 export function routeOf({ phase, durable, live }: MemberState, clocks: Clocks): Route | null {
   const { lease, host } = durable;
   const now = { bootId: live.bootId, clocks };
   if (phase.kind !== "open" || !lease || !covers(durable, phase.epoch, now)) return null;
+  // The proof must not outlast the lease, or connectors would still send writers here after a successor has opened.
   const leftMs = durable.policy === "maintenance" ? lease.ttlMs : remainingMs(lease, live.bootId, clocks);
   const validMs = Math.floor(Math.min(leftMs, lease.ttlMs));
   const target = { member: host, ...live.endpoint };
   return { service: "read-write", epoch: phase.epoch, target, hold: phase.sessionBlock !== null, validMs };
 }
 
-/** Whether one right to write ends later than another, by the present clocks. */
+/** Whether lease `a` expires later than lease `b`, by the present clocks. */
 export function endsLater(a: HeldLease, b: HeldLease, now: { bootId: string; clocks: Clocks }): boolean {
   return remainingMs(a, now.bootId, now.clocks) > remainingMs(b, now.bootId, now.clocks);
 }
@@ -202,7 +242,10 @@ export function othersOf({ durable: { electorate, host } }: Pick<StepContext, "d
   return electorate.members.filter((name) => name !== host);
 }
 
-/** Answers a peer that asks for a promise. The promise is on disk before the answer leaves. */
+/**
+ * Handles a primary's request for a promise. The promise is on disk before the response is sent, so that a restart of
+ * this agent cannot break it.
+ */
 export function answerPromise(ctx: StepContext, request: PromiseRequest): void {
   const { holder, epoch } = request;
   const refusal = whyNotPromise(ctx, request);
@@ -222,58 +265,73 @@ export function answerPromise(ctx: StepContext, request: PromiseRequest): void {
   ctx.events.push({ kind: "promise-given", holder, epoch });
 }
 
-/** An earlier promise may bind for longer, and is not shortened. Only the agent that got it can return it. Spec: ALONE-8 */
+/** Builds the promise to store, which replaces the previous one. Spec: ALONE-8 */
 function promiseFor(ctx: StepContext, { asker, ...request }: PromiseRequest): GivenPromise {
   const { promise } = ctx.durable;
   const leftMs = promise ? promiseLeftMs(promise, ctx.live.bootId, ctx.clocks) : 0;
+  // A primary may still rely on the previous promise, so the new one must not end earlier.
   const bindsMs = Math.max(request.bindsMs, Math.ceil(leftMs));
   const given = { holder: request.holder, epoch: request.epoch, bindsMs, base: ctx.clocks, bootId: ctx.live.bootId };
+  // A long promise is given only to an agent that identifies itself, because only that very agent may return it.
   if (asker === undefined) return given;
   const isSameAsker = promise?.long?.asker === asker && promise.holder === request.holder;
+  // `firmMs` is the part that stays after a return. It must cover what was promised to a different agent, which has
+  // returned nothing.
   const firmMs = isSameAsker ? Math.max(request.bindsMs, promise.long?.firmMs ?? 0) : bindsMs;
   const longMs = Math.max(bindsMs, request.bindsMs + extraPromiseMs(ctx));
   return longMs > firmMs ? { ...given, bindsMs: longMs, long: { asker, firmMs } } : { ...given, bindsMs: longMs };
 }
 
-/** Spec: ALONE-4 */
+/** Returns why this member refuses the promise, or null if it can give it. Spec: ALONE-4 */
 function whyNotPromise(
   { durable, live, phase }: StepContext,
   { holder, epoch, continues = epoch }: PromiseRequest,
 ): PromiseRefusal | null {
-  // A replica may get its first command after the primary has opened. It is enough that a coordinator has admitted its state.
+  // An agent that no coordinator has admitted may not be the real member, or may have lost its state. Being admitted is
+  // enough, because a replica may get its first command only after the primary has opened.
   if (!durable.founded && durable.place === null) return "not-founded";
+  // The promise of a copy would not bind the original, which could be promoted. Spec: ID-13
   if (mayBeCopy({ durable, live })) return "maybe-a-copy";
+  // A primary never asks itself, so the request was misdirected or comes from a copy of this host.
   if (holder === durable.host) return "own-request";
+  // An operator has barred this host. Promises would let it keep writing although the coordinator refuses it.
   // Spec: TOKEN-5
   if (live.barred.includes(holder)) return "token-revoked";
   const seen = Math.max(durable.epochSeen, durable.promise?.epoch ?? 0);
-  // A former primary that is fenced late releases its successor's epoch too, which ends no reign.
+  // A later epoch, or this member's own attempt at this one, means that the requester has been replaced. Having
+  // released this very epoch does not: an old primary that is fenced late also releases its successor's epoch.
   if (epoch < seen || epoch <= durable.attempted || epoch < durable.released) return "epoch-superseded";
-  // The coordinator may have given the number of a local epoch to another member. Spec: ALONE-9
+  // The coordinator may have assigned the number of the requester's local epoch to another member, and there would be
+  // two primaries in it. Spec: ALONE-9
   const isTaken = durable.promise !== null && durable.promise.epoch > continues && durable.promise.holder !== holder;
   if (continues < durable.epochSeen || isTaken) return "epoch-superseded";
+  // A member that is being promoted, or is about to be, could not keep the promise.
   if (phase.kind === "opening" || phase.kind === "open") return "promotion-under-way";
   if (phase.kind === "closed" && phase.queued?.command.kind === "promote") return "promotion-under-way";
-  // A successor may be elected by the position of this freeze: the old primary can be promised nothing more.
+  // A successor may be elected by this member's frozen position. The old primary must then stop, so it gets no more
+  // promises.
   if (durable.frozenOp !== null && (durable.frozenEpoch ?? durable.epochSeen) >= continues)
     return "frozen-for-a-successor";
   return null;
 }
 
 /**
- * What is left of a given promise; after a reboot all of it. If the wall clock is set back, a promise lasts at most
- * twice as long, because the other two clocks cannot be set.
+ * The time left on a given promise, counted by the slowest clock. If the wall clock is set back, the promise lasts at
+ * most twice as long, because the other two clocks cannot be set.
  */
 export function promiseLeftMs({ bindsMs, base, bootId }: GivenPromise, boot: string, clocks: Clocks): number {
+  // After a reboot the elapsed time is unknown, so the whole promise is assumed to be left.
   if (bootId !== boot) return bindsMs;
   const unsetMs = Math.min(clocks.monoMs - base.monoMs, clocks.bootMs - base.bootMs);
   return bindsMs - Math.max(smallestElapsedMs(base, clocks), unsetMs - bindsMs);
 }
 
 /**
- * Whether a given promise forbids an opening with this proof. `released` and `asserted` end a promise for an earlier
- * epoch. No proof ends one for this epoch or a later one: the coordinator has forgotten that reign.
- * Spec: ALONE-4
+ * Whether a promise that this member has given forbids its promotion with this proof.
+ *
+ * After `expired` or `revoked` the old primary may still be writing on the promise. After `released` or `asserted` it
+ * has stopped, so a promise for an earlier epoch no longer binds. A promise for this epoch or a later one binds against
+ * every proof, because the coordinator has forgotten that reign. Spec: ALONE-4
  */
 export function isBound(
   { durable: { promise }, live, clocks }: StepContext,
@@ -283,13 +341,16 @@ export function isBound(
   return proof === "expired" || proof === "revoked" || promise.epoch >= epoch;
 }
 
-/** Deletes a promise that is over. */
+/** Deletes the given promise if it has expired. */
 export function forgetPromise(ctx: StepContext): void {
   const { promise } = ctx.durable;
   if (promise && promiseLeftMs(promise, ctx.live.bootId, ctx.clocks) <= 0) setDurable(ctx, { promise: null });
 }
 
-/** It is unknown how long this process was away. So an earlier promise is counted again, from the beginning. */
+/**
+ * Restarts the stored promise when the agent starts, because it is unknown how long no agent was running. Counting too
+ * little could free this member while the primary still writes.
+ */
 export function countPromiseAnew(ctx: StepContext): void {
   const { promise } = ctx.durable;
   if (promise) setDurable(ctx, { promise: { ...promise, base: ctx.clocks, bootId: ctx.live.bootId } });

@@ -1,11 +1,11 @@
-/** What a rebuild of the data directory means for a member: when its data counts as damaged, and when as whole again. */
+/** Tracks whether the data directory counts as damaged during and after a rebuild. */
 import type { TaskCode } from "../../domain/task-codes.ts";
 import { type StepContext, setDurable } from "./context.ts";
 import type { MemberEvent, MemberState } from "./state.ts";
 
 type Outcome = Extract<MemberEvent, { kind: "finished" }>["outcome"];
 
-/** With these codes the engine says that it has left the data directory as it was. */
+/** The error codes with which the engine guarantees that it has left the data directory unchanged. */
 const UNTOUCHED: ReadonlySet<string> = new Set<TaskCode>([
   "rebuild-not-allowed",
   "log-not-kept",
@@ -15,16 +15,18 @@ const UNTOUCHED: ReadonlySet<string> = new Set<TaskCode>([
 ]);
 
 /**
- * The engine is about to put other data into the data directory. Until the rebuild has succeeded it counts as damaged,
- * also after a restart of the agent. A copy that was still being made beside it leaves the member's own data as good as
- * before.
- * Spec: RECOVER-2
+ * Marks the data directory as damaged just before the engine replaces its content. The mark is durable and stays until
+ * the rebuild succeeds, so a half-replaced directory is never promoted after a crash. It is not set earlier, because
+ * the member's own data is intact while a copy is still being made next to it. Spec: RECOVER-2
  */
 export function recordReplacing(ctx: StepContext, taskId: number): void {
   if (isUnderWay(ctx, taskId) && !ctx.durable.isDamaged) setDurable(ctx, { isDamaged: true });
 }
 
-/** Why the engine may not do that, for people; null if it may, because the event was stored. */
+/**
+ * Returns why the engine may not replace the data, as text for people. Null if it may, because the damaged mark is
+ * stored.
+ */
 export function whyNotReplace(state: MemberState, taskId: number): string | null {
   if (!isUnderWay(state, taskId)) return "the server is being fenced";
   return state.durable.isDamaged ? null : "the agent cannot store its state";
@@ -35,8 +37,8 @@ function isUnderWay({ phase }: Pick<MemberState, "phase">, taskId: number): bool
 }
 
 /**
- * A rebuilt data directory holds nothing of this member's own, and its earlier acknowledgements count no more.
- * Spec: RECOVER-2, RECOVER-3
+ * Handles the end of a rebuild. After a success the data directory holds none of this member's own writes, and it gets
+ * a new incarnation, so that its earlier acknowledgements no longer count. Spec: RECOVER-2, RECOVER-3
  */
 export function finishRebuild(ctx: StepContext, outcome: Outcome): void {
   if (outcome.ok) {
@@ -52,6 +54,8 @@ export function finishRebuild(ctx: StepContext, outcome: Outcome): void {
       upstream: null,
     });
   }
+  // After any other failure the directory may be half replaced. And an unchanged directory is still damaged if it was
+  // before.
   const isDamaged = !UNTOUCHED.has(outcome.code) || ctx.live.wasDamaged;
   if (isDamaged !== ctx.durable.isDamaged) setDurable(ctx, { isDamaged });
 }

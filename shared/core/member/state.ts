@@ -1,6 +1,8 @@
 /**
- * The state of a member's state machine. `durable` is on the host's disk before anything that depends on it happens.
- * `live` belongs to this process. The phase says what the server may be doing.
+ * The types of the member's state machine: its state, events and effects.
+ *
+ * The state has three parts. `durable` is on the host's disk before anything that depends on it happens. `live` is lost
+ * when the agent exits. The phase says whether the server may be writable.
  */
 import type { TaskCode } from "../../domain/task-codes.ts";
 import type { AutomaticRebuild } from "../../domain/auto-rebuild.ts";
@@ -32,15 +34,18 @@ import type { Epoch } from "../../domain/reign.ts";
 import type { TransactionOrder, Transactions } from "../../domain/transactions.ts";
 
 /**
- * The right to write as its holder counts it, within one boot of the kernel. It counts from sending the poll that
- * brought the lease, or the oldest request by which the whole electorate has promised.
+ * A lease as its holder counts it, valid within one boot of the kernel. `base` is when the poll that brought it was
+ * sent. If promises have extended it, `base` is when the oldest of their requests was sent.
  */
 export interface HeldLease {
   epoch: Epoch;
   ttlMs: number;
   base: Clocks;
   bootId: string;
-  /** Whether the holder had a lease firewall when it was granted. Then only the firewall's end is counted on. */
+  /**
+   * Whether the lease was granted with a lease firewall. The coordinator then relies on the firewall, and does not wait
+   * for a fence.
+   */
   hasLeaseDoor: boolean;
 }
 
@@ -48,44 +53,47 @@ export interface HeldLease {
 export type FirewallRule =
   /** No firewall: everything passes. */
   | { kind: "none" }
-  /** Everything passes until this lease ends, and nothing after that. */
+  /** Everything passes until this lease expires, and nothing after that. */
   | { kind: "lease"; lease: HeldLease }
-  /** Everything passes: in MAINTENANCE no time ends a lease. */
+  /** Everything passes without a deadline, because a lease does not expire in MAINTENANCE. */
   | { kind: "endless" };
 
 /** The lease firewall as this process knows it. */
 export interface FirewallState {
-  /** Whether this agent sets up a firewall before it opens its server, and reports that in each poll. */
+  /** Whether this agent installs a firewall before it opens its server, and reports that in its polls. */
   isAble: boolean;
-  /** Whether it opens its server only with a firewall. */
+  /** Whether the configuration forbids opening the server without a firewall. */
   isRequired: boolean;
   /** The rule requested last; null if it must be requested again. */
   asked: FirewallRule | null;
   askedId: number;
-  /** The rule that stands; null if that is unknown: then rules of an earlier one may close the port. */
+  /** The rule that is installed. Null if that is unknown, in which case old rules may be blocking the port. */
   stands: FirewallRule | null;
-  /** `stands` was set by an earlier agent, and the kernel has not answered this one yet. */
+  /** `installed` is only assumed: the previous agent set it, and the kernel has not responded to this agent yet. */
   isPresumed: boolean;
 }
 
-/** A promise of this member: not to open in the place of `holder` while time alone has ended its reign. */
+/**
+ * A promise that this member has given: for `bindsMs` it will not replace `holder` merely because that member's lease
+ * has timed out.
+ */
 export interface GivenPromise extends Pick<PromiseRequest, "holder" | "epoch" | "bindsMs"> {
   base: Clocks;
   bootId: string;
-  /** Set if `asker` can return it. From then on it binds for `firmMs`. */
+  /** Set for a long promise. Once the agent `asker` has returned it, it binds only for `firmMs` more. */
   long?: { asker: string; firmMs: number } | undefined;
 }
 
-/** What the other members have answered to requests for promises of one epoch. */
+/** The promises that the primary has received for one epoch. */
 export interface Promised {
   epoch: Epoch;
-  /** When the newest request was sent that each has answered with a promise. */
+  /** For each member, when the newest request that it answered with a promise was sent. */
   by: Record<MemberName, Clocks>;
-  /** Until when the long promise of each stands for further answers. */
+  /** For each member, until when its long promise substitutes for further responses. */
   longUntil?: Record<MemberName, Clocks>;
 }
 
-/** An operator's order to continue without these members, while the others are asked. */
+/** An operator's order to continue without some members, while promises are being collected from the others. */
 export interface Continuing {
   without: MemberName[];
   epoch: Epoch;
@@ -97,29 +105,41 @@ export interface MemberDurable {
   dataservice: DataserviceName;
   host: HostName;
   startCount: number;
-  /** New after a clone, a restore, a rewind or a lost state file. */
+  /**
+   * Identifies the content of the data directory. It is new after a clone, a restore, a rewind or a lost state file.
+   */
   incarnation: string;
-  /** The machine, or else the location, of this state when the coordinator last answered; elsewhere it may be a copy. Null before that. */
+  /**
+   * Where this state was when the coordinator last replied (see `getHostIdentity`). Anywhere else it may be a copy.
+   * Null before the first reply.
+   */
   place: string | null;
   systemId: string | null;
-  /** Until it is bootstrapped, the agent only observes. */
+  /** Whether the member is bootstrapped. Until then the agent only observes. */
   founded: boolean;
+  /** The highest epoch and operation of any command. Commands with lower ones are refused. */
   epochSeen: Epoch;
   opSeen: number;
+  /** The highest epoch in which this member has begun to make its server writable. */
   attempted: Epoch;
-  /** The last epoch whose opening was seen to succeed. That of a later one may still be under way. */
+  /** The last epoch whose opening was seen to succeed. If `attempted` is higher, that opening may still be running. */
   opened: Epoch;
-  /** The last epoch in which this log may hold writes of its own; 0 if it holds none. */
+  /** The last epoch in which this server may have written to its own log; 0 if the log holds no such writes. */
   ownEpoch: Epoch;
-  /** The server was seen to accept writes without an epoch of its own. What it wrote then belongs to no reign. */
+  /** The server was seen writable without a lease. What it wrote then belongs to no reign. */
   wroteOutsideReign: boolean;
-  /** A rebuild was begun. The data directory is of no use until one is finished. */
+  /** A rebuild has begun to replace the data directory, which is unusable until a rebuild finishes. */
   isDamaged: boolean;
+  /** This member guarantees that its server will never again accept writes in this epoch or an earlier one. */
   released: Epoch;
   releaseCause: ReleaseCause;
   version: number;
+  /**
+   * The coordinator's voucher for `version`. Polls return it, which reveals a coordinator that was restored from an old
+   * backup.
+   */
   mac: string;
-  /** The highest installation of the coordinator that was heard; null while none has taken over. */
+  /** The highest installation of the coordinator that has replied; null while none has taken over. */
   installation: SignedInstallation | null;
   policy: Policy;
   policyVersion: number;
@@ -128,17 +148,19 @@ export interface MemberDurable {
   syncSet: SyncSet;
   /** The operation that froze this member. Only a `follow` of this or a later one ends the freeze. */
   frozenOp: number | null;
-  /** The epoch whose successor that freeze was for; null if unknown. */
+  /** The epoch whose successor was being elected when this member was frozen; null if unknown. */
   frozenEpoch: Epoch | null;
   upstream: Upstream | null;
   lease: HeldLease | null;
-  /** How long the promises bind that this member may ask for; 0 until a lease has said so. */
+  /** For how long the promises that this member requests must bind their givers; 0 until a lease has set it. */
   promiseBindsMs: number;
-  /** The last promise given; null when it is over. */
+  /** The last promise given; null once it has expired. */
   promise: GivenPromise | null;
   /** The members whose promises an operator has waived, until a coordinator grants a lease again. */
   waived?: MemberName[] | undefined;
-  /** The epochs that this member has started by itself, until a coordinator has heard of them. */
+  /**
+   * The epochs that this member has started by itself (`rex agent continue`), until a coordinator has learned of them.
+   */
   localReigns?: LocalReign[] | undefined;
   /** The furthest position that the log of this data directory has reached; null if unknown. */
   furthest: Position | null;
@@ -146,7 +168,10 @@ export interface MemberDurable {
 
 /** The server as last observed by its engine. */
 export interface ServerView {
-  /** It comes from a slow probe that an earlier observation has begun, after the end of the last task. */
+  /**
+   * Set if this view comes from a slow probe that an earlier observation started (though after the last task ended), so
+   * its data may predate this observation.
+   */
   isLate?: true;
   engine: EngineName;
   report: ServerReport;
@@ -154,22 +179,28 @@ export interface ServerView {
   systemId: string | null;
   /** The end of the log, as last known; null until the server has read its own log to the end. */
   position: Position | null;
-  /** Whether `position` is the end of all that the data directory holds, with no log left to be read. */
+  /** Whether the server has read all of the log in its data directory, so that `position` is really the end. */
   isWhole: boolean;
-  /** How far the log is applied, as a display number. */
+  /** How far the log is applied, as a number for display. */
   applied: number | null;
   /** Age of the newest applied change in milliseconds, 0 when all that was received is applied. */
   latencyMs: number | null;
   /** Whether the server's receiver streams now, and from which address it is configured to stream. */
   receiver: { streaming: boolean; configured: Endpoint | null };
-  /** Where the shutdown checkpoint of an orderly stop begins; null while the server runs, and after a crash. */
+  /** Where the shutdown checkpoint of a clean shutdown begins; null while the server runs, and after a crash. */
   shutdownLsn: Lsn | null;
-  /** Where a dead server's log ends, read from its files; null if it runs, was stopped in order, or is unreadable. */
+  /**
+   * Where a dead server's log ends, read from its files. Null if the server runs, was shut down cleanly, or the files
+   * are unreadable.
+   */
   tail: LogPoint | null;
   health: ServerHealth;
-  /** The data directory holds no data: that of a new host, or of one whose disk is not mounted. */
+  /** The data directory is empty, as on a new host or when its disk is not mounted. */
   isEmpty?: boolean;
-  /** Its binary log is unbroken, and holds no write that the primary lacks. Known only of a member that counts as diverged. */
+  /**
+   * The binary log has no gap, and holds no write that the primary lacks. This is only checked for a member that counts
+   * as diverged.
+   */
   hasNoOwnWrite?: true;
 }
 
@@ -195,11 +226,14 @@ export type TaskKind =
 export type Task =
   | { id: number; kind: "freeze" | "reopen"; deadlineMs: number }
   | ({ id: number; kind: "prepare"; transactions?: TransactionOrder | undefined; deadlineMs: number } & StopKind)
-  /** `isAlone`: the server receives no log, whatever it received before. */
+  /** With `isAlone` the server starts without replication, even if it had an upstream before. */
   | { id: number; kind: "start"; isAlone: boolean; deadlineMs: number }
   /** With `needsFirewall` the server is touched only when the kernel has applied the rule that was requested last. */
   | { id: number; kind: "adopt"; needsFirewall: boolean; deadlineMs: number }
-  /** The orderly stop has `patienceMs` before it is hurried; then `deadlineMs` for the rest. With `mayDemote` the server may continue as a replica. */
+  /**
+   * A clean shutdown gets `patienceMs`. Then the fence escalates, and must be done within `deadlineMs`. With
+   * `mayDemote` the server may keep running as a replica.
+   */
   | { id: number; kind: "fence"; patienceMs: number; mayDemote?: true; deadlineMs: number }
   /** Waits until no process of the old server can write. A server that was restarted read-only is left alone. */
   | { id: number; kind: "settle"; deadlineMs: number }
@@ -223,19 +257,19 @@ export type Task =
       deadlineMs: number;
     }
   | { id: number; kind: "restart"; isAlone: boolean; deadlineMs: number }
-  /** Makes every part of the running server use this set. It runs beside any other task. */
+  /** Makes every process of the running server use this sync set. This task runs concurrently with any other. */
   | { id: number; kind: "sync"; set: SyncSet; deadlineMs: number }
   | { id: number; kind: "promote"; timeline: number; needsFirewall: boolean; deadlineMs: number }
   | { id: number; kind: "follow"; upstream: Upstream; deadlineMs: number };
 
-/** A task under way and the command it answers, if any. */
+/** A running task, and the command that gets its result, if any. */
 export interface Running {
   id: number;
   kind: TaskKind;
   command: { id: string; op: number } | null;
 }
 
-/** A command that waits for the task under way, with the lease that came with it. */
+/** A command that waits for the running task, with the lease that came with it. */
 export interface Queued {
   command: Command;
   lease: HeldLease | null;
@@ -249,58 +283,73 @@ export interface SessionBlock {
 
 export type MemberPhase =
   | { kind: "observing" }
-  /** Read-only or down; every epoch attempted so far is released. */
+  /** The server is read-only or down, and every attempted epoch is released. */
   | { kind: "closed"; running: Running | null; queued: Queued | null }
   | { kind: "opening"; epoch: Epoch; running: Running }
   | { kind: "open"; epoch: Epoch; running: Running | null; sessionBlock: SessionBlock | null }
-  /** The server is being made unable to write. Once that is certain, the epoch `releases` is released. */
+  /**
+   * The server is being made unable to write. Once that is certain, the epoch `releases` is released, and with
+   * `restart` the server is started read-only. With `isGentle` the agent only waits for the old processes to exit
+   * (MAINTENANCE).
+   */
   | { kind: "fencing"; releases: Epoch; cause: ReleaseCause; running: Running; restart: boolean; isGentle: boolean };
 
 export interface MemberLive {
   /** Whether the last reply said that the dataservice is only watched; absent before the first. */
   isWatched?: boolean;
   bootId: string;
-  /** The location of this process's state, under this boot; null if unknown. */
+  /** Identifies the state directory under this boot of the kernel; null if unknown. */
   place: string | null;
-  /** The same across reboots; absent if this host cannot be told from its copies. */
+  /** Identifies the state directory across reboots; absent if this host cannot be distinguished from copies of it. */
   machine?: string | undefined;
   fenceMs: number;
   endpoint: Endpoint;
   view: ServerView;
   results: CommandResult[];
   nextTaskId: number;
-  /** The newest poll that was answered; older replies are dropped. */
+  /** The number of the newest poll that got a reply. Replies to older polls are dropped. */
   answeredSeq: number;
   nonce: string | null;
   nonceClocks: Clocks | null;
-  /** The newest nonce when the observation began that has brought `view`; null before the first reply. */
+  /**
+   * The newest nonce at the time when the observation behind `view` began; null before the first reply. It tells the
+   * coordinator how recent the observation is.
+   */
   lookedAfter: string | null;
   nextPollMs: number;
-  /** The freeze that this process has carried out, and that holds; `durable` has the one that was asked for. */
+  /**
+   * The operation whose freeze this process has carried out, while that freeze lasts. `durable.frozenOp` is the freeze
+   * that was ordered.
+   */
   frozenOp: number | null;
-  /** The sync set that the running server was seen to use, and the task that makes it use a newer one. */
+  /** The version of the sync set that the running server was seen to use, and the task that is applying a newer one. */
   sync: { applied: number; taskId: number | null };
-  /** Whether the data directory was damaged before the rebuild under way began. */
+  /** Whether the data directory was already damaged when the running rebuild began. */
   wasDamaged: boolean;
-  /** When the newest answered poll was sent, or this process began. */
+  /**
+   * When the newest poll that a deciding coordinator answered was sent. Until there is one, when this process started.
+   */
   answered: Clocks | null;
-  /** The newest reply is from a coordinator that does not decide yet, and extends no lease. */
+  /** The newest reply came from a coordinator that is still taking over, and extends no lease. */
   isUndecided: boolean;
-  /** When the server was last seen to write or receive log. It dates an outage that began while no coordinator answered. */
+  /**
+   * When the server was last seen to write or receive log. This dates an outage that began while the coordinator was
+   * unreachable.
+   */
   logGrew?: Clocks;
-  /** When promises were last asked for. */
+  /** When promises were last requested. */
   asked: Clocks | null;
   promised: Promised;
   /** How many promises this process has given. */
   promisesGiven: number;
-  /** The long promises that the newest reply has asked back. */
+  /** The long promises that the newest reply asked this primary to return. The next poll confirms them. */
   returnedPromises: LongPromiseId[];
   continuing: Continuing | null;
   /** When this process last started an epoch by itself. */
   reopened: Clocks | null;
-  /** The members whose promises this epoch lacks, or lacked when the right to write ended; null if it has all. */
+  /** The members whose promises are missing in this epoch, or were missing when the lease expired; null if none are. */
   missing: { epoch: Epoch; of: MemberName[] } | null;
-  /** The hosts that an operator has shut out, by the newest reply. They get no promise and no route. */
+  /** The hosts that an operator has barred, according to the newest reply. They get no promise and no route. */
   barred: readonly HostName[];
   leaseFirewall: FirewallState;
 }
@@ -311,29 +360,32 @@ export interface MemberState {
   live: MemberLive;
 }
 
-/** Each event carries the three clocks, read when it is handed in. */
+/** Each event carries the three clocks, read when it is passed to the state machine. */
 export type MemberEvent =
-  /** A task has ended. The shell has observed the server after it, and handed that in first. */
+  /** A task has ended. The shell has observed the server afterwards, and has delivered that observation first. */
   | {
       kind: "finished";
       clocks: Clocks;
       taskId: number;
-      /** The value is what a task has found out or counted; that of a rebuild is the new data incarnation. */
+      /** `value` is what the task has found or counted. For a rebuild it is the new data incarnation. */
       outcome: ({ ok: true; value?: string; detail?: string } | { ok: false; code: TaskCode; detail: string }) & {
         transactions?: Transactions;
       };
     }
-  /** What a task that copies data has done so far, as the value of its command's result. */
+  /** The progress of a task that copies data. It is reported as the value of the command's result. */
   | { kind: "progressed"; clocks: Clocks; taskId: number; value: string }
-  /** A rebuild is about to put other data into the data directory. */
+  /** A rebuild is about to replace the content of the data directory. */
   | { kind: "replacing"; clocks: Clocks; taskId: number }
   /** `after` is the newest nonce when the observation began. */
   | { kind: "observed"; clocks: Clocks; view: ServerView; after: string | null }
   /** The reply to a poll that was sent at `sent`. */
   | { kind: "replied"; clocks: Clocks; sent: Clocks; reply: Reply }
-  /** A peer asks for a promise. The same step answers. */
+  /** A primary requests a promise. The same step produces the response. */
   | { kind: "asked-to-promise"; clocks: Clocks; request: PromiseRequest }
-  /** A member has promised, in answer to a request that was sent at `sent`, for the `bindsMs` that it was asked and `extraMs` more. */
+  /**
+   * A member has answered the request sent at `sent` with a promise. It binds for the requested `bindsMs` plus
+   * `extraMs`.
+   */
   | {
       kind: "promised";
       clocks: Clocks;
@@ -344,7 +396,10 @@ export type MemberEvent =
       extraMs?: number | undefined;
     }
   | { kind: "not-promised"; clocks: Clocks; by: MemberName; epoch: Epoch; refusal: string }
-  /** An operator vouches that these members are not promoted while the coordinator is away. A later step answers. */
+  /**
+   * An operator guarantees that these members will not be promoted while the coordinator is unreachable. A later step
+   * produces the response.
+   */
   | { kind: "told-to-continue"; clocks: Clocks; without: MemberName[] }
   /** The kernel has set, or refused, the rule of the effect `id`. */
   | {
@@ -357,15 +412,21 @@ export type MemberEvent =
 
 export type MemberEffect =
   | { kind: "run"; task: Task }
-  /** Ends the copy of a `rebuild`, `provision` or `fetch-tail`, or the wait of a `follow` for its backlog. That task then fails. */
+  /**
+   * Cancels the copy of a `rebuild`, `provision` or `fetch-tail`, or a `follow` that waits for its backlog. That task
+   * then fails.
+   */
   | { kind: "cancel-copy" }
   /** Makes the kernel apply the rule. The outcome comes back as `firewall-set` with the same id. */
   | { kind: "firewall"; id: number; rule: FirewallRule }
-  /** `concernsOthers`: once the coordinator has heard the news, other hosts may have something to fetch. */
+  /**
+   * Polls at once. With `concernsOthers`, other hosts are nudged after the reply, because the coordinator may now have
+   * commands for them.
+   */
   | { kind: "poll"; concernsOthers: boolean }
   /** Asks each of these members for a promise, at once. */
   | { kind: "ask-promises"; of: MemberName[]; request: PromiseRequest }
-  /** The answer to a peer; null is the promise. */
+  /** The response to a request for a promise. A null `refusal` means that the promise is given. */
   | { kind: "answer-promise"; refusal: PromiseRefusal | null; extraMs?: number }
   | { kind: "answer-continue"; answer: ContinueAnswer };
 
@@ -378,16 +439,16 @@ export type MemberLogEvent =
   | { kind: "opening"; epoch: Epoch }
   | { kind: "opened"; epoch: Epoch }
   | { kind: "lease-extended"; epoch: Epoch }
-  /** The whole electorate has promised: the primary may write on without the coordinator. */
+  /** The whole electorate has promised, so the primary keeps writing without the coordinator. */
   | { kind: "promises-held"; epoch: Epoch; by: MemberName[] }
-  /** These members have not answered a request for a promise. Without them the right to write ends in `leftMs`. */
+  /** These members have not answered a request for a promise. Without them the lease expires in `leftMs`. */
   | { kind: "promise-missing"; epoch: Epoch; of: MemberName[]; leftMs: number }
   | { kind: "continued"; epoch: Epoch; without: MemberName[] }
   | { kind: "waiver-ended"; of: MemberName[] }
   | { kind: "promise-given"; holder: MemberName; epoch: Epoch }
   | { kind: "promise-refused"; holder: MemberName; epoch: Epoch; code: PromiseRefusal }
   | { kind: "fencing"; releases: Epoch; cause: ReleaseCause }
-  /** The log ends at `has`, and has reached `had` before: the data directory is an older copy. */
+  /** The log ends at `has`, but had reached `had` before. So the data directory is an older copy. */
   | { kind: "log-lost"; had: Position; has: Position }
   | { kind: "fence-failed"; code: TaskCode; detail: string }
   | { kind: "released"; epoch: Epoch; cause: ReleaseCause }
@@ -416,18 +477,18 @@ export type RefusalCode =
 /** Why a member refuses to promise. */
 export type PromiseRefusal =
   | "not-founded"
-  /** Its state was started at another location, and no coordinator has answered there: it may be a copy. */
+  /** Its state is at a new location, where no coordinator has replied yet, so it may be a copy. */
   | "maybe-a-copy"
   | "own-request"
-  /** An operator has revoked the last token of the host that asks. */
+  /** An operator has revoked the last token of the requesting host. */
   | "token-revoked"
   | "epoch-superseded"
   | "promotion-under-way"
   | "frozen-for-a-successor";
 
 /**
- * The result of one step. If `durable` is another object than before, the shell writes it (with fsync if `fsync` is
- * set). Only then it performs the effects, in order.
+ * The result of one step. If `durable` is a different object than before, the shell writes it, with fsync if `fsync` is
+ * set. Only then does it perform the effects, in order.
  */
 export interface MemberStep {
   state: MemberState;
@@ -436,7 +497,7 @@ export interface MemberStep {
   events: MemberLogEvent[];
 }
 
-/** A server that was not observed yet, or a host without one. */
+/** The view of a server that has not been observed yet, or of a host without a server. */
 export const UNSEEN: ServerView = {
   engine: "postgres",
   report: { state: "stopped" },
@@ -452,7 +513,7 @@ export const UNSEEN: ServerView = {
   health: NOTHING_SAID,
 };
 
-/** For a host whose kernel has no rules of a firewall, and can have none. */
+/** The firewall state of a host that has no firewall rules, and cannot install any. */
 export const NO_LEASE_FIREWALL: FirewallState = {
   isAble: false,
   isRequired: false,
@@ -462,7 +523,7 @@ export const NO_LEASE_FIREWALL: FirewallState = {
   isPresumed: false,
 };
 
-/** The `live` state of a new process: the values that it was given, and nothing heard or done yet. */
+/** The `live` state of a new process. */
 export function freshLive(
   given: Pick<MemberLive, "bootId" | "fenceMs" | "endpoint" | "view" | "nextPollMs" | "machine"> & { place?: string },
 ): MemberLive {
@@ -492,7 +553,7 @@ export function freshLive(
   };
 }
 
-/** The running server was not seen to use a sync set yet. */
+/** The running server has not been seen to use a sync set yet. */
 export const NO_SYNC: MemberLive["sync"] = { applied: 0, taskId: null };
 
 /** The `durable` state of an agent that has no state file yet. */

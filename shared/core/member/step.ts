@@ -70,9 +70,14 @@ const START_DEADLINE_MS = 60_000;
 type TaskOutcome = Extract<MemberEvent, { kind: "finished" }>["outcome"];
 type PhaseOf<K extends MemberPhase["kind"]> = Extract<MemberPhase, { kind: K }>;
 
-/** Handles one event. Throws only if an invariant is broken: the shell then fences and ends. Spec: LEASE-3 */
+/**
+ * Handles one event. It throws only if an invariant is broken, and the shell then fences the server and exits.
+ * Spec: LEASE-3
+ */
 export function step(state: MemberState, event: MemberEvent): MemberStep {
   const ctx = beginStep(state, event.clocks);
+  // This comes before the event. A process that was suspended may find a lease extension waiting in its socket, and
+  // must fence instead of renewing.
   lookAtTheTime(ctx);
   switch (event.kind) {
     case "finished":
@@ -85,6 +90,8 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
       recordReplacing(ctx, event.taskId);
       break;
     case "observed":
+      // A late view may predate the nonce. Dating it later would let the coordinator take an outdated position for
+      // final. Spec: FREEZE-1
       if (!event.view.isLate) ctx.live = { ...ctx.live, lookedAfter: event.after };
       observe(ctx, event.view);
       break;
@@ -99,7 +106,8 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
       recordPromise(ctx, event);
       break;
     case "not-promised":
-      // A giver that has rebooted is still bound. Any other refusal is a reason to stop soon.
+      // A giver that has rebooted answers `maybe-a-copy`, but is still bound. Any other refusal is a reason to stop
+      // writing soon, so its long promise is dropped.
       if (event.refusal !== "maybe-a-copy") forgetLongPromises(ctx, (name) => name === event.by);
       noteRefusal(ctx, event);
       break;
@@ -114,15 +122,15 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
   }
   advanceContinuing(ctx);
   askForPromises(ctx);
-  // A rule that the kernel has refused is requested again with the next event, not at once.
+  // A rule that the kernel has refused is requested again with the next event. Retrying at once would be a busy loop.
   if (event.kind !== "firewall-set") updateFirewall(ctx);
   return end(state, ctx);
 }
 
 /**
  * The first step of a process. `durable` was read from disk, with this start already counted, and `live.view` was just
- * observed. A writable server whose lease still runs is left alone; every other writable server is fenced.
- * Spec: FOUND-1, FENCE-4
+ * observed. A writable server whose lease still runs is left alone, so that a restart of the agent causes no outage.
+ * Any other writable server of a bootstrapped member is fenced. Spec: FOUND-1, FENCE-4
  */
 export function begin(durable: MemberDurable, live: MemberLive, clocks: Clocks): MemberStep {
   const closed: MemberPhase = { kind: "closed", running: null, queued: null };
@@ -130,6 +138,7 @@ export function begin(durable: MemberDurable, live: MemberLive, clocks: Clocks):
   const ctx = beginStep({ ...before, live: { ...live, answered: clocks } }, clocks);
   countPromiseAnew(ctx);
   noteSystem(ctx);
+  // Before the bootstrap the server belongs to its operator, and the agent must neither start nor fence it.
   if (durable.founded) resume(ctx);
   recordHighestPosition(ctx);
   presumeFirewall(ctx, durable);
@@ -139,7 +148,7 @@ export function begin(durable: MemberDurable, live: MemberLive, clocks: Clocks):
   return end(before, ctx);
 }
 
-/** How long until time alone changes something; null if it never does. */
+/** The time until the next deadline, at which the shell must deliver a `tick`. Null if there is none. */
 export function nextDeadlineMs(state: MemberState, clocks: Clocks): number | null {
   const { phase, durable, live } = state;
   const untilContinuing = untilContinuingMs(state, clocks);
@@ -160,7 +169,10 @@ function shutLeftMs({ base, forMs }: SessionBlock, clocks: Clocks): number {
   return Math.max(0, forMs - largestElapsedMs(base, clocks));
 }
 
-/** Spec: LEASE-1, LEASE-3, ALONE-1 */
+/**
+ * Acts on every deadline that has passed. Above all it fences a server whose lease has expired, because the coordinator
+ * may then promote another member. Spec: LEASE-1, LEASE-3, ALONE-1
+ */
 function lookAtTheTime(ctx: StepContext): void {
   forgetPromise(ctx);
   const { phase } = ctx;
@@ -168,12 +180,14 @@ function lookAtTheTime(ctx: StepContext): void {
   const { bootId } = ctx.live;
   const isFirewallClosed = (firewallLeftMs(ctx, ctx.clocks) ?? 1) <= 0;
   const isCovered = covers(ctx.durable, phase.epoch, { bootId, clocks: ctx.clocks });
-  // The kernel has refused to extend it with the lease.
+  // The kernel has refused to extend the firewall along with the lease. Clients are locked out, so the server is
+  // fenced, and the next opening goes without a firewall.
   if (isFirewallClosed && isCovered) giveUpFirewall(ctx);
   if (isFirewallClosed || !isCovered) {
     return fence(ctx, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
   }
-  // The coordinator that had the sessions blocked may be gone. The block ends by itself, and clients are let in.
+  // The session block expires by itself. Otherwise clients would stay locked out if the coordinator disappeared during
+  // a switch.
   if (phase.kind === "open" && phase.sessionBlock && shutLeftMs(phase.sessionBlock, ctx.clocks) === 0) {
     ctx.phase = { ...phase, sessionBlock: null };
     ctx.events.push({ kind: "door-opened" });
@@ -181,56 +195,70 @@ function lookAtTheTime(ctx: StepContext): void {
   }
 }
 
-/** Spec: OPEN-5, FENCE-3, FENCE-4 */
+/**
+ * Derives the phase of a bootstrapped member when its agent starts, from the stored state and the server's present
+ * state. Spec: OPEN-5, FENCE-3, FENCE-4
+ */
 function resume(ctx: StepContext): void {
   const { attempted, released, policy } = ctx.durable;
   const { report } = ctx.live.view;
   const isWritable = report.state === "running" && report.writable;
   const isCovered = covers(ctx.durable, attempted, { bootId: ctx.live.bootId, clocks: ctx.clocks });
+  // The previous agent ended while the server may have been writable. The reign either continues under its lease, or is
+  // ended by a fence.
   if (attempted > released) {
-    // An older copy is not opened in place of the server that was open: what it lacks may have been acknowledged.
+    // The data directory was replaced by an older copy. It must not continue the reign, because it may lack
+    // acknowledged commits.
     if (isCovered && hasLostLog(ctx)) return giveUpOlder(ctx, attempted);
-    // A server that does not answer its agent is not dead.
+    // An unresponsive server may only be slow or refuse the agent's login, so it keeps its reign. Spec: FENCE-2
     if (isCovered && (isWritable || report.state === "unresponsive")) {
       ctx.phase = { kind: "open", epoch: attempted, running: null, sessionBlock: null };
       if (isWritable) noteOpened(ctx, attempted);
       return;
     }
-    // If the lease runs and the server is stopped, it died while no agent watched, and the replicas have its log. If
-    // the lease is over, the host was away: its server comes back read-only, and may be the best that is left. In
-    // MAINTENANCE a server that runs read-only was started by its operator.
+    // If the lease runs and the server is stopped, it died while no agent was watching, and the replicas have its log.
+    // If the lease has expired, the host was away: the server is restarted read-only, because it may be the best
+    // candidate left. In MAINTENANCE a server that runs read-only was started by its operator.
     const isRestarted = isInRecovery(report) && (isCovered || policy === "maintenance");
     const cause = isRestarted ? "found-in-recovery" : isCovered ? "server-died" : "lease-lost";
-    // In MAINTENANCE the operator starts servers.
+    // In MAINTENANCE only the operator starts servers.
     const restart = !isCovered && policy !== "maintenance";
     return fence(ctx, { releases: attempted, cause, restart, command: null });
   }
+  // Every attempted epoch is released, so another member may be the primary.
   if (isWritable) return fenceUnasked(ctx);
   const mayStart = policy === "automatic" && !isUseless(ctx);
   if (report.state === "stopped" && mayStart) ctx.phase = { kind: "closed", running: startServer(ctx), queued: null };
 }
 
-/** Fences a server that was opened without a lease. What it wrote then is of no reign. Spec: CHOOSE-2, FENCE-7 */
+/**
+ * Fences a server that somebody made writable without a lease. Its writes belong to no reign, which is stored so that
+ * the member is neither elected nor told to follow with a diverged log. Spec: CHOOSE-2, FENCE-7
+ */
 function fenceUnasked(ctx: StepContext): void {
   setDurable(ctx, { wroteOutsideReign: true });
   fence(ctx, { releases: ctx.durable.attempted, cause: "unexpectedly-writable", restart: true, command: null });
 }
 
 /**
- * A server that was opened by hand may follow again if its binary log shows that it wrote nothing. A log that is shorter
- * than before shows nothing.
- * Spec: FENCE-7
+ * Clears `wroteOutsideReign` if the binary log shows that the server wrote nothing, so that it can follow again without
+ * a rebuild. Spec: FENCE-7
  */
 function acquitIfUnwritten(ctx: StepContext): void {
   const { wroteOutsideReign, furthest } = ctx.durable;
   const { report, position, hasNoOwnWrite } = ctx.live.view;
+  // A server that is not read-only yet could still write after the comparison.
   if (!wroteOutsideReign || !isInRecovery(report) || position === null) return;
+  // A log that is shorter than before proves nothing, because the missing part may have held such writes.
   if (hasNoOwnWrite !== true || (furthest !== null && !hasReached(position, furthest))) return;
   setDurable(ctx, { wroteOutsideReign: false });
   pollNow(ctx);
 }
 
-/** Fences a server whose data directory is an older copy. In MAINTENANCE its operator starts it again. */
+/**
+ * Fences a primary whose data directory is an older copy, so that a member with more log can succeed it. In MAINTENANCE
+ * the operator restarts the server. Spec: ID-14
+ */
 function giveUpOlder(ctx: StepContext, epoch: number): void {
   const { furthest: had } = ctx.durable;
   const { position: has } = ctx.live.view;
@@ -249,11 +277,13 @@ function observe(ctx: StepContext, view: ServerView): void {
   const hasGrown = isInUse && before.position && view.position && before.position.lsn !== view.position.lsn;
   ctx.live = { ...ctx.live, view, ...(hasGrown && { logGrew: ctx.clocks }) };
   noteSystem(ctx);
-  // New clients are to wait elsewhere as soon as somebody stops a primary's server.
+  // A server that is shutting down refuses new sessions. That is reported at once, so that connectors make new clients
+  // wait instead.
   const isClosing = ctx.phase.kind === "open" && isBeingStopped(view) && !isBeingStopped(before);
   const isOtherReport = isClosing || JSON.stringify(before.report) !== JSON.stringify(view.report);
   const isNews = isOtherReport || before.receiver.streaming !== view.receiver.streaming;
-  // While the agent ends the server, the others wait for nothing but that end, which is reported at once.
+  // While the agent stops the server, the others wait only for the release, which is reported at once. Intermediate
+  // states are not worth a poll.
   const isEnding = ctx.phase.kind === "fencing" && !ctx.phase.isGentle;
   if (isNews && !isEnding) pollNow(ctx, isOtherReport);
   judge(ctx);
@@ -265,25 +295,33 @@ function isBeingStopped({ health }: ServerView): boolean {
   return health.troubles.some(({ code }) => code === "server-stopping");
 }
 
-/** Binds this agent to the first server that it sees. The coordinator refuses any later one. Spec: ID-4 */
+/**
+ * Binds this agent to the first system identifier that it sees. The coordinator refuses any other, because positions of
+ * different clusters cannot be compared. Spec: ID-4
+ */
 function noteSystem(ctx: StepContext): void {
   const { systemId } = ctx.live.view;
   if (ctx.durable.systemId === null && systemId !== null) setDurable(ctx, { systemId });
 }
 
-/** What an observation means in the present phase. Spec: FOUND-1, FENCE-3 */
+/**
+ * Checks an observation against what the phase allows, and fences if they contradict each other. Spec: FOUND-1, FENCE-3
+ */
 function judge(ctx: StepContext): void {
   const { phase, live } = ctx;
   const { report } = live.view;
   switch (phase.kind) {
+    // Before the bootstrap the agent changes nothing. During a fence the server is checked when the task ends.
     case "observing":
     case "fencing":
       return;
     case "closed":
+      // A closed member has no lease, so its writable server would be a second primary.
       if (report.state === "running" && report.writable) fenceUnasked(ctx);
       else acquitIfUnwritten(ctx);
       return;
     case "opening":
+      // Read-only and writable are both expected during a promotion. Only the server's death ends it early.
       if (report.state === "stopped") lose(ctx, phase);
       return;
     case "open":
@@ -291,19 +329,21 @@ function judge(ctx: StepContext): void {
   }
 }
 
-/** Spec: ID-14, OPEN-5, FENCE-2 */
+/** Checks an observation of the open primary. Spec: ID-14, OPEN-5, FENCE-2 */
 function judgeOpen(ctx: StepContext, phase: PhaseOf<"open">): void {
   const { report } = ctx.live.view;
   switch (report.state) {
     case "stopped":
     case "starting":
       return lose(ctx, phase);
-    // A server that refuses its agent, or is slow, is alive: only its own end, or the coordinator, ends its reign.
+    // A server that is slow, or refuses the agent's login, may still be serving clients. Fencing it would cause a
+    // needless outage, so that is left to the coordinator.
     case "unresponsive":
       return;
     case "running":
       if (report.writable) return hasLostLog(ctx) ? giveUpOlder(ctx, phase.epoch) : noteOpened(ctx, phase.epoch);
-      // The server is read-only although its agent did not close it: it has crashed and restarted, and is killed first.
+      // The server is read-only although the agent did not close it, so it has crashed and restarted. It is killed
+      // before the epoch is released, because an old backend may have survived.
       return fence(ctx, { releases: phase.epoch, cause: "found-in-recovery", restart: false, command: null });
   }
 }
@@ -312,15 +352,20 @@ function noteOpened(ctx: StepContext, epoch: number): void {
   if (epoch > ctx.durable.opened) setDurable(ctx, { opened: epoch });
 }
 
-/** The server is dead. What is left of its processes is killed, and then the epoch is released. */
+/**
+ * Fences a primary that has died. Its remaining processes are killed before the epoch is released, because a backend
+ * can still commit after the postmaster's death. Spec: PROOF-2
+ */
 function lose(ctx: StepContext, phase: { epoch: number }): void {
   fence(ctx, { releases: phase.epoch, cause: "server-died", restart: false, command: null });
 }
 
-/** Spec: POLL-3, ONE-2 */
+/** Handles the coordinator's reply to the poll that was sent at `sent`. Spec: POLL-3, ONE-2 */
 function recordReply(ctx: StepContext, sent: Clocks, reply: Reply): void {
   const { number = 0, mac = "", decides = true } = reply.installation ?? {};
   const chosen = ctx.durable.installation?.number ?? 0;
+  // A reply that was overtaken may carry an outdated lease or command. One from a lower installation comes from a
+  // superseded coordinator, and obeying two coordinators could open two primaries.
   if (reply.answersSeq <= ctx.live.answeredSeq || number < chosen) {
     ctx.events.push({ kind: "late-reply-dropped", answersSeq: reply.answersSeq });
     return;
@@ -333,14 +378,20 @@ function recordReply(ctx: StepContext, sent: Clocks, reply: Reply): void {
     nonceClocks: ctx.clocks,
     nextPollMs: reply.nextPollMs,
   };
-  // The coordinator answers only the agent that it takes for the member.
+  // The coordinator replies only to the agent that it accepts as the member, so the state at this location no longer
+  // counts as a possible copy.
   const place = homeOf(ctx.live);
   if (place !== null && place !== ctx.durable.place) setDurable(ctx, { place });
   if (number > chosen) chooseCoordinator(ctx, { number, mac });
+  // A coordinator that is still taking over has no authority yet, because the previous one may still be deciding.
+  // Spec: ONE-3
   if (decides) recordDecisions(ctx, sent, reply);
 }
 
-/** The next poll confirms the number, when it is on disk. */
+/**
+ * Stores the higher installation, and polls at once to confirm it. The new coordinator decides nothing until the
+ * members have done so.
+ */
 function chooseCoordinator(ctx: StepContext, installation: SignedInstallation): void {
   setDurable(ctx, { installation });
   ctx.events.push({ kind: "coordinator-chosen", installation: installation.number });
@@ -348,7 +399,8 @@ function chooseCoordinator(ctx: StepContext, installation: SignedInstallation): 
 }
 
 function recordDecisions(ctx: StepContext, sent: Clocks, reply: Reply): void {
-  // Once the server is closed, the coordinator must hear whose promise was missing.
+  // A reply ends an open primary's need for promises. If the server has been closed meanwhile, the coordinator must
+  // still learn whose promise was missing.
   const missing = ctx.phase.kind === "open" ? null : ctx.live.missing;
   ctx.live = { ...ctx.live, answered: sent, asked: null, missing, barred: reply.barred ?? [] };
   ctx.live = { ...ctx.live, isWatched: reply.watched === true };
@@ -363,68 +415,90 @@ function recordDecisions(ctx: StepContext, sent: Clocks, reply: Reply): void {
   for (const command of reply.commands) obey(ctx, command, lease);
 }
 
+/**
+ * Stores the reply's policy and voucher. An older version is ignored, so that a coordinator that was restored from a
+ * backup cannot erase the voucher that reveals it. Spec: ID-9
+ */
 function remember(ctx: StepContext, reply: Reply): void {
   if (reply.version <= ctx.durable.version) return;
   const { policy, policyVersion, version, mac } = reply;
   setDurable(ctx, { policy, policyVersion, version, mac });
 }
 
-/** The electorate comes with each lease. Only a change of it is written. Spec: ALONE-6 */
+/**
+ * Stores the electorate and the length of promises, which come with each lease. Only changes are written, because they
+ * cost an fsync. Spec: ALONE-6
+ */
 function rememberElectorate(ctx: StepContext, { lease }: Reply, isHeld: boolean): void {
   if (!lease) return;
   const { electorate, electorateVersion } = lease;
-  // If the member keeps an earlier right to write that ends later, promises must cover the longer of the two.
+  // If the member has kept an earlier lease that expires later, promises must cover the longer of the two.
   const promiseBindsMs = isHeld ? lease.promiseBindsMs : Math.max(lease.promiseBindsMs, ctx.durable.promiseBindsMs);
   if (promiseBindsMs !== ctx.durable.promiseBindsMs) {
     setDurable(ctx, { promiseBindsMs });
-    // They were given for another lease.
+    // The promises received so far were given for a lease of another length, and may end too early.
     ctx.live = { ...ctx.live, promised: { epoch: lease.epoch, by: {} } };
   }
   if (electorateVersion > ctx.durable.electorate.version) {
     setDurable(ctx, { electorate: { version: electorateVersion, members: electorate } });
-    // A member that has lost its state has forgotten its promise, and is listed anew.
+    // The electorate also changes when a member has lost its state and is listed again. That member has forgotten its
+    // long promise.
     forgetLongPromises(ctx, () => true);
   }
 }
 
-/** Spec: POLL-1 */
+/**
+ * The reply's lease, counted from sending the poll. Counting from the reply's arrival would let a delayed reply outlast
+ * the coordinator's own count. Spec: POLL-1
+ */
 function heldLease(ctx: StepContext, sent: Clocks, reply: Reply): HeldLease | null {
   if (!reply.lease) return null;
   const { epoch, ttlMs, hasLeaseDoor } = reply.lease;
   return { epoch, ttlMs, base: sent, bootId: ctx.live.bootId, hasLeaseDoor };
 }
 
-/** Spec: LEASE-7 */
+/** Replaces the held lease by the one from a reply. Spec: LEASE-7 */
 function extend(ctx: StepContext, lease: HeldLease | null): void {
   const { phase } = ctx;
+  // An extension must not revive a reign whose fence has begun. A lease for another epoch is used only by the command
+  // that opens that epoch.
   if (!lease || (phase.kind !== "open" && phase.kind !== "opening") || lease.epoch !== phase.epoch) return;
   const { bootId } = ctx.live;
   const held = ctx.durable.lease;
-  // What the members have promised meanwhile may last longer than this lease.
+  // Promises may have extended the held lease beyond this one meanwhile. Replacing it would then shorten it, and could
+  // fence a healthy primary.
   if (held?.epoch === lease.epoch && endsLater(held, lease, { bootId, clocks: ctx.clocks })) return;
   setDurable(ctx, { lease });
   ctx.events.push({ kind: "lease-extended", epoch: lease.epoch });
 }
 
-/** Spec: POLL-5, PROOF-6 */
+/**
+ * Fences at once when the coordinator says that this member's reign is over, without waiting for the lease to expire.
+ * Spec: POLL-5, PROOF-6
+ */
 function loseReign(ctx: StepContext, epoch: number): void {
   const { phase } = ctx;
+  // The end of an earlier reign must not fence a server that has been opened again since.
   if ((phase.kind !== "open" && phase.kind !== "opening") || phase.epoch !== epoch) return;
   fence(ctx, { releases: epoch, cause: "lease-lost", restart: true, command: null });
 }
 
-/** The next poll reports it. */
+/** Records a task's progress. The next regular poll reports it. */
 function noteProgress(ctx: StepContext, { taskId, value }: Extract<MemberEvent, { kind: "progressed" }>): void {
   const { phase } = ctx;
   if (phase.kind !== "closed" || phase.running?.id !== taskId || phase.running.command === null) return;
   noteResult(ctx, { ...phase.running.command, outcome: "accepted", code: "", value, detail: "" });
 }
 
-/** Spec: OPEN-7 */
+/**
+ * Handles the end of a task: advances the phase, reports the command's result, and starts a queued command.
+ * Spec: OPEN-7
+ */
 function finish(ctx: StepContext, event: Extract<MemberEvent, { kind: "finished" }>): void {
   if (finishSync(ctx, event)) return;
   const { phase } = ctx;
-  // The result of a task that a fence has interrupted is not reported.
+  // The result of a task that a fence has interrupted is ignored. Otherwise a late promotion could count as opening a
+  // server that is being fenced.
   if (phase.kind === "observing" || phase.running?.id !== event.taskId) return;
   const { running } = phase;
   const { outcome } = event;
@@ -453,7 +527,7 @@ function finish(ctx: StepContext, event: Extract<MemberEvent, { kind: "finished"
       break;
   }
   if (running.command) {
-    // The new data incarnation is in the head of every poll.
+    // A rebuild's value is the new data incarnation, which every poll reports in a field of its own.
     const value = outcome.ok && !isRebuild(running.kind) ? (outcome.value ?? "") : "";
     const { detail = "", transactions } = outcome;
     const found = { value, detail, ...(transactions && { transactions }) };
@@ -462,20 +536,24 @@ function finish(ctx: StepContext, event: Extract<MemberEvent, { kind: "finished"
   if (phase.kind === "closed" && phase.queued) perform(ctx, phase.queued.command, phase.queued.lease);
 }
 
-/** In AUTOMATIC the coordinator starts the server again: the next candidate may first need the end of its log. Spec: CHOOSE-10 */
+/**
+ * Fences after a failed promotion, because the server may have become writable all the same. In AUTOMATIC it stays
+ * stopped until the coordinator starts it, because the next candidate may first need to fetch the end of its log.
+ * Spec: CHOOSE-10
+ */
 function giveUpPromotion(ctx: StepContext, epoch: number): void {
   const restart = ctx.durable.policy !== "automatic";
   fence(ctx, { releases: epoch, cause: "promotion-failed", restart, command: null });
 }
 
-/** Whether sessions are still blocked after a task: not if blocking them has failed, nor if the block was lifted. */
+/** Whether the session block remains after a task. It ends if the `shut` task has failed, and after `reopen`. */
 function isShutAfter(task: TaskKind, ok: boolean): boolean {
   return task === "shut" ? ok : task !== "reopen";
 }
 
 /**
- * Why a server can still write after its fence: it may have been started by hand while the agent hung.
- * Spec: PROOF-2
+ * Returns a problem if the server is writable after a successful fence. Somebody may have started it by hand while the
+ * agent hung. Spec: PROOF-2
  */
 function whyNotOver({ live }: StepContext): { code: TaskCode; detail: string } | null {
   const { report } = live.view;
@@ -483,20 +561,26 @@ function whyNotOver({ live }: StepContext): { code: TaskCode; detail: string } |
   return isWritable ? { code: "writable", detail: "the server accepts writes again" } : null;
 }
 
-/** Spec: PROOF-2, PROOF-3 */
+/**
+ * Handles the end of a fence task: releases the epoch if the server certainly cannot write, and fences again otherwise.
+ * Spec: PROOF-2, PROOF-3
+ */
 function finishFence(ctx: StepContext, phase: PhaseOf<"fencing">, outcome: TaskOutcome): void {
   const { releases, cause, restart, running, isGentle } = phase;
   const trouble = outcome.ok ? whyNotOver(ctx) : outcome;
   if (trouble !== null) {
     if (trouble.code === "writable") setDurable(ctx, { wroteOutsideReign: true });
-    // Nothing is released before it is certain that the server cannot write, however many fences that takes.
+    // The fence is retried indefinitely. The coordinator promotes a successor as soon as it sees the release, so an
+    // uncertain release could allow two writers.
     ctx.events.push({ kind: "fence-failed", code: trouble.code, detail: trouble.detail });
-    // A server that was started writable is not left alone, even in MAINTENANCE.
+    // A server that was started writable is fenced even in MAINTENANCE.
     const mayWait = isGentle && trouble.code !== "writable";
     const task = run(ctx, fenceTask(ctx, mayWait, 0), running.command);
     ctx.phase = { ...phase, isGentle: mayWait, running: task };
     return;
   }
+  // The release is synced to disk before a poll reports it, so that this member never opens in that epoch again, even
+  // after a crash.
   if (releases > ctx.durable.released) setDurable(ctx, { released: releases, releaseCause: cause });
   if (ctx.durable.lease) setDurable(ctx, { lease: null });
   ctx.events.push({ kind: "released", epoch: releases, cause });
@@ -513,15 +597,16 @@ function end(before: MemberState, ctx: StepContext): MemberStep {
 }
 
 /**
- * Whether a change must be synced. A kernel crash may lose the keys in `MAY_BE_LOST`: another boot inherits no lease,
- * an opening that is not known to have ended is fenced harder, and an earlier `furthest` position is true as well.
+ * Whether a change needs fsync. A kernel crash may safely lose the keys in `MAY_BE_LOST`: a lease does not survive a
+ * reboot anyway, an older `opened` only makes the fence stricter, and an earlier `furthest` position is still true.
  * Spec: ID-5, PROOF-3
  */
 function mustSync(before: MemberDurable, after: MemberDurable): boolean {
   if (before === after) return false;
   return (Object.keys(after) as (keyof MemberDurable)[]).some((key) => {
     if (before[key] === after[key] || MAY_BE_LOST.has(key)) return false;
-    // An agent that finds an old promise at its start only keeps it once more.
+    // If the end of a promise is lost, the next agent only keeps the promise once more. Not syncing it means that a
+    // full disk cannot hold up a fence.
     if (key === "promise" && after.promise === null) return false;
     return JSON.stringify(before[key]) !== JSON.stringify(after[key]);
   });

@@ -1,15 +1,15 @@
 /**
- * The sync set of this member's server (Spec: SYNC-3). A replica gets one too: after a promotion, a server that does
- * not know yet which members to wait for would acknowledge writes alone.
+ * Applies the sync set to this member's server. Replicas get one too, because a newly promoted server that does not
+ * know which members to wait for would acknowledge commits alone.
  *
- * A set is on disk before the server uses it, and the server never returns to an older one: failover may not count that
- * one any more, so nothing may be acknowledged under it.
+ * A set is on disk before the server uses it, and the server never returns to an older one. A failover may no longer
+ * consider the older set, so a commit acknowledged under it could be lost. Spec: SYNC-3
  */
 import { type Reply, isInRecovery } from "../../domain/messages.ts";
 import { type MemberEvent, type MemberState, NO_SYNC } from "./state.ts";
 import { beFounded, isDataInDoubt, pollNow, setDurable, startTask, type StepContext } from "./context.ts";
 
-/** This includes a checkpoint, which takes long on a busy server. */
+/** The task includes a checkpoint, which takes long on a busy server. */
 const SYNC_DEADLINE_MS = 120_000;
 
 /** Whether the running server uses the newest set that this member has received. */
@@ -17,7 +17,7 @@ export function isSynced({ durable, live }: Pick<MemberState, "durable" | "live"
   return durable.syncSet.version > 0 && live.sync.applied === durable.syncSet.version;
 }
 
-/** Stores a newer set from a reply. Spec: SYNC-2 */
+/** Stores and applies the sync set of a reply, if it is newer than the known one. Spec: SYNC-2 */
 export function recordSyncSet(ctx: StepContext, { sync }: Reply): void {
   if (sync === null || sync.version <= ctx.durable.syncSet.version) return;
   setDurable(ctx, { syncSet: sync });
@@ -25,26 +25,38 @@ export function recordSyncSet(ctx: StepContext, { sync }: Reply): void {
   bringToSync(ctx);
 }
 
-/** Makes the running server use its newest set, unless it does so or is about to. */
+/**
+ * Starts a task that makes the running server use the newest sync set, unless it does so already or such a task is
+ * running.
+ */
 export function bringToSync(ctx: StepContext): void {
   foundByMembership(ctx);
   const { durable, live, phase } = ctx;
   const isUp = live.view.report.state === "running";
+  // A server that comes back may run with other settings, so its sync set must be confirmed again before polls report
+  // it.
   if (!isUp && (live.sync.applied > 0 || live.sync.taskId !== null)) ctx.live = { ...live, sync: NO_SYNC };
+  // The agent must not change a server before the bootstrap, or interfere with a fence or a rebuild.
   const isOurs = durable.founded && phase.kind !== "observing" && phase.kind !== "fencing" && !isDataInDoubt(ctx);
   if (!isUp || !isOurs || durable.syncSet.version === 0 || isSynced(ctx) || live.sync.taskId !== null) return;
   const taskId = startTask(ctx, { kind: "sync", set: durable.syncSet, deadlineMs: SYNC_DEADLINE_MS });
   ctx.live = { ...ctx.live, sync: { applied: 0, taskId } };
 }
 
-/** Only members of a founded dataservice get a set. It founds this member as soon as its server runs read-only. */
+/**
+ * Only members of a bootstrapped dataservice get a sync set. So receiving one bootstraps this member, as soon as its
+ * server runs read-only.
+ */
 function foundByMembership(ctx: StepContext): void {
   const { report } = ctx.live.view;
   if (ctx.phase.kind !== "observing" || ctx.durable.syncSet.version === 0) return;
   if (isInRecovery(report)) beFounded(ctx);
 }
 
-/** Handles the end of a sync task; false for other tasks. A failed one is repeated with the next observation. */
+/**
+ * Handles the end of a sync task, and returns false for any other task. A failed task is retried after the next
+ * observation.
+ */
 export function finishSync(ctx: StepContext, { taskId, outcome }: Extract<MemberEvent, { kind: "finished" }>): boolean {
   if (ctx.live.sync.taskId !== taskId) return false;
   const applied = outcome.ok ? ctx.durable.syncSet.version : 0;

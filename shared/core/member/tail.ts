@@ -1,19 +1,19 @@
-/** The end of a dead primary's log, which its agent gives to the successor. */
+/** Decides whether this agent may serve the tail of its dead primary's log to the successor. */
 import type { LogPoint } from "../../domain/messages.ts";
 import { lsnDistance } from "../../domain/position.ts";
 import type { Epoch } from "../../domain/reign.ts";
 import { isDataInDoubt } from "./context.ts";
 import type { MemberState } from "./state.ts";
 
-/** What a successor asks for: the log of `epoch`, up to `until`. */
+/** What a successor requests: the log of `epoch`, up to `until`. */
 export interface TailClaim {
   epoch: Epoch;
   until: LogPoint;
 }
 
 /**
- * Whether the log on this disk may be read out: up to its end, if the server is dead and its epoch released.
- * Spec: PEER-2
+ * Whether the requested log may be read from this disk. The server must be stopped and that epoch released, so that the
+ * log can no longer change. The request must not reach beyond the log's end. Spec: PEER-2
  */
 export function mayGiveTail(state: MemberState, { epoch, until }: TailClaim): boolean {
   const { durable, phase, live } = state;

@@ -1,4 +1,7 @@
-/** Carries out the coordinator's orders about the configuration, one at a time, and reports them. Spec: CONFIG-5 */
+/**
+ * Carries out the coordinator's orders to try or apply a server configuration, one at a time, and reports their
+ * outcome. Spec: CONFIG-5
+ */
 import type { TaskCode } from "../../domain/task-codes.ts";
 import { withoutPasswords } from "../../domain/secret-text.ts";
 import {
@@ -10,9 +13,9 @@ import {
 } from "../../domain/server-config.ts";
 
 export interface ConfigPort {
-  /** What the host's files hold. */
+  /** The configuration that is in the host's files. */
   held: () => ConfigDocument;
-  /** Calls `then` once, also after the function that it returns has asked it to end early. */
+  /** Calls `then` exactly once, even if the returned function is used to abort the work. */
   run: (action: "try" | "apply", document: ConfigDocument, then: (outcome: ConfigOutcome) => void) => () => void;
 }
 
@@ -21,7 +24,10 @@ interface Ports {
   after: (ms: number, then: () => void) => unknown;
 }
 
-/** Work that has given way to a task of the engine says nothing about the document. It is repeated while it is ordered. */
+/**
+ * These codes mean that the work yielded to another task of the engine, not that the configuration is bad. It is
+ * retried for as long as the order lasts.
+ */
 const GAVE_WAY: ReadonlySet<string> = new Set<TaskCode>(["busy", "called-off"]);
 const AGAIN_AFTER_MS = 250;
 
@@ -30,7 +36,7 @@ export class ConfigOrders {
   readonly #after: Ports["after"];
   readonly #onEnd: () => void;
   #order: (ConfigOrder & { outcome?: ConfigOutcome }) | null = null;
-  /** Set until the port has answered, also if the order was withdrawn. */
+  /** Set until the port has called back, even if the order was withdrawn. */
   #abort: (() => void) | null = null;
 
   constructor({ config, after }: Ports, onEnd: () => void) {
@@ -39,7 +45,7 @@ export class ConfigOrders {
     this.#onEnd = onEnd;
   }
 
-  /** Nothing on a host that has never had a document or an order. */
+  /** The poll's `config` field. It is omitted on a host that has never had a document or an order. */
   get report(): { config?: ConfigReport } {
     const [document, order] = [this.#port?.held(), this.#order];
     if (!document || (document.number === 0 && !order)) return {};
@@ -48,7 +54,7 @@ export class ConfigOrders {
     return { config: { number, wallMs, ...run, ...(order?.action === "tell" && { document }) } };
   }
 
-  /** `order`: that of the newest reply. Another one ends the work under way, and begins after it. */
+  /** Takes the order of the newest reply. A different order aborts the running work, and starts when that has ended. */
   obey(order: ConfigOrder | undefined): void {
     if (order?.id === this.#order?.id) return;
     this.#order = order && (order.document || order.action === "tell") ? { ...order } : null;
@@ -69,7 +75,9 @@ export class ConfigOrders {
   }
 }
 
-/** A poll with a longer text or list would be refused as a whole. */
+/**
+ * Truncates texts and lists to the protocol's limits, because the coordinator would otherwise refuse the whole poll.
+ */
 function bounded(outcome: ConfigOutcome): ConfigOutcome {
   const cut = (name: string): string => name.slice(0, MAX_CONFIG.name);
   if (!outcome.ok) {

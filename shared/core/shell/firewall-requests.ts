@@ -1,9 +1,9 @@
-/** Requests for the lease firewall, and whether it stands. An opening that needs the firewall waits for it. */
+/** Tracks the requests for the lease firewall, so that an opening can wait until its firewall is installed. */
 import type { MemberEffect } from "../member/state.ts";
 import type { Member, Outcome, ShellPorts } from "./ports.ts";
 
 interface Waiting {
-  /** The newest request when the waiting began. Its firewall will do, and that of any later request. */
+  /** The newest request when the wait began. The success of this request or any later one ends the wait. */
   fromId: number;
   goOn: (outcome: Outcome) => void;
 }
@@ -30,13 +30,19 @@ export class FirewallRequests {
     });
   }
 
-  /** Calls `then` when a firewall stands, or when the newest request for one has failed; at once if that is known. */
+  /**
+   * Calls `then` when the requested rule is installed, or the newest request has failed. If that is known already, it
+   * calls `then` at once.
+   */
   whenSet(then: (outcome: Outcome) => void): void {
     if (this.#outcome) then(this.#outcome);
     else this.#waiting.push({ fromId: this.#newestId, goOn: then });
   }
 
-  /** A request fails when a newer one replaces it, as each extension of the lease may do. Then the newer one counts. */
+  /**
+   * A request fails when a newer one replaces it, which any lease extension may cause. Waiters then wait for the newer
+   * request.
+   */
   #end(id: number, outcome: Outcome): void {
     const isNewest = id === this.#newestId;
     if (isNewest) this.#outcome = outcome;

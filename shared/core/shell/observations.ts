@@ -1,4 +1,6 @@
-/** Observes the server, one observation at a time, so that the state machine gets them in their order. */
+/**
+ * Observes the server, one observation at a time, so that the state machine never gets an older view after a newer one.
+ */
 import type { Member, ShellPorts } from "./ports.ts";
 
 export class Observations {
@@ -7,7 +9,7 @@ export class Observations {
   #isObserving = false;
   /** Callbacks that need an observation which begins after this moment. */
   #waiting: (() => void)[] = [];
-  /** Callbacks for the end of the observation under way. */
+  /** Callbacks that are content with the running observation. */
   #joined: (() => void)[] = [];
   #newestMonoMs = Number.NEGATIVE_INFINITY;
 
@@ -29,8 +31,8 @@ export class Observations {
   }
 
   /**
-   * Calls `then` at the end of the observation that is under way, or of a new one. If somebody waits for a new one, `then` goes along: it
-   * can report what they are waiting to tell.
+   * Calls `then` at the end of the running observation, or starts one. If other callbacks are waiting for a new
+   * observation, `then` joins them, so that its poll can include what they will report.
    */
   next(then: () => void): void {
     if (this.#isObserving && this.#waiting.length === 0) this.#joined.push(then);

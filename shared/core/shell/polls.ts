@@ -1,4 +1,6 @@
-/** When the agent polls the coordinator: one poll at a time, with a fresh observation if possible. */
+/**
+ * Schedules the agent's polls of the coordinator: one at a time, with a fresh observation of the server if possible.
+ */
 import type { Clocks } from "../../domain/clocks.ts";
 import { isInRecovery, type Reply } from "../../domain/messages.ts";
 import { pollOf, routerPollOf } from "../member/poll.ts";
@@ -9,13 +11,22 @@ import { ConfigOrders } from "./config.ts";
 import { ReachProbes } from "./reach.ts";
 import type { Member, ShellPorts } from "./ports.ts";
 
-/** How old an observation may be for a poll, and how long a poll waits for a new one: the lease cannot wait longer. */
+/**
+ * How old an observation may be for a poll, and how long a poll waits for a new one. A longer wait would put the lease
+ * at risk.
+ */
 const OBSERVATION = { freshMs: 20, patienceMs: 50 };
-/** The same after a peer's nudge. With news this host would have polled by itself, and others wait for its poll. */
+/**
+ * The same limits after a peer's nudge. Others are waiting for this poll, and if anything had changed here, this host
+ * would have polled by itself.
+ */
 const OBSERVATION_FOR_PEER = { freshMs: 60, patienceMs: 20 };
 /** How long the first poll of a process waits for the lease firewall. */
 const FIREWALL_TIMEOUT_MS = 50;
-/** The pause after an unanswered poll: short while a lease runs, or connectors let clients through under a proof. */
+/**
+ * The delay after an unanswered poll. It is short while a lease runs, or while connectors forward traffic under a
+ * proof, because both need a reply to be renewed.
+ */
 const RETRY_IN_NEED_MS = 100;
 const RETRY_AT_REST_MS = 1_000;
 
@@ -81,26 +92,30 @@ export class Polls {
     }
     this.#isPolling = true;
     this.#cancelNext();
-    // This poll can then also report what follows from the same event, such as the end of a task after its observation.
+    // The poll is deferred, so that it also reports what follows from the same event, such as the end of a task after
+    // its observation.
     this.#ports.soon(() => this.#afterObservation(() => this.#afterFirewall(() => this.#send())));
   }
 
   #afterObservation(then: () => void): void {
     const { freshMs, patienceMs } = this.#occasion.isHinted ? OBSERVATION_FOR_PEER : OBSERVATION;
     if (!this.#ports.hasServer || this.#observations.ageMs < freshMs) return then();
-    // A replica without a stream has nothing new to say, and is nudged to fetch its command.
+    // A replica without a stream has no new position to report. It was nudged to fetch a command, so it polls without
+    // waiting.
     const { report, receiver } = this.#member.state.live.view;
     if (this.#occasion.isHinted && isInRecovery(report) && !receiver.streaming) return then();
     this.#waitFor((done) => this.#observations.next(done), patienceMs, then);
   }
 
-  /** The first poll of an agent that was started beside an open server must be able to report its firewall. */
+  /**
+   * The first poll waits briefly for the firewall, so that an agent which starts next to an open server can report it.
+   */
   #afterFirewall(then: () => void): void {
     if (this.#seq > 0) return then();
     this.#waitFor((done) => this.#firewallRequests.whenSet(done), FIREWALL_TIMEOUT_MS, then);
   }
 
-  /** Calls `then` when `begin` says that it is done, or after `patienceMs`. */
+  /** Calls `then` once: when `begin` calls `done`, or after `timeoutMs`. */
   #waitFor(begin: (done: () => void) => void, patienceMs: number, then: () => void): void {
     let isOver = false;
     const goOn = (): void => {
@@ -113,14 +128,17 @@ export class Polls {
     begin(goOn);
   }
 
-  /** Spec: POLL-1 */
+  /**
+   * Sends a poll. The clocks are read before it leaves, because every duration in the reply counts from then.
+   * Spec: POLL-1
+   */
   #send(): void {
     const { state, isStopped } = this.#member;
     if (isStopped) return;
     const { clocks, hasServer, aboutHost, poll } = this.#ports;
     const occasion = this.#occasion;
     this.#occasion = { hasNews: false, isHinted: false };
-    // Whatever has asked for a poll until now is served by this one.
+    // This poll satisfies all requests for a poll so far.
     this.#mustPollAgain = false;
     this.#seq += 1;
     const sent = clocks();
@@ -141,7 +159,10 @@ export class Polls {
     poll(report, isAlone(state, sent), onEnd, (reply) => this.#recordLate(reply, sent, occasion));
   }
 
-  /** A slow coordinator still decides. All times in its reply count from sending the poll. Spec: POLL-3 */
+  /**
+   * Handles a reply that arrives after its poll has timed out, so that a slow coordinator can still decide. That is
+   * safe because all its durations count from sending the poll. Spec: POLL-3
+   */
   #recordLate(reply: Reply, sent: Clocks, occasion: Occasion): void {
     if (this.#member.isStopped || reply.answersSeq <= this.#member.state.live.answeredSeq) return;
     this.#noteAnswered(reply, sent);
@@ -153,7 +174,8 @@ export class Polls {
   }
 
   #recordReply(reply: Reply, sent: Clocks, { hasNews, isHinted }: Occasion): void {
-    // A much shorter poll interval means that an operation has begun, so others are nudged. A nudge is not passed on.
+    // A much shorter poll interval means that an operation has begun, so the other hosts are nudged. An agent that was
+    // nudged itself does not pass that on.
     const hasQuickened = reply.nextPollMs < this.#member.state.live.nextPollMs / 2 && !isHinted;
     if (hasQuickened || hasNews) this.#ports.nudge(reply.call);
     this.#member.handle({ kind: "replied", clocks: this.#ports.clocks(), sent, reply });

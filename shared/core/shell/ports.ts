@@ -1,4 +1,7 @@
-/** What the agent's shell needs of its host: real in `agent/member/shell.ts`, simulated in `test/sim/simulator/agent.ts`. */
+/**
+ * The interface between the agent's shell and its host. `agent/member/shell.ts` implements it for a real host, and
+ * `test/sim/simulator/agent.ts` for a simulated one.
+ */
 import type { RebuildReport } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { Poll, PromiseRequest, Reply, Upstream } from "../../domain/messages.ts";
@@ -17,20 +20,23 @@ import type { HostWatch } from "../../domain/watch.ts";
 /** How a task, or a request for the lease firewall, ended. */
 export type Outcome = Extract<MemberEvent, { kind: "finished" }>["outcome"];
 
-/** What an engine asks and reports while it carries out a task. */
+/** The callbacks that an engine uses while it carries out a task. */
 export interface During {
-  /** Asked right before a server is opened; can refuse that. */
+  /** Called right before the server is made writable. A failed outcome forbids that. */
   mayOpen: (answer: (may: Outcome) => void) => void;
-  /** Asked right before other data takes the place of the server's; can refuse that. */
+  /** Called right before the content of the data directory is replaced. A failed outcome forbids that. */
   mayReplace: (answer: (may: Outcome) => void) => void;
   /** Called when more of the data was copied, with the value of the command's result so far. */
   onProgress: (value: string) => void;
 }
 
-/** How long a reply is waited for, although the next poll has been sent. Spec: POLL-3 */
+/** How long a reply is still accepted, even if the next poll has been sent. Spec: POLL-3 */
 export const LATE_REPLY_TIMEOUT_MS = 5_000;
 
-/** Asks other members for a promise. `onPromise` is called for each that is given, and `onRefusal` for each that is refused. */
+/**
+ * Requests a promise from other members. `onPromise` is called for each that is given, and `onRefusal` for each that is
+ * refused.
+ */
 export type AskPromises = (
   of: readonly string[],
   request: PromiseRequest,
@@ -38,32 +44,32 @@ export type AskPromises = (
   onRefusal: (by: string, refusal: string) => void,
 ) => void;
 
-/** No function here calls its `then` before it has returned. */
+/** No function here calls its `then` synchronously. */
 export interface ShellPorts {
-  /** The member's state machine. The simulator puts faulty ones in its place. */
+  /** The member's state machine. The simulator substitutes faulty ones. */
   machine: {
     step: (state: MemberState, event: MemberEvent) => MemberStep;
     nextDeadlineMs: (state: MemberState, clocks: Clocks) => number | null;
   };
   clocks: () => Clocks;
-  /** Calls `then` after so many milliseconds, or somewhat later. The function that it returns cancels that. */
+  /** Calls `then` after `ms`, or somewhat later. The returned function cancels the timer. */
   after: (ms: number, then: () => void) => () => void;
-  /** Calls `then` when all events up to now have been handed in. */
+  /** Calls `then` after all pending events have been delivered. */
   soon: (then: () => void) => void;
 
-  /** Stores the durable state, with `fsync` before it returns; false if that has failed. */
+  /** Stores the durable state. With `fsync` it is on disk when this returns. Returns false if the write has failed. */
   keep: (durable: MemberDurable, fsync: boolean) => boolean;
-  /** Tells the guardian the member's present state. */
+  /** Sends the member's present state to the guardian. */
   guard: (state: MemberState) => void;
 
-  /** False on a host that carries only a connector: then nothing is observed. */
+  /** False on a host that runs only a connector. Nothing is observed there. */
   hasServer: boolean;
   observe: (then: (view: Extract<MemberEvent, { kind: "observed" }>["view"]) => void) => void;
   /** Makes the engine carry out a task. */
   run: (task: Task, during: During, then: (outcome: Outcome) => void) => void;
-  /** Ends the copy that a task is making. That task then fails. Does nothing if there is none. */
+  /** Cancels the copy that a task is making, which then fails. Does nothing if there is none. */
   cancelCopy: () => void;
-  /** Makes the kernel apply the rule. A newer rule replaces one that waits. */
+  /** Makes the kernel apply the rule. A newer rule replaces one that is still queued. */
   setFirewall: (rule: FirewallRule, then: (outcome: Outcome) => void) => void;
 
   /** What a poll reports besides the member's state. */
@@ -85,17 +91,20 @@ export interface ShellPorts {
     watch?: HostWatch | undefined;
   };
   /**
-   * Sends a poll: with `unansweredMs` to every known coordinator, and with `isAlone` also through peers. The first reply counts;
-   * null means that none came in time. One that still comes within `LATE_REPLY_TIMEOUT_MS` of sending goes to `onLate`.
+   * Sends a poll. If it has `unansweredMs` it goes to every known coordinator, and with `isAlone` also through peers.
+   * `then` gets the first reply, or null after the timeout. A later reply goes to `onLate`, if it arrives within
+   * `LATE_REPLY_TIMEOUT_MS` of sending.
    */
   poll: (poll: Poll, isAlone: boolean, then: (reply: Reply | null) => void, onLate: (reply: Reply) => void) => void;
-  /** Whether connectors let clients through under a proof, which only a reply can renew. */
+  /** Whether the connector is forwarding traffic under a proof, which expires unless a reply renews it. */
   letsClientsThrough: () => boolean;
   /** Nudges the agents of these hosts to poll at once. */
   nudge: (hosts: readonly string[]) => void;
   askPromises: AskPromises;
 
-  /** Connects to another member's server, and says whether anything answers there. Absent on a host that cannot. */
+  /**
+   * Connects to another member's server, and reports whether anything answers. Absent on a host that cannot do that.
+   */
   reach?: ((server: Upstream, then: (isReached: boolean, isUnresolved?: boolean) => void) => void) | undefined;
 
   /** Absent on a host without a server. */
@@ -106,7 +115,7 @@ export interface ShellPorts {
   onBroken: (error: unknown) => void;
 }
 
-/** What the parts of the shell know of the whole agent. */
+/** The view of the shell that its parts (polls, observations, firewall requests) get. */
 export interface Member {
   readonly state: MemberState;
   readonly isStopped: boolean;

@@ -1,4 +1,7 @@
-/** Connects to the other members' servers as the coordinator orders, and keeps the results for the polls. Spec: REACH-1 */
+/**
+ * Probes whether the other members' servers are reachable, as the coordinator orders, and keeps the results for the
+ * polls. Spec: REACH-1
+ */
 import type { ReachOrder } from "../../domain/messages.ts";
 import type { Reach } from "../../domain/reach.ts";
 import type { ShellPorts } from "./ports.ts";
@@ -9,7 +12,7 @@ const RETRY_MS = 2_000;
 interface Watch {
   order: ReachOrder;
   found: Reach | null;
-  /** When the attempts began to have this result. */
+  /** Since when all attempts have had the present result. */
   sinceMs: number;
   cancel: () => void;
 }
@@ -19,13 +22,16 @@ export class ReachProbes {
   readonly #onNews: () => void;
   readonly #watches = new Set<Watch>();
 
-  /** `onNews` is called for the first result of an order, and for each that differs from the one before. */
+  /** `onChange` is called for the first result of an order, and whenever the result changes. */
   constructor(ports: ShellPorts, onNews: () => void) {
     this.#ports = ports;
     this.#onNews = onNews;
   }
 
-  /** Nothing on a host that cannot probe, so that the coordinator does not wait for it. */
+  /**
+   * The poll's `reach` field. It is omitted on a host that cannot probe, so that the coordinator does not wait for
+   * results.
+   */
   get report(): { reach?: Reach[] } {
     if (!this.#ports.reach) return {};
     return { reach: [...this.#watches].flatMap(({ found }) => found ?? []) };

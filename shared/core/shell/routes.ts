@@ -1,6 +1,6 @@
 /**
- * Where this host's connector leads: the coordinator's replies say so, and while it does not answer, the other agents
- * prove it for themselves.
+ * Supplies this host's connector with routes. They normally come with the coordinator's replies. While it does not
+ * reply, the agents of the primary and the replicas are asked directly, each about its own server.
  */
 import type { Clocks } from "../../domain/clocks.ts";
 import type { ReaderQuestion, Route, Upstream } from "../../domain/messages.ts";
@@ -11,24 +11,27 @@ import type { AgentShell } from "./shell.ts";
 export interface RoutePorts {
   clocks: () => Clocks;
   hasConnector: () => boolean;
-  /** The member that the newest route for writers named before this process began. */
+  /** The last known primary, as stored before this process started. */
   storedWriters: () => string | null;
-  /** Asks another member's agent. `then` gets null if that proves nothing in time. */
+  /** Requests a route from another member's agent. `then` gets null if no proof arrives in time. */
   askRoute: (member: string, then: (route: Route | null) => void) => void;
   askReader: (member: string, question: ReaderQuestion, then: (server: Upstream | null) => void) => void;
-  /** `sentBootMs` is when the poll or question was sent, by the clock that includes sleep. */
+  /** `sentBootMs` is when the poll or request was sent, on the boot clock, which includes time in suspend. */
   onRoutes: (routes: Route[], sentBootMs: number) => void;
 }
 
 export class Routes {
   readonly #ports: RoutePorts;
   readonly #shell: AgentShell;
-  /** Until when clients may be let through, by the clock that includes sleep. */
+  /** When the last proof expires, on the boot clock. */
   #provedUntilBootMs = Number.NEGATIVE_INFINITY;
-  /** The member that the newest route for writers names, and whether its agent is being asked. */
+  /** The primary according to the newest read-write route. */
   #writersTarget: string | null = null;
   #isAskingRoute = false;
-  /** The coordinator's newest list for readers, when it was last confirmed, and since when each replica has not confirmed it. */
+  /**
+   * The coordinator's newest list of replicas, when it was last renewed, and since when each replica has failed to
+   * confirm it.
+   */
   #readers: { route: ReadOnlyRoute; sentBootMs: number; missedSince: Map<string, number> } | null = null;
   #isAskingReaders = false;
 
@@ -41,13 +44,14 @@ export class Routes {
     return this.#ports.hasConnector() && this.#ports.clocks().bootMs < this.#provedUntilBootMs;
   }
 
-  /** Takes the routes of a reply to a poll that was sent at `sent`. */
+  /** Handles the routes in the reply to a poll that was sent at `sent`. */
   hear(routes: readonly Route[], sent: Clocks): void {
     this.#take(routes, sent);
     for (const route of routes) {
       if (route.service === "read-only") this.#readers = { route, sentBootMs: sent.bootMs, missedSince: new Map() };
     }
-    // A coordinator that takes over, or has not heard the members, leaves out what it does not know. Spec: DOOR-6
+    // A coordinator that is taking over, or has no reports from the members yet, omits the routes that it does not
+    // know. Spec: DOOR-6
     const writers = routes.find((route) => route.service === "read-write");
     if (!writers) this.askPeers();
     else if (!routes.some(({ service }) => service === "read-only")) this.#askReaders(writers, sent);
@@ -61,18 +65,20 @@ export class Routes {
     }
   }
 
-  /** Without the coordinator, the primary's own agent gives the proof for writers. Spec: NET-2, NET-3 */
+  /**
+   * Requests the proof for writers from the primary's own agent, while the coordinator gives none. Spec: NET-2, NET-3
+   */
   askPeers(): void {
     const { storedWriters, hasConnector, clocks, askRoute } = this.#ports;
     const member = this.#writersTarget ?? storedWriters();
     if (member === null || this.#isAskingRoute || !hasConnector()) return;
-    // Spec: TOKEN-5
+    // A host that an operator has barred is not trusted to attract writers. Spec: TOKEN-5
     if (this.#shell.state.live.barred.includes(member)) return;
     this.#isAskingRoute = true;
     const sent = clocks();
     const hear = (route: Route | null): void => {
       this.#isAskingRoute = false;
-      // A member speaks only for itself.
+      // An agent can prove only its own lease, so a route to any other member is ignored.
       if (this.#shell.isStopped || route?.service !== "read-write" || route.target?.member !== member) return;
       this.#take([{ ...route, heardMsAgo: 0 }], sent);
       this.#askReaders(route, sent);
@@ -82,10 +88,9 @@ export class Routes {
   }
 
   /**
-   * Without the coordinator the readers' listener relies on what the replicas of its last list say of themselves. That
-   * counts only under the proof of the primary's agent, and no longer than that. A replica that pauses or loses its stream keeps
-   * its readers for as long as a list holds.
-   * Spec: READ-2
+   * Renews the list of replicas without the coordinator, by asking each replica on the last list about itself. The
+   * result is valid only as long as the proof from the primary's agent. A replica that pauses or loses its stream keeps
+   * its readers for one more validity period of the list. Spec: READ-2
    */
   #askReaders({ epoch, target, validMs }: ReadWriteRoute, sent: Clocks): void {
     const known = this.#readers;
@@ -102,7 +107,7 @@ export class Routes {
         const missedSince = known.missedSince.get(listed.member) ?? sent.bootMs;
         if (word) known.missedSince.delete(listed.member);
         else known.missedSince.set(listed.member, missedSince);
-        // A replica of an earlier epoch may be the primary now.
+        // A replica on the list of an earlier epoch may be the primary now, and must not get readers.
         const mayStay = listed.member !== target.member && sent.bootMs - missedSince < known.route.validMs;
         return word ?? (mayStay ? listed : []);
       });
@@ -112,13 +117,13 @@ export class Routes {
     });
   }
 
-  /** `then` gets the replicas that may be read from, by their own word. */
+  /** `then` gets the replicas that confirm that they can serve readers. */
   #askEach(replicas: readonly Upstream[], question: ReaderQuestion, then: (targets: Upstream[]) => void): void {
     const words = new Map<string, Upstream | null>();
     if (replicas.length === 0) return then([]);
     for (const { member } of replicas) {
       const hear = (word: Upstream | null): void => {
-        // A member speaks only for itself.
+        // An agent can vouch only for its own server.
         words.set(member, word?.member === member ? word : null);
         if (words.size === replicas.length) then(replicas.flatMap((each) => words.get(each.member) ?? []));
       };

@@ -1,8 +1,8 @@
 /**
- * The agent's shell: the order in which an agent acts, on a real host and on a simulated one.
+ * The agent's shell runs the member's state machine and performs its effects, on a real host and on a simulated one.
  *
- * Each event is one step of the member's state machine. First the shell stores what the step has changed, then it tells
- * the guardian, and then it performs the effects in their order. What could not be stored did not happen.
+ * Each event is one step. The shell first stores what the step has changed, then informs the guardian, and then
+ * performs the effects in order. A step that needs fsync and cannot be stored is discarded.
  *
  * The shell decides nothing about the cluster, and has no clock, timer, disk or network of its own.
  */
@@ -17,13 +17,13 @@ import { Observations } from "./observations.ts";
 import { Polls } from "./polls.ts";
 import type { Member, Outcome, ShellPorts } from "./ports.ts";
 
-/** The pause before a failed fence is repeated. */
+/** The delay before a failed fence is retried. */
 const FENCE_AGAIN_MS = 50;
-/** If the end of a task could not be stored, it is handed in again after this long. */
+/** If the end of a task could not be stored, the event is delivered again after this long. */
 const KEEP_RETRY_MS = 1_000;
 const CANCELLED: Outcome = { ok: false, code: "called-off", detail: "the server is being fenced" };
 
-/** Why a promise is refused, or by how much it is longer than was asked; null for an ordinary promise. */
+/** The reason for a refusal, the extra time of a long promise, or null for an ordinary promise. */
 export type PromiseAnswer = PromiseRefusal | { extraMs: number } | null;
 
 export class AgentShell implements Member {
@@ -35,9 +35,9 @@ export class AgentShell implements Member {
   #state: MemberState;
   #isStopped = false;
   #cancelDeadline: () => void = () => {};
-  /** The answer to the peer whose request is being handled; undefined until it is known. */
+  /** The response to the request for a promise that is being handled; undefined until the step has produced it. */
   #promised: PromiseAnswer | undefined;
-  /** Waits for the answer to an operator's `continue`. */
+  /** The callback that waits for the response to `rex agent continue`. */
   #onContinued: ((answer: ContinueAnswer) => void) | null = null;
 
   /** `first` is the result of the state machine's `begin`; its durable part has been stored already. */
@@ -65,7 +65,7 @@ export class AgentShell implements Member {
     this.#actOn(this.#first);
   }
 
-  /** Ends the agent's work; the server and its lease continue. Spec: FENCE-5 */
+  /** Stops the agent's work. The server keeps running until its lease expires. Spec: FENCE-5 */
   stop(): void {
     this.#isStopped = true;
     this.#cancelDeadline();
@@ -82,22 +82,24 @@ export class AgentShell implements Member {
     this.#polls.pollSoon();
   }
 
-  /** The same, and then nudges the hosts that are needed next. */
+  /** Like `pollSoon`, and afterwards nudges the hosts that the coordinator needs next. */
   pollWithNews(): void {
     this.#polls.pollOutOfTurn(true);
   }
 
-  /** Polls after a peer's nudge: the coordinator may have something for this host that others wait for. */
+  /** Polls after a peer's nudge. The coordinator may have a command for this host that others are waiting for. */
   pollForPeer(): void {
     this.#polls.pollForPeer();
   }
 
-  /** Makes the state machine check the time, whatever the timers do. */
+  /** Makes the state machine check its deadlines now, even if no timer has fired. */
   lookAtTheTime(): void {
     this.handle({ kind: "tick", clocks: this.#ports.clocks() });
   }
 
-  /** Answers a peer that asks for a promise. Throws if it was not stored, and so not given. */
+  /**
+   * Handles a peer's request for a promise. Throws if the promise could not be stored, in which case it is not given.
+   */
   promise(request: PromiseRequest): PromiseAnswer {
     this.#promised = undefined;
     this.handle({ kind: "asked-to-promise", clocks: this.#ports.clocks(), request });
@@ -110,22 +112,28 @@ export class AgentShell implements Member {
     if (this.#state.live.continuing) return then({ ok: false, code: "server-not-ready", members: [] });
     this.#onContinued = then;
     this.handle({ kind: "told-to-continue", clocks: this.#ports.clocks(), without });
-    // A coordinator that answers must get the chance, however seldom it is polled.
+    // The order is refused if the coordinator replies, so poll now, however long the poll interval is.
     this.pollSoon();
   }
 
-  /** This agent's proof that its member reigns; null if it does not, or the host that asks is barred. Spec: TOKEN-5 */
+  /**
+   * This agent's proof that its member is the primary. Null if it is not, or if the requesting host is barred.
+   * Spec: TOKEN-5
+   */
   route(asker?: string): Route | null {
     const isBarred = asker !== undefined && this.#state.live.barred.includes(asker);
     return this.#isStopped || isBarred ? null : routeOf(this.#state, this.#ports.clocks());
   }
 
-  /** Where readers reach this host's server under that reign; null if it may not serve them. */
+  /** The address at which readers reach this host's server; null if it may not serve them under the given primary. */
   readable(question: ReaderQuestion): Upstream | null {
     return this.#isStopped ? null : readableUnder(this.#state, question);
   }
 
-  /** Handles one event. What the step has changed is stored before anything else happens. Spec: ID-5, OPEN-2 */
+  /**
+   * Handles one event. The step's changes are stored before any effect runs, so that a crash cannot make the agent
+   * forget what it has done or reported. Spec: ID-5, OPEN-2
+   */
   handle(event: MemberEvent): void {
     if (this.#isStopped) return;
     let next: MemberStep;
@@ -138,12 +146,16 @@ export class AgentShell implements Member {
       this.#ports.onBroken(error);
       return;
     }
-    // An extension of the lease counts in memory if it was not written. After a restart the agent then fences.
+    // A change that needs no fsync, such as a lease extension, takes effect even if the write failed. A restarted agent
+    // then finds the older lease, and at worst fences.
     if (isKept || !next.fsync) this.#actOn(next);
     else this.#handInAgain(event);
   }
 
-  /** The end of a task is reported only once, so it is handed in again later. Other events come again by themselves. */
+  /**
+   * Retries a discarded event. Only the end of a task needs that, because it is reported once. Other events recur by
+   * themselves.
+   */
   #handInAgain(event: MemberEvent): void {
     const { after, clocks } = this.#ports;
     if (event.kind === "finished") after(KEEP_RETRY_MS, () => this.handle({ ...event, clocks: clocks() }));
@@ -152,8 +164,10 @@ export class AgentShell implements Member {
   #actOn({ state, events, effects }: MemberStep): void {
     this.#state = state;
     for (const reason of events) this.#ports.onLogEvent(reason);
+    // The guardian must know of an epoch before the server is opened, or it could not enforce the lease if this agent
+    // hung.
     this.#ports.guard(state);
-    // The simulator can end an agent between any two effects.
+    // The simulator can stop an agent between any two effects.
     for (const effect of effects) if (!this.#isStopped) this.#perform(effect);
     if (!this.#isStopped) this.#watchDeadline();
   }
@@ -201,31 +215,40 @@ export class AgentShell implements Member {
       },
       (outcome) => {
         const isFence = task.kind === "fence" || task.kind === "settle";
-        // Without a pause, repeated fences could take the processor time that is needed to remove what blocks them.
+        // Without a delay, repeated fences could use up the CPU time that is needed to clear whatever blocks them.
         if (isFence && !outcome.ok) after(FENCE_AGAIN_MS, () => this.#finish(task, outcome));
         else this.#finish(task, outcome);
       },
     );
   }
 
-  /** The state machine judges by the server's state after the task, so that is observed first. */
+  /**
+   * Observes the server before it delivers the task's end, because the state machine decides by the server's state
+   * after the task.
+   */
   #finish({ id: taskId }: Task, outcome: Outcome): void {
     this.#observations.observe(() => this.handle({ kind: "finished", clocks: this.#ports.clocks(), taskId, outcome }));
   }
 
-  /** Whether the firewall that an opening needs stands. Spec: KERNEL-3 */
+  /**
+   * Lets an opening proceed once its firewall is installed. The coordinator may rely on that firewall from the server's
+   * first write. Spec: KERNEL-3
+   */
   #mayOpen(task: Task, answer: (may: Outcome) => void): void {
     const needsFirewall = (task.kind === "promote" || task.kind === "adopt") && task.needsFirewall;
     if (!needsFirewall) return answer({ ok: true });
     this.#firewallRequests.whenSet((firewall) => {
       const { phase } = this.#state;
-      // A fence may have begun meanwhile. Its server must not be opened.
+      // A fence may have begun during the wait, and the server must not be opened after it.
       const isOvertaken = phase.kind !== "opening" || phase.running.id !== task.id;
       answer(!firewall.ok ? { ...firewall, code: "no-door" } : isOvertaken ? CANCELLED : firewall);
     });
   }
 
-  /** Spec: RECOVER-2 */
+  /**
+   * Lets a rebuild replace the data only once the damaged mark is on disk. Otherwise a half-replaced directory could
+   * pass for intact after a crash. Spec: RECOVER-2
+   */
   #mayReplace({ id: taskId }: Task): Outcome {
     this.handle({ kind: "replacing", clocks: this.#ports.clocks(), taskId });
     const obstacle = whyNotReplace(this.#state, taskId);
@@ -234,7 +257,10 @@ export class AgentShell implements Member {
       : { ok: false, code: "called-off", detail: obstacle ?? "the agent is ending" };
   }
 
-  /** Spec: LEASE-1 */
+  /**
+   * Sets the timer for the next deadline, so that an expired lease leads to a fence even if no other event arrives.
+   * Spec: LEASE-1
+   */
   #watchDeadline(): void {
     const { machine, clocks, after } = this.#ports;
     this.#cancelDeadline();
