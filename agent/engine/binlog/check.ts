@@ -1,4 +1,4 @@
-/** The server's part of `rex agent --check`, as far as MariaDB and MySQL share it. Changes nothing. */
+/** The server checks of `rex agent --check` that MariaDB and MySQL share. They change nothing on the server. */
 import { join } from "node:path";
 import { NO_DATA, UNANSWERED } from "#shared/domain/host-check.ts";
 import { Deadline, isTimeout, within } from "../../os/deadline.ts";
@@ -41,31 +41,37 @@ import { readDefaults } from "./server/defaults.ts";
 import { isWithoutTables, readMetadata } from "./server/metadata.ts";
 import { judgeServer, judgeVersion, type Needs, type Variables } from "./support.ts";
 
-/** With many tables the server takes long to say what they are like, and the whole check must not time out for that. */
+/**
+ * Timeout for queries that list tables. With many tables `information_schema` is slow, and that must not time out the
+ * whole check.
+ */
 const TABLES_MS = 4_000;
 const NO_SUCH_TABLE = 1_146;
 const NO_SUCH_DATABASE = 1_049;
-/** By `offline_mode` and `require_secure_transport`, whose own lines have the remedy. */
+/**
+ * The login errors that `offline_mode` and `require_secure_transport` cause. The checks of those variables print the
+ * remedy.
+ */
 const REFUSED_BY_SETTING = new Set<unknown>([3_032, 3_159]);
 const MAX_NAMED = 5;
 
-/** What an engine requires in its own way. */
+/** The requirements that differ between MariaDB and MySQL. */
 export interface OwnChecks {
   needs: Needs;
-  /** The rights that the agent uses. */
+  /** The privileges that the agent's account needs. */
   rights: readonly string[];
-  /** The rights that the account of replicas needs for a copy, beside `REPLICATION SLAVE`. */
+  /** The privileges that the replication account needs to copy a server, in addition to `REPLICATION SLAVE`. */
   copyRights: readonly string[];
   /** The statements that create `interrex.service`. */
   serviceTable: readonly string[];
-  /** For a data directory that is empty. */
+  /** The requirements for a host whose data directory is empty. */
   empty: readonly Requirement<Files>[];
   running: readonly Requirement<Checked>[];
 }
 
 export interface Files {
   options: BinlogOptions;
-  /** What the option files say. */
+  /** The options in the server's option files. */
   defaults: ReadonlyMap<string, string>;
 }
 
@@ -75,7 +81,7 @@ export interface Checked extends Files {
   own: OwnChecks;
   targets: CheckTargets;
   version: string;
-  /** The state of its replication; undefined if it has no upstream. */
+  /** The row of `SHOW REPLICA STATUS`; undefined if the server has no upstream. */
   replica: Row | undefined;
 }
 
@@ -87,7 +93,7 @@ export const ANSWERS = {
   sameAs: UNANSWERED,
 } as const;
 
-/** The other queries need these. */
+/** These are checked first, because the queries of all other checks depend on the version and the privileges. */
 export const FIRST: readonly Requirement<Pick<Checked, "ask" | "own" | "version"> & { variables: Variables | null }>[] =
   [
     {
@@ -120,7 +126,7 @@ export const EMPTY: Requirement<Files> = {
     ),
 };
 
-/** A host without data has no server to ask. */
+/** A host without data has no running server, so the version is read from the server's executable. */
 export const PROGRAM: Requirement<{ options: BinlogOptions; own: OwnChecks; program: string }> = {
   code: "version",
   must: "The server's program is not too old. An untried version warns.",
@@ -181,14 +187,15 @@ export const RUNNING: readonly Requirement<Checked>[] = [
   {
     code: "tables-without-transactions",
     line: "tables without transactions",
-    // It only warns, because a dataservice that has them must continue. A new one need not begin with them.
+    // The check only warns, because an existing dataservice with such tables must keep running. Setup refuses to create
+    // a new one with them.
     must: "All tables use InnoDB.",
     setup: "stops",
     judge: (server) => checkTables(server).catch((error: unknown) => warning(`not known: ${messageOf(error)}`)),
   },
 ];
 
-/** Spec: FOUND-5 */
+/** Runs all checks, and returns one result for each line of output. Spec: FOUND-5 */
 export async function checkServer(
   options: BinlogOptions,
   targets: CheckTargets,
@@ -210,7 +217,7 @@ export async function checkServer(
     const [defaults, replica] = [await read(), await replicaStatus(ask)];
     const server = { ask, engine: dialect.engine, own, options, targets, version, defaults, replica };
     const lines = [...first, ...limits];
-    // One at a time, since they share the connection and each question has its own deadline.
+    // The checks run one at a time, because they share the connection and each query has its own timeout.
     for (const row of own.running) lines.push(...(await judge([row], server, failing)));
     lines.push(...(await checkConditions(ask, dialect, options)));
     for (const row of RUNNING) lines.push(...(await judge([row], server, failing)));
@@ -237,7 +244,9 @@ async function checkServiceTable({ ask, own }: Checked): Promise<Verdict> {
   }
 }
 
-/** Those of `rights` that the account which asks does not have on all databases, neither itself nor by an active role. */
+/**
+ * Returns those of `rights` that the current account does not have on `*.*`, either directly or through an active role.
+ */
 async function lacking(ask: Ask, rights: readonly string[]): Promise<string[]> {
   const own = await ask(
     "SELECT privilege_type AS name FROM information_schema.user_privileges WHERE grantee = CONCAT('''', REPLACE(CURRENT_USER(), '@', '''@'''), '''')",
@@ -249,7 +258,7 @@ async function lacking(ask: Ask, rights: readonly string[]): Promise<string[]> {
   return had.has("ALL PRIVILEGES") ? [] : rights.filter((right) => !had.has(right));
 }
 
-/** Gives rights to the account that asks, with the host part that has matched. */
+/** Returns a remedy with the GRANT statement for the current account, including the host part that matched at login. */
 export async function grant(ask: Ask, rights: readonly string[], on = "*.*"): Promise<string> {
   const [row = {}] = await ask(
     `SELECT CONCAT(QUOTE(REGEXP_REPLACE(CURRENT_USER(), '@[^@]*$', '')), '@', QUOTE(SUBSTRING_INDEX(CURRENT_USER(), '@', -1))) AS account`,
@@ -258,9 +267,9 @@ export async function grant(ask: Ask, rights: readonly string[], on = "*.*"): Pr
 }
 
 /**
- * MEMORY tables are among them. A replica that has restarted lacks their rows, and logs that under a GTID of its own when
- * somebody reads such a table. If the agent opened them first without logging that, the next DELETE of a lost row would
- * still end replication.
+ * Warns about tables that do not use InnoDB, including MEMORY tables. A restart empties those on a replica, which logs
+ * that under a GTID of its own when the table is first read. It would not help if the agent opened them first with
+ * logging off: the next DELETE of a lost row would still stop replication.
  */
 async function checkTables({ ask: askWithin, engine }: Checked): Promise<Verdict> {
   const ask = (sql: string) => askWithin(sql, TABLES_MS);
@@ -277,11 +286,15 @@ async function checkTables({ ask: askWithin, engine }: Checked): Promise<Verdict
   return warning(emptied.length === 0 ? found : found + refused, "ALTER TABLE ... ENGINE=InnoDB");
 }
 
-/** Without a key a replica searches the table for each changed row, and a successor opens only when it has applied everything. */
+/**
+ * Without a key, a replica scans the table for each changed row. That delays a failover, because the successor must
+ * apply everything before it accepts writes.
+ */
 async function checkKeys({ ask }: Checked): Promise<Verdict> {
   const ofUsers = "table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema', 'interrex')";
   const name = "CONCAT(table_schema, '.', table_name) AS name";
-  // MariaDB would run a join of these views in quadratic time. Tables of other engines have their own line.
+  // MariaDB would join these two views in quadratic time, so they are queried separately. Tables of other storage
+  // engines have their own check.
   const keyed = await ask(
     `SELECT ${name} FROM information_schema.statistics WHERE ${ofUsers} AND non_unique = 0
      GROUP BY table_schema, table_name, index_name HAVING MAX(nullable) = ''`,
@@ -302,7 +315,10 @@ async function checkKeys({ ask }: Checked): Promise<Verdict> {
   );
 }
 
-/** Members acknowledge only in a synchronous dataservice. */
+/**
+ * Members acknowledge commits only in a synchronous dataservice, so an operator's own semi-synchronous replication
+ * cannot work in an asynchronous one.
+ */
 async function checkSemiSync({ ask, options, targets }: Checked): Promise<Verdict> {
   const trouble = readMetadata(options.dataDirectory).awaited > 0 ? null : await ownSemiSyncTrouble(ask);
   if (trouble === null || (await targets.among)?.durability !== "async") return well("as the dataservice says");
@@ -313,7 +329,7 @@ async function checkSemiSync({ ask, options, targets }: Checked): Promise<Verdic
   );
 }
 
-/** A primary forgets how it logged in as a replica, so the file must say that. */
+/** A promotion discards the TLS options that the server used as a replica, so the password file must contain them. */
 function checkTls({ replica, version, options: { passwordFile, replicationUser } }: Checked): Verdict {
   const lines = linesOfReplica(replica, version);
   const isWritten = tlsIn(optionsOf(passwordFile, replicationUser)) !== null;

@@ -1,4 +1,4 @@
-/** Reads the configuration of this host's server for a host that joins. */
+/** Reads the configuration of the local server, so that a joining host can copy it. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { variableOf } from "#shared/domain/host-settings.ts";
@@ -16,7 +16,10 @@ const QUESTION_MS = 10_000;
 const LIBRARIES_SQL = `SELECT plugin_library AS name FROM information_schema.plugins WHERE plugin_library IS NOT NULL
   UNION SELECT CONVERT(dl USING utf8mb4) COLLATE utf8mb4_bin FROM mysql.func`;
 
-/** `given`: the variables whose value is in no option file. MySQL also names those that a session has set for itself. */
+/**
+ * `given` lists the variables that were set at run time, whose values are in no option file. On MySQL it also lists
+ * those that a session has set for itself.
+ */
 const SQL = {
   mariadb: {
     given: `SELECT LOWER(variable_name) AS name FROM information_schema.system_variables WHERE global_value_origin = 'SQL'`,

@@ -1,4 +1,7 @@
-/** What every operation on a running server is given, and how it asks. */
+/**
+ * The context that every operation on a running server receives, and helpers that query the server within the
+ * operation's deadline.
+ */
 import type { Task } from "../driver.ts";
 import { Refusal } from "../refusal.ts";
 import { isEnabled, type Row, type ServerConnection } from "./connection/connection.ts";
@@ -10,9 +13,9 @@ const POLL_EVERY_MS = 3;
 export interface Control extends Task {
   options: BinlogOptions;
   connection: ServerConnection;
-  /** The sessions of the agent itself. */
+  /** Returns the ids of the agent's own sessions. */
   own: () => number[];
-  /** Lends another connection, which is among these. */
+  /** Runs `use` on a separate connection, which counts as one of the agent's own sessions. */
   apart: <T>(use: (connection: ServerConnection) => Promise<T>) => Promise<T>;
 }
 

@@ -21,22 +21,25 @@ import type { EngineCheck } from "../requirements.ts";
 export interface Dialect {
   engine: "mariadb" | "mysql";
   program: Program;
-  /** The variables that the server has persisted, which outweigh its option files. Throws a Refusal. */
+  /** Reads the variables that SET PERSIST has stored, which override the option files. Throws a Refusal. */
   persisted?: (dataDirectory: string) => Record<string, string>;
   /**
-   * Columns of a SELECT: `logs_all`, whether the binary log has all that the server writes and applies, and what
-   * `conditions.everyProbe` needs.
+   * Columns for the probe's SELECT: those that `conditions.everyProbe` needs, and `logs_all`, which says whether the
+   * binary log records everything that the server writes and applies.
    */
   columns: string;
   conditions: Table;
-  /** Answers with no row when the server writes no binary log. Waits for a write to it that is under way. */
+  /**
+   * The statement that shows the status of the binary log. It returns no row if the server writes no binary log, and it
+   * waits for a write to the log that is in progress.
+   */
   logStatus: (version: string) => string;
-  /** Asks for the `id` of each statement that is committing. */
+  /** A query for the `id` of each statement that is committing. */
   committing: string;
   logReader: (member: string, remote: Remote) => LogReader;
-  /** For the server with this data directory. */
+  /** Returns the function that scans a binary log file of the server with this data directory. */
   walk: (dataDirectory: string) => Walk;
-  /** The last sequence number before a file of the binary log. */
+  /** Reads from a binary log file the last sequence number that precedes it. */
   numberBefore: (file: string, dataDirectory: string) => Promise<number>;
   receiving: Receiving;
   gtids: Gtids;
@@ -45,13 +48,14 @@ export interface Dialect {
   promote: (control: Control, opening: Opening) => Promise<void>;
   /** Clean-up that runs in the background after a promotion. */
   afterPromotion?: (options: BinlogOptions, connection: ServerConnection, ms: number) => Promise<void>;
-  /** Prepares a running server for SIGTERM, so that it ends soon; null where it does so anyway. */
+  /** Prepares a running server so that it exits quickly on SIGTERM. Null if it does so anyway. */
   beforeStop: ((connection: ServerConnection, ms: number) => Promise<void>) | null;
-  /** Takes its place when the stop ends the session block of a switch. */
+  /** Replaces `beforeStop` when the server is stopped during the session block of a switch. */
   beforeSwitchStop?: (connection: ServerConnection, ms: number) => Promise<void>;
   /**
-   * Comes before that, and resolves once no commit waits or can begin. With `isDone`, SIGKILL loses nothing that SIGTERM
-   * would save. Null where SIGTERM acknowledges no commit that waits.
+   * Runs before `beforeStop`, and resolves once no commit is waiting and none can begin. If `isDone` is true, SIGKILL
+   * loses nothing that SIGTERM would save. Null for an engine whose SIGTERM never reports a waiting commit as
+   * successful.
    */
   endCommits:
     | ((
@@ -62,34 +66,34 @@ export interface Dialect {
     | null;
   demotion: DemotionDialect;
   semiSync: SemiSync;
-  /** Frees a primary's dump threads that hang and keep their replicas out. Returns how many there were. */
+  /** Frees a primary's hung dump threads, which keep their replicas from reconnecting. Returns how many there were. */
   freeStreams?: (connection: ServerConnection, replica: ServerConnection) => Promise<number>;
   rebuild: (control: Rebuilding) => Promise<string>;
   check: (options: BinlogOptions, targets: CheckTargets) => Promise<EngineCheck[]>;
 }
 
 export interface CheckTargets {
-  /** The own server, as the agent reaches it, and as replicas do. */
+  /** The logins to the local server: the agent's own, and the one that replicas use. */
   own: ConnectionTarget;
   replicator: ConnectionTarget;
-  /** The other members; null if the coordinator does not say. */
+  /** The other members; null if the coordinator does not report them. */
   among: Promise<Surroundings | null> | undefined;
 }
 
 export interface Opening {
   timeline: number;
   mayOpen: MayOpen;
-  /** Called when commits are set to wait for `k` replicas, right before clients may write. */
+  /** Called once commits are set to wait for `k` replicas, just before clients may write. */
   holdAccounts: (k: number) => Promise<void>;
-  /** Makes a session for the promotion itself. */
+  /** Creates a connection for the promotion's own use. */
   connect: () => ServerConnection;
 }
 
 export interface DemotionDialect {
-  /** After these statements no commit is under way, and no account can begin one. */
+  /** After these statements no commit is in progress, and no account can begin one. */
   barrier: readonly string[];
-  /** Whether some accounts are bound only for as long as the session of these statements lasts. */
+  /** Whether some accounts are blocked only as long as the session that ran `barrier` stays open. */
   holdsLock: boolean;
-  /** The accounts of connected clients that could write on a replica. */
+  /** Lists the accounts of connected clients whose privileges let them write on a replica. */
   privilegedClients?: (ask: Ask) => Promise<string[]>;
 }

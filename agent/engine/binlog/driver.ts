@@ -1,4 +1,4 @@
-/** The driver for one server that replicates by binary log. Its `Dialect` has what MariaDB and MySQL do differently. */
+/** The driver for one MariaDB or MySQL server. Everything that differs between the two is in its `Dialect`. */
 import { type Endpoint, type LogNeed, MAX_TROUBLES, type StopKind, type SyncSet } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
 import { Deadline, within } from "../../os/deadline.ts";
@@ -70,38 +70,45 @@ import type { Reading } from "../reading.ts";
 import { localTarget, remoteTarget } from "./connection/targets.ts";
 import type { EngineCheck } from "../requirements.ts";
 
-/** The time for each step after a promotion. */
+/** The timeout of each clean-up step after a promotion. */
 const AFTERWARDS_MS = 10_000;
 const CLEAN_UP_AFTER_MS = 200;
 
-/** The share of a switch's preparation in which the scheduled events are recorded. */
+/** The share of a switch's preparation time that recording the scheduled events may take. */
 const FOR_EVENTS = 1 / 2;
 
-/** How long the stop may make no progress. A busy replica may take long to write its tables. */
+/** How long the stop may go without progress. A busy replica can take long to flush its tables. */
 const STOP_FOR_RESTART = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
 
 /**
- * How long a replica waits before it looks again whether it may acknowledge, and how long its trial login and the change may take.
- * Commits may wait meanwhile. A login needs many round trips, on a link that may be slow or lose packets.
+ * Timing of `#reviewAccount`: the pauses between a replica's checks whether it may acknowledge, and the timeouts of the
+ * test login and of the account change. Commits may be waiting during the pauses. A login needs many round trips, on a
+ * link that may be slow or lossy.
  */
 const REVIEW_MS = { firstPause: 500, longestPause: 8_000, login: 10_000, change: 10_000, look: 20 };
 
-/** A delayed replica follows only after its delay. Its start waits so long for that. */
+/** A delayed replica can follow only after its delay has passed. Its start waits at most this long for that. */
 const DELAYED_FOLLOW_MS = 5_000;
 
-/** The time for the lock on a new primary's accounts. Clients are waiting. */
+/** The timeout for locking a new primary's accounts. It is short, because clients are waiting. */
 const HOLD_ACCOUNTS_MS = 1_000;
 
-/** The time for the restoration of a condition. A failover may have to wait for it. */
+/** The timeout for restoring a condition. It is short, because a failover may have to wait for it. */
 const RESTORE_MS = 3_000;
 
-/** A relay log stays unreadable if the primary's own log is damaged. */
+/**
+ * The minimum pause between two fetches of the relay log, which stays unreadable if the primary's binary log is itself
+ * damaged.
+ */
 const REFETCH_EVERY_MS = 60_000;
 
-/** How long a primary lacks an acknowledging replica before the agent looks for dump threads that hang, and how often it looks. */
+/**
+ * How long a primary must be short of acknowledging replicas before the agent checks for hung dump threads, and how
+ * often it checks.
+ */
 const STUCK_STREAMS_MS = 1_000;
 
-/** Throws a RangeError on options that cannot work; touches nothing. */
+/** Throws a RangeError for invalid options. It does not touch the server or its files. */
 export function binlogEngine(options: BinlogOptions, dialect: Dialect): Engine {
   assertOptions(options);
   let driver: BinlogDriver;
@@ -135,19 +142,19 @@ class BinlogDriver implements Driver {
   readonly #errant = new ErrantWatch((primary, isRunning) => findOwnWrites(this.#comparing(primary, isRunning)));
   /** Connections that were opened for one task. */
   readonly #shortConnections = new Set<ServerConnection>();
-  /** What a successor is reading of the dead server's log. */
+  /** The tail of the dead server's binary log, which a successor is fetching. */
   #tail: LogTail | null = null;
   #nextRefetch = new Deadline(0);
   #nextReview = new Deadline(0);
   #reviewPauseMs = REVIEW_MS.firstPause;
   #isTryingLogin = false;
-  /** Set from the moment at which the agent ends a sound stream to change its login, until the next one runs. */
+  /** Set from the moment when the agent stops a healthy stream to change its login, until the new stream runs. */
   #newStream: { wait: Deadline; isStarted: boolean } | null = null;
   /** The members whose acknowledgements count. */
   #acknowledgers: readonly string[] = [];
-  /** Who streamed when commits that wait were last helped. */
+  /** The dump threads that existed when `#helpWaitingCommits` last acted. */
   #helped = "";
-  /** When to look for dump threads that hang; null while a look is under way. */
+  /** When to check next for hung dump threads; null while a check is running. */
   #nextStreamCheck: Deadline | null = new Deadline(0);
   #afterPromotion: Promise<unknown> = Promise.resolve();
 
@@ -261,7 +268,7 @@ class BinlogDriver implements Driver {
       };
     if (isRunning && this.#supervisor.isAtRest)
       yield { start: () => this.#unblockCopy(), risk: "commits that wait for a replica may block a copy" };
-    // Beside the tasks, because these may be waiting for the same locks.
+    // This runs outside the task queue, because the tasks may be waiting for the same locks.
     yield {
       start: () => this.#unblockLogins(report, awaited),
       risk: "commits that wait for a replica may block its login",
@@ -290,7 +297,10 @@ class BinlogDriver implements Driver {
       };
   }
 
-  /** The coordinator would take the gap between two logins for a lost replica, and roll back a switch to it. */
+  /**
+   * Probes the server, but waits out a change of the replica's login. The coordinator would take the gap between the
+   * two streams for a lost replica, and roll back a switch to it.
+   */
   #probeAfterNewLogin(): Promise<Observation> {
     return until({ everyMs: REVIEW_MS.look }, async () => {
       const wasStarted = this.#newStream?.isStarted === true;
@@ -323,8 +333,8 @@ class BinlogDriver implements Driver {
 
   async adopt(task: Task): Promise<void> {
     const control = this.#controlOf(task);
-    // A server whose option files let it start writable is taken over all the same: refusing would end its sessions.
-    // `rex agent --check` names it, and its agent starts it read-only.
+    // A server whose option files let it start writable is adopted anyway, because refusing it would end its sessions.
+    // `rex agent --check` reports the option files, and the agent itself always starts the server read-only.
     await this.#dialect.adopt(control);
     this.#acceptLog();
   }
@@ -336,7 +346,7 @@ class BinlogDriver implements Driver {
     await this.#fence.demotion.unlock();
     void this.#warnOf("replicas may need longer to find their position", this.#rotateForReplicas());
     await assertPromotable(control, this.#dialect.engine);
-    // The server opens without that lock too: logins that are blocked are then freed.
+    // The promotion continues if this lock fails. Logins that get blocked are then freed by `#unblockLogins`.
     const holdAccounts = (k: number) =>
       this.#warnOf(
         "accounts were not locked",
@@ -353,7 +363,10 @@ class BinlogDriver implements Driver {
     this.#afterPromotion = Promise.all([this.#finishPromotion(task), resumed]);
   }
 
-  /** A reign begins with the log as it is, which an operator may have forced. The usual promotion is spared a write. */
+  /**
+   * A new reign accepts the binary log as it is, even one with gaps, since an operator may have forced the promotion.
+   * An intact history is left alone, which saves the usual promotion a disk write.
+   */
   #acceptLog(): void {
     if (!this.#probe.history.isUnbroken) this.#probe.history.forget();
     forgetFilters(this.#options.dataDirectory);
@@ -381,7 +394,7 @@ class BinlogDriver implements Driver {
     const isBlocked = this.#sessionBlock.isInForce;
     this.#sessionBlock.abandon();
     this.#logins.close();
-    // The agent's own sessions are privileged too.
+    // The agent's own sessions are privileged too, and could write in spite of `read_only`.
     if (mayDemote) for (const connection of this.#shortConnections) connection.discard();
     return this.#fence.run(limits, { isBlocked, mayDemote });
   }
@@ -410,7 +423,7 @@ class BinlogDriver implements Driver {
   async unblockSessions(deadlineMs: number): Promise<void> {
     this.#fence.forgetSwitch();
     await this.#sessionBlock.end(deadlineMs);
-    // The server also counts the commits of sessions that the block has terminated.
+    // The server also counts the commits of the sessions that the block has terminated as unacknowledged.
     this.#probe.unacknowledged.forget();
   }
 
@@ -429,7 +442,7 @@ class BinlogDriver implements Driver {
   async #replaceData(task: CopyTask, oldAs: Rebuilding["oldAs"]): Promise<string> {
     this.#watch.watch(null);
     const comparing = this.#comparing(task.upstream, processSeen(this.#options.dataDirectory) !== null);
-    // A copy keeps them all the same.
+    // A failed search does no harm, because a copy keeps the errant transactions in the old data directory anyway.
     const found = await findErrant(comparing).catch(() => null);
     const control: Rebuilding = {
       found,
@@ -445,7 +458,8 @@ class BinlogDriver implements Driver {
     const repaired = found && task.mayRepair === true ? await repair(control, comparing, found) : null;
     const how = repaired ?? (await this.#dialect.rebuild(control));
     this.#probe.forget();
-    // A repaired server still runs. A probe that began before is not to be reported after.
+    // A repaired server is still running. This waits out a probe that began before the repair, so that its result is
+    // not reported afterwards.
     if (repaired !== null) await this.#probe.observe();
     return how;
   }
@@ -470,7 +484,7 @@ class BinlogDriver implements Driver {
     await this.#supervisor.observe();
   }
 
-  /** Queued like other tasks, because a promotion under way would miss the set. */
+  /** This is queued like other tasks, because a promotion in progress would miss the change. */
   copyAccounts(): Promise<EngineOutcome> {
     const more = { semiSync: this.#dialect.semiSync, onChange: () => this.#logins.release() };
     return this.#exclusively(RESTORE_MS, (control) => admitAgain({ ...control, ...more }));
@@ -479,7 +493,7 @@ class BinlogDriver implements Driver {
   async sync({ deadline, isSuperseded }: SyncTask, set: SyncSet): Promise<void> {
     this.#reviewPauseMs = REVIEW_MS.firstPause;
     const apply = async (control: Control) => {
-      // A change of accounts would wait for the agent's own lock, and every other task behind it.
+      // A change of accounts would wait for the agent's own commit lock, and all other tasks would queue behind it.
       if (set.k > 0 && this.#probe.acknowledgesAlone)
         throw new Refusal("log-stopped", "no replica can acknowledge what is not logged");
       this.#acknowledgers = [];
@@ -493,8 +507,9 @@ class BinlogDriver implements Driver {
   }
 
   /**
-   * Helps commits that wait whenever other replicas stream than before: one may have the commit, and its acknowledgement
-   * was lost with its stream; or it is refused, because the password of replicas was changed.
+   * Helps waiting commits whenever the set of streaming replicas has changed. A replica may already have the commit,
+   * while its acknowledgement was lost with its connection. Or its login is refused, because the replication password
+   * was changed.
    */
   async #helpWaiting(): Promise<void> {
     const { waiting } = this.#probe;
@@ -508,7 +523,7 @@ class BinlogDriver implements Driver {
     await this.#apart((connection) => wakeCommits(connection, semiSync)).catch(() => {});
   }
 
-  /** The coordinator sees a stream, and so gives no command. */
+  /** The agent does this by itself, because the coordinator sees a running stream and so sends no command. */
   async #refetchRelayLog(upstream: Endpoint): Promise<void> {
     if (!this.#nextRefetch.isOver) return;
     this.#nextRefetch = new Deadline(REFETCH_EVERY_MS);
@@ -523,12 +538,13 @@ class BinlogDriver implements Driver {
   }
 
   async #unblockLogins(report: Observation["report"], awaited: number): Promise<void> {
-    // A new session would hold up a stop.
+    // A new session would delay the stop.
     if (this.#probe.isStopping) return;
-    // A server that was read-only during a task may have been promoted since.
+    // If a task ran during the probe, a server that was seen read-only may have been promoted since.
     if (report.state === "running" && (report.writable || this.#probe.look !== null))
       void this.#logins.keepReady(report.writable ? awaited : 0);
-    // Some of the probe's own statements wait for that lock.
+    // An unresponsive server is checked too, because some of the probe's own statements wait for the lock on the
+    // accounts.
     if (report.state !== "unresponsive" && this.#probe.waiting?.areTooFew !== true) return;
     const sessions = await this.#logins.check();
     if (sessions > 0)
@@ -574,7 +590,10 @@ class BinlogDriver implements Driver {
     return takeTail(this.#controlOf(task), { ...tail, receiving: this.#dialect.receiving });
   }
 
-  /** What the agent has changed for a moment is no difference between members. */
+  /**
+   * Variables that the agent has lowered temporarily are reported with their original values, so that they do not
+   * appear as a difference between members.
+   */
   async readProfile(ms: number): Promise<Reading> {
     const lowered = () => Object.entries(readMetadata(this.#options.dataDirectory).dirtyLimits ?? {});
     const before = lowered();
@@ -595,7 +614,7 @@ class BinlogDriver implements Driver {
     this.#fence.demotion.abandon();
     this.#logins.close();
     this.#control.discard();
-    // No other agent would start the server's events.
+    // The work after a promotion must finish, because no later agent would start the server's scheduled events.
     await within(this.#afterPromotion, AFTERWARDS_MS, "the promotion").catch(() => {});
     this.#probe.close();
     for (const connection of this.#shortConnections) connection.discard();
@@ -618,7 +637,7 @@ class BinlogDriver implements Driver {
       throw new Refusal("writable", "the server runs and accepts writes: fence it first");
     await stopEvents(control);
     const { upstream } = readMetadata(this.#options.dataDirectory);
-    // The server has started, whether it can follow or not: the coordinator repeats that.
+    // The start has succeeded even if following fails below, because the coordinator repeats the command to follow.
     if (upstream === null) return;
     const followed = this.#loginAt(upstream).then(async (login) => {
       const isCutShort = control.deadline.remainingMs > DELAYED_FOLLOW_MS && (await delayOf(control)) > 0;
@@ -638,7 +657,10 @@ class BinlogDriver implements Driver {
     await withUsableRelayLog(control, replica, follow).finally(() => this.#manual.forget());
   }
 
-  /** The login with which to stream from `upstream`: the member's own account, if that is to acknowledge and lets it in. */
+  /**
+   * Chooses the login for streaming from `upstream`. That is the member's own account if the dataservice is synchronous
+   * and the upstream accepts it, and otherwise the common one.
+   */
   #loginAt(upstream: Endpoint, timeoutMs?: number): Promise<Login> {
     const { dataDirectory } = this.#options;
     const common = this.#remote(upstream);
@@ -646,14 +668,17 @@ class BinlogDriver implements Driver {
     return tryLogins(readMetadata(dataDirectory).awaited === 0 ? [common] : [own, common], timeoutMs);
   }
 
-  /** Changes the login with which the replica streams, when its upstream refuses it, or has begun to count on the replica. */
+  /**
+   * Changes the replica's login when the upstream refuses it, or when the replica has joined the sync set and got its
+   * own account.
+   */
   async #reviewAccount(upstream: Endpoint, observation: Observation, awaited: number): Promise<void> {
     const { dataDirectory, replicationUser } = this.#options;
     const { login } = this.#probe;
     const isCommon = login?.user === replicationUser;
     const isRefused = login?.isRefused === true;
     const isDue = isRefused || (isCommon && awaited > 0);
-    // A change waits until all is applied that was received, and no failover may wait for that.
+    // The change waits until the whole relay log is applied, and a failover must not queue behind that wait.
     const isAtRest = this.#supervisor.isAtRest && observation.latencyMs === 0;
     if (!isDue || !isAtRest || !this.#nextReview.isOver || this.#isTryingLogin) return;
     this.#reviewPauseMs = Math.min(2 * this.#reviewPauseMs, REVIEW_MS.longestPause);
@@ -671,7 +696,8 @@ class BinlogDriver implements Driver {
       await this.#follow(control, upstream, next);
       newStream.isStarted = true;
     });
-    // If the primary died before the next probe, that would wait for a stream that has come and gone.
+    // Probe at once. If the primary died before the next regular probe, that probe would wait for a stream that has
+    // already come and gone.
     await this.#probeAfterNewLogin();
   }
 
@@ -700,7 +726,7 @@ class BinlogDriver implements Driver {
     }
   }
 
-  /** The agent's own sessions, which no operation ends. */
+  /** The ids of the agent's own sessions, which no operation terminates. */
   #own(): number[] {
     const ids = [
       this.#probe.session,
@@ -714,17 +740,24 @@ class BinlogDriver implements Driver {
     return ids.flatMap((id) => id ?? []);
   }
 
-  /** Synchronous commits wait while the server searches for a new replica's position: seconds, in a full file. */
+  /**
+   * Rotates a large binary log file. A dump thread scans the file for a new replica's position, which takes seconds in
+   * a full one, and synchronous commits wait meanwhile.
+   */
   async #rotateForReplicas(): Promise<void> {
     if (await this.#probe.needsNewLogFile("dump-thread"))
       await this.#apart((connection) => connection.ask("FLUSH LOCAL BINARY LOGS"));
   }
 
-  /** Clean-up that runs in the background after a promotion. Once the server is fenced, its next life is left alone. */
+  /**
+   * Cleans up in the background after a promotion. It stops once the server is fenced, so that it never touches the
+   * restarted server.
+   */
   async #finishPromotion({ signal }: Task): Promise<void> {
     try {
       updateMetadata(this.#options.dataDirectory, { upstream: null });
-      // RESET REPLICA waits for the disk several times, and would hold up the first commits and the look that reports the promotion.
+      // RESET REPLICA waits for the disk several times, and would delay the first commits and the probe that reports
+      // the promotion.
       await pause(CLEAN_UP_AFTER_MS);
       await within(this.#probe.settled(), this.#options.probeTimeoutMs, "the probe").catch(() => {});
       if (signal.aborted) return;
@@ -738,7 +771,7 @@ class BinlogDriver implements Driver {
     }
   }
 
-  /** Never rejects. If `work` fails, the log says what follows from that. */
+  /** Awaits `work` and never rejects. On failure it logs `consequence` as a warning. */
   async #warnOf(consequence: string, work: Promise<unknown>): Promise<void> {
     await work.catch((error: unknown) => this.#options.log.warn({ error: String(error) }, consequence));
   }

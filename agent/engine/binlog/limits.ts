@@ -1,17 +1,20 @@
-/** The variables that the agent does not watch, as lines of `rex agent --check`. */
+/** Checks the variables that the agent does not watch continuously, for `rex agent --check`. */
 import { judge, limitRow, type Requirement, type EngineCheck } from "../requirements.ts";
 import { codeOf, type ConnectionTarget, textOf, withConnection } from "./connection/connection.ts";
 import { type BinlogEngine, settingsOf } from "./settings.ts";
 
 export const ANSWER_MS = 6_000;
-/** ER_WRONG_COMPRESSION_ALGORITHM_CLIENT of MySQL, which lets nobody in who could read the setting. */
+/**
+ * MySQL's ER_WRONG_COMPRESSION_ALGORITHM_CLIENT. The login fails, so the setting cannot be read and is inferred from
+ * this error.
+ */
 const WRONG_COMPRESSION = 3_922;
 
 export function limitRows(engine: BinlogEngine): Requirement<{ settings: Record<string, string> }>[] {
   const unwatched = settingsOf(engine).filter(({ guarantees, setup }) => !guarantees && setup !== "live");
   return unwatched.map((limit) => {
     const { name, wanted, remedy, setup, isGiven } = limit;
-    // What MySQL has persisted overrides its option files.
+    // MySQL's persisted variables override its option files.
     const reset = engine === "mysql" ? `run \`RESET PERSIST IF EXISTS ${name}\`, ` : "";
     const usual = `${reset}write ${name} = ${wanted} to the server's option file, and restart it`;
     const row = limitRow({ ...limit, isShown: Boolean(setup ?? isGiven) }, () => remedy ?? usual);
@@ -21,12 +24,12 @@ export function limitRows(engine: BinlogEngine): Requirement<{ settings: Record<
 
 type Targets = Record<"own" | "replicator", ConnectionTarget>;
 
-/** Empty where the server does not answer, which another check reports. */
+/** Returns no checks if the server does not respond, which another check reports. */
 export async function limitChecks(targets: Targets): Promise<EngineCheck[]> {
   return (await askLimits(targets)).limits;
 }
 
-/** The same, with the variables that were judged. */
+/** Like `limitChecks`, but also returns the variables that were checked. */
 export async function askLimits(
   targets: Targets,
 ): Promise<{ limits: EngineCheck[]; variables: Record<string, string> | null }> {

@@ -1,11 +1,11 @@
-/** Short sessions on this host's server, beside those of the engine. */
+/** Short-lived sessions on the local server, independent of the engine's connections. */
 import { type ServerConnection, withConnection } from "./connection/connection.ts";
 import type { Dialect } from "./dialect.ts";
 import type { BinlogOptions } from "./options.ts";
 import { emptiedTables, TABLES_TIMEOUT_MS, whyNotWhole } from "./rebuild/tables.ts";
 import { localTarget } from "./connection/targets.ts";
 
-/** Lends a session of the agent's account. */
+/** Runs `use` in a new session of the agent's account. */
 export function withSession<T>(options: BinlogOptions, use: (connection: ServerConnection) => Promise<T>): Promise<T> {
   return withConnection(localTarget(options, true), use);
 }

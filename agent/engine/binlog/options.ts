@@ -1,17 +1,17 @@
-/** What the MariaDB engine must know about its server. */
+/** What the MariaDB and MySQL engines must know about their server. */
 import { join } from "node:path";
 import type { Logger } from "pino";
 import type { RunAs } from "../../os/account.ts";
 
 export interface BinlogOptions {
   dataDirectory: string;
-  /** Where the agent keeps its own state: the room on that disk is watched as well. */
+  /** Where the agent keeps its own state. The free space on that disk is watched too. */
   stateDirectory?: string | undefined;
-  /** Where `mariadbd` itself is located. Its wrappers (`mariadbd-safe`) are not used. */
+  /** The directory of `mariadbd` or `mysqld` itself. Wrappers such as `mariadbd-safe` are not used. */
   binDirectory: string;
   /** The directory of the server's Unix socket, over which the agent connects. */
   socketDirectory: string;
-  /** By default `USUAL_SOCKET`. */
+  /** Defaults to `DEFAULT_SOCKET_NAME`. */
   socketName?: string | undefined;
   /** Where clients and replicas reach this server. */
   listenHost: string;
@@ -20,41 +20,44 @@ export interface BinlogOptions {
   user: string;
   /** The account that replicas stream as, on every member. */
   replicationUser: string;
-  /** An option file with a group for each account; null where none has a password. */
+  /** An option file with a group for each account; null if no account has a password. */
   passwordFile: string | null;
   /** The member's name. */
   applicationName: string;
-  /** See `streamNameOf`. */
+  /** Distinguishes this host's replication account from that of the host which it replaced. See `streamNameOf`. */
   streamTag?: string | undefined;
   /** The account that the server runs as when the agent runs as root; null for the agent's own. */
   runAs: RunAs | null;
   probeTimeoutMs: number;
   /** The server's stdout and stderr are appended to this file. */
   logFile: string;
-  /** The server writes to the journal instead. */
+  /** Whether the server's output goes to the systemd journal instead of `logFile`. */
   isJournal?: boolean;
-  /** The server's option file, if it does not read the usual ones. */
+  /** The server's `--defaults-file`; null if it reads the default option files. */
   configFile: string | null;
-  /** How a data directory may be rebuilt whose log has diverged; null to refuse that. */
+  /** How to rebuild a data directory whose log has diverged; null if that is not allowed. */
   rebuild: RebuildOptions | null;
-  /** How `provision` copies, which needs no permission; by default as `rebuild`. */
+  /** How `provision` copies, which is always allowed. Defaults to `rebuild`. */
   provision?: RebuildOptions;
-  /** What `rex config` may set here although it runs code or names a path. */
+  /** The settings that `rex config` may change on this host although they run code or name a path. */
   configAllow?: readonly string[] | undefined;
   log: Logger;
 }
 
 export interface RebuildOptions {
-  /** Copies the primary to $INTERREX_TARGET_DIRECTORY; run by `/bin/sh -c` as the server's account. Empty for the engine's own way. */
+  /**
+   * A command that copies the primary to $INTERREX_TARGET_DIRECTORY, run by `/bin/sh -c` as the server's account. If
+   * empty, the engine's own copy method is used.
+   */
   command: string;
-  /** Where logs that are outside the data directory are kept. */
+  /** Where a rebuild saves the old binary log, if that is outside the data directory. */
   keepDirectory: string;
 }
 
 /** The name that Debian's and Ubuntu's packages use. */
 export const USUAL_SOCKET = "mysqld.sock";
 
-/** The agent starts the server with the same one. */
+/** The agent both connects to this socket and passes it to the server at each start. */
 export function socketPathOf(place: Pick<BinlogOptions, "socketDirectory" | "socketName">): string {
   return join(place.socketDirectory, place.socketName ?? USUAL_SOCKET);
 }

@@ -1,27 +1,34 @@
 /**
- * What MariaDB's and MySQL's variables must be. From these rows come the arguments of a start, what setup writes and asks for, the
- * conditions that the agent watches, and the lines of `rex agent --check` and `validate`.
+ * The values that MariaDB's and MySQL's variables must have. This table is the source of the start arguments, of what
+ * setup writes and requires, of the conditions that the agent watches, and of the lines of `rex agent --check` and
+ * `validate`.
  */
 import type { Guarantee } from "#shared/domain/messages.ts";
 import { isBelow, type Limit } from "../requirements.ts";
 import { hasValue } from "./connection/connection.ts";
 
 export interface Setting extends Pick<Limit, "wanted" | "harm"> {
-  /** By default every value but `wanted` is. */
+  /** By default, every value except `wanted` is broken. */
   isBroken?: Limit["isBroken"];
-  /** Where the usual way to change a variable does not work. */
+  /** Replaces the default remedy, where the usual way to change a variable does not work. */
   remedy?: string;
-  /** With these it is a condition. The agent only reports it, since an operator may have changed it on purpose. */
+  /**
+   * The guarantees that depend on the setting. If present, the agent watches it as a condition, but only reports a
+   * deviation, because an operator may have changed it on purpose.
+   */
   guarantees?: Guarantee[];
-  /** Setup tells it the running server, has the server restarted with it, or refuses the server. */
+  /**
+   * What setup does about a wrong value: set it on the running server (`live`), restart the server with it (`restart`),
+   * or refuse the server (`stops`).
+   */
   setup?: "live" | "restart" | "stops";
-  /** Whether the agent gives it at each start. */
+  /** Whether the agent passes the setting as an argument at each start. */
   isGiven?: true;
 }
 
 type Settings = Readonly<Record<string, Setting>>;
 
-/** The most that MariaDB takes. */
+/** The highest `max_connect_errors` that MariaDB accepts. */
 export const MANY_ERRORS = 4_294_967_295;
 const MB = 1_048_576;
 const NO_SESSION = "agents and replicas do not all get a session";
@@ -44,14 +51,17 @@ function atRestart(name: string, wanted: string, harm: string, guarantees: Guara
   return { [name]: { wanted, harm, guarantees, remedy } };
 }
 
-/** The server writes events of its own, whatever clients may send. */
+/**
+ * A replica must accept large packets, because the server writes events of its own, regardless of what clients may
+ * send.
+ */
 const PACKETS: Setting = {
   wanted: "1G",
   isBroken: (value, all) => Number(value) < Math.max(MB, Number(all["max_allowed_packet"])),
   harm: "a replica cannot receive every event of the binary log",
 };
 
-/** No option file can set it. */
+/** `sql_select_limit` has its own remedy, because no option file can set it. */
 function selectLimit(least: number): Setting {
   return {
     wanted: "DEFAULT",
@@ -61,7 +71,7 @@ function selectLimit(least: number): Setting {
   };
 }
 
-/** For a limit that 0 switches off. */
+/** A limit that must be at least `minimum`, unless it is 0, which disables it. */
 function atLeast(least: number, wanted: string, harm: string): Setting {
   return { wanted, isBroken: isBelow(least), harm };
 }
@@ -83,7 +93,7 @@ const COMMON: Settings = {
     isBroken: (value) => value === "no-threads",
     harm: "the server serves one session at a time",
   },
-  // Even one replica needs a stream, a watch and a session for questions.
+  // Even a single replica needs three connections: its stream, its agent's watch, and a session for queries.
   max_connections: atLeast(3, "151", NO_SESSION),
   max_user_connections: atLeast(3, "0", NO_SESSION),
   init_connect: {
@@ -97,7 +107,10 @@ const COMMON: Settings = {
 
 const UNLIMITED = "18446744073709551615";
 
-/** `mariadb-backup` reads all variables and the status with the server's defaults. */
+/**
+ * Some of these limits matter because `mariadb-backup` reads all variables and the status with the server's session
+ * defaults.
+ */
 const MARIADB: Settings = {
   ...COMMON,
   log_slave_updates: LOGS_UPDATES,
@@ -169,7 +182,7 @@ const MYSQL: Settings = {
   },
 };
 
-/** It is asked for last, and only by setup. */
+/** Only setup requires this, and checks it last. */
 const CONNECT_ERRORS: Setting = {
   wanted: String(MANY_ERRORS),
   isBroken: (value, all) => all["skip_name_resolve"] !== "ON" && Number(value) < MANY_ERRORS,
@@ -186,7 +199,7 @@ export function settingsOf(engine: BinlogEngine): Named[] {
   );
 }
 
-/** By the names of options. */
+/** Returns the settings that the agent passes at each start, by option name. */
 export function givenAtStart(engine: BinlogEngine): Record<string, string> {
   const given = settingsOf(engine).filter(({ isGiven }) => isGiven);
   return Object.fromEntries(given.map(({ name, wanted }) => [name.replaceAll("_", "-"), wanted]));
@@ -197,7 +210,7 @@ export function loggingSettings(engine: BinlogEngine): Named[] {
   return settingsOf(engine).filter(({ setup }) => setup === "restart");
 }
 
-/** The column `logs_all`: whether they all are. */
+/** Returns the column `logs_all`, which says whether all of `loggingSettings` are on. */
 export function logsAllSql(engine: BinlogEngine): string {
   const variables = loggingSettings(engine).map(({ name }) => `@@global.${name}`);
   return `${variables.join(" AND ")} AS logs_all`;

@@ -1,4 +1,7 @@
-/** Whether a MariaDB or MySQL has what the agent uses. Setup and `rex agent --check` both ask here. Spec: FOUND-7 */
+/**
+ * Checks whether a MariaDB or MySQL server has the features that the agent uses. Both setup and `rex agent --check` use
+ * this. Spec: FOUND-7
+ */
 import { failing, type Verdict, well } from "../requirements.ts";
 import { isTried, lacking, untried } from "../versions.ts";
 import { codeOf, isServerRefusal, quoted, type Ask } from "./connection/connection.ts";
@@ -10,11 +13,14 @@ export type Variables = Readonly<Record<string, string>>;
 
 export interface Needs {
   engine: BinlogEngine;
-  /** What its name and number alone rule out; null if nothing. */
+  /** Returns a failure if the product and version number alone rule the server out, and otherwise null. */
   refusal: (version: string) => Verdict | null;
-  /** Why such a server does not replicate by a binary log that the agent can steer and read; null if it does. */
+  /**
+   * Returns why the server's replication is not based on a binary log that the agent can control and read, or null if
+   * it is.
+   */
   otherReplication: (variables: Variables) => string | null;
-  /** Beside those that the agent watches or gives at a start. */
+  /** The required variables, in addition to those that the agent watches or passes at a start. */
   variables: readonly string[];
   statements: (version: string) => readonly string[];
 }
@@ -37,11 +43,11 @@ const STATEMENTS = [
 ];
 const SYNTAX_ERROR = 1_064;
 
-/** `version`: as `@@version` has it. `build`: `@@version_comment`, or what `--version` prints. */
+/** `version` is the value of `@@version`. `build` is `@@version_comment`, or the output of `--version`. */
 export function judgeVersion({ engine, refusal }: Needs, version: string, build = ""): Verdict {
   const refused = refusal(version);
   if (refused) return refused;
-  // It has MySQL's numbers, and code of its own in the binary log.
+  // Percona Server has MySQL's version numbers, but its own code for the binary log.
   if (/percona/i.test(build)) return untried(engine, `Percona Server ${version}`);
   return isTried(engine, seriesOf(version)) ? well(version) : untried(engine, version);
 }
@@ -59,7 +65,10 @@ export function judgeVariables(needs: Needs, variables: Variables): Verdict {
   return missing.length === 0 ? verdict : lacking(needs.engine, version, missing);
 }
 
-/** `variables` is null if the server has not told them. An untried server is also asked for its statements. */
+/**
+ * `variables` is null if they could not be read. For an untested version, this also checks that the server knows the
+ * required statements.
+ */
 export async function judgeServer(
   needs: Needs,
   { ask, version, variables }: { ask: Ask; version: string; variables: Variables | null },
@@ -69,7 +78,10 @@ export async function judgeServer(
   return missing.length === 0 ? verdict : lacking(needs.engine, version, missing);
 }
 
-/** `PREPARE` parses a statement and does not run it. One that may not be prepared has another error. */
+/**
+ * Lists the required statements that the server does not know. `PREPARE` parses a statement without running it. A known
+ * statement that cannot be prepared fails with another error than a syntax error.
+ */
 export async function lackingStatements(needs: Needs, ask: Ask, version: string): Promise<string[]> {
   const missing: string[] = [];
   for (const statement of [...STATEMENTS, ...needs.statements(version)]) {

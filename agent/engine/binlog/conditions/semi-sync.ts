@@ -1,4 +1,4 @@
-/** What a primary says about its semi-synchronous replication. */
+/** Reads and tracks the state of semi-synchronous replication on a primary. */
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { problemReport } from "../../engine.ts";
@@ -10,10 +10,13 @@ import type { Look } from "./table.ts";
 import { until } from "../../../os/wait.ts";
 import { awakeMs } from "../../../os/standstill.ts";
 
-/** The stream of a member that connects again is counted twice for a moment. */
+/** A member that reconnects is counted twice for a moment, so a mismatch must persist over several checks. */
 const CONFIRM = { times: 3, everyMs: 700 };
 
-/** The variables are read only where the agent has had the server wait, and the status only where it does. */
+/**
+ * Reads the variables only if the agent has set up semi-synchronous replication (`isSet`), and the status only on a
+ * primary whose commits wait.
+ */
 export async function lookAtSemiSync(
   ask: Ask,
   { isSet, isReadOnly }: { isSet: boolean; isReadOnly: boolean },
@@ -23,7 +26,10 @@ export async function lookAtSemiSync(
   return { syncVariables, semiSync: isWaiting ? await readStatus(ask) : null };
 }
 
-/** The trouble of a server whose commits wait for replicas, although its agent has not asked for that. Spec: FOUND-10 */
+/**
+ * Reports a server on which semi-synchronous replication is enabled although the agent did not enable it.
+ * Spec: FOUND-10
+ */
 export async function ownSemiSyncTrouble(ask: Ask): Promise<ProblemReport | null> {
   const { enabled, wait_for_slave_count: count } = await readVariables(ask);
   if (enabled?.value !== "1") return null;
@@ -32,7 +38,10 @@ export async function ownSemiSyncTrouble(ask: Ask): Promise<ProblemReport | null
 
 const OWN_SEMI_SYNC_EVERY_MS = 5_000;
 
-/** Looks at the first probe, on which a bootstrap may rest. While nothing is found it looks seldom: MySQL's status is costly. */
+/**
+ * Checks at the first probe, because a bootstrap may rely on that probe. While nothing is found it checks rarely,
+ * because `SHOW STATUS` is expensive on MySQL.
+ */
 export class OwnSemiSync {
   #pause = new Deadline(0);
 
@@ -44,7 +53,7 @@ export class OwnSemiSync {
   }
 }
 
-/** For how long fewer replicas have offered acknowledgements than a commit needs. */
+/** Measures for how many milliseconds fewer semi-synchronous replicas have been connected than a commit needs. */
 export class TooFew {
   #sinceMs: number | null = null;
 
@@ -64,7 +73,7 @@ export class Unacknowledged {
   #count = 0;
   #excused = 0;
 
-  /** The agent terminates the session of a waiting commit, whose client is thus not told success. */
+  /** Excludes one commit from the count. The agent is terminating its session, so the client does not see a success. */
   excuse(): void {
     this.#excused += 1;
   }
@@ -76,7 +85,8 @@ export class Unacknowledged {
     }
     const now = { yes: Number(status["yes_tx"]), no: Number(status["no_tx"]) };
     const last = this.#last ?? now;
-    // If both have grown, it is not known which came last. FLUSH STATUS lets both begin again.
+    // If both counters have grown, it is unknown which commit came last, so the unacknowledged ones count. FLUSH STATUS
+    // resets both counters.
     if (now.no > last.no) {
       const excused = Math.min(this.#excused, now.no - last.no);
       this.#excused -= excused;
@@ -94,10 +104,12 @@ export class Unacknowledged {
 }
 
 /**
- * The replicas that are no members, if more streams acknowledge than members may; otherwise null. The server counts the
- * streams that acknowledge, and does not say which they are. A member has an account of its own, and a server id that
- * its agent sets at run time: a copy from a backup may have the first, and not the second.
- * Spec: SYNC-1
+ * Lists the replicas that are not members, if more replicas acknowledge commits than members can account for. Otherwise
+ * returns null.
+ *
+ * The server only counts the acknowledging replicas, and does not identify them. A member has its own account, and a
+ * server id that its agent sets at run time. A server restored from a member's backup may have the account, but not the
+ * server id. Spec: SYNC-1
  */
 export async function strangersOf(ask: Ask, replicationUser: string, { replicas }: SemiSync): Promise<string[] | null> {
   let others: Row[] = [];

@@ -13,7 +13,7 @@ import { install, waitForReplicas } from "../replication/sync.ts";
 import { updateMetadata } from "../server/metadata.ts";
 import type { Look, Often, Seldom, Survey } from "./table.ts";
 
-/** Whether a replica has applied all that it has received. */
+/** Returns whether a replica has applied its whole relay log. */
 type HasApplied = (control: Control, replica: Row) => Promise<boolean>;
 
 export function syncConditions(
@@ -34,7 +34,7 @@ function isSyncPrimary(orders: Orders): boolean {
   return orders.role === "primary" && awaitedIn(orders) > 0;
 }
 
-/** What lets a commit return without its replicas. */
+/** Lists the settings that let a commit return without waiting for `k` replicas. */
 function shortcutsIn({ syncVariables, semiSync: status }: Look, semiSync: SemiSync, k: number): string[] {
   if (!syncVariables.enabled) return ["semi-synchronous replication is not set up"];
   const changed = Object.entries(waitingFor(k, semiSync)).flatMap(([key, wanted]) => {
@@ -50,7 +50,8 @@ async function waitAgain(control: Control, semiSync: SemiSync, k: number): Promi
   updateMetadata(control.options.dataDirectory, { awaited: k });
   await install({ ...control, semiSync });
   await waitForReplicas(say, semiSync, k);
-  // After a timeout the server waits again only once a replica has caught up. Until then no commit waits, so none is released.
+  // After a timeout the server falls back to asynchronous replication until a replica has caught up. Disabling and
+  // enabling ends that at once. No commit is waiting in this state, so none is released.
   if ((await readStatus(say))["status"] !== "OFF") return;
   await setVariables(say, { enabled: "0" });
   await waitForReplicas(say, semiSync, k);
@@ -73,10 +74,10 @@ function commitsWait(semiSync: SemiSync): Often {
   };
 }
 
-/** Replicas connect to a new primary, or change their accounts, within this time. */
+/** Replicas need up to this long to connect to a new primary, or to change their accounts. */
 const TOO_FEW_MS = 5_000;
 
-/** The coordinator sees who streams, and not who acknowledges. */
+/** The agent checks this, because the coordinator sees which replicas stream, but not which of them acknowledge. */
 const ENOUGH_ACKNOWLEDGE: Often = {
   code: "commits-wait",
   guarantees: [],
@@ -91,7 +92,10 @@ const ENOUGH_ACKNOWLEDGE: Often = {
       : null,
 };
 
-/** `KILL QUERY` on a commit that waits tells its client success. A later acknowledgement covers all earlier commits. */
+/**
+ * After `KILL QUERY` on a waiting commit, its client sees a success. A later acknowledgement covers all earlier
+ * commits, so an empty transaction repairs that.
+ */
 const ALL_ACKNOWLEDGED: Often = {
   code: "unacknowledged-commits",
   guarantees: ["G2"],
@@ -104,7 +108,7 @@ const ALL_ACKNOWLEDGED: Often = {
           remedy: "Let a replica catch up. Do not use KILL QUERY on a commit that waits, nor a driver's query timeout.",
         },
   restore: async ({ wake }, { semiSync }, orders) => {
-    // Otherwise it would only be another commit that waits.
+    // With too few replicas, or behind waiting commits, the empty transaction would only be one more commit that waits.
     if (Number(semiSync?.["clients"]) >= awaitedIn(orders) && Number(semiSync?.["wait_sessions"]) === 0) await wake();
   },
   isRestoredInMaintenance: true,
@@ -130,7 +134,7 @@ function replicaNeverWaits({ words }: SemiSync): Often {
   };
 }
 
-/** The variable takes effect with a new stream. */
+/** Formats the statements that set a variable which takes effect only when the I/O thread restarts. */
 function withNewStream({ words }: SemiSync, name: string, value: number): string {
   const replica = words.replica.toUpperCase();
   return `\`STOP ${replica} IO_THREAD; SET GLOBAL ${name} = ${value}; START ${replica} IO_THREAD\``;
@@ -155,7 +159,7 @@ function onlyMembers(semiSync: SemiSync): Seldom {
   };
 }
 
-/** Whether a replica of a synchronous dataservice streams with its own account; null for any other server. */
+/** Whether a replica of a synchronous dataservice streams with its own account. Returns null for any other server. */
 function isAcknowledger({ replica, options }: Survey, orders: Orders, { longestUser }: SemiSync): boolean | null {
   if (awaitedIn(orders) === 0 || orders.upstream === null) return null;
   if (replica === undefined || replica["Slave_IO_Running"] === "No") return null;
@@ -178,7 +182,7 @@ function acknowledgesAsTold(semiSync: SemiSync, hasApplied: HasApplied): Seldom 
     },
     restore: ({ run, follow }, _, orders) =>
       run(async (control) => {
-        // A new stream waits until all is applied, and no failover may wait for that.
+        // Restarting the stream waits until the relay log is applied, and a failover must not queue behind that wait.
         const replica = await replicaStatus((sql) => ask(control, sql));
         if (replica?.["Slave_SQL_Running"] !== "Yes" || !(await hasApplied(control, replica)))
           throw new Error("it has yet to apply its relay log");

@@ -1,4 +1,7 @@
-/** What the conditions of MariaDB and MySQL are judged from, and what restores them. */
+/**
+ * The inputs from which the conditions of MariaDB and MySQL are evaluated, the actions that restore them, and the
+ * conditions that both engines share.
+ */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Condition, ConditionTable } from "../../conditions.ts";
 import { hasValue, type Row } from "../connection/connection.ts";
@@ -8,32 +11,32 @@ import { type BinlogEngine, settingsOf } from "../settings.ts";
 import { filtersIn } from "../replication/filters.ts";
 import type { Status, Variables } from "../replication/semi-sync.ts";
 
-/** What each probe reads. */
+/** The state that every probe reads. */
 export interface Look {
   /** The columns of `Dialect.columns`. */
   settings: Row;
   /** Empty unless the dataservice is synchronous. */
   syncVariables: Variables;
-  /** Null unless commits are set to wait. */
+  /** The semi-synchronous status variables; null unless commits are set to wait. */
   semiSync: Status | null;
-  /** For how long fewer replicas have acknowledged than a commit needs. */
+  /** For how long fewer semi-synchronous replicas have been connected than a commit needs. */
   tooFewMs: number;
   /** How many commits have ended without an acknowledgement, and are not known to be on a replica yet. */
   unacknowledged: number;
 }
 
-/** What is read every few seconds. */
+/** The state that is read only every few seconds. */
 export interface Survey {
-  /** The global variables of `Table.variables`. */
+  /** The values of the global variables that `ConditionSet.variables` names. */
   settings: Row;
   syncVariables: Variables;
-  /** The state of its replication; undefined if it has no upstream. */
+  /** The row of `SHOW REPLICA STATUS`; undefined if the server has no upstream. */
   replica: Row | undefined;
   /** `binlog_do_db` and `binlog_ignore_db`. */
   logFilters: Row;
-  /** The directories of logs that are in memory, while the data does not. */
+  /** The log directories that are on tmpfs or ramfs. Empty if the data directory is in memory too. */
   volatile: string[];
-  /** The replicas that may be acknowledging commits without being members; null if nobody does. */
+  /** The replicas that are not members and may be acknowledging commits; null if only members acknowledge. */
   strangers: string[] | null;
   options: BinlogOptions;
 }
@@ -41,9 +44,9 @@ export interface Survey {
 export interface Means {
   /** Runs `work` as a task of the engine. Rejects if it fails. */
   run: (work: (control: Control) => Promise<void>) => Promise<void>;
-  /** Has a replica stream again, with the account that its upstream has for it. */
+  /** Restarts a replica's stream, with the account that the upstream provides for it. */
   follow: (control: Control, upstream: Endpoint) => Promise<void>;
-  /** Writes a transaction that changes nothing, beside the tasks. */
+  /** Commits a transaction that changes nothing. It does not wait in the engine's task queue. */
   wake: () => Promise<void>;
 }
 
@@ -51,11 +54,14 @@ export type Often = Condition<Look, Means>;
 export type Seldom = Condition<Survey, Means>;
 
 export interface Table extends ConditionTable<Look, Survey, Means> {
-  /** The global variables that the rows of `seldom` need. */
+  /** The global variables that the `periodic` conditions need. */
   variables: readonly string[];
 }
 
-/** The rows of `settings.ts` that are conditions, and the variables that they and the synchronous ones need. */
+/**
+ * Turns the settings of `settings.ts` that protect a guarantee into conditions. Also returns the variables that these
+ * and the synchronous conditions need.
+ */
 export function watchedSettings(engine: BinlogEngine): { rows: Seldom[]; variables: string[] } {
   const watched = settingsOf(engine).filter(({ guarantees }) => guarantees);
   const rows = watched.map(({ name, wanted, harm, guarantees = [], remedy }): Seldom => ({
@@ -87,7 +93,7 @@ export const LOG_ON_DISK: Seldom = {
         },
 };
 
-/** Positions do not show what is left out: members that differ count as equal. */
+/** Positions do not show what a filter has left out, so members with different data would count as equal. */
 export const NO_FILTERS: Seldom = {
   code: "replication-filters",
   line: "replication filters",
@@ -99,7 +105,7 @@ export const NO_FILTERS: Seldom = {
     return {
       found: `a failover loses what its filters leave out (${[...new Set(all)].join(", ")})`,
       remedy: "Remove them from the server and from its option files, and provision the members that lack data.",
-      // Some filters are meant, and none prevents a failover.
+      // This only warns, because some filters are intentional, and none prevents a failover.
       isWarning: true,
     };
   },

@@ -1,4 +1,4 @@
-/** Compares a MariaDB or MySQL server with its table of conditions: all the time, and for `rex agent --check`. */
+/** Evaluates the conditions of a MariaDB or MySQL server, both continuously and for `rex agent --check`. */
 import { statfsSync } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { checksOf, Conditions, type Orders, UNFOUNDED } from "../../conditions.ts";
@@ -19,11 +19,14 @@ interface Watching {
   probe: Probe;
   means: Means;
   isAtRest: () => boolean;
-  /** Lends a connection of its own. */
+  /** Runs `use` on a separate, short-lived connection. */
   apart: <T>(use: (ask: Ask) => Promise<T>) => Promise<T>;
 }
 
-/** Surveys use the probe's connection: a further session would be one more for each stop to wait for. */
+/**
+ * The periodic queries use the probe's connection, because every stop of the server would have to wait for an
+ * additional session.
+ */
 export function watchConditions(watching: Watching): Conditions<Look, Survey, Means> {
   const { dialect, options, probe, means, isAtRest, apart } = watching;
   let known: { life: number; fixed: Fixed } | null = null;
@@ -45,7 +48,7 @@ async function readChanging(
   return { settings, syncVariables, strangers, options };
 }
 
-/** The rows as lines of `rex agent --check`. Rejects with the server's error. */
+/** Evaluates all conditions once, as lines of `rex agent --check`. Rejects with the server's error. */
 export async function checkConditions(ask: Ask, dialect: Dialect, options: BinlogOptions): Promise<EngineCheck[]> {
   const [settings = {}] = await ask(`SELECT @@global.read_only AS read_only, ${dialect.columns}`);
   const isReadOnly = isEnabled(settings["read_only"]);
@@ -61,7 +64,7 @@ export async function checkConditions(ask: Ask, dialect: Dialect, options: Binlo
   return [...checksOf(everyProbe, look, orders), ...checksOf(periodic, survey, orders)];
 }
 
-/** What the agent has noted beside the data of its orders. */
+/** Reconstructs the agent's orders from the metadata file in the data directory. */
 function keptOrders(dataDirectory: string, isReadOnly: boolean): Orders {
   const { upstream, awaited } = readMetadata(dataDirectory);
   if (upstream === null && awaited === 0) return UNFOUNDED;
@@ -73,10 +76,10 @@ function keptOrders(dataDirectory: string, isReadOnly: boolean): Orders {
   };
 }
 
-/** tmpfs and ramfs, as `statfs` names them. */
+/** The file system types of tmpfs and ramfs, as `statfs` reports them. */
 const IN_MEMORY = new Set([0x0102_1994, 0x8584_58f6]);
 
-/** What only a restart of the server changes. */
+/** The state that changes only when the server restarts. */
 export type Fixed = Pick<Survey, "logFilters" | "volatile">;
 
 export async function readSettings(ask: Ask, { conditions }: Dialect): Promise<Survey["settings"]> {
@@ -86,7 +89,7 @@ export async function readSettings(ask: Ask, { conditions }: Dialect): Promise<S
   return settings;
 }
 
-/** May wait for a write to the binary log, so it is not for the probe's connection. */
+/** This may wait for a write to the binary log, so it must not run on the probe's connection. */
 export async function readFixed(ask: Ask, dialect: Dialect, { dataDirectory }: BinlogOptions): Promise<Fixed> {
   const [row = {}] = await ask(
     "SELECT @@version AS version, @@global.log_bin_basename AS log, @@global.relay_log_basename AS relay",

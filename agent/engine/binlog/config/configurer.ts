@@ -1,4 +1,7 @@
-/** `rex config` on a MariaDB or MySQL server. Neither reloads its files, so the agent sets what a start would read. */
+/**
+ * Implements `rex config` for MariaDB and MySQL. Neither reloads its option files, so the agent uses SET GLOBAL to
+ * apply the values that a restart would read.
+ */
 import type { ConfigContent, Overridden } from "#shared/domain/server-config.ts";
 import { changedNames, type ConfigTask, type Configurer, type Effect } from "../../config/configurer.ts";
 import { assertNotCancelled, Refusal } from "../../refusal.ts";
@@ -30,13 +33,16 @@ import {
   withScratch,
 } from "./values.ts";
 
-/** A server reads these only when its replication threads start, or refuses them while they run. */
+/**
+ * The server reads these variables only when its replication threads start, or refuses to change them while the threads
+ * run.
+ */
 const WITH_REPLICATION = /^(?:slave|replica)_(?:domain_)?parallel_(?:threads|workers|mode|type)$/;
-/** Setting the first resets the second. */
+/** Setting the character set resets the collation. */
 const [CHARACTER_SET, COLLATION] = ["character_set_server", "collation_server"];
 
 export interface Means {
-  /** Opens a session that no switch terminates. */
+  /** Runs `use` in a separate session, which a switch does not terminate. */
   apart: <T>(use: (connection: ServerConnection) => Promise<T>) => Promise<T>;
   own: ConnectionTarget;
   replicator: ConnectionTarget;
@@ -65,7 +71,10 @@ export class BinlogConfigurer implements Configurer {
     return this.#overridden({ content }, after).map(({ name }) => name);
   }
 
-  /** MariaDB takes the beginning of a name for the name, and so `init_fil` would pass for a harmless setting. */
+  /**
+   * Refuses duplicate and abbreviated names. MariaDB accepts a prefix of an option's name, so `init_fil` would
+   * otherwise pass as a harmless setting.
+   */
   async judge(task: ConfigTask): Promise<void> {
     const options = optionsOf(task.content).map(([name]) => name);
     const twice = options.find((name, index) => options.indexOf(name) !== index);
@@ -88,7 +97,7 @@ export class BinlogConfigurer implements Configurer {
       assertVariables(task, variables);
       const { before, after } = hostsOptions(server, task, variables.get("version") ?? "");
       const persisted = this.#persisted();
-      // The document comes last, so that a value is tried also where something overrides it today.
+      // The new settings come last, so that a value is tested even if another line overrides it today.
       const lines = [...before, ...after, ...persisted, ...optionsOf(task.content)];
       const { wanted, known } = await wantedValues(server, scratch, task, lines);
       await this.#means.apart((connection) => assertFitsServer(task, wanted, connection));
@@ -121,7 +130,7 @@ export class BinlogConfigurer implements Configurer {
     const variables = await apart(variablesAt);
     const version = variables.get("version") ?? "";
     assertVariables(task, variables);
-    // It must know what the files said at the server's start.
+    // `pending` must record the options from the server's start before the files change.
     await apart((connection) => pending.look((sql) => connection.ask(sql, ANSWER_MS), version));
     const { before, after } = hostsOptions(this.#server, task, version);
     const lines = [...before, ...optionsOf(task.content), ...after, ...this.#persisted()];
@@ -146,7 +155,8 @@ export class BinlogConfigurer implements Configurer {
     for (const [name, value] of wanted) {
       const actual = now.get(variableIn(now, name) ?? name) ?? "";
       if (value !== null && isSameValue(value, actual)) continue;
-      // The server rounds some sizes up by much, and has its own spelling of some words.
+      // Only a smaller value counts as not applied, because the server rounds some sizes up a lot, and spells some
+      // values differently.
       const isLess = value !== null && numberOf(actual) < numberOf(value) && !isRounded(value, actual);
       if (changed.includes(optionOf(name)) && (left.has(name) || isLess)) awaitsRestart.push(name);
       else if (isLess && name in task.content.settings && !overridden.some((each) => each.name === name))
@@ -163,7 +173,10 @@ export class BinlogConfigurer implements Configurer {
     ]);
   }
 
-  /** `after`: the options that are read after ours. */
+  /**
+   * Finds the settings that SET PERSIST or a later line overrides. `after` holds the options that the server reads
+   * after those of `rex config`.
+   */
   #overridden({ content }: Pick<ConfigTask, "content">, after: readonly Option[]): Overridden[] {
     const persisted = new Map(this.#persisted());
     return Object.entries(content.settings).flatMap(([name, value]) => {
@@ -178,7 +191,10 @@ export class BinlogConfigurer implements Configurer {
   }
 }
 
-/** The file has the names of options, and a document may have those of variables. */
+/**
+ * Renames the settings to the spelling in `like`. The file uses the names of options, while a document may use the
+ * names of variables.
+ */
 function namedAs(like: readonly string[], { settings, hba }: ConfigContent): ConfigContent {
   const nameOf = (option: string) => like.find((name) => optionOf(name) === option) ?? option;
   return {
@@ -187,12 +203,12 @@ function namedAs(like: readonly string[], { settings, hba }: ConfigContent): Con
   };
 }
 
-/** With these it would write to the real server's files or keyring. */
+/** Excludes the options with which the scratch server would write to the real server's files or keyring. */
 function isForScratch([name, value]: Option): boolean {
   return !/encrypt|keyring|_file$|^log_error$/.test(name) && !value.startsWith("/");
 }
 
-/** Nothing else could be read back. */
+/** Only global variables are accepted, because the value of any other option could not be read back. */
 function assertVariables(task: ConfigTask, variables: Values): void {
   const unknown = changedNames(task).find((name) => name in task.content.settings && !variableIn(variables, name));
   if (unknown !== undefined) throw new Refusal("invalid-setting", `the server has no global variable ${unknown}`);
@@ -203,24 +219,28 @@ function needsRestart(name: string, value: string | null, variables: Values): bo
   return Number(value) > Number(variables.get("innodb_buffer_pool_size_max") ?? Number.POSITIVE_INFINITY);
 }
 
-/** Returns the names that the running server does not take. Throws the Refusal `invalid-setting`. */
+/**
+ * Sets the global variables, and returns the names that the running server does not accept. Throws the Refusal
+ * `invalid-setting`.
+ */
 async function setAll(
   connection: ServerConnection,
   task: ConfigTask,
   wanted: ReadonlyMap<string, string | null>,
 ): Promise<Set<string>> {
   const left = new Set<string>();
-  // One variable may limit another, so what fails or is cut down is set once more.
+  // One variable may limit another, so a second pass repeats whatever failed or was capped.
   for (const isLast of [false, true]) {
     for (const [name, value] of wanted) {
       assertNotCancelled(task);
       const variables = await variablesAt(connection);
       const variable = variableIn(variables, name) ?? name;
-      // Without a collation the character set is set in any case, which brings its default one.
+      // If no collation is configured, the character set is set even when it is unchanged, because that restores its
+      // default collation.
       const isForced = name === CHARACTER_SET && wanted.get(COLLATION) === null;
       if (value === null ? name === COLLATION : !isForced && isSameValue(value, variables.get(variable) ?? ""))
         continue;
-      // A collation brings its character set.
+      // Setting the collation also sets its character set.
       if (value === null && name === CHARACTER_SET && !isForced) continue;
       if (needsRestart(name, value, variables)) left.add(name);
       if (left.has(name)) continue;
@@ -240,7 +260,7 @@ async function setAll(
   return left;
 }
 
-/** `actual` shows the variable's type. */
+/** Formats `value` for SET GLOBAL. The variable's current value, `actual`, indicates its type. */
 function literalOf(value: string | null, actual = ""): string {
   if (value === null) return "DEFAULT";
   if (/^(?:true|false)$/i.test(value)) return /^t/i.test(value) ? "ON" : "OFF";

@@ -1,4 +1,7 @@
-/** The option file of `rex config`. Where the server reads no directory of them, it is a block at the end of its own. */
+/**
+ * Reads and writes the option file of `rex config`. If the server has no `!includedir`, the options are a block at the
+ * end of its main option file.
+ */
 import { canHoldSecret } from "#shared/domain/host-settings.ts";
 import type { ConfigContent } from "#shared/domain/server-config.ts";
 import { BLOCK_TITLE, FILE_HEAD } from "../../config/configurer.ts";
@@ -6,7 +9,7 @@ import { optionIn } from "../connection/option-file.ts";
 import { OwnOptions } from "./own-options.ts";
 import type { Change } from "../../../os/file-changes.ts";
 
-/** The files of a directory are read in the order of their names. */
+/** The name starts with `zzz`, because the server reads the files of a directory in alphabetical order. */
 export const MANAGED_OPTIONS = { file: "zzz-interrex-config.cnf", title: BLOCK_TITLE };
 const PLAIN_FILE = "zzz-settings.cnf";
 
@@ -22,7 +25,7 @@ export function optionOf(name: string): string {
   return OPTIONS.get(name) ?? name;
 }
 
-/** The name by which `variables` has a setting, if it has. */
+/** Returns the name under which `variables` contains the setting, or undefined if it does not. */
 export function variableIn(variables: ReadonlyMap<string, string>, name: string): string | undefined {
   const names = [
     name,
@@ -44,21 +47,21 @@ export function managedFile(configFile: string | null, host = { root: "" }): Own
   return new OwnOptions(host, configFile, MANAGED_OPTIONS);
 }
 
-/** By the names of options. */
+/** Reads the settings of `rex config`, keyed by option name. */
 export function readManaged(configFile: string | null): ConfigContent {
   const options = managedFile(configFile).settings.map(optionIn);
   return { settings: Object.fromEntries(options.map(([name, value]) => [name, value ?? "1"])), hba: [] };
 }
 
 /**
- * Only the server's `group` can read a file that may hold a password. Any other stays readable: MySQL's clients complain of a file
- * that they cannot read.
+ * A file that may hold a password is readable only by the server's `group`. Any other file stays readable by all,
+ * because MySQL's clients complain about an option file that they cannot read.
  */
 export function managedChanges(configFile: string | null, content: ConfigContent, group: number): Change[] {
   const file = managedFile(configFile);
   const lines = optionsOf(content).map(lineOf);
   if (lines.length === 0) return file.delete();
-  // MariaDB has the same list.
+  // The list for MySQL applies to MariaDB as well.
   const hasSecret = Object.keys(content.settings).some((name) => canHoldSecret("mysql", name));
   return file.put(
     [FILE_HEAD, "[mysqld]", ...lines],
@@ -67,7 +70,10 @@ export function managedChanges(configFile: string | null, content: ConfigContent
   );
 }
 
-/** For the removal of Interrex: the same options in the same order, as the operator's own. */
+/**
+ * When Interrex is removed, this keeps the same options in the same order, as ordinary options that the operator
+ * maintains.
+ */
 export function leaveManagedAsPlain(host: { root: string }, configFile: string | null): Change[] {
   return managedFile(configFile, host).dissolve(PLAIN_FILE);
 }

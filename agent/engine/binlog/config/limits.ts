@@ -1,4 +1,6 @@
-/** Values with which a scratch server works, and this one would not: it has sessions, accounts and replicas. */
+/**
+ * Refuses values that work on a scratch server but would harm the real one, which has sessions, accounts and replicas.
+ */
 import { changedNames, type ConfigTask } from "../../config/configurer.ts";
 import { assertFitsMemory } from "../../config/scratch.ts";
 import { Refusal } from "../../refusal.ts";
@@ -7,26 +9,26 @@ import { optionOf } from "./files.ts";
 import { ANSWER_MS, isRounded, isSameValue, numberOf } from "./values.ts";
 
 const MEMORY = /_buffer(?:_pool)?_size$|^(?:query_cache|tmp_table|max_heap_table|binlog_cache)_size$/;
-/** The least, in the variable's own unit, unless it is 0. */
+/** The minimum of each variable, in its own unit. The value 0 is always allowed. */
 const LEAST = new Map(
   Object.entries({
     max_execution_time: 1_000,
     wait_timeout: 5,
     interactive_timeout: 5,
     max_allowed_packet: 2 ** 20,
-    // A larger transaction would stop every replica.
+    // A transaction that exceeds these would stop every replica.
     max_binlog_cache_size: 2 ** 26,
     max_binlog_stmt_cache_size: 2 ** 26,
-    // A replica that was away must find its place.
+    // A replica that was disconnected must still find its position in the binary log.
     binlog_expire_logs_seconds: 600,
     max_connect_errors: 100,
   }),
 );
-/** For the agent's sessions, and for some to spare. */
+/** Room for the agent's sessions, and a few more. */
 const SPARE_CONNECTIONS = 10;
 const CLIENTS = "FROM information_schema.processlist WHERE user NOT IN ('system user', 'event_scheduler')";
 
-/** Says what harm the value does, or false. */
+/** Returns the harm that the value would do, or false if it is harmless. */
 type Judge = (value: string, askOne: (sql: string) => Promise<Row>) => Promise<string | false>;
 
 const isWithoutTransactions: Judge = async (value) =>

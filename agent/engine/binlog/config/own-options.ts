@@ -1,23 +1,23 @@
 /**
- * The options that setup gives a server: a file in the last directory of option files that it reads. Where it reads none, as with
- * Oracle's rpm packages, they are a block at the end of its option file.
+ * The options that Interrex writes for a server. They go into a file in the last `!includedir` directory. If there is
+ * none, as with Oracle's rpm packages, they are a block at the end of the main option file.
  */
 import { existsSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { blockIn, deleteBlock, dissolveBlock, putBlock } from "../../../os/file-blocks.ts";
 import { deleteFile, readIfExistsForSetup, writeFile, type Change, on } from "../../../os/file-changes.ts";
 
-/** The one that is read last comes first. */
+/** In order of precedence: the file that the server reads last comes first. */
 const OPTION_FILES = ["/etc/mysql/my.cnf", "/etc/my.cnf"] as const;
 
 export class OwnOptions {
-  /** The file that has them, or will. */
+  /** The file that contains the options, or will contain them. */
   readonly path: string;
   readonly #isBlock: boolean;
   readonly #main: string;
   readonly #title: string;
 
-  /** `configFile`: the option file that the server reads alone, if there is one. */
+  /** `configFile` is the server's `--defaults-file`, or null if it reads the default files. */
   constructor(host: { root: string }, configFile: string | null, { file, title }: { file: string; title: string }) {
     const files = configFile === null ? OPTION_FILES.filter((each) => existsSync(on(host, each))) : [configFile];
     const [directory] = files.flatMap((each) => lastDirectoryOf(host, each) ?? []);
@@ -27,13 +27,16 @@ export class OwnOptions {
     this.path = directory === undefined ? this.#main : on(host, join(directory, file));
   }
 
-  /** The settings that are there now. */
+  /** The `name = value` lines that are currently written. */
   get settings(): string[] {
     const text = readIfExistsForSetup(this.path) ?? "";
     return (this.#isBlock ? blockIn(text, this.#title) : text.split("\n")).filter((line) => line.includes(" = "));
   }
 
-  /** `group`: the server's, for options that no other account may read. A block has the mode of its file. */
+  /**
+   * Pass the server's `group` for options that no other account may read. A block keeps the mode of the file that
+   * contains it.
+   */
   put(lines: readonly string[], { what, details }: Pick<Change, "what" | "details">, group?: number): Change[] {
     const { path } = this;
     const access = group === undefined ? { mode: 0o644 } : readableBy(group);
@@ -43,7 +46,10 @@ export class OwnOptions {
     );
   }
 
-  /** Leaves the options in force as the operator's own: in the file `name` of the same directory, or where they are. */
+  /**
+   * Hands the options over to the operator, and keeps them in force. A file becomes the file `name` in the same
+   * directory, and a block stays in place without its markers.
+   */
   dissolve(name: string): Change[] {
     const text = this.#isBlock ? null : readIfExistsForSetup(this.path);
     const lines = blockIn(readIfExistsForSetup(this.#main) ?? "", this.#title).filter((line) => /^[^#]/.test(line));
@@ -60,13 +66,18 @@ export class OwnOptions {
     ];
   }
 
-  /** The option file may have got a directory since. */
+  /**
+   * Always deletes the block too, because the option file may have gained an `!includedir` since the block was written.
+   */
   delete(): Change[] {
     return [...deleteBlock(this.#main, this.#title), ...(this.#isBlock ? [] : deleteFile(this.path))];
   }
 }
 
-/** The server's account must not own the file: root reads it too. An agent without root has that account already. */
+/**
+ * The server's account must not own the file, because root reads it too. An agent that is not root already runs as that
+ * account.
+ */
 function readableBy(gid: number): { mode: number; owner?: { uid: number; gid: number } } {
   return process.getuid?.() === 0 ? { mode: 0o640, owner: { uid: 0, gid } } : { mode: 0o600 };
 }

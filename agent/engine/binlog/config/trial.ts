@@ -1,6 +1,6 @@
 /**
- * Tries a document on a scratch server that has the host's own options too. Sizes and paths are left to the first replica.
- * Spec: APPLY-3
+ * Tests new settings on a scratch server that also has the host's own options. Sizes and paths are not tested here, but
+ * on the first replica that gets the change. Spec: APPLY-3
  */
 import { randomBytes } from "node:crypto";
 import { existsSync } from "node:fs";
@@ -25,7 +25,10 @@ import { ANSWER_MS, optionFile, programOf, type Server, type Values, variablesAt
 /** ER_INCORRECT_GLOBAL_LOCAL_VAR */
 export const READ_ONLY_VARIABLE = 1_238;
 
-/** The server still checks the values that its option file has for these. */
+/**
+ * Overrides that keep the scratch server small. The server still validates the values that its option file has for
+ * them.
+ */
 export const SMALL = {
   innodb_buffer_pool_size: "32M",
   innodb_buffer_pool_size_max: "32M",
@@ -44,14 +47,14 @@ export const SMALL = {
   default_time_zone: "SYSTEM",
 };
 
-/** They take seconds to make, and a socket needs none. */
+/** Generating these keys takes seconds, and connections over a Unix socket do not need them. */
 const NO_KEYS = [
   "auto_generate_certs",
   "sha256_password_auto_generate_rsa_keys",
   "caching_sha2_password_auto_generate_rsa_keys",
 ];
 
-/** What an application does, with the defaults that it would get. */
+/** A typical workload of an application, run with the session defaults that the new settings give. */
 const SESSION_SQL = [
   "CREATE TABLE tried (id INT PRIMARY KEY, at DATETIME, note VARCHAR(100))",
   `INSERT INTO tried VALUES ${Array.from({ length: 200 }, (_, id) => `(${id}, NOW(), REPEAT('x', 100))`).join()}`,
@@ -67,10 +70,10 @@ export interface Tried {
 }
 
 interface Candidate {
-  /** Where the server finds its parts. */
+  /** The options that say where the server finds its plugins, messages and character sets. */
   parts: Option[];
   options: Option[];
-  /** The options that its program knows. */
+  /** The options that the server's executable knows. */
   known: Values;
   /** The logins of the real server. */
   own: ConnectionTarget;
@@ -150,7 +153,10 @@ function failure(code: TaskCode, what: string): (error: Error) => never {
   };
 }
 
-/** By the requirements of `rex agent --check`, but for what the real server fails already. */
+/**
+ * Runs the variable checks of `rex agent --check` on the scratch server. Checks that the real server already fails are
+ * ignored.
+ */
 async function assertWithinLimits(scratch: ConnectionTarget, { own, replicator }: Candidate): Promise<void> {
   const known = new Set([
     "skip_networking",
@@ -161,7 +167,7 @@ async function assertWithinLimits(scratch: ConnectionTarget, { own, replicator }
 }
 
 async function workAsApplication(administrator: ServerConnection, socketPath: string): Promise<void> {
-  // With what any password policy asks for.
+  // The prefix has every character class that a password policy may require.
   const password = `aA1-${randomBytes(24).toString("hex")}`;
   const account = [
     "CREATE DATABASE tried",

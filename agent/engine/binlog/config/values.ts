@@ -1,4 +1,7 @@
-/** The values of a MariaDB or MySQL server: those in force, and those that a start would give it. */
+/**
+ * Reads the values of a MariaDB or MySQL server's settings: the current ones, and those that it would have after a
+ * restart.
+ */
 import { join } from "node:path";
 import { isCommonSetting } from "#shared/domain/host-settings.ts";
 import { commandAs } from "../../../os/account.ts";
@@ -40,7 +43,7 @@ export function programOf({ options, dialect }: Server): string {
   return join(options.binDirectory, dialect.program.name);
 }
 
-/** The lines of the host's option files before those of `rex config`, and after them. */
+/** Splits the host's options into those that the server reads before the options of `rex config`, and those after. */
 export function hostsOptions(
   { options, dialect }: Server,
   { held }: Pick<ConfigTask, "held">,
@@ -55,12 +58,15 @@ export function hostsOptions(
   return { before: all.slice(0, at), after: all.slice(at + own.length) };
 }
 
-/** A scratch server has no keys, time zones, tables or installed engines, and the agent's arguments say how it logs. */
+/**
+ * A scratch server has no encryption keys, time zone tables, user tables or installed engines, and the agent's
+ * arguments control its logging.
+ */
 const NOT_FOR_SCRATCH =
   /encrypt|time_zone$|storage_engine$|^(?:skip|disable)_(?!name_resolve)|^(?:log_bin|user|innodb_ft_\w+_table)$/;
 const PLACES = /^(?:basedir|plugin-dir|plugin-maturity|plugin-load-add|lc-messages-dir|character-sets-dir)$/;
 
-/** Where the server finds its parts, and the plugins that keep to themselves. */
+/** Selects the options that locate the server's installation, and the plugins that touch nothing outside the server. */
 export function partsOf({ options }: Server, lines: readonly Option[]): Option[] {
   const dashed = lines.map(([name, value]): Option => [name.replaceAll("_", "-"), value]);
   return neededOf([], dashed, options.dataDirectory).filter(
@@ -68,7 +74,9 @@ export function partsOf({ options }: Server, lines: readonly Option[]): Option[]
   );
 }
 
-/** Those of the host's options that name nothing of the host's own server, and those that `names` has. */
+/**
+ * Selects the options that refer to nothing of the real server, such as its files, and also those listed in `names`.
+ */
 export function harmlessOf(
   { dialect: { engine } }: Server,
   lines: readonly Option[],
@@ -82,8 +90,8 @@ export function harmlessOf(
 }
 
 /**
- * An option that is not `known` may be of a plugin that is installed in the real data, and the server is told to ignore it. MariaDB
- * would then ignore a wrong value too.
+ * Formats an option file. An option that is not `known` may belong to a plugin that is installed only on the real
+ * server, so it gets the prefix `loose_`. Known options do not, because MariaDB would then ignore an invalid value too.
  */
 export function optionFile(lines: readonly Option[], known: Values): string {
   const texts = lines.map(([name, value]) => lineOf([known.has(name) ? name : `loose_${name}`, value]));
@@ -91,8 +99,8 @@ export function optionFile(lines: readonly Option[], known: Values): string {
 }
 
 /**
- * Has the server's program read options, and print the value of each that it knows: in bytes, within its limits, and after every
- * alias. Throws the Refusal `invalid-setting`.
+ * Runs the server's executable with `--verbose --help` on these options. It prints the value of each option that it
+ * knows, in bytes, capped to its limits, and with aliases resolved. Throws the Refusal `invalid-setting`.
  */
 export async function startValues(
   server: Server,
@@ -117,10 +125,12 @@ export async function startValues(
   return new Map(rows);
 }
 
-/** The program prints these before it has worked them out. */
+/** `--help` prints these options before the server has computed their final values. */
 const UNRELIABLE = /^(?:character_set_server|collation_server|innodb_io_capacity_max)$/;
 
-/** What each of the task's settings is to be, as its options say; null for the server's default. */
+/**
+ * Computes the value that each of the task's settings would have after a restart. Null stands for the server's default.
+ */
 export async function wantedValues(
   server: Server,
   scratch: Scratch,
@@ -134,10 +144,11 @@ export async function wantedValues(
   const writtenOf = (name: string) => lines.findLast(([each]) => each === name)?.[1] ?? null;
   const valueOf = (name: string): string | null => {
     const [written, printed] = [writtenOf(name), known.get(name)];
-    // For these MariaDB's DEFAULT is the value with which it has started.
+    // For these two, MariaDB's DEFAULT is the value with which the server was started, so an explicit value is needed.
     if (name === "default_time_zone") return written ?? "SYSTEM";
     if (name === "character_set_server" && (written ?? writtenOf("collation_server")) === null) return printed ?? null;
-    // A path would be one in the scratch directory.
+    // The written value is used where the printed one is wrong. A printed path, for example, would point into the
+    // scratch directory.
     if (printed === undefined || UNRELIABLE.test(name) || whyRisky(server.dialect.engine, name, printed) !== null)
       return written;
     return printed === "(No default value)" ? written : printed;
@@ -145,18 +156,18 @@ export async function wantedValues(
   return { wanted: new Map(task.names.map((name) => [name, valueOf(optionOf(name))])), known };
 }
 
-/** A list may be in any order. */
+/** Compares two values regardless of their spelling, their unit, and the order of a list. */
 export function isSameValue(a: string, b: string): boolean {
   const [one, other] = [a, b].map((value) => plain(value).replace(/^utf8(?=_|$)/, "utf8mb3"));
   return one === other;
 }
 
-/** NaN for what is no number. */
+/** Parses a number with an optional unit such as `M`. Returns NaN for anything else. */
 export function numberOf(value: string): number {
   return /^-?\d/.test(value) ? Number(plain(value)) : Number.NaN;
 }
 
-/** Whether `actual` is what rounding to a block can make of `wanted`. */
+/** Whether `actual` can be the result of rounding `wanted` to a block size. */
 export function isRounded(wanted: string, actual: string): boolean {
   return numberOf(wanted) > 1_024 && Math.abs(numberOf(actual) / numberOf(wanted) - 1) < 0.25;
 }

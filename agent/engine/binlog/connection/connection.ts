@@ -1,4 +1,4 @@
-/** One connection to a MariaDB server, opened when it is first used, and again after it was lost. */
+/** A connection to a MariaDB or MySQL server. It opens on first use, and reopens on the next use after it was lost. */
 import { once } from "node:events";
 import type { Duplex } from "node:stream";
 import type { PeerCertificate, TLSSocket } from "node:tls";
@@ -12,15 +12,15 @@ export interface ConnectionTarget {
   /** A Unix socket, or the host and port of another server. */
   at: { socketPath: string } | { host: string; port: number };
   user: string;
-  /** Asked for at each login. */
+  /** Called at each login, so that a changed password takes effect without a restart. */
   password: () => string;
-  /** Tried when the server refuses that one. */
+  /** Tried if the server rejects `password`. */
   otherPassword?: () => string;
-  /** What its operator wants of TLS, asked for at each login too; null for a connection without it. */
+  /** Called at each login. Returns the operator's TLS options, or null for a connection without TLS. */
   tls?: () => TlsOptions | null;
   /**
-   * Whether the server may send the key that encrypts the password where there is no TLS. MySQL needs that, and replicas
-   * log in to it like that as well. A false server could read the password.
+   * Whether the client may fetch the server's RSA public key to encrypt the password when there is no TLS. MySQL needs
+   * that, and its replicas log in the same way. An impostor server could read the password.
    */
   takesKey?: boolean;
 }
@@ -36,7 +36,7 @@ const COM_BINLOG_DUMP = 0x12;
 const ERR_PACKET = 0xff;
 const DUMP_NON_BLOCK = 1;
 
-/** A statement counts as hanging if its caller names no shorter time. */
+/** The default timeout of a statement. */
 const TIMEOUT_MS = 30_000;
 
 export class ServerConnection {
@@ -47,10 +47,13 @@ export class ServerConnection {
   #id: number | null = null;
   #password = "";
   #logins = 0;
-  /** Ends each statement that waits for its answer. The driver may never end one whose connection it has destroyed. */
+  /**
+   * The reject functions of the statements in flight. The client library may never settle a statement whose connection
+   * was destroyed.
+   */
   readonly #waiting = new Set<(error: Error) => void>();
 
-  /** `onLost` is called when the server ends a connection that was open. */
+  /** `onLost` is called when the server closes an open connection. */
   constructor(target: ConnectionTarget, onLost: () => void = () => {}) {
     this.#target = target;
     this.#onLost = onLost;
@@ -60,17 +63,17 @@ export class ServerConnection {
     return this.#connection !== null;
   }
 
-  /** The server's number for this session; null while there is none. */
+  /** The session's `CONNECTION_ID()`; null while there is no session. */
   get id(): number | null {
     return this.#id;
   }
 
-  /** How many sessions it has opened. */
+  /** How many times this connection has logged in. */
   get logins(): number {
     return this.#logins;
   }
 
-  /** The password that the server has accepted last. */
+  /** The password that the server accepted most recently. */
   get password(): string {
     return this.#password;
   }
@@ -80,13 +83,16 @@ export class ServerConnection {
     await this.#open();
   }
 
-  /** Rejects with the server's error, or when no answer comes in time: the connection is then given up. */
+  /**
+   * Rejects with the server's error, or on a timeout. After any error that is not the server's, the connection is
+   * closed.
+   */
   async ask(sql: string, ms = TIMEOUT_MS): Promise<Row[]> {
     const opening = this.#open();
     let giveUp!: (error: Error) => void;
     const answer = new Promise<Row[]>((resolve, reject) => {
       giveUp = reject;
-      // A statement that was given up while the connection was being opened is not sent.
+      // A statement that was abandoned while the connection was still opening must not be sent.
       const send = (connection: Connection) =>
         this.#opening === opening ? query(connection, sql) : Promise.reject(givenUp());
       opening.then(send).then(resolve, reject);
@@ -95,7 +101,7 @@ export class ServerConnection {
     try {
       return await within(answer, ms, "the server");
     } catch (error) {
-      // Another connection may have been opened meanwhile.
+      // A newer connection may have been opened meanwhile, and must stay open.
       if (!isServerRefusal(error) && this.#opening === opening) this.discard();
       throw error;
     } finally {
@@ -110,14 +116,15 @@ export class ServerConnection {
   }
 
   /**
-   * Requests the binary log as a replica does, and waits for its first event. The connection is of no use afterwards.
-   * The stream ends with the log, unless it `staysOpen`.
+   * Requests the binary log with COM_BINLOG_DUMP, as a replica does, and waits for the first event. The connection is
+   * unusable afterwards. The server ends the stream at the end of the log, unless `staysOpen` is set.
    */
   async requestLog(
     from: { file: string; position: number; serverId: number; staysOpen?: boolean },
     ms: number,
   ): Promise<void> {
-    // The client library cannot send this command with a file name.
+    // The packet is written directly to the socket, because the client library cannot send this command with a file
+    // name.
     const { stream } = (await this.#open()) as unknown as { stream: Duplex };
     const packet = Buffer.concat([Buffer.alloc(15), Buffer.from(from.file)]);
     packet.writeUIntLE(packet.length - 4, 0, 3);
@@ -131,14 +138,14 @@ export class ServerConnection {
     if (answer?.[4] === ERR_PACKET) throw new Error(answer.subarray(13).toString());
   }
 
-  /** Closes the connection in whatever state it is. Statements that wait are rejected. */
+  /** Closes the connection, whatever its state. Statements in flight are rejected. */
   discard(): void {
     for (const giveUp of this.#waiting) giveUp(givenUp());
     const connection = this.#connection;
     const opening = this.#opening;
     this.#forget();
     connection?.destroy();
-    // One that is just being opened is closed as soon as it is known.
+    // A connection that is still opening is destroyed as soon as it is open.
     if (connection === null) opening?.then((late) => late.destroy()).catch(() => {});
   }
 
@@ -205,7 +212,7 @@ export class ServerConnection {
   }
 }
 
-/** Lends a connection of its own, and closes it afterwards. */
+/** Runs `use` on a new connection, and closes it afterwards. */
 export async function withConnection<T>(
   target: ConnectionTarget,
   use: (connection: ServerConnection) => Promise<T>,
@@ -222,20 +229,20 @@ function givenUp(): Error {
   return new Error("the connection was given up");
 }
 
-/** That of the server at the other end of a connection with TLS. */
+/** Returns the server's certificate. The connection must use TLS. */
 function certificateOf(connection: Connection): PeerCertificate {
   return (connection as unknown as { stream: TLSSocket }).stream.getPeerCertificate();
 }
 
-/** Numbers beyond 2^53 and times come as text. */
+/** Client options for every connection. Big numbers and dates are returned as strings, so that no precision is lost. */
 const FOR_ALL = {
-  // An idle connection to a host that has become unreachable ends after 11 s.
+  // With TCP keepalive, an idle connection to an unreachable host ends after 11 s.
   keepAliveInitialDelay: 1_000,
   supportBigNumbers: true,
   bigNumberStrings: true,
   dateStrings: true,
   connectTimeout: 2_000,
-  // Answers have few rows: compiling a parser for each kind would cost a failover more than it saves.
+  // Results have few rows, so compiling a parser for each kind of result would cost a failover more time than it saves.
   disableEval: true,
 };
 
@@ -248,19 +255,19 @@ function query(connection: Connection, sql: string): Promise<Row[]> {
   });
 }
 
-/** The number of a server's error, or the system's code; 0 where there is neither. */
+/** Returns the server's error number, or else the system's error code, or else 0. */
 export function codeOf(error: unknown): number | string {
   const { errno, code } = error as { errno?: number; code?: string };
   return errno !== undefined && errno > 0 ? errno : (code ?? 0);
 }
 
-/** Whether the server itself has refused something. Any other error comes from the connection. */
+/** Whether the server itself returned this error. Any other error comes from the connection. */
 export function isServerRefusal(error: unknown): boolean {
   const { errno, sqlState } = error as { errno?: number; sqlState?: string };
   return errno !== undefined && errno > 0 && sqlState !== undefined;
 }
 
-/** Text in a statement, for sessions with the agent's `sql_mode`. */
+/** Quotes a string literal. This is only correct in sessions with the agent's `sql_mode`. */
 export function quoted(text: string): string {
   return `'${text.replaceAll("\\", "\\\\").replaceAll("'", "''")}'`;
 }
@@ -269,27 +276,27 @@ export function identifier(name: string): string {
   return `\`${name.replaceAll("`", "``")}\``;
 }
 
-/** Whether a server's variable has the value `wanted`. "0" and "1" stand for a switch in any spelling. */
+/** Whether a server variable has the value `wanted`. "0" and "1" also match `OFF` and `ON`. */
 export function hasValue(value: unknown, wanted: string): boolean {
   const isSwitch = /^[01]$/.test(wanted) && /^(?:on|off)$/i.test(textOf(value));
   return isSwitch ? isEnabled(value) === (wanted === "1") : String(value) === wanted;
 }
 
-/** A text in a row; empty for NULL. */
+/** Returns a column's value if it is a string, and otherwise, as for NULL, the empty string. */
 export function textOf(value: unknown): string {
   return typeof value === "string" ? value : "";
 }
 
 /**
- * Whether a server's switch is on. A SELECT gives 0 or 1, and SHOW `OFF` or `ON`. MariaDB 12 has words for `read_only` in both,
- * and all but `OFF` refuse writes.
+ * Whether a boolean variable is on. SELECT returns 0 or 1, and SHOW returns `OFF` or `ON`. On MariaDB 12 `read_only` is
+ * an enumeration in both, and every value except `OFF` refuses writes.
  */
 export function isEnabled(value: unknown): boolean {
   return typeof value === "number" ? value !== 0 : !/^(?:0|off|)$/i.test(textOf(value));
 }
 
-// Settings for the agent's own sessions, whatever the server's defaults, an account's limits or `init_connect` say.
-// None needs a privilege, because the replication account uses them too.
+// The agent sets these variables in each of its sessions, so that server defaults, account limits and `init_connect` do
+// not affect it. None of them needs a privilege, because the replication account sets them too.
 
 const UNLIMITED = "18446744073709551615";
 
@@ -297,25 +304,25 @@ const BOTH = {
   // Other modes change what quotes and backslashes mean, or how the server quotes names.
   sql_mode: "'TRADITIONAL'",
   sql_quote_show_create: 1,
-  // A transaction that stays open holds back InnoDB's purge, and the server refuses to change replication in one.
+  // An open transaction holds back InnoDB's purge, and the server refuses to change replication inside one.
   autocommit: 1,
   completion_type: "'NO_CHAIN'",
-  // What an answer holds.
+  // These affect the content of results.
   sql_select_limit: UNLIMITED,
   sql_auto_is_null: 0,
   div_precision_increment: 4,
   group_concat_max_len: 1_048_576,
   time_zone: "'+00:00'",
   lc_messages: "'en_US'",
-  // Which statements are refused.
+  // These would make the server refuse statements.
   max_join_size: UNLIMITED,
   sql_big_selects: 1,
   sql_safe_updates: 0,
-  // Temporary tables on disk would fail when that is full.
+  // Temporary tables stay in memory, because they would fail on a full disk.
   sql_buffer_result: 0,
   tmp_table_size: 16_777_216,
   max_heap_table_size: 16_777_216,
-  // The agent has its own deadlines.
+  // The agent enforces its own timeouts.
   wait_timeout: 28_800,
   net_read_timeout: 30,
   net_write_timeout: 60,
@@ -323,7 +330,7 @@ const BOTH = {
 };
 
 const MARIADB = {
-  // A replica could not log in to an account that the agent has created.
+  // With old password hashes, a replica could not log in to an account that the agent has created.
   old_passwords: 0,
   tx_isolation: "'REPEATABLE-READ'",
   tx_read_only: 0,
@@ -339,7 +346,7 @@ const MYSQL = {
   transaction_isolation: "'REPEATABLE-READ'",
   transaction_read_only: 0,
   max_execution_time: 0,
-  // The hash of a password is copied as text.
+  // The agent copies password hashes as text, so they must be printable.
   print_identified_with_as_hex: 1,
 };
 
@@ -350,9 +357,8 @@ function assignments(settings: Readonly<Record<string, string | number>>): strin
 }
 
 /**
- * The first statement of a session. It is one for both engines, so that it costs one round trip: only MariaDB from 10.3 on
- * executes the first comment, and only MySQL from 8.0 on the second.
- * Spec: LOGIN-1
+ * The first statement of every session. One statement serves both engines, so it costs a single round trip: only
+ * MariaDB 10.3 and later executes the first versioned comment, and only MySQL 8.0 and later the second. Spec: LOGIN-1
  */
 export const SESSION_SQL = `SET NAMES utf8mb4 COLLATE utf8mb4_unicode_ci${assignments(BOTH)} /*M!100300 ${assignments(MARIADB)} */ /*!80000 ${assignments(MYSQL)} */`;
 

@@ -1,5 +1,5 @@
 /**
- * How accounts log in: an option file like those of MariaDB's own clients, with a group for each account.
+ * Parses option files. The agent's password file has the same format, with one group for each account:
  *
  *     [replicator]
  *     password = secret
@@ -8,17 +8,18 @@
 import { readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 
-/** Empty where there is none. */
+/** Returns the empty string if the account has no password. */
 export function passwordOf(file: string | null, account: string): string {
   return optionsOf(file, account).get("password") ?? "";
 }
 
 /**
- * The options of an account, by their names with dashes; one without a value counts as 1. Reads the file again at each
- * call, so that a changed password needs no restart.
+ * Returns an account's options, with dashes in their names. An option without a value counts as "1". The file is read
+ * at each call, so that a changed password needs no restart.
  */
 export function optionsOf(file: string | null, account: string): Map<string, string> {
-  // Only the agent reads this file, so it may take more than the servers' tools do: CR as the line end, and `PASSWORD`.
+  // Only the agent reads this file, so it can be more lenient than the servers' tools: it accepts CR as a line end, and
+  // `PASSWORD` in capitals.
   const text = file === null ? "" : readFileSync(file, "utf8");
   const options = groupIn(text.includes("\n") ? text : text.replaceAll("\r", "\n"), account, 0);
   const plainName = (name: string) =>
@@ -31,8 +32,9 @@ export function optionsOf(file: string | null, account: string): Map<string, str
 }
 
 /**
- * The password as version 0.2 read it, without comments and escapes. Files that were written for it, such as one with
- * `password = se#cret`, must continue working: this is tried when the server refuses `passwordOf`.
+ * Reads the password as version 0.2 did, without handling comments and escapes. Files written for that version, such as
+ * one with `password = se#cret`, must keep working, so this is tried when the server rejects the result of
+ * `readPassword`.
  */
 export function literalPasswordOf(file: string | null, account: string): string {
   let [group, password] = ["", ""];
@@ -46,14 +48,20 @@ export function literalPasswordOf(file: string | null, account: string): string 
 
 const MAX_INCLUDE_DEPTH = 10;
 const BLANKS_AROUND = /^[ \t\r\v\f]+|[ \t\r\v\f]+$/g;
-/** All before the first `#` outside quotes. Only inside quotes can a backslash protect a quote, and a quote need not be closed. */
+/**
+ * Matches everything before the first `#` outside quotes. A backslash escapes a quote only inside quotes, and a quote
+ * need not be closed.
+ */
 const BEFORE_COMMENT = /^(?:[^#'"]|"(?:\\.|[^"\\])*(?:"|\\?$)|'(?:\\.|[^'\\])*(?:'|\\?$))*/s;
 const ESCAPES: Readonly<Record<string, string>> = { b: "\b", n: "\n", r: "\r", s: " ", t: "\t" };
 
-/** An option's name as it is written, and its value; null if it has none. */
+/** An option's name as it is written, and its value, which is null if the line has no `=`. */
 export type Option = [name: string, value: string | null];
 
-/** The options of one group or several, in their order. Names are compared without letter case. Throws if `file` cannot be read. */
+/**
+ * Reads the options of one or several groups, in file order. Group names are case-insensitive. Throws if `file` cannot
+ * be read.
+ */
 export function readGroup(file: string, group: string | readonly string[], depth = 0): Option[] {
   return groupIn(readFileSync(file, "utf8"), group, depth);
 }
@@ -72,7 +80,7 @@ function groupIn(text: string, group: string | readonly string[], depth: number)
   return options;
 }
 
-/** What cannot be read is skipped. */
+/** Follows an `!include` or `!includedir` directive. Unreadable files are skipped. */
 function readIncluded(line: string, group: string | readonly string[], depth: number): Option[] {
   const [, isDirectory, path] = /^!\s*include(dir)?\s+(.+)$/.exec(line) ?? [];
   if (path === undefined) return [];

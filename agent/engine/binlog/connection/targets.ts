@@ -19,7 +19,7 @@ export function localTarget(
   };
 }
 
-/** All accounts of replicas have the password and the TLS of the common one. */
+/** All replication accounts use the password and the TLS options of the common replication account. */
 export function remoteTarget(
   { host, port }: Endpoint,
   { replicationUser, passwordFile }: BinlogOptions,

@@ -1,13 +1,16 @@
-/** TLS to other members' servers, in the words of MariaDB's clients, which an operator has written for the account. */
+/**
+ * TLS for connections to other members' servers. The operator configures it for each account, with the `ssl-*` options
+ * of MariaDB's clients.
+ */
 import { readFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import type { SslOptions } from "mysql2";
 
-/** The options of an account that are about TLS. */
+/** The `ssl` and `ssl-*` options of an account. */
 export type TlsOptions = ReadonlyMap<string, string>;
 
-/** Null where the operator has written nothing about TLS. */
+/** Returns null if the account has no TLS options. */
 export function tlsIn(options: ReadonlyMap<string, string>): TlsOptions | null {
   const words = [...options].filter(([name]) => name === "ssl" || name.startsWith("ssl-"));
   return words.length === 0 ? null : new Map(words);
@@ -15,12 +18,15 @@ export function tlsIn(options: ReadonlyMap<string, string>): TlsOptions | null {
 
 export const VERIFY = "ssl-verify-server-cert";
 
-/** Whether a server must prove that it is the one that was called. */
+/** Whether the server's certificate must match the host that was called. */
 export function verifies(tls: TlsOptions): boolean {
   return /^(?:1|on|true)$/i.test(tls.get(VERIFY) ?? "0");
 }
 
-/** For the agent's own connections. Throws the system's error when a file cannot be read. */
+/**
+ * Builds the client library's TLS options for the agent's own connections. Throws the system's error if a file cannot
+ * be read.
+ */
 export function clientTls(tls: TlsOptions, host: string): SslOptions {
   const contentOf = (option: string) => {
     const path = tls.get(option);
@@ -31,15 +37,18 @@ export function clientTls(tls: TlsOptions, host: string): SslOptions {
     ...(ca !== undefined && { ca }),
     ...(cert !== undefined && { cert }),
     ...(key !== undefined && { key }),
-    // Like MariaDB's own clients: without an authority there is nothing to compare a certificate with.
+    // As in MariaDB's own clients, a certificate is not verified if no CA is configured.
     rejectUnauthorized: ca !== undefined,
     verifyIdentity: verifies(tls) && isIP(host) === 0,
   };
 }
 
 /**
- * Why a certificate is not that of an address, which the client library does not look at; undefined if it is. Without an authority
- * its name proves nothing: from 11.4 on MariaDB makes one that names no host, and replicas verify it by their password.
+ * Checks that the certificate matches `host` if that is an IP address, which the client library does not do. Returns
+ * the error, or undefined.
+ *
+ * Without a CA the name in a certificate proves nothing. MariaDB 11.4 and later generates a certificate that names no
+ * host, and replicas verify it through their password.
  */
 export function strangerAt(tls: TlsOptions, host: string, certificate: PeerCertificate): Error | undefined {
   return verifies(tls) && tls.has("ssl-ca") && isIP(host) > 0 ? checkServerIdentity(host, certificate) : undefined;

@@ -1,4 +1,6 @@
-/** Finds the transactions that a server has and its primary lacks, and reads them in its binary log. */
+/**
+ * Finds errant transactions, which a server has and its primary does not, and reads them from the server's binary log.
+ */
 import { open } from "node:fs/promises";
 import { type Errant, type ErrantTransaction, MAX_ERRANT } from "#shared/domain/errant.ts";
 import {
@@ -17,17 +19,20 @@ import { cut, describe } from "./statements.ts";
 
 /** How an engine compares the GTIDs of two servers. */
 export interface Gtids {
-  /** The variable that names all that a server has. */
+  /** The global variable that holds all of the server's GTIDs. */
   variable: string;
-  /** Asks a primary for the same, with the commits that wait for replicas: these may have them already. */
+  /**
+   * How to read a primary's GTIDs, including commits that still wait for an acknowledgement, because replicas may
+   * already have those.
+   */
   ofPrimary: { columns: string; read: (row: Row) => string };
-  /** Its value for a stopped server, from the newest file of the binary log. */
+  /** Reads the value of `variable` for a stopped server, from its newest binary log file. */
   ofFile: (file: string, dataDirectory: string) => Promise<string>;
-  /** Null if the primary has everything. */
+  /** Returns null if the primary has all of the GTIDs in `own`. */
   compare: (own: string, primary: string, dataDirectory: string) => Difference | null;
-  /** Whether a server with the GTIDs `now` still has those of `earlier`. Left out where `compare` tells. */
+  /** Whether a server with the GTIDs `now` still has those of `earlier`. Omitted if `compare` can tell. */
   hasKept?: (now: string, earlier: string) => boolean;
-  /** Whether a running server may have a write of its own that `compare` does not find. Left out where that finds all. */
+  /** Whether a running server may have a local write that `compare` does not find. Omitted if `compare` finds all. */
   mayHideWrite?: (ask: Ask, primary: string) => Promise<boolean>;
 }
 
@@ -35,31 +40,34 @@ interface Located {
   gtid: string;
   from: number;
   to: number;
-  /** Whether a promotion writes under such a GTID. */
+  /** Whether the GTID is of the kind that a promotion writes. */
   mayOpenReign: boolean;
 }
 
 export interface Difference {
   gtids: string;
-  /** At least so many. */
+  /** A lower bound on the number of errant transactions. */
   count: number;
-  /** A number that grows with each errant transaction before a file; 0 if there is none. */
+  /** Returns a number that grows with each errant transaction before `file`, or 0 if there is none. */
   before: (file: string) => Promise<number>;
   walk: (file: string, onErrant: (one: Located) => void) => Promise<unknown>;
-  /** The command that prints them, without its files. */
+  /** The command line that prints the errant transactions, without the file names. */
   reader: string;
-  /** For a replica that is stopped and locked: why they must stay although they are harmless; else null. */
+  /**
+   * Called on a stopped and locked replica. Returns why the errant GTIDs cannot be removed although they are harmless,
+   * or null.
+   */
   obstacle: (control: Control) => Promise<string | null>;
   /** Deletes the binary log and all GTIDs. Changes nothing if the server refuses. */
   reset: (control: Control) => Promise<unknown>;
-  /** Gives the server its GTIDs back, without the errant ones, and ends the lock. */
+  /** Restores the server's GTIDs without the errant ones, and releases the lock. */
   restore: (control: Control) => Promise<unknown>;
 }
 
 export interface Comparing {
   gtids: Gtids;
   dataDirectory: string;
-  /** Asks the own server; null if that is stopped. */
+  /** Queries the local server; null if it is stopped. */
   ask: Ask | null;
   primary: ConnectionTarget;
 }
@@ -67,17 +75,20 @@ export interface Comparing {
 export interface Found {
   errant: Errant;
   difference: Difference;
-  /** The files that hold them, oldest first. */
+  /** The binary log files that contain the errant transactions, oldest first. */
   files: string[];
-  /** When those that were read were written, oldest first. */
+  /** The timestamps of the transactions that were read, oldest first. */
   wallMs: number[];
 }
 
 const ANSWER_MS = 5_000;
-/** Further ones are not read. */
+/** At most this many errant transactions are read. */
 const MAX_READ = 10_000;
 
-/** The own server is asked first: otherwise what it has just received would look errant. Rejects if either is not known. */
+/**
+ * Reads the local GTIDs first, because otherwise a transaction that has just arrived would look errant. Rejects if the
+ * GTIDs of either server cannot be read.
+ */
 export async function compareWithPrimary({
   gtids,
   dataDirectory,
@@ -97,7 +108,7 @@ async function gtidsOfPrimary({ gtids, primary }: Pick<Comparing, "gtids" | "pri
   return gtids.ofPrimary.read(row);
 }
 
-/** What a search has found. `none`: it is certain that the log holds no write of the server's own. */
+/** The result of a search. `none` means that the binary log certainly holds no local write. */
 export type Finding = Errant | "none" | "unknown";
 
 /** Rejects as `compareWithPrimary` does. Spec: FENCE-7 */
@@ -108,7 +119,7 @@ export async function findOwnWrites(comparing: Comparing): Promise<Finding> {
   return ask === null || (await gtids.mayHideWrite?.(ask, await gtidsOfPrimary(comparing))) ? "unknown" : "none";
 }
 
-/** Null if there is none. Rejects as `compareWithPrimary` does. Spec: RECOVER-1 */
+/** Returns null if there are no errant transactions. Rejects as `compareWithPrimary` does. Spec: RECOVER-1 */
 export async function findErrant(comparing: Comparing): Promise<Found | null> {
   const difference = await compareWithPrimary(comparing);
   if (difference === null) return null;
@@ -132,7 +143,10 @@ export async function findErrant(comparing: Comparing): Promise<Found | null> {
 
 type Read = ErrantTransaction & { isHarmless: boolean; wallMs: number };
 
-/** `isWhole`: whether the log was read back to a place before all of them. */
+/**
+ * Reads the errant transactions, from the newest file backwards. `isWhole` says whether it reached a point before all
+ * of them.
+ */
 async function readLog(difference: Difference, dataDirectory: string) {
   const inFiles: { file: string; transactions: Read[] }[] = [];
   let [seen, behind] = [0, Infinity];
@@ -146,7 +160,7 @@ async function readLog(difference: Difference, dataDirectory: string) {
       if (behind === 0) break;
     }
   } catch {
-    // The rest counts as unread.
+    // The remaining transactions are reported as unread.
     return { inFiles, seen, isWhole: false };
   }
   return { inFiles, seen, isWhole: behind === 0 };
@@ -159,7 +173,7 @@ async function readAll(path: string, places: readonly Located[]): Promise<Read[]
     await events.description();
     const read: Read[] = [];
     for (const place of places) {
-      // Each event begins with its time.
+      // The first four bytes of an event are its timestamp.
       const wallMs = ((await events.at(place.from))?.bytes.readUInt32LE(0) ?? 0) * 1_000;
       read.push({ gtid: place.gtid, wallMs, ...(await describe(events, place)) });
     }

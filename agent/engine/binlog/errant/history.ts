@@ -1,8 +1,9 @@
 /**
- * Notices that a server has forgotten GTIDs and kept their data, as after RESET MASTER. The agent's furthest position cannot tell
- * that from an older copy of the data directory, which may catch up. So the GTIDs are remembered with the data: in memory while the
- * server runs, and in its directory, where an older copy has older ones.
- * Spec: ID-14
+ * Detects that a server has lost GTIDs but kept their data, as after RESET MASTER.
+ *
+ * The furthest position that the agent has seen cannot tell that from an older copy of the data directory, which may
+ * safely catch up. So the GTIDs are remembered together with the data: in memory while the server runs, and in the data
+ * directory, where an older copy also has older GTIDs. Spec: ID-14
  */
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { problemReport } from "../../engine.ts";
@@ -17,9 +18,11 @@ const MAX_SHOWN = 150;
 
 export interface Sighting {
   gtids: string;
-  /** `Probe.life`. */
+  /** The value of `Probe.life`, which changes when the server may have restarted. */
   life: number;
-  /** Whether the server is to keep these GTIDs. An operator may remove errant ones, and so may a task under way. */
+  /**
+   * Whether the server is expected to keep these GTIDs. An operator may remove errant ones, and so may a running task.
+   */
   isLasting: boolean;
 }
 
@@ -35,18 +38,23 @@ export class LogHistory {
     this.#dataDirectory = dataDirectory;
   }
 
-  /** As of the last answer of the server. */
+  /** The problems as of the last successful probe. */
   get troubles(): ProblemReport[] {
     return this.#trouble ? [this.#trouble] : [];
   }
 
-  /** Whether the log shows all that the server has written, as far as its agent has seen. Spec: FENCE-7 */
+  /**
+   * Whether the binary log contains everything that the server has written, as far as the agent has seen. Spec: FENCE-7
+   */
   get isUnbroken(): boolean {
     const { hasLogGap, wroteUnlogged } = readMetadata(this.#dataDirectory);
     return this.#trouble === null && !this.#wroteUnlogged && !wroteUnlogged && !hasLogGap;
   }
 
-  /** The file is written once in a server's life, because a disk that hangs would stop the agent. */
+  /**
+   * Records the GTIDs that a probe has seen. The metadata file is written only once for each start of the server,
+   * because a hanging disk would block the agent.
+   */
   note(sighting: Sighting): void {
     const had = this.#forgottenIn(sighting);
     this.#trouble = had === null ? null : resetReport(had, sighting.gtids);
@@ -56,13 +64,16 @@ export class LogHistory {
     this.#seen = sighting;
   }
 
-  /** The server accepts writes, and does not log all of them. */
+  /** Records that the server accepts writes and does not log all of them. */
   noteUnlogged(): void {
     this.#wroteUnlogged = true;
     this.#store({ wroteUnlogged: true });
   }
 
-  /** Fails with `log-reset`. A replica asks for all that its GTIDs lack, and would apply that to data which has it already. */
+  /**
+   * Fails with `log-reset`. After a reset the replica would request all transactions that are missing from its GTIDs,
+   * and apply them a second time.
+   */
   async assertNotReset(control: Control, life: number): Promise<void> {
     const [row] = await ask(control, `SELECT @@global.${this.#gtids.variable} AS gtids`);
     const gtids = textOf(row?.["gtids"]);
@@ -70,13 +81,13 @@ export class LogHistory {
     if (had !== null) throw new Refusal("log-reset", `its binary log was reset: ${resetReport(had, gtids).detail}`);
   }
 
-  /** The log is taken as it is from now on: it was rebuilt, or a reign begins with it. */
+  /** Accepts the binary log as it is from now on, because the server was rebuilt, or begins a reign. */
   forget(): void {
     [this.#seen, this.#trouble, this.#wroteUnlogged] = [null, null, false];
     this.#store({ hadGtids: "", wroteUnlogged: false });
   }
 
-  /** The GTIDs that the server had, if it lacks some of them now; else null. */
+  /** Returns the GTIDs that the server once had, if some of them are missing now, and otherwise null. */
   #forgottenIn({ gtids, life }: Pick<Sighting, "gtids" | "life">): string | null {
     const had = this.#seen?.life === life ? this.#seen.gtids : readMetadata(this.#dataDirectory).hadGtids;
     if (had === "") return null;

@@ -1,6 +1,6 @@
 /**
- * Brings a diverged server back without a copy, if its errant transactions changed no data: it forgets their GTIDs. No server can forget
- * single ones, so its binary log begins again, as after a copy. The primary is only read.
+ * Repairs a diverged server without a copy, if its errant transactions changed no data, by removing their GTIDs.
+ * Neither engine can remove single GTIDs, so the binary log is reset, as after a copy. The primary is only read.
  */
 import { join } from "node:path";
 import { errantText } from "#shared/domain/errant.ts";
@@ -19,16 +19,16 @@ import { type Comparing, compareWithPrimary, type Found } from "./find.ts";
 const LOCK_TIMEOUT_S = 20;
 
 /**
- * Leaves the server running, and returns what was done, for people; null if only a copy will do. After `clone-failed` and `called-off`
- * the GTIDs are as they were. After `clone-stuck` the server has none.
- * Spec: RECOVER-1, RECOVER-2
+ * Returns a description of the repair, or null if the server needs a copy. The server keeps running. After
+ * `clone-failed` and `called-off` its GTIDs are unchanged. After `clone-stuck` it has none. Spec: RECOVER-1, RECOVER-2
  */
 export async function repair(control: Rebuilding, comparing: Comparing, found: Found): Promise<string | null> {
   const keepDirectory = (control.options.provision ?? control.allowed)?.keepDirectory;
   if (!found.errant.isHarmless || keepDirectory === undefined) return null;
   const before = await replicaStatus((sql) => ask(control, sql));
   return resetGtids(control, comparing, { found, keepDirectory }).catch(async (error: unknown) => {
-    // A MySQL replica streams in spite of its errant transactions, and commits may wait for it.
+    // Replication is restarted after a failure, because a MySQL replica streams in spite of its errant transactions,
+    // and commits may be waiting for it.
     const wasStreaming = before?.["Slave_IO_Running"] === "Yes" && before["Slave_SQL_Running"] === "Yes";
     if (wasStreaming && readMetadata(control.options.dataDirectory).upstream !== null && !control.signal.aborted)
       await ask(control, "START REPLICA").catch(() => {});
@@ -74,7 +74,10 @@ function resetGtids(
   });
 }
 
-/** Until the session ends nobody commits, administrators included. */
+/**
+ * Stops replication and takes the global read lock. Until the session ends nobody can commit, not even an
+ * administrator.
+ */
 async function lock(control: Control): Promise<void> {
   await mustBeReadOnly(control, ALREADY_PRIMARY);
   await ask(control, "STOP REPLICA");

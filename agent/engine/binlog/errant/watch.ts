@@ -1,17 +1,20 @@
-/** Adds a diverged member's errant transactions to its observations, or that it has none. No observation waits for the search. */
+/**
+ * Adds to a diverged member's observations its errant transactions, or the fact that it has none. The search runs in
+ * the background, so no observation waits for it.
+ */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { Observation } from "../../engine.ts";
 import type { Finding } from "./find.ts";
 
-/** Between two searches, and twice as long as the last one took. */
+/** The pause between two searches is this, plus twice the duration of the last search. */
 const PAUSE_MS = 2_000;
 
 type Search = (primary: Endpoint, isRunning: boolean) => Promise<Finding>;
 
 export class ErrantWatch {
   readonly #search: Search;
-  /** What was found, and for which primary and end of the own log. */
+  /** The last result. `stamp` identifies the primary and the local log position for which it is valid. */
   #known: { stamp: string; finding: Finding } | null = null;
   #pause = new Deadline(0);
 
@@ -19,14 +22,14 @@ export class ErrantWatch {
     this.#search = search;
   }
 
-  /** `isUnbroken`: whether the log shows all that the server has written. */
+  /** `isUnbroken` returns whether the binary log contains everything that the server has written. */
   after(observation: Observation, primary: Endpoint | undefined, isUnbroken: () => boolean): Observation {
     const { position, report, health } = observation;
     if (primary === undefined || position === null) {
       this.#known = null;
       return observation;
     }
-    // A MySQL replica with errant transactions keeps replicating.
+    // A MySQL replica with errant transactions keeps replicating, so its `own` position is used if there is one.
     const stamp = JSON.stringify([primary, position.own ?? [position.timeline, position.lsn]]);
     const isRunning = report.state === "running";
     const isCurrent = this.#known?.stamp === stamp;
@@ -35,7 +38,7 @@ export class ErrantWatch {
       void this.#renew(stamp, primary, isRunning);
     if (finding === "none" && isCurrent && isUnbroken()) return { ...observation, hasNoOwnWrite: true };
     if (typeof finding === "string") return observation;
-    // What was harmless before may not be so now.
+    // An outdated result is never reported as harmless, because newer transactions may have changed data.
     return { ...observation, health: { ...health, errant: isCurrent ? finding : { ...finding, isHarmless: false } } };
   }
 
@@ -45,7 +48,7 @@ export class ErrantWatch {
     try {
       this.#known = { stamp, finding: await this.#search(primary, isRunning) };
     } catch {
-      // It is tried again.
+      // The search is repeated after the pause.
     }
     this.#pause = new Deadline(PAUSE_MS + 2 * (performance.now() - beganMs));
   }

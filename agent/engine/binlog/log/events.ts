@@ -20,10 +20,16 @@ export const XID = 16;
 /** The first byte of a file that MySQL has encrypted. */
 export const ENCRYPTED = 0xfd;
 
-/** The flag of a format description that is cleared when the file is closed in good order. */
+/**
+ * LOG_EVENT_BINLOG_IN_USE_F. The server clears this flag of the format description event when it closes the file
+ * cleanly.
+ */
 export const IN_USE = 1;
 
-/** Whether a server writes to this file, or did so when it died. An encrypted one does not say, and counts so. Throws the system's error. */
+/**
+ * Whether a server is writing to this file, or was when it died. An encrypted file hides the flag, and counts as in
+ * use. Throws the system's error.
+ */
 export async function isInUse(path: string): Promise<boolean> {
   const file = await open(path, "r");
   try {
@@ -45,7 +51,7 @@ export function eventOf(bytes: Buffer): Event {
   return { type: bytes.readUInt8(4), server: bytes.readUInt32LE(5), flags: bytes.readUInt16LE(FLAGS_AT), bytes };
 }
 
-/** Reads events through a window on the file, because there are many and most are small. */
+/** Reads events through a buffered window of the file, because there are many and most are small. */
 export class Events {
   readonly #file: FileHandle;
   #window = Buffer.alloc(0);
@@ -56,7 +62,7 @@ export class Events {
     this.#file = file;
   }
 
-  /** Reads the first event, which describes the format of the others. Throws if the file is no plain log. */
+  /** Reads the format description event, which comes first. Throws if the file is encrypted or is not a binary log. */
   async description(): Promise<Event> {
     await this.#load(0, MAGIC_BYTES);
     if (this.#window[0] === ENCRYPTED) throw new Error("the binary log is encrypted");
@@ -66,7 +72,7 @@ export class Events {
     return first;
   }
 
-  /** The event that begins at `place`; null if the file ends before it does, or if it is damaged. */
+  /** Returns the event at `offset`, or null if it is truncated or damaged. */
   async at(place: number): Promise<Event | null> {
     if (this.#lengthAt(place) === null) await this.#load(place, HEADER_BYTES);
     const length = this.#lengthAt(place);
@@ -74,7 +80,10 @@ export class Events {
     return this.loaded(place);
   }
 
-  /** The same without a wait, which would take longer than the rest; null also if the event is not in the window. */
+  /**
+   * The synchronous form of `readAt`, because an `await` costs more than parsing an event. It also returns null if the
+   * event is not in the window.
+   */
   loaded(place: number): Event | null {
     const length = this.#lengthAt(place);
     const bytes = length === null || length < HEADER_BYTES ? null : this.#part(place, length);
@@ -93,7 +102,7 @@ export class Events {
   }
 
   async #load(place: number, length: number): Promise<void> {
-    // A damaged length can be anything, and Node aborts at a read of 2 GiB.
+    // A damaged length field can have any value, and Node aborts on a read of 2 GiB.
     if (length > CHUNK_BYTES && (length > MAX_READ_BYTES || place + length > (await this.#file.stat()).size)) return;
     const buffer = Buffer.allocUnsafe(Math.max(CHUNK_BYTES, length));
     const { bytesRead } = await this.#file.read({ buffer, position: place });
@@ -102,12 +111,12 @@ export class Events {
   }
 }
 
-/** The last byte before its own checksum says whether other events have one. */
+/** In a format description event, the byte before the checksum says whether the other events have checksums. */
 export function describesChecksums({ bytes }: Event): boolean {
   return bytes.readUInt8(bytes.length - CHECKSUM_BYTES - 1) === 1;
 }
 
-/** The text of a query event. */
+/** Returns the SQL text of a query event. */
 export function statementOf(bytes: Buffer, hasChecksums: boolean): string {
   const database = bytes.readUInt8(HEADER_BYTES + 8);
   const variables = bytes.readUInt16LE(HEADER_BYTES + 11);

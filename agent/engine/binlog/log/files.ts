@@ -1,37 +1,44 @@
-/** The files of a binary or relay log, which an index lists, and the transactions in them. */
+/** Lists and inspects the files of a binary log or relay log through its index file. */
 import { existsSync } from "node:fs";
 import { readFile, stat } from "node:fs/promises";
 import { basename, dirname, isAbsolute, join, resolve } from "node:path";
 import { isInUse } from "./events.ts";
 
 /**
- * The files of a log, oldest first, as absolute paths. Relative names, also that of the index, begin in the server's data
- * directory. Throws when the index cannot be read.
+ * Returns the absolute paths of a log's files, oldest first. Relative names, including that of the index, are relative
+ * to the data directory. Throws if the index cannot be read.
  */
 export async function logFiles(index: string, dataDirectory: string): Promise<string[]> {
   const indexPath = resolve(dataDirectory, index);
   const lines = (await readFile(indexPath, "utf8")).split("\n").filter((line) => line !== "");
-  // A log that was moved with its index has old names, and the server looks for them where `log_bin` says.
+  // If the log was moved together with its index, the index still has the old names, and the server looks for the files
+  // where `log_bin` points.
   const beside = (line: string): string => join(dirname(indexPath), basename(line));
   const newestRelative = lines.findLast((line) => !isAbsolute(line));
   const isBeside = newestRelative !== undefined && existsSync(beside(newestRelative));
   return lines.map((line) => (isBeside && !isAbsolute(line) ? beside(line) : resolve(dataDirectory, line)));
 }
 
-/** Tells a file from a later one of the same name, as there is after RESET MASTER. Throws the system's error. */
+/**
+ * Returns a string that distinguishes a file from a later one with the same name, as after RESET MASTER. Throws the
+ * system's error.
+ */
 export async function identityOf(path: string): Promise<string> {
   const { ino, birthtimeMs } = await stat(path);
   return `${path} ${ino} ${birthtimeMs}`;
 }
 
-/** Where the log on disk begins: up to this sequence number its files are gone. Remembers it until the next is removed. */
+/**
+ * Finds the sequence number up to which the binary log has been purged. The result is cached until the oldest file
+ * changes.
+ */
 export class LogStart {
   readonly #numberBefore: (file: string, dataDirectory: string) => Promise<number>;
   /** The identity of the oldest file; empty if there is none. */
   #oldest = "";
   #after = 0;
 
-  /** `numberBefore` reads from a file of the log the last sequence number before it. */
+  /** `numberBefore` reads from a log file the last sequence number that precedes it. */
   constructor(numberBefore: (file: string, dataDirectory: string) => Promise<number>) {
     this.#numberBefore = numberBefore;
   }
@@ -48,7 +55,7 @@ export class LogStart {
   }
 }
 
-/** Whether the newest file is closed: the server begins the next one, or has stopped writing the log. */
+/** Whether the newest file is closed, which means that the server is rotating the log or has stopped writing it. */
 export async function isLogClosed(index: string, dataDirectory: string): Promise<boolean> {
   const newest = (await logFiles(index, dataDirectory)).at(-1);
   return newest === undefined || !(await isInUse(newest));
@@ -61,7 +68,7 @@ export interface LogEnd {
   dev: number;
 }
 
-/** The newest file; null if there is none. */
+/** Returns the path, size and modification time of the newest file, or null if there is none. */
 export async function readLogEnd(index: string, dataDirectory: string): Promise<LogEnd | null> {
   const path = (await logFiles(index, dataDirectory)).at(-1);
   if (path === undefined) return null;
@@ -69,7 +76,10 @@ export async function readLogEnd(index: string, dataDirectory: string): Promise<
   return { path, size, mtimeMs, dev };
 }
 
-/** The size and time of the newest file: what was read stays true until they change. */
+/**
+ * Returns a cache key from the newest file's size and modification time. What was read from the log stays valid until
+ * the key changes.
+ */
 export async function stateOfLog(index: string, dataDirectory: string): Promise<string> {
   const end = await readLogEnd(index, dataDirectory);
   return end === null ? "" : JSON.stringify(end);

@@ -1,77 +1,83 @@
 /**
- * Reads the newest file of a binary log while its server lives. So little is left to read when the server is dead, and
- * clients wait for that.
+ * Reads the newest binary log file incrementally while the server runs. When the server dies, clients wait until its
+ * log has been read, so little should be left to read by then.
  */
 import { stat } from "node:fs/promises";
 import { identityOf, logFiles } from "./files.ts";
 
-/** What was read of a file. */
+/** The result of reading a file up to some offset. */
 export interface Reading<Held> {
-  /** What the log holds up to there. */
+  /** The engine's summary of what the log contains up to `completeTo`. */
   held: Held;
-  /** Whether the server has closed the file by a stop in good order. */
+  /** Whether the server closed the file in a clean shutdown. */
   isClosed: boolean;
-  /** Where the last whole transaction ends. */
+  /** The offset at which the last complete transaction ends. */
   wholeTo: number;
 }
 
-/** Reads a file on from where `since` ends. Rejects when it cannot be read. */
+/** Continues reading a file where `since` ended. Rejects if the file cannot be read. */
 export type ReadOn<Held> = (
   file: string,
   since: Reading<Held> | null,
   onTransaction: (one: Numbered) => void,
 ) => Promise<Reading<Held>>;
 
-/** A place in a file where a transaction begins, and the last sequence number before it. */
+/** The offset in a file at which a transaction begins (`at`), and the last sequence number before it (`after`). */
 export interface Place {
   file: string;
   at: number;
   after: number;
 }
 
-/** So much is read within moments. */
+/** This many bytes can be read without a noticeable delay. */
 const SOON_READ_BYTES = 8 * 1_048_576;
-/** How far apart the places are that are remembered. */
+/** The minimum distance between two bookmarks. */
 const PLACES_APART_BYTES = 1_048_576;
 
 export class NewestFile<Held> {
   readonly #readOn: ReadOn<Held>;
-  /** The newest file, and the one before it: what a replica lacks may begin there. */
+  /**
+   * The newest file and the previous one, because the transactions that a replica is missing may begin in the previous
+   * file.
+   */
   #files: GrowingFile<Held>[] = [];
 
   constructor(readOn: ReadOn<Held>) {
     this.#readOn = readOn;
   }
 
-  /** To be called now and then while the server lives. Never rejects. */
+  /** Call this periodically while the server runs. Never rejects. */
   async readAhead(index: string, dataDirectory: string): Promise<void> {
     const file = await this.#find(index, dataDirectory).catch(() => null);
     if (file?.isAtRest) await file.readOn().catch(() => {});
   }
 
-  /** All that the log holds; null if it has no file. Rejects when it cannot be read. */
+  /** Reads the newest file to its end. Returns null if the log has no file, and rejects if it cannot be read. */
   async read(index: string, dataDirectory: string): Promise<Reading<Held> | null> {
     return (await this.#find(index, dataDirectory))?.readOn() ?? null;
   }
 
-  /** Whether the rest of the newest file, or all of it, could be read within moments. Rejects when it cannot be found. */
+  /**
+   * Whether the unread part of the newest file, or with `isFromStart` all of it, is small enough to read quickly.
+   * Rejects if the file cannot be found.
+   */
   async isSoonRead(index: string, dataDirectory: string, isFromStart = false): Promise<boolean> {
     const file = await this.#find(index, dataDirectory);
     return file === null || (await stat(file.path)).size - (isFromStart ? 0 : file.readTo) <= SOON_READ_BYTES;
   }
 
-  /** Where to begin to look for the transactions behind a sequence number; null if that is not known. */
+  /** Returns where to start searching for the transactions after a sequence number, or null if that is unknown. */
   placeBefore(sequence: number): Place | null {
     const places = this.#files.map((file) => file.places.findLast(({ after }) => after <= sequence));
     return places.find((place) => place !== undefined) ?? null;
   }
 
-  /** To be called when the data directory was replaced. */
+  /** Call this when the data directory has been replaced. */
   forget(): void {
     this.#files = [];
   }
 
-  /** Another file is not waited for: that may be long. */
+  /** Returns the reader of the newest file. It does not wait for the reader of an older file, which could take long. */
   async #find(index: string, dataDirectory: string): Promise<GrowingFile<Held> | null> {
     const path = (await logFiles(index, dataDirectory)).at(-1);
     if (path === undefined) return null;
@@ -90,9 +96,9 @@ class GrowingFile<Held> {
   readonly path: string;
   readonly #readOn: ReadOn<Held>;
   #reading: Promise<unknown> = Promise.resolve();
-  /** What was read without an error. */
+  /** The result of the last successful read. */
   #read: Reading<Held> | null = null;
-  /** Whether it is not being read, and can be understood. */
+  /** False while the file is being read, and after a parse error. */
   isAtRest = true;
 
   constructor(id: string, path: string, readOn: ReadOn<Held>) {
@@ -116,7 +122,7 @@ class GrowingFile<Held> {
     this.#reading = reading;
     reading.then(
       () => (this.isAtRest = this.#reading === reading),
-      // An error of the system may pass. What cannot be understood stays so.
+      // A system error may be temporary, so reading ahead continues. A parse error is permanent.
       (error: NodeJS.ErrnoException) => (this.isAtRest = this.#reading === reading && error.code !== undefined),
     );
     return reading;
@@ -129,7 +135,7 @@ class GrowingFile<Held> {
   }
 }
 
-/** A whole transaction of a file, and its place there. */
+/** The sequence number of a complete transaction, and its start and end offsets in the file. */
 export interface Numbered {
   sequence: number;
   from: number;

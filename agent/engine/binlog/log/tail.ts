@@ -1,13 +1,13 @@
 /**
- * The end of a dead server's binary log, in the form of a relay log: a file's beginning, then all transactions behind a
- * sequence number.
+ * Presents the end of a dead server's binary log as a relay log: the header of a file, followed by all transactions
+ * after a given sequence number.
  */
 import { open } from "node:fs/promises";
 import type { Place, Numbered } from "./newest-file.ts";
 
 /**
- * Walks a file of the log, or its part from a place on. Returns where its description ends and, for the whole file, the
- * last sequence number before it.
+ * Scans a log file, from its start or from a bookmark. Returns where its header ends (`beginsAt`) and, if the whole
+ * file was scanned, the last sequence number before the file (`before`).
  */
 export type Walk = (
   file: string,
@@ -15,7 +15,7 @@ export type Walk = (
   from: Place | null,
 ) => Promise<{ before: number; beginsAt: number }>;
 
-/** A part of a file. */
+/** A byte range of a file. */
 interface Part {
   file: string;
   from: number;
@@ -30,8 +30,8 @@ export class LogTail {
   }
 
   /**
-   * Finds the transactions behind `after`, in as many of the log's files as hold some. None of them is before `known`.
-   * Throws when the log cannot be read.
+   * Finds the transactions after the sequence number `after`, in however many files they span. None of them lies before
+   * the bookmark `known`. Throws if the log cannot be read.
    */
   static async find(files: readonly string[], after: number, walk: Walk, known: Place | null): Promise<LogTail> {
     const parts: Part[] = [];
@@ -54,7 +54,7 @@ export class LogTail {
     return new LogTail(first ? [{ file: first.file, from: 0, to: headTo }, ...parts] : []);
   }
 
-  /** `bytes` of the tail from `offset` on; fewer where it ends. */
+  /** Reads `bytes` bytes of the tail from `offset`, or fewer at its end. */
   async read(offset: number, bytes: number): Promise<Buffer> {
     const pieces: Buffer[] = [];
     let [skip, left] = [offset, bytes];

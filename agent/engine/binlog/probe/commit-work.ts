@@ -1,7 +1,6 @@
 /**
- * Whether a long commit is at work. InnoDB updates FULLTEXT indexes inside the commit, which can take minutes. A background thread
- * does much of that, so all threads count.
- * Spec: FENCE-2
+ * Detects whether a long commit is making progress. InnoDB updates FULLTEXT indexes during the commit, which can take
+ * minutes. A background thread does much of that work, so the CPU time of all threads counts. Spec: FENCE-2
  */
 import { processSeen } from "../../../os/processes.ts";
 import { isComputing } from "../../../os/threads.ts";
@@ -15,7 +14,7 @@ const IN_INNODB_SQL = "SELECT 1 FROM information_schema.innodb_trx WHERE trx_ope
 export class CommitWork {
   readonly flush: LogFlush;
   readonly #dataDirectory: string;
-  /** The probe's may be blocked: MariaDB's SHOW STATUS waits for such a commit. */
+  /** A separate connection, because the probe's may be blocked: on MariaDB, SHOW STATUS waits for such a commit. */
   readonly #connection: ServerConnection;
   #isChecking = false;
 
@@ -25,7 +24,7 @@ export class CommitWork {
     this.#connection = new ServerConnection(target);
   }
 
-  /** False while another check is under way. Never rejects. */
+  /** Returns false while another check is running. Never rejects. */
   async isAtWork(): Promise<boolean> {
     if (this.#isChecking) return false;
     this.#isChecking = true;

@@ -1,14 +1,17 @@
-/** Names the sessions behind which a primary's clients wait for a global lock, such as a dump's. */
+/**
+ * Reports when a primary's clients wait for a global lock, such as that of a dump, and names the sessions that cause
+ * it.
+ */
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { problemReport } from "../../engine.ts";
 import { type Row, textOf, type Ask } from "../connection/connection.ts";
 
 const CHECK_EVERY_MS = 5_000;
-/** A backup may block writers for less. */
+/** Shorter waits are normal during a backup. */
 const MIN_WAIT_S = 5;
 
-/** Oldest first. The text of a statement can hold secrets, and is not fetched. */
+/** Lists slow statements, oldest first. Their text is not fetched, because it can contain secrets. */
 const SLOW_SQL = `
   SELECT id AS id, user AS user, host AS host, time AS seconds,
     state IN ('Waiting for global read lock', 'Waiting for backup lock', 'Waiting for commit lock', 'Waiting for table flush') AS waits,
@@ -33,7 +36,7 @@ function troublesIn(rows: Row[]): ProblemReport[] {
   const clients = rows.filter(({ locks }) => Number(locks) !== 1);
   const waiting = clients.filter(({ waits }) => Number(waits) === 1);
   if (waiting.length === 0) return [];
-  // The server does not say who holds a lock that has been granted.
+  // The server does not show who holds a granted lock, so only a pending lock request can be traced to its cause.
   const oldest =
     locker && clients.find(({ waits, seconds }) => Number(waits) !== 1 && Number(seconds) >= Number(locker["seconds"]));
   const found = [

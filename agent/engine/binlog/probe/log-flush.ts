@@ -1,7 +1,7 @@
 /**
- * Whether the disk is still writing what a large commit has added to the binary log. The file has its full size before its flush
- * begins, so only the device shows that progress. Other programs write there too: a commit is excused once for each MiB that it has added.
- * Spec: FENCE-2
+ * Detects whether the disk is still flushing what a large commit has added to the binary log. The file reaches its full
+ * size before the flush begins, so only the device's write counter shows progress. Other programs write to the device
+ * too, so a commit is credited with progress at most once for each MiB that it has added. Spec: FENCE-2
  */
 import { bytesWrittenTo, MIB } from "../../../os/disks.ts";
 import { type LogEnd, readLogEnd } from "../log/files.ts";
@@ -9,14 +9,20 @@ import { type LogEnd, readLogEnd } from "../log/files.ts";
 export class LogFlush {
   readonly #dataDirectory: string;
   #last: { index: string; end: LogEnd; statements: readonly string[] } | null = null;
-  /** Where the log ended before the commits that wait now, how often they were excused, and the device's count at that time. */
+  /**
+   * Where the log ended before the current commits, how often they were credited with progress, and the device's write
+   * counter at the last time.
+   */
   #flush: { from: LogEnd; steps: number; writtenBytes: number | null } | null = null;
 
   constructor(dataDirectory: string) {
     this.#dataDirectory = dataDirectory;
   }
 
-  /** Takes in the statements that a primary is committing, and returns where its log ends; null if that is unknown. */
+  /**
+   * Records the statements that the primary is committing. Returns the end of its binary log, or null if that is
+   * unknown.
+   */
   async note(index: string | null, statements: readonly string[]): Promise<LogEnd | null> {
     const end = index === null ? null : await readLogEnd(index, this.#dataDirectory).catch(() => null);
     const last = this.#last;
@@ -26,7 +32,7 @@ export class LogFlush {
     return end;
   }
 
-  /** Reads the log itself, because the probe may be waiting behind the commit. Never rejects. */
+  /** Reads the log's size from the file system, because the probe may be blocked behind the commit. Never rejects. */
   async hasAdvanced(): Promise<boolean> {
     const flush = this.#flush;
     const end = this.#last && (await readLogEnd(this.#last.index, this.#dataDirectory).catch(() => null));

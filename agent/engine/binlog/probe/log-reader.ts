@@ -1,4 +1,7 @@
-/** How far the log of a server reaches: by its own answers while it lives, by its files when it is dead. */
+/**
+ * The interface through which each engine determines a server's log position: by queries while the server runs, and
+ * from its files when it is dead.
+ */
 import type { Endpoint, ProblemReport } from "#shared/domain/messages.ts";
 import { type Position } from "#shared/domain/position.ts";
 import type { NewestFile } from "../log/newest-file.ts";
@@ -8,49 +11,58 @@ import type { Metadata } from "../server/metadata.ts";
 /** How to log in to another member's server. */
 export type Remote = (server: Endpoint) => ConnectionTarget;
 
-/** What the server has answered. */
+/** The results of one probe's queries. */
 export interface Answers {
-  /** `Probe.life`. */
+  /** The value of `Probe.life`, which changes when the server may have restarted. */
   life: number;
   /** The columns of `LogReader.columns`. */
   facts: Row;
   isReadOnly: boolean;
-  /** The state of its replication; undefined if it has no upstream. */
+  /** The row of `SHOW REPLICA STATUS`; undefined if the server has no upstream. */
   replica: Row | undefined;
   systemId: string;
   dataDirectory: string;
   relayIndex: string | null;
-  /** Read after the answers. */
+  /** The agent's metadata, read after the queries. */
   kept: Metadata;
   ask: (sql: string) => Promise<Row[]>;
 }
 
 export interface LogView {
-  /** Null if it cannot be compared with that of other servers. */
+  /** Null if the position cannot be compared with those of other servers. */
   position: Position | null;
-  /** The display number of what is applied. */
+  /** The applied position as one number, on the scale of `positionNumber`. */
   applied: number;
-  /** The same, with transactions that have left nothing in the log. A dead server's log does not show these. */
+  /**
+   * Like `applied`, but including transactions that left nothing in the binary log. A dead server's log does not show
+   * those.
+   */
   passed?: number;
-  /** Where the log begins by the server's own word, for files that cannot be read. */
+  /** Where the log begins according to the server. It is used when the files cannot be read. */
   start?: number;
-  /** `ServerHealth.unlogged`. */
+  /**
+   * How many transactions this replica is missing that are not in its primary's binary log. See
+   * `ServerHealth.unlogged`.
+   */
   unlogged?: number;
   troubles: ProblemReport[];
 }
 
-/** What was kept of a dead server. */
+/** The stored metadata of a dead server. */
 export type DeadServer = Metadata & { dataDirectory: string; logIndex: string; systemId: string };
 
 export interface LogReader {
-  /** What it needs to know, as columns of a SELECT. */
+  /** The columns that this reader needs in the probe's SELECT. */
   columns: string;
   /** The newest file of the binary log. */
   newest: Pick<NewestFile<unknown>, "readAhead" | "isSoonRead" | "placeBefore">;
   look: (answers: Answers) => Promise<LogView>;
-  /** `isClosed`: whether the server was stopped in good order. Rejects when the log cannot be read. */
+  /**
+   * Reads the position from a dead server's files. `isClosed` says whether it shut down cleanly. Rejects if the log
+   * cannot be read.
+   */
   readDead: (server: DeadServer) => Promise<{ position: Position; isClosed: boolean }>;
-  /** To be called when the data directory was replaced. */
+  /** Call this when the data directory has been replaced. */
   forget: () => void;
   close?: () => void;
 }

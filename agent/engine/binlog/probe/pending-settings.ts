@@ -1,6 +1,9 @@
 /**
- * Notices settings that wait for a restart. Neither MariaDB nor MySQL knows them, and a server rounds and limits many a value.
- * So its files are compared with what they said when it had started, and only what has changed since with what is in force.
+ * Detects settings that need a restart to take effect. Neither MariaDB nor MySQL reports them, and the files cannot
+ * simply be compared with the variables, because the server rounds and caps many values.
+ *
+ * So the option files are compared with their content at the server's start, and only the options that have changed
+ * since are compared with the running values.
  */
 import { createHash } from "node:crypto";
 import { statSync } from "node:fs";
@@ -18,15 +21,15 @@ import { isList, optionsInFiles, seriesOf } from "../server/option-files.ts";
 
 const LOOK_EVERY_MS = 3_000;
 const FILE = "server-options.json";
-/** The agent gives these at each start, beside the arguments of the program. */
+/** The agent passes these options at each start, in addition to `Program.args`. */
 const PLACE = ["datadir", "socket", "pid_file", "port"];
 const MAX_NAMED = 8;
 
-/** Values by the names of variables. */
+/** Values by variable name. */
 type Settings = Record<string, string>;
 
 interface Start {
-  /** When the server made its Unix socket, which tells one start from the next. */
+  /** The modification time of the server's Unix socket, which distinguishes one start from the next. */
   atMs: number;
   /** A digest of each value, because some are passwords. */
   digests: Settings;
@@ -45,7 +48,10 @@ export class PendingSettings {
     this.#dialect = dialect;
   }
 
-  /** For a server that answers. Never rejects: while files or server cannot be read, what was found before stands. */
+  /**
+   * Reports the settings that need a restart. Call it only while the server responds. Never rejects: if the files or
+   * the server cannot be read, the previous result is returned.
+   */
   async look(ask: Ask, version: string): Promise<ProblemReport | null> {
     const { stateDirectory } = this.#options;
     if (stateDirectory === undefined) return null;
@@ -56,23 +62,29 @@ export class PendingSettings {
       if (isRestarted) this.#names = [];
       if (isRestarted || this.#next.isOver) await this.#compare(ask, version, join(stateDirectory, FILE));
     } catch {
-      // The probe reports a server that does not answer, and `--check` files that cannot be read.
+      // The probe reports an unresponsive server, and `--check` reports unreadable files.
     }
     return this.#names.length === 0 ? null : problemReport("restart-pending", this.#names.join(", "), this.#names);
   }
 
-  /** The next look compares the files again. */
+  /** Makes the next `check` compare the files again. */
   expire(): void {
     this.#next = new Deadline(0);
   }
 
-  /** Which of `names` the files have changed since the server's start. Rejects if they cannot be read. */
+  /**
+   * Returns those of `names` whose value in the files has changed since the server's start. Throws if the files cannot
+   * be read.
+   */
   changedAmong(names: readonly string[], version: string): string[] {
     const digests = digestsOf(this.#read(version));
     return names.filter((name) => this.#start?.digests[name] !== digests[name]);
   }
 
-  /** Notes that the server was given what the files now say about `names`, which no comparison shows for a removed line. */
+  /**
+   * Records that the running server now has the files' values for `names`. For a removed line, no comparison could show
+   * that.
+   */
   noteInForce(names: readonly string[], version: string): void {
     const { stateDirectory } = this.#options;
     if (this.#start === null || stateDirectory === undefined) return;
@@ -108,14 +120,17 @@ export class PendingSettings {
     this.#names = names;
   }
 
-  /** A server ignores a `loose` option that it does not know. Those for plugins and switches take effect without being variables. */
+  /**
+   * The server ignores a `loose` option that it does not know. Options for plugins, and `skip`, `enable` and `disable`
+   * options, are exceptions: they take effect without being variables.
+   */
   #isLoose(name: string, version: string): boolean {
     return optionsInFiles(this.#dialect.engine, seriesOf(version), this.#options.configFile).every(
       ([option]) => variableOf(option) !== name || /^loose[-_](?!plugin|skip|enable|disable)/i.test(option),
     );
   }
 
-  /** What the next start would read. */
+  /** Reads the settings that the next start would use. */
   #read(version: string): Settings {
     const { configFile, dataDirectory } = this.#options;
     const { engine, persisted } = this.#dialect;
@@ -126,7 +141,7 @@ export class PendingSettings {
     return { ...settings, ...persisted?.(dataDirectory) };
   }
 
-  /** A restart by the agent would not change it. */
+  /** Whether the agent's command line overrides the option, so that a restart would not change it. */
   #isOverridden(name: string): boolean {
     const own = this.#dialect.program.args.map((word) => variableOf(/^--([^=]*)/.exec(word)?.[1] ?? ""));
     const isSame = (other: string) => other.replace("slave", "replica") === name.replace("slave", "replica");
@@ -134,7 +149,10 @@ export class PendingSettings {
   }
 }
 
-/** The lines of a server's option files in their order, by the names of variables. Throws if a file cannot be read. */
+/**
+ * Returns the options of the server's option files in order, under their variable names. Throws if a file cannot be
+ * read.
+ */
 export function serverOptions(server: {
   engine: Dialect["engine"];
   version: string;
@@ -149,7 +167,7 @@ function digestsOf(settings: Settings): Settings {
   return Object.fromEntries(Object.entries(settings).map(([name, value]) => [name, digestOf(value)]));
 }
 
-/** Null where no start was noted, or the file is damaged. */
+/** Returns null if no start was recorded, or the file is damaged. */
 function readStart(file: string): Start | null {
   try {
     return JSON.parse(readIfExists(file) ?? "null") as Start | null;
@@ -158,7 +176,10 @@ function readStart(file: string): Start | null {
   }
 }
 
-/** As after `SET GLOBAL`. It is not known of a line that was removed. Null if the server has no such variable. */
+/**
+ * Whether the running server already has the value, as after `SET GLOBAL`. For a removed line that is unknown, and the
+ * result is false. Returns null if the server has no such variable.
+ */
 async function isInForce(ask: Ask, name: string, value: string | undefined): Promise<boolean | null> {
   if (value === undefined || !/^\w+(?:\.\w+)?$/.test(name)) return false;
   try {
@@ -172,7 +193,10 @@ async function isInForce(ask: Ask, name: string, value: string | undefined): Pro
 
 const SWITCHES = new Map(Object.entries({ on: "1", true: "1", off: "0", false: "0" }));
 
-/** One spelling for `64M` and `67108864`, `ON` and `1`, `0.5` and `0.500000`, and for a list in any order. */
+/**
+ * Normalises a value, so that `64M` equals `67108864`, `ON` equals `1`, `0.5` equals `0.500000`, and the order of a
+ * list does not matter.
+ */
 export function plain(value: string): string {
   const words = value.toLowerCase();
   const [, number, unit = ""] = /^(\d+(?:\.\d+)?)([kmgt]?)$/.exec(words) ?? [];

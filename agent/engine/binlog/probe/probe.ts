@@ -1,4 +1,4 @@
-/** Observes a server: by its own answers while it lives, by its files when it is dead. */
+/** Observes a server: by queries while it runs, and from its files when it is dead. */
 import { dirname, resolve } from "node:path";
 import { POSITION_REFUSED } from "#shared/domain/engines.ts";
 import { type LogPoint, MAX_TROUBLES, NOTHING_SAID, type ProblemReport } from "#shared/domain/messages.ts";
@@ -73,7 +73,7 @@ export interface ProbeOptions {
   /** Called when the server ends the connection. */
   onLost: () => void;
   tasks: Pick<Supervision, "isAtRest" | "lastTaskEndMs">;
-  /** The server is only watched, and has no table that says what it belongs to. */
+  /** Whether the server is only watched, not managed. It then has no `interrex.service` table. */
   isWatched?: boolean;
 }
 
@@ -97,26 +97,29 @@ export class Probe {
   readonly #ownSemiSync = new OwnSemiSync();
   readonly unacknowledged = new Unacknowledged();
   readonly history: LogHistory;
-  /** What the last probe read for the conditions; null if a task ran meanwhile. */
+  /** What the last probe read for the conditions; null if a task ran during that probe. */
   look: Look | null = null;
-  /** The state of replication at the last probe. */
+  /** The row of `SHOW REPLICA STATUS` at the last probe. */
   replica: Row | undefined;
-  /** Whether the server was seen to write no log any more: then its files do not say what it has. */
+  /**
+   * Whether the server was seen to have stopped writing its binary log. Its files then do not show all of its
+   * transactions.
+   */
   #hasLogStopped = false;
-  /** Since when a replica has not reached its upstream. */
+  /** Since when the replica has been unable to reach its upstream. */
   #unreachableSince: number | null = null;
-  /** What the files of the dead server say; null while it lives. */
+  /** The positions read from the dead server's files; null while the server runs. */
   #dead: Promise<Ends> | null = null;
-  /** How a replica logs in to its upstream; null if it follows nobody. */
+  /** The account with which the replica logs in to its upstream; null if it has no upstream. */
   login: { user: string; isRefused: boolean } | null = null;
   #program: ReplacedProgram | undefined;
-  /** The streams of the replicas that acknowledge, while commits wait for one of them; null while none waits. */
+  /** Set while commits wait for an acknowledgement, and otherwise null. `streams` lists the ids of the dump threads. */
   waiting: { streams: string; areTooFew: boolean } | null = null;
-  /** Whether commits are to wait for a replica, and do not because the log has stopped. */
+  /** Whether commits should wait for a replica, but return at once because the binary log has stopped. */
   acknowledgesAlone = false;
-  /** While the agent itself starts the server, one that does not answer is starting. */
+  /** Set while the agent starts the server. A server that does not respond is then reported as starting. */
   isStarting = false;
-  /** While the agent prepares a stop, a new session would hold that up. */
+  /** Set while the agent prepares a stop. No new session is opened then, because it would delay the stop. */
   isStopping = false;
 
   constructor(options: ProbeOptions) {
@@ -133,7 +136,10 @@ export class Probe {
     return this.#connection.isUp;
   }
 
-  /** Grows whenever the server may have been restarted: no session outlives that, but a probe can miss the stop. */
+  /**
+   * A counter that grows whenever the server may have restarted. It counts logins, because no session survives a
+   * restart, whereas a probe can miss the stop.
+   */
   get life(): number {
     return this.#connection.logins;
   }
@@ -142,7 +148,7 @@ export class Probe {
     return this.#connection.id;
   }
 
-  /** To be called when the data directory was replaced: nothing that was seen of the old one is reported again. */
+  /** Call this when the data directory has been replaced, so that nothing about the old one is reported again. */
   forget(): void {
     this.#last = null;
     this.#systemId = null;
@@ -153,9 +159,9 @@ export class Probe {
   }
 
   /**
-   * Whether the server should begin a new file of its log, because the newest one would take long to read: for the agent after a stop,
-   * or for a replica's dump thread, which searches it from its beginning. Not on a full disk: a server that cannot begin one writes no
-   * log any more.
+   * Whether the binary log should be rotated, because its newest file would take long to read: for the agent after a
+   * stop, or for a replica's dump thread, which scans it from the start. Returns false on a full disk, because a server
+   * that fails to rotate stops logging.
    */
   async needsNewLogFile(reader: "agent" | "dump-thread"): Promise<boolean> {
     const { dataDirectory } = this.#options;
@@ -165,37 +171,43 @@ export class Probe {
     return !isDiskFull(dirname(logIndex));
   }
 
-  /** Settles when no probe is under way that began before now. */
+  /** Resolves when the probe that is currently running, if any, has ended. */
   async settled(): Promise<void> {
     await this.#pending;
   }
 
-  /** Whether the option files or the program have changed since the server's start, by a new look. */
+  /** Probes anew, and returns whether the option files or the executable have changed since the server's start. */
   async awaitsRestart(): Promise<boolean> {
     await this.settled();
     this.#options.pending.expire();
     return (await this.observe()).health.troubles.some(({ code }) => code === "restart-pending");
   }
 
-  /** The server was opened. It may hang before a probe has seen that. */
+  /** Call this when the server has been made writable. It may hang before any probe has seen it as a primary. */
   expectPrimary(): void {
     this.#commits.committing([], "");
     this.#lock = new GlobalLockWatch();
   }
 
-  /** Where in the log to begin to look for the transactions behind a sequence number; null if that is not known. */
+  /**
+   * Returns where to start searching the binary log for the transactions after a sequence number, or null if that is
+   * unknown.
+   */
   placeBefore(sequence: number): Place | null {
     return this.#log.newest.placeBefore(sequence);
   }
 
-  /** Whether the replica has noticed the end of its stream. Rejects if the server cannot be asked. */
+  /** Whether the replica's I/O thread has noticed the end of its stream. Rejects if the query fails. */
   async hasReceiverEnded(): Promise<boolean> {
     if (this.isStopping) return true;
     const slave = await replicaStatus((sql) => this.#connection.ask(sql));
     return !receiverOf(slave).streaming;
   }
 
-  /** For statements that never wait. Rejects if the server cannot be asked. */
+  /**
+   * Runs a statement on the probe's connection. Use it only for statements that never block. Rejects if the query
+   * fails.
+   */
   async ask(sql: string): Promise<Row[]> {
     if (this.isStopping) throw new Error("the server is being stopped");
     return this.#connection.ask(sql);
@@ -208,7 +220,7 @@ export class Probe {
     this.#connection.discard();
   }
 
-  /** Answers within the probe timeout and never rejects. While an earlier question hangs, no second one is asked. */
+  /** Resolves within the probe timeout and never rejects. While an earlier probe hangs, no second one is started. */
   async observe(): Promise<Observation> {
     const joins = this.#pending !== null && !this.#isOutdated;
     const seen = await this.#observe();
@@ -216,18 +228,24 @@ export class Probe {
     const observation: Observation = isLate ? { ...seen, isLate } : seen;
     if ((observation.health.commitWaitMs ?? 0) >= LONG_COMMIT_MS && !this.isStopping)
       void this.#work.isAtWork().then((isSo) => isSo && this.#commits.progress());
-    // The replicas that commits wait for may be unable to log in.
+    // The replicas that the commits wait for may be unable to log in, so a login is tested soon.
     if (this.waiting?.areTooFew === true) this.#accepts.checkWithin(LOGIN_CHECK_MS);
     return this.isStopping ? observation : this.#start.after(this.#accepts.after(observation));
   }
 
-  /** Whoever has started it, a server listens only when it has recovered. */
+  /**
+   * Returns the bytes that a starting server has read and written, or null if no server is starting. Whoever started
+   * it, a server listens only after crash recovery.
+   */
   #startBytes(): number | null {
     const pid = processSeen(this.#options.dataDirectory);
     return pid === null || (!this.isStarting && listeningSocketsOf(pid).length > 0) ? null : bytesMovedBy(pid);
   }
 
-  /** Whether a task has ended since the latest probe began. That could call a server read-only which has just been promoted. */
+  /**
+   * Whether a task has ended since the latest probe began. Such a probe could report a server as read-only that has
+   * just been promoted.
+   */
   get #isOutdated(): boolean {
     return this.#beganMs < this.#options.tasks.lastTaskEndMs;
   }
@@ -240,7 +258,7 @@ export class Probe {
       const answer = await within(this.#pending, deadline.remainingMs, "the server");
       return answer.kind === "answered" ? answer.observation : await this.#unanswered(answer.error);
     } catch (error) {
-      // A look that fails does not prove that the server has ended.
+      // A failed check does not prove that the server has exited.
       return error instanceof OutOfTime && this.#isGone()
         ? this.#stopped()
         : this.#unseen({ state: this.isStarting ? "starting" : "unresponsive" }, error);
@@ -261,7 +279,10 @@ export class Probe {
     }
   }
 
-  /** A server deletes its relay log when it changes its upstream, also while that is being read. It is not unwell for that. */
+  /**
+   * Retries when a file has vanished. A server deletes its relay log when its upstream changes, even while the probe
+   * reads it, and that is no sign of a failure.
+   */
   #lookPastPurges(): Promise<Observation> {
     const isPurged = ({ code, syscall }: NodeJS.ErrnoException) => code === "ENOENT" && syscall !== "connect";
     return retry(PURGE, () => this.#look(), isPurged);
@@ -277,7 +298,7 @@ export class Probe {
     this.login = slave ? loginOf(slave) : null;
     const missing = await this.#identify();
     const isReadOnly = isEnabled(facts["read_only"]);
-    // An operator's own semi-synchronous replication is no promise of the dataservice.
+    // Semi-synchronous replication that an operator has set up is not part of the dataservice's guarantees.
     const isSet = this.acknowledgesAlone || readMetadata(dataDirectory).awaited > 0;
     const sync = await lookAtSemiSync((sql) => this.ask(sql), { isSet, isReadOnly });
     if (!isSet) missing.push(...(await this.#ownSemiSync.troubles((sql) => this.ask(sql))));
@@ -291,7 +312,7 @@ export class Probe {
     this.replica = slave;
     const relayIndex = relayIndexOf(facts["relay_index"], slave, dataDirectory);
     const logIndex = facts["log_index"] ? resolve(dataDirectory, textOf(facts["log_index"])) : null;
-    // Unknown counts as never removed.
+    // If the start of the log cannot be read, nothing counts as purged.
     const firstKept = logIndex === null ? null : await this.#logStart.find(logIndex, dataDirectory).catch(() => null);
     if (isReadOnly) this.#commits.end();
     const commitWaitMs = isReadOnly ? null : await this.#commitWait(logIndex);
@@ -320,7 +341,7 @@ export class Probe {
     const isCounted = this.#options.isWatched !== true || (log.position !== null && positionNumber(log.position) > 0);
     const isKnown = systemId !== null && logsAll && isCounted && !this.#hasLogStopped && !isUnsteered;
     const position = isKnown ? log.position : null;
-    // Another manager may reset the servers that are only watched.
+    // The history is not tracked for a watched server, because its own manager may reset it.
     if (this.#options.isWatched !== true) {
       const isLasting = tasks.isAtRest && !this.#isOutdated && position !== null && position.own === undefined;
       this.history.note({ gtids: textOf(facts["history"]), life: this.life, isLasting });
@@ -338,7 +359,8 @@ export class Probe {
     const replaced = pending ?? (this.#program ??= new ReplacedProgram(dataDirectory)).trouble;
     const isBehind = isReadOnly && position !== null && (log.passed ?? log.applied) < positionNumber(position);
     const streaming = this.#replicationTroubles(isReadOnly ? slave : undefined);
-    // A delay, or a position that the primary refuses, would remain without the lock.
+    // A lock is reported only if nothing else explains the stop. A delay, or a position that the primary refuses, would
+    // remain without the lock.
     const isUnexplained = slave?.["Slave_IO_Running"] === "No" && !streaming.some(({ names }) => names);
     const heldUp = isBehind && isUnexplained ? await this.#heldUpByLock() : null;
     const troubles = [...missing, ...(heldUp ? [heldUp] : streaming)];
@@ -368,16 +390,19 @@ export class Probe {
     };
   }
 
-  /** A server that cannot begin a new file of its log serves on without one until it is restarted. */
+  /** A server that fails to rotate its binary log keeps serving without one until it is restarted. */
   async #isLogStopped(logIndex: string, version: string): Promise<boolean> {
-    // The server's answer could wait for a disk that hangs, and is needed only here. What stops a log can
-    // also make its files unreadable.
+    // The file is checked first, because the query could block on a hanging disk. An unreadable file counts as closed,
+    // because whatever stops a log can also make its files unreadable.
     const isClosed =
       this.#hasLogStopped || (await isLogClosed(logIndex, this.#options.dataDirectory).catch(() => true));
     return isClosed && (await this.#connection.ask(this.#options.dialect.logStatus(version))).length === 0;
   }
 
-  /** Reads which cluster the server belongs to. That never changes while it runs. */
+  /**
+   * Reads the id of the dataservice that the server belongs to. It is cached, because it never changes while the server
+   * runs.
+   */
   async #identify(): Promise<ProblemReport[]> {
     if (this.#options.isWatched === true) this.#systemId = "0";
     if (this.#systemId !== null) return [];
@@ -398,7 +423,10 @@ export class Probe {
     return isNew ? troubles.filter(({ code }) => code !== "not-streaming") : troubles;
   }
 
-  /** A replica applies its relay log before it follows a new primary. Meanwhile its status keeps the error of the old stream. */
+  /**
+   * Reports an SQL thread that waits for a client's lock. A replica applies its relay log before it follows a new
+   * primary, and until then its status still shows the error of the old stream.
+   */
   async #heldUpByLock(): Promise<ProblemReport | null> {
     const [waiting] = await this.#connection.ask(
       "SELECT id AS id FROM information_schema.processlist WHERE user = 'system user' AND state LIKE 'Waiting for % lock'",
@@ -425,7 +453,7 @@ export class Probe {
     return this.#unseen({ state: this.isStarting ? "starting" : "unresponsive" }, error);
   }
 
-  /** Throws when that is unclear. */
+  /** Whether no server process exists. Throws if that cannot be determined. */
   #isGone(): boolean {
     return serverProcesses(this.#options.dataDirectory).length === 0;
   }
@@ -438,13 +466,13 @@ export class Probe {
     if (isWithoutTables(this.#options.dataDirectory)) return { ...seen, isEmpty: true };
     if (this.#hasLogStopped) return { ...seen, isWhole: true };
     this.#dead ??= this.#readDead();
-    // A long log is read on, and reported at a later look.
+    // If the log is long, reading continues in the background, and a later probe reports the result.
     const ends = await within(this.#dead, this.#options.timeoutMs, "its log").catch(() => null);
     if (!ends?.position) return seen;
     return { ...seen, ...ends, systemId: ends.position.systemId, isWhole: true };
   }
 
-  /** Spec: CHOOSE-10, SWITCH-4 */
+  /** Reads the final position from the dead server's binary log. Spec: CHOOSE-10, SWITCH-4 */
   async #readDead(): Promise<Ends> {
     const { dataDirectory } = this.#options;
     const kept = readMetadata(dataDirectory);
@@ -452,15 +480,15 @@ export class Probe {
     if (logIndex === null || systemId === null) return { position: null, shutdownLsn: null, tail: null };
     const { position, isClosed } = await this.#log.readDead({ ...kept, dataDirectory, logIndex, systemId });
     const { timeline, lsn } = position;
-    // Also after a stop in good order, which does not wait for replicas.
+    // There can be a tail even after a clean shutdown, which does not wait for replicas.
     const tail = { timeline, lsn };
     if (!isClosed) return { position, shutdownLsn: null, tail };
-    // Where the last record begins: whoever has more than this has all.
+    // `shutdownLsn` is where the last record begins, so a replica that is past it has everything.
     const end = lsnBytes(lsn);
     return { position, shutdownLsn: lsnOf(end === 0n ? 0n : end - 1n), tail };
   }
 
-  /** What is still known of a server that does not answer. */
+  /** Builds the observation of a server that does not respond, from what the last successful probe saw. */
   #unseen(report: Observation["report"], error?: unknown): Observation {
     const last = this.#last;
     const unlogged = last?.health.unlogged;
@@ -489,7 +517,10 @@ export class Probe {
   }
 }
 
-/** What makes a primary refuse writes although `read_only` is off. The two engines name the sessions' default differently. */
+/**
+ * Reports the settings that make a primary refuse writes although `read_only` is off. The two engines have different
+ * names for the default access mode of transactions.
+ */
 function readOnlyTroubles(facts: Row): ProblemReport[] {
   const defaults = ["tx_read_only", "transaction_read_only"].filter((name) => isEnabled(facts[name]));
   return [
@@ -502,7 +533,7 @@ function loginOf(slave: Row): NonNullable<Probe["login"]> {
   return { user: textOf(slave["Master_User"]), isRefused: isLoginRefused(slave) };
 }
 
-/** A replica whose receiving thread is stopped follows nobody: it has to be told to. */
+/** A replica whose I/O thread is stopped is reported without an upstream, so that it gets a command to follow. */
 function receiverOf(slave: Row | undefined): Observation["receiver"] {
   const state = slave?.["Slave_IO_Running"];
   if (!slave || state === "No") return { streaming: false, configured: null };
@@ -510,34 +541,42 @@ function receiverOf(slave: Row | undefined): Observation["receiver"] {
   return { streaming: state === "Yes", configured };
 }
 
-/** The number of the upstream's file, and the position in it, as one number. */
+/** Combines the number of the upstream's binary log file and the position in it into one number. */
 function streamOffsetOf(slave: Row | undefined): { streamOffset: number } | null {
   const file = Number(textOf(slave?.["Master_Log_File"]).split(".").at(-1));
   const streamOffset = (file % 2 ** 20) * 2 ** 32 + Number(slave?.["Read_Master_Log_Pos"]);
   return file > 0 && Number.isSafeInteger(streamOffset) ? { streamOffset } : null;
 }
 
-/** The server counts whole seconds, and so says 0 for up to one while something is not applied yet. */
+/**
+ * `Seconds_Behind_Master` has whole seconds, and can be 0 while something is not yet applied. Such a lag is reported as
+ * 1 ms.
+ */
 function latencyOf(slave: Row | undefined, applied: number, position: Position | null): number | null {
   if (position !== null && applied >= positionNumber(position)) return 0;
   const seconds = slave?.["Seconds_Behind_Master"];
   return seconds === null || seconds === undefined ? null : Math.max(1, Number(seconds) * 1_000);
 }
 
-/** The upstream cannot be reached, or has gone. */
+/** The client errors for an upstream that cannot be reached, or whose connection was lost. */
 const UNREACHABLE = new Set([2_002, 2_003, 2_013]);
-/** The upstream cannot send its log from the replica's position. MySQL reports the server's 1236 under a number of its own. */
+/**
+ * The upstream cannot send its binary log from the replica's position. MySQL reports the source's error 1236 as 13114.
+ */
 const LOG_UNREADABLE = new Set([1_236, 13_114]);
-/** After a change of the primary a replica is told within this time whom to follow. */
+/**
+ * After a change of the primary, a replica is told within this time whom to follow. An unreachable upstream is not
+ * reported sooner.
+ */
 const UNREACHABLE_MS = 3_000;
 
 function troublesOf(slave: Row): ProblemReport[] {
-  // A receiver never stops for a login that is refused: somebody has stopped it since.
+  // The I/O thread never stops because of a refused login, so somebody has stopped it since, and the error is outdated.
   const isOutdated = slave["Slave_IO_Running"] === "No" && isLoginRefused(slave);
   const ioError = isOutdated ? 0 : Number(slave["Last_IO_Errno"]);
   const hint = ioError === PLUGIN_NOT_LOADED ? " (MySQL also says so of an account that does not exist)" : "";
   const names = LOG_UNREADABLE.has(ioError) ? [POSITION_REFUSED] : undefined;
-  // The error of a stream from the former primary stays when the receiver is stopped.
+  // The error of the stream from the old primary remains in the status after the I/O thread is stopped.
   const isStopped = slave["Slave_IO_Running"] === "No" && (ioError === 0 || UNREACHABLE.has(ioError));
   if (isStopped && Number(slave["SQL_Remaining_Delay"]) > 0) return [AWAITS_ITS_DELAY];
   return ioError > 0

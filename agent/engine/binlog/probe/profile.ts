@@ -1,4 +1,4 @@
-/** What a MariaDB or MySQL server says of its configuration, for the comparison of members. Spec: ALIKE-1 */
+/** Reads the configuration of a MariaDB or MySQL server, so that members can be compared. Spec: ALIKE-1 */
 import { isCommonSetting } from "#shared/domain/host-settings.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { Deadline } from "../../../os/deadline.ts";
@@ -7,7 +7,7 @@ import { isServerRefusal, type Row, type ServerConnection } from "../connection/
 
 type Pairs = [name: string, value: string][];
 
-/** The agent loads these or switches them off, so a server that it has not started may differ in them. */
+/** The agent loads or disables these plugins itself, so they may differ on a server that it did not start. */
 const AGENTS_PLUGINS = /^(?:rpl_semi_sync_|clone$|mysqlx)/;
 
 const CHOSEN_SQL = {
@@ -16,10 +16,10 @@ const CHOSEN_SQL = {
   mysql: "SELECT variable_name, '' FROM performance_schema.variables_info WHERE variable_source <> 'COMPILED'",
 };
 
-/** Noon of a day in January and of one in July. */
+/** Unix times of noon on a day in January and on a day in July. */
 const SEASONS = [1_736_942_400, 1_752_580_800];
 
-/** Throws if the server does not answer in time. */
+/** Throws if the server does not respond within `ms`. */
 export async function readProfile(connection: ServerConnection, engine: EngineName, ms: number): Promise<Reading> {
   const deadline = new Deadline(ms);
   const pairs = async (sql: string): Promise<Pairs> => (await connection.ask(sql, deadline.remainingMs)).map(pairOf);
@@ -66,13 +66,16 @@ function pairOf(row: Row): Pairs[0] {
   return [String(name).toLowerCase(), String(value ?? "")];
 }
 
-/** MySQL also lists many variables under their former names. */
+/** MySQL also lists many variables under their old names, with `slave` and `master`. */
 function isAlias(name: string, all: ReadonlyMap<string, string>): boolean {
   const present = name.replace("slave", "replica").replace("master", "source");
   return present !== name && all.has(present);
 }
 
-/** By its offsets: the variable itself has an abbreviation, which depends on the season in which the server was started. */
+/**
+ * Describes the system time zone by its UTC offsets. `system_time_zone` is an abbreviation that depends on the season
+ * in which the server was started.
+ */
 async function systemZone(pairs: (sql: string) => Promise<Pairs>): Promise<string> {
   await pairs("SET SESSION time_zone = 'SYSTEM'");
   const offsets = SEASONS.map(

@@ -1,4 +1,7 @@
-/** What the probe watches between its queries: the listening thread, waiting commits, the SQL thread. */
+/**
+ * State that the probe tracks across its queries: whether the server accepts connections, how long commits wait, and
+ * whether the SQL thread is stopped.
+ */
 import { connect } from "node:net";
 import { createConnection } from "mysql2";
 import type { ProblemReport } from "#shared/domain/messages.ts";
@@ -8,12 +11,13 @@ import { problemReport } from "../../engine.ts";
 import { awakeMs } from "../../../os/standstill.ts";
 
 /**
- * The end of the login is the answer, also if that is a refusal: a lock on the accounts can stop it after the greeting.
- * Spec: FENCE-8
+ * Checks that the server accepts connections. Only a finished login counts, even a refused one, because a lock on the
+ * accounts can block a login after the greeting. Spec: FENCE-8
  */
 export function watchListener({ at, user, password, takesKey = false }: ConnectionTarget): AcceptWatch {
   return new AcceptWatch({
-    // A login costs more than a probe. A signal stops all threads, which the probe notices by itself.
+    // This is rare, because a login costs more than a probe. A signal that stops the server stops all its threads,
+    // which the probe notices by itself.
     everyMs: 30_000,
     dial: (onEnd) => {
       const stream = connect("socketPath" in at ? { path: at.socketPath } : at).unref();
@@ -28,7 +32,7 @@ export function watchListener({ at, user, password, takesKey = false }: Connecti
           else connection.end();
         });
       } catch {
-        // The probe reports a password that cannot be read.
+        // The probe reports an unreadable password file.
         stream.destroy();
       }
       return () => stream.destroy();
@@ -37,22 +41,24 @@ export function watchListener({ at, user, password, takesKey = false }: Connecti
 }
 
 /**
- * How long a primary's commits have been waiting for its disk. A server whose disk hangs answers every question, and
- * completes no write.
+ * Measures how long a primary's commits have been waiting for its disk. A server whose disk hangs responds to every
+ * query, but completes no write.
  *
- * Only commits that continue between two looks count, and only while the binary log does not grow: a very large transaction
- * takes long as well. Commits that wait for a lock or for a replica are in another state.
- * Spec: FENCE-2
+ * Only commits that span two probes count, and only while the binary log does not grow, because a very large
+ * transaction also takes long. Commits that wait for a lock or for a replica are in another state. Spec: FENCE-2
  */
 export class CommitWatch {
-  /** Since when each statement has been seen to commit, by its number. */
+  /** When each statement was first seen committing, by its id. */
   #since = new Map<string, number>();
   #log = "";
-  /** Since when a primary has said nothing; null if it answers, or was no primary. */
+  /** Since when the primary has been unresponsive; null if it responds, or was not a primary. */
   #silentSince: number | null = null;
   #isPrimary = false;
 
-  /** A primary answers: the statements that are committing, and the state of its newest log file. Returns milliseconds. */
+  /**
+   * Records a primary's committing statements, and the state of its newest log file. Returns the longest wait in
+   * milliseconds, or null if no commit has been waiting.
+   */
   committing(statements: readonly string[], log: string): number | null {
     this.#isPrimary = true;
     this.#silentSince = null;
@@ -64,26 +70,32 @@ export class CommitWatch {
     return longestMs > 0 ? Math.round(longestMs) : null;
   }
 
-  /** A commit was seen to make progress. The others, and the probe, may be queued behind it. */
+  /**
+   * Restarts all timers, because one commit was seen to make progress. The other commits, and the probe, may be queued
+   * behind it.
+   */
   progress(): void {
     this.#silentSince = null;
     for (const statement of this.#since.keys()) this.#since.set(statement, awakeMs());
   }
 
-  /** The server says nothing. While a primary does, no client of it gets on either. */
+  /**
+   * Records that the server did not respond, and returns for how many milliseconds; null if it is not a primary. The
+   * clients of such a primary are blocked too.
+   */
   silent(): number | null {
     if (!this.#isPrimary) return null;
     this.#silentSince ??= awakeMs();
     return Math.round(awakeMs() - this.#silentSince);
   }
 
-  /** No primary runs, or it lives and refuses the agent. */
+  /** Resets the timers. Call this when no primary runs, or when it runs and refuses the agent. */
   forget(): void {
     this.#since.clear();
     this.#silentSince = null;
   }
 
-  /** The server is a replica, or has ended. */
+  /** Call this when the server is a replica, or has exited. */
   end(): void {
     this.forget();
     this.#isPrimary = false;
@@ -94,9 +106,11 @@ export class StoppedApplier {
   #isStopped = false;
 
   /**
-   * `isAtRest`: whether the agent left the threads alone while `replica` was read. Both threads are stopped after a start, too; but a
-   * replica that was found so stays so when an election stops its receiver.
-   * Spec: CHOOSE-4
+   * Reports an SQL thread that was stopped without an error. `isAtRest` says that the agent did not touch the threads
+   * while `replica` was read.
+   *
+   * Both threads are also stopped after a start, so the report begins only while the I/O thread runs. It continues when
+   * an election then stops the I/O thread. Spec: CHOOSE-4
    */
   troubles(replica: Row | undefined, isAtRest: boolean): ProblemReport[] {
     if (replica?.["Slave_SQL_Running"] !== "No" || Number(replica["Last_SQL_Errno"]) !== 0) this.#isStopped = false;

@@ -1,4 +1,7 @@
-/** MariaDB's tables with a `DATA DIRECTORY`. InnoDB has such a table's path in a file `.isl`, and other engines in a symbolic link. */
+/**
+ * Handles MariaDB tables with a `DATA DIRECTORY` during a rebuild. InnoDB stores the path of such a table in an `.isl`
+ * file, and other storage engines use a symbolic link.
+ */
 import { runScript, type Job } from "../../../os/job.ts";
 
 const RELINK = `set -e; cd "$1"; for link in */*.isl; do
@@ -10,7 +13,7 @@ const RELINK = `set -e; cd "$1"; for link in */*.isl; do
     sync "$link" "$(dirname "$link")" "$database" "$2" "$2/.."
   done`;
 
-/** At each step the old directory leads to its table. */
+/** The steps are ordered so that the old data directory always has a valid link to its table. */
 const PUT_ASIDE = `set -e; cd "$1"; for link in */*.isl */*.M[YA][DI]; do
     case $link in
       *.isl) inside=\${link%.isl}.ibd; file=$(cat "$link" 2>/dev/null) ;;
@@ -27,23 +30,25 @@ const PUT_ASIDE = `set -e; cd "$1"; for link in */*.isl */*.M[YA][DI]; do
     rm "$file"
   done`;
 
-/** Where a rebuild keeps these tables of the copy that it makes in `fresh`. */
+/** Returns the directory in which a rebuild keeps these tables for the copy in `fresh`. */
 export function tablesOf(fresh: string): string {
   return fresh.replace(/\.clone-(\w+)$/, ".tables-$1");
 }
 
 /**
- * `mariadb-backup` puts such a table among the others, beside a link to where the source has it. On this host that path leads to
- * another server's file. The table cannot stay in the data directory either: the server would crash when it next rebuilds the
- * table, as `OPTIMIZE TABLE` does. So it is moved to the directory `tables`, on the same disk.
+ * `mariadb-backup` copies such a table into the data directory, next to a link with its path on the source. On this
+ * host that path belongs to another server's file. The table cannot stay in the data directory either, because the
+ * server would crash when it next rebuilds the table, as `OPTIMIZE TABLE` does. So it is moved to the directory
+ * `tables`, on the same disk.
  */
 export async function relinkTables(job: Job, copy: string, tables: string): Promise<void> {
   await runScript(job, RELINK, [copy, tables]);
 }
 
 /**
- * Moves the tables of the data directory `old` into it, or on another disk into a subdirectory of its name. The server in `data`
- * could not create them again, as it must after the restore of an earlier backup.
+ * Moves the linked tables of the data directory `old` into that directory. A table on another disk moves into a
+ * subdirectory named after `old`. Otherwise the server in `data` could not create these tables again, as it must after
+ * an earlier backup is restored.
  */
 export async function putTablesAside(job: Job, old: string, data: string): Promise<void> {
   await runScript(job, PUT_ASIDE, [old, data]).catch((error: Error) =>

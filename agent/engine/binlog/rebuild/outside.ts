@@ -9,13 +9,13 @@ import type { BinlogOptions } from "../options.ts";
 import { logFiles } from "../log/files.ts";
 import { readMetadata } from "../server/metadata.ts";
 
-// Data files that are not in the data directory itself. A copy replaces that directory and nothing else, so a server that looks for a
-// part of its data elsewhere would mix the copy with its old files.
+// A copy replaces the data directory and nothing else. A server that keeps some data files elsewhere would therefore
+// mix the copy with its old files.
 
-/** What the server's option files say. */
+/** The options in the server's option files. */
 type Defaults = ReadonlyMap<string, string>;
 
-/** The options of MariaDB and MySQL that name a directory of data files, and where a copy has these files. */
+/** The options that name a directory of data files, each with the location of those files within a copy. */
 const DIRECTORIES: Readonly<Record<string, string>> = {
   "innodb-data-home-dir": ".",
   "innodb-log-group-home-dir": ".",
@@ -28,7 +28,10 @@ const DIRECTORIES: Readonly<Record<string, string>> = {
 /** A list of files with their sizes: `ibdata1:12M;/disk/ibdata2:12M:autoextend`. */
 const SYSTEM_TABLESPACE = "innodb-data-file-path";
 
-/** Why the next start of the server would not run on a copy alone, and what to do; null if it would. Spec: PROVISION-1 */
+/**
+ * Returns why replacing the data directory would not replace all of the server's data, with a remedy, or null if it
+ * would. Spec: PROVISION-1
+ */
 export function filesOutside(options: BinlogOptions, defaults: Defaults): { found: string; remedy: string } | null {
   const data = options.dataDirectory;
   if (isMountPoint(data)) {
@@ -46,7 +49,7 @@ export function filesOutside(options: BinlogOptions, defaults: Defaults): { foun
   };
 }
 
-/** A bind mount can be on the device of its parent. The kernel writes blanks in its list as octal numbers. */
+/** A bind mount can be on the same device as its parent, so the kernel's list of mounts is checked too. */
 function isMountPoint(directory: string): boolean {
   if (!existsSync(directory)) return false;
   if (statSync(directory).dev !== statSync(dirname(directory)).dev) return true;
@@ -54,7 +57,10 @@ function isMountPoint(directory: string): boolean {
   return mountsOf("self").some(({ mountPoint }) => mountPoint === path);
 }
 
-/** `provision` needs no permission, so what prevents it is named on every host. */
+/**
+ * `provision` is always allowed, so whatever would prevent it is reported on every host, even where rebuilds are
+ * disabled.
+ */
 export const DATA_FILES: Requirement<{ options: BinlogOptions; defaults: Defaults }> = {
   code: "data-files",
   line: "data files",
@@ -80,7 +86,10 @@ export function optionsOutside(defaults: Defaults, dataDirectory: string): strin
   return [...defaults].filter(isOutside).map(([name, value]) => `${name.replaceAll("-", "_")} = ${value}`);
 }
 
-/** MariaDB accepts any unambiguous beginning of a name. Those of fewer than three words are other options, or ambiguous. */
+/**
+ * MariaDB accepts any unambiguous prefix of an option's name. Prefixes of fewer than three words are other options, or
+ * ambiguous.
+ */
 function isShortFor(name: string, option: string): boolean {
   return name === option || (option.startsWith(name) && name.split("-").length > 2);
 }
@@ -89,8 +98,8 @@ function realPathOf(path: string): string {
   return existsSync(path) ? realpathSync(path) : path;
 }
 
-// The binary log of a server that keeps it outside its data directory, as Debian's option file proposes. The server that
-// a rebuild starts uses the same place.
+// Some servers keep their binary log outside the data directory, as Debian's option file suggests. The rebuilt server
+// uses the same location, so the old log is saved and removed first.
 
 export class LogOutside {
   readonly #index: string;
@@ -105,7 +114,10 @@ export class LogOutside {
     this.#kept = kept;
   }
 
-  /** Keeps the log in a new directory, `kept`. Null if it is in the data directory, and is kept with that. */
+  /**
+   * Saves the binary log in the new directory `kept`. Returns null if the log is inside the data directory, and so is
+   * saved with it.
+   */
   static async keep(dataDirectory: string, kept: string): Promise<LogOutside | null> {
     const { logIndex: index } = readMetadata(dataDirectory);
     if (index === null) return null;
@@ -124,14 +136,17 @@ export class LogOutside {
     return log;
   }
 
-  /** The copy is started next. MySQL would take the GTIDs of the old log for transactions that it has. */
+  /**
+   * Removes the old log before the server starts on the copy. MySQL would otherwise take the log's GTIDs for
+   * transactions that it has.
+   */
   async clear(): Promise<void> {
-    // An index that names a missing file prevents a start.
+    // The index is emptied first, because an index that lists a missing file prevents a start.
     if (existsSync(this.#index)) await writeFile(this.#index, "");
     for (const file of this.#files) await rm(file, { force: true });
   }
 
-  /** The old server is started again: it finds its log where it was. */
+  /** Restores the log to its original location, so that the old server can start again. */
   async putBack(): Promise<void> {
     for (const file of this.#files) {
       await rm(file, { force: true });
@@ -142,7 +157,7 @@ export class LogOutside {
   }
 }
 
-/** Gives files of a binary log a second place, in the directory `kept`. Throws if there is no room. */
+/** Links or copies binary log files into the directory `kept`. Throws if there is not enough space. */
 export async function keepFiles(files: readonly string[], kept: string): Promise<void> {
   const { dev } = await stat(kept);
   const elsewhere = (await Promise.all(files.map((file) => stat(file)))).filter((file) => file.dev !== dev);
@@ -155,7 +170,7 @@ export async function keepFiles(files: readonly string[], kept: string): Promise
   for (const file of files) await transfer(file, join(kept, basename(file)));
 }
 
-/** On one disk both names lead to the same content, and one can be deleted. */
+/** Creates a hard link if both paths are on one file system, and otherwise copies the file. */
 async function transfer(from: string, to: string): Promise<void> {
   try {
     await link(from, to);

@@ -1,4 +1,7 @@
-/** What a host has configured inside its data directory. A copy has none of it, or the source's. */
+/**
+ * Carries over the host's own configuration files from the old data directory. A copy has either none of them, or those
+ * of its source.
+ */
 import { cp, lchown, lstat, readdir } from "node:fs/promises";
 import { join } from "node:path";
 import { processSeen } from "../../../os/processes.ts";
@@ -8,10 +11,13 @@ import { readMetadata, updateMetadata } from "../server/metadata.ts";
 
 /** Option files, MySQL's persisted variables and keyring manifest, and certificates with their keys. */
 const OWN = /\.(?:cnf|my|pem|crt|key)$/;
-/** The server's UUID, and the options of `mariadb-backup`. */
+/** These belong to the data, not to the host: the server's UUID, and the options of `mariadb-backup`. */
 const OF_THE_DATA = new Set(["auto.cnf", "backup-my.cnf"]);
 
-/** Only a server that runs says what its delay is. The copy gets that when it follows. */
+/**
+ * Also carries over the replication delay, which only a running server can report. It is set again when the copy
+ * follows.
+ */
 export async function carryOwnConfiguration(control: Control, copy: string): Promise<void> {
   const { dataDirectory } = control.options;
   for (const name of await readdir(dataDirectory)) {

@@ -1,6 +1,6 @@
 /**
- * Rebuilds a data directory: another server is copied into a fresh directory beside it. The old directory, with its logs, is kept under
- * another name.
+ * Rebuilds a data directory by copying another server into a new directory next to it. The old directory, with its
+ * logs, is kept under another name.
  */
 import { chownSync, existsSync, mkdirSync, readdirSync, statSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
@@ -38,41 +38,44 @@ import type { BinlogEngine } from "../settings.ts";
 
 export const FAILED = "clone-failed";
 const OWN_CODES = new Set([FAILED, STUCK, "called-off"]);
-/** How long the stop of a server may make no progress, before it is killed and after. */
+/** How long the server's stop may go without progress: until SIGKILL, and in total. */
 const STOP = { fastMs: 20_000, deadlineMs: 30_000 };
-/** Until a copy has passed its trial, this file in it says where the data directory is that it has replaced. */
+/**
+ * This file marks a copy that has not passed its test start yet. It contains the path of the data directory that the
+ * copy has replaced.
+ */
 const UNTRIED = "interrex.untried";
 
 export interface Rebuilding extends Control, Copying {
   upstream: Endpoint;
   allowed: RebuildOptions | null;
-  /** For questions to the upstream. */
+  /** The login for queries to the upstream. */
   upstreamTarget: ConnectionTarget;
-  /** The word in the old directory's new name. */
+  /** The suffix in the old directory's new name. */
   oldAs: "diverged" | "replaced";
-  /** The transactions that only this server has, if they are known. */
+  /** The server's errant transactions, if they are known. */
   found?: Found | null;
-  /** Ends the server that works in the data directory. */
+  /** Stops the server that runs in the data directory. */
   stopServer: (limits: FenceLimits) => Promise<EngineOutcome>;
-  /** For further sessions on the own server. */
+  /** The login for additional sessions on the local server. */
   ownTarget: ConnectionTarget;
-  /** Called when the server's process ends. */
+  /** Called when the server's process exits. */
   onExit: () => void;
 }
 
-/** How the data of another server are copied. */
+/** An engine's method of copying another server's data. */
 export interface Copier {
-  /** For people. */
+  /** The method's name, as shown in messages. */
   name: string;
   engine: BinlogEngine;
-  /** What an operator has to write down to allow it. */
+  /** The configuration that an operator must set to allow rebuilds. */
   permission: string;
   program: Program;
-  /** Puts a copy into the empty directory `fresh`, and returns where the data directory is located now. */
+  /** Copies the upstream into the empty directory `fresh`. The result says where the new data directory is. */
   copy: (control: Rebuilding, fresh: string) => Promise<Copy>;
-  /** Ends a copy that has outlived its agent. */
+  /** Stops a copy that is still running after its agent has exited. */
   endForsakenCopy?: (control: Rebuilding) => Promise<void>;
-  /** Makes a data directory of the backup that was restored to `fresh`. */
+  /** Turns the backup that was restored to `fresh` into a data directory. */
   takeRestored: (control: Rebuilding, fresh: string) => Promise<Copy>;
   /** Rejects unless the primary's binary log continues where the running server's data ends. */
   assertCanFollow: (control: Rebuilding, primary: ServerConnection) => Promise<void>;
@@ -80,20 +83,22 @@ export interface Copier {
 
 export interface Copy {
   directory: string;
-  /** Has the server that was started in the copy know where its log begins. */
+  /** Called once the server runs on the copy, to set the position at which its log begins. */
   complete: (control: Rebuilding) => Promise<void>;
 }
 
 interface Places {
   data: string;
-  /** Where the copy is made, and where its data directory is located. */
+  /**
+   * `fresh` is the directory in which the copy is made, and `copy` is the new data directory, which may be inside it.
+   */
   fresh: string;
   copy: string;
   old: string;
 }
 
 /**
- * Leaves the server stopped, and returns where the old directory is, for people. Throws a Refusal. After
+ * Leaves the server stopped, and returns a message that says where the old directory is. Throws a Refusal. After
  * `rebuild-not-allowed`, `clone-failed` and `called-off` the old directory is in its place, though the server may be
  * stopped. After `clone-stuck` it could not be put back.
  */
@@ -114,12 +119,13 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
   try {
     const elsewhere = filesOutside(options, await readDefaults(options, control.deadline, copier.program.name));
     if (elsewhere !== null) throw new Refusal(FAILED, `${elsewhere.found}: ${elsewhere.remedy}`);
-    // The server of an interrupted trial has no clients, and may be in the middle of its start or its stop.
+    // A server left over from an interrupted test start has no clients, and may be in the middle of starting or
+    // stopping.
     if (earlier !== null) await stop(control);
     if (serverProcesses(data).length > 0 && !(await isReadOnly(control)))
       throw new Refusal(FAILED, "the server accepts writes: fence it first");
     if (!control.restore) await askSource(control);
-    // Those of agents that were killed.
+    // Clean up the copies that killed agents have left behind.
     await copier.endForsakenCopy?.(control);
     for (const forsaken of beside(data, "clone")) await removeCopy(forsaken);
     await control.saving?.makeRoom(data);
@@ -143,7 +149,7 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
   } catch (error) {
     if (!(error instanceof Refusal && error.code === STUCK)) await removeCopy(fresh);
     if (error instanceof Refusal && OWN_CODES.has(error.code)) throw error;
-    // A fence also ends the session in which MySQL copies.
+    // A fence also terminates the session in which MySQL clones, so this error may really be a cancellation.
     assertNotCancelled(control);
     throw new Refusal(FAILED, error instanceof Error ? error.message : String(error));
   }
@@ -162,21 +168,27 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
   return control.found ? `${done}. ${whereErrant(control.found, places, join(allowed.keepDirectory, moment))}` : done;
 }
 
-/** Spares a copy that `assertWhole` would refuse. The account of replicas may not list tables, so the source's agent is asked. */
+/**
+ * Avoids making a copy that `assertCopyComplete` would refuse. The replication account may not list tables, so the
+ * source's agent is asked instead.
+ */
 async function askSource({ fetchCopy, signal, deadline }: Rebuilding): Promise<void> {
   const obstacles: string[] = [];
-  // Without an answer the copy itself is judged.
+  // If the source does not respond, the copy itself is checked later.
   await fetchCopy?.({ into: null, signal, onObstacle: (why) => obstacles.push(why) }).catch(() => {});
   if (obstacles.length > 0) throw new Refusal(FAILED, obstacles.join());
   deadline.beginAgain();
 }
 
-/** Whether MySQL's clone plugin has made a directory, and no server has started in it since. */
+/** Whether MySQL's clone plugin created the directory, and no server has started in it since. */
 function isFreshClone(directory: string): boolean {
   return existsSync(join(directory, "#clone", "#status_fix"));
 }
 
-/** Asks the server that was started in the copy, which also has the tables that were created while it was made. Spec: PROVISION-3 */
+/**
+ * Checks that the copy has the rows of all tables. It queries the server that runs on the copy, which also has the
+ * tables that were created while the copy was made. Spec: PROVISION-3
+ */
 async function assertWhole(control: Rebuilding, engine: BinlogEngine, isClone: boolean): Promise<void> {
   const askCopy = async (sql: string) => {
     assertNotCancelled(control);
@@ -191,7 +203,10 @@ async function assertWhole(control: Rebuilding, engine: BinlogEngine, isClone: b
   if (volatile !== null) control.warn?.(volatile);
 }
 
-/** Only a running server tells whose data it has. On a host that had none, the coordinator compares it. Spec: BACKUP-3 */
+/**
+ * Prepares a restored backup. Only a running server can say which dataservice the backup belongs to, so `complete`
+ * checks that. On a host that had no data, the coordinator checks it. Spec: BACKUP-3
+ */
 async function takeRestored(control: Rebuilding, copier: Copier, fresh: string): Promise<Copy> {
   if (isWithoutTables(fresh))
     throw new Refusal(FAILED, "the restored backup is no data directory: have server.backup_restore_command unpack it");
@@ -215,12 +230,15 @@ async function takeRestored(control: Rebuilding, copier: Copier, fresh: string):
   return { ...copy, complete };
 }
 
-/** For the names of directories. */
+/** Returns the current time in a form that suits directory names. */
 export function momentNow(): string {
   return new Date().toISOString().replaceAll(/[-:.]/g, "");
 }
 
-/** Where the transactions that only this server had are now, and how to read them. `outside`: where a log is kept that was not in `old`. */
+/**
+ * Describes where the errant transactions are now, and how to read them. `outside` is where a binary log was saved that
+ * was not inside `old`.
+ */
 function whereErrant({ errant, files, difference, wallMs }: Found, { data, old }: Places, outside: string): string {
   const kept = files.map((file) =>
     relative(data, file).startsWith("..") ? join(outside, basename(file)) : join(old, relative(data, file)),
@@ -236,12 +254,12 @@ function whereErrant({ errant, files, difference, wallMs }: Found, { data, old }
   return `It had ${errantText(errant)}.${when} ${reading}`;
 }
 
-/** Whether a data directory holds no data, but at most what the agent has written there. */
+/** Whether a data directory is empty, apart from the agent's own files. */
 function isWithoutData(data: string): boolean {
   return readdirSync(data).every((name) => name.startsWith("interrex."));
 }
 
-/** The directories of one kind that rebuilds have made. */
+/** Lists the directories of one kind that rebuilds have created next to the data directory. */
 function beside(data: string, kind: "clone" | "tables"): string[] {
   const names = readdirSync(dirname(data)).filter((name) => name.startsWith(`${basename(data)}.${kind}-`));
   return names.map((name) => join(dirname(data), name));
@@ -251,7 +269,7 @@ async function removeCopy(fresh: string): Promise<void> {
   for (const path of [tablesOf(fresh), fresh]) await rm(path, { recursive: true, force: true, maxRetries: 5 });
 }
 
-/** Makes an empty directory with the owner, mode and label of another. */
+/** Creates an empty directory with the owner, mode and SELinux label of `model`. */
 function makeLike(path: string, model: string): void {
   const { uid, gid, mode } = statSync(model);
   mkdirSync(path, { mode: mode & 0o777 });
@@ -266,7 +284,7 @@ export async function stop({ stopServer, deadline }: Rebuilding): Promise<void> 
 
 /** After a crash between the two renames there is no data directory: `undoExchange` then puts the old one back. */
 async function exchange({ data, copy, old }: Places): Promise<void> {
-  // Another agent must find the new directory locked, like the old one.
+  // The new directory is locked before the rename, so that another agent never finds the data directory unlocked.
   if (!lockData(copy)) throw new Refusal(FAILED, `another agent uses ${copy}: stop that agent`);
   await rename(data, old);
   try {
@@ -279,7 +297,10 @@ async function exchange({ data, copy, old }: Places): Promise<void> {
   }
 }
 
-/** Starts the server in the copy, and has it forget its upstream. If that fails, the old directory is put back. */
+/**
+ * Starts the server on the copy as a test, and clears its replication settings. If that fails, the old directory is put
+ * back.
+ */
 async function tryOut(
   control: Rebuilding,
   places: Places,
@@ -289,7 +310,7 @@ async function tryOut(
     await outside?.clear();
     const isClone = isFreshClone(places.data);
     await startServer(control, copier.program).catch((error: Error) => {
-      // All that MySQL says last when it lacks a master key.
+      // When a master key is missing, this is the only hint in MySQL's last log lines.
       if (!control.restore || !error.message.includes("Data Dictionary initialization failed")) {
         const hasExited = error instanceof Refusal && error.code === "exited";
         throw hasExited ? new Refusal(FAILED, `the server does not start in the copy: ${error.message}`) : error;
@@ -317,7 +338,7 @@ async function tryOut(
 
 const POLL_EVERY_MS = 5_000;
 
-/** Calls `onGrowth` whenever `directory` holds more than before. Returns the function that ends that. */
+/** Calls `onGrowth` whenever `directory` has grown. Returns a function that stops watching. */
 export function watchGrowth(directory: string, onGrowth: (progress: CopyProgress) => void): () => void {
   const beganMs = performance.now();
   let copiedBytes = 0;

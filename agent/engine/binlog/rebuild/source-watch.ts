@@ -1,4 +1,7 @@
-/** Ends a copy whose source is gone. The tools would wait for minutes, or for ever. Spec: PROVISION-2 */
+/**
+ * Aborts a copy whose source has disappeared. The copy tools themselves would wait for minutes, or forever.
+ * Spec: PROVISION-2
+ */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
 import { Deadline } from "../../../os/deadline.ts";
@@ -6,10 +9,10 @@ import { type Copy, withWatch } from "../../copy-watch.ts";
 import { type ConnectionTarget, isServerRefusal, ServerConnection } from "../connection/connection.ts";
 
 const ASK_EVERY_MS = 2_000;
-/** How long a copy may neither grow nor hear from its source. */
+/** How long a copy may go without both growth and a response from its source. */
 const SILENCE_MS = 20_000;
 
-/** Runs `copy`, and rejects with the reason if it had to be ended. */
+/** Runs `copy`, and rejects with the reason if it had to be aborted. */
 export function withSourceWatch<Task extends Copy & { upstream: Endpoint; upstreamTarget: ConnectionTarget }, T>(
   control: Task,
   copy: (control: Task) => Promise<T>,

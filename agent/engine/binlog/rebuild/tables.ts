@@ -1,24 +1,24 @@
-/** Which tables a copy of a server does not hold. Spec: PROVISION-3 */
+/** Finds the tables whose rows a copy of a server does not contain. Spec: PROVISION-3 */
 import { codeOf, identifier, isServerRefusal, textOf, type Ask } from "../connection/connection.ts";
 import type { BinlogEngine } from "../settings.ts";
 
-/** In a table's comment it says that a copy may lack the rows. The comment travels with every copy and backup. */
+/** In a table's comment, this marker allows a copy to omit the rows. The comment is part of every copy and backup. */
 export const MAY_BE_EMPTY = "interrex: may be empty";
-/** MariaDB reads a file for each table. */
+/** Listing tables can be slow, because MariaDB reads a file for each table. */
 export const TABLES_TIMEOUT_MS = 300_000;
 
-/** Their rows are in files that `mariadb-backup` copies. */
+/** The storage engines whose rows are in files that `mariadb-backup` copies. */
 const IN_FILES = ["InnoDB", "Aria", "MyISAM", "CSV", "ARCHIVE", "ROCKSDB"];
-/** They have no rows on this server. */
+/** The storage engines that store no rows on this server. */
 export const WITHOUT_ROWS = ["BLACKHOLE", "FEDERATED", "SPIDER", "SPHINX", "OQGRAPH", "S3", "PERFORMANCE_SCHEMA"];
-/** A clone cannot even open them, whatever their comment says. */
+/** After a clone, tables of these engines cannot even be opened, so the marker in their comment does not help. */
 const BROKEN_BY_CLONE = new Set(["ARCHIVE", "MRG_MYISAM"]);
 
 const MAX_NAMED = 10;
-/** ER_TABLEACCESS_DENIED_ERROR: on MariaDB the agent's account need not be allowed to read. */
+/** ER_TABLEACCESS_DENIED_ERROR. On MariaDB the agent's account does not need the SELECT privilege. */
 const NOT_ALLOWED = 1_142;
 
-/** With a LIMIT of its own the server's `sql_select_limit` does not apply. */
+/** The explicit LIMIT overrides the server's `sql_select_limit`. */
 function tablesWhere(condition: string): string {
   return `SELECT table_schema AS db, table_name AS name, engine AS engine, table_comment AS comment
     FROM information_schema.tables
@@ -36,13 +36,16 @@ export interface EmptiedTable {
   /** `db.table` */
   name: string;
   engine: string;
-  /** `allowed`: by its comment. `volatile`: any restart empties it, too. `lost`: neither. */
+  /**
+   * `allowed`: the table's comment permits the loss. `volatile`: every restart empties the table anyway. `lost`:
+   * neither applies.
+   */
   rows: "allowed" | "volatile" | "lost";
 }
 
 /**
- * The tables whose rows the tool does not copy. A source and its copy give the same answer. No table is opened: a server logs a
- * write of its own when it first opens a MEMORY table.
+ * Lists the tables whose rows the copy tool omits. A source and its copy give the same result. No table is opened,
+ * because a server logs a local write when it first opens a MEMORY table.
  */
 export async function emptiedTables(ask: Ask, engine: BinlogEngine, isClone: boolean): Promise<EmptiedTable[]> {
   const copied = engine === "mysql" && isClone ? ["InnoDB"] : [...IN_FILES, "MRG_MYISAM"];
@@ -54,26 +57,32 @@ export async function emptiedTables(ask: Ask, engine: BinlogEngine, isClone: boo
   });
 }
 
-/** Each as `db.table (ENGINE)`. */
+/** Lists the tables of one category, each as `db.table (ENGINE)`. */
 export function tablesWith(rows: EmptiedTable["rows"], tables: readonly EmptiedTable[]): string[] {
   return tables.filter((table) => table.rows === rows).map(({ name, engine }) => `${name} (${engine})`);
 }
 
-/** Null if there is nothing to warn of. */
+/** Returns a warning about MEMORY tables, or null if there are none. */
 export function volatileText(tables: readonly EmptiedTable[]): string | null {
   const names = tablesWith("volatile", tables);
   if (names.length === 0) return null;
   return `no backup or copy has the rows of ${named(names)}: a MEMORY table is empty after any restart`;
 }
 
-/** Why no copy of a server with these tables is whole, and what to type; null if it is. */
+/**
+ * Returns why a copy of a server with these tables would be incomplete, with the remedy, or null if it would be
+ * complete.
+ */
 export function whyNotWhole(tables: readonly EmptiedTable[]): string | null {
   const names = tablesWith("lost", tables);
   const remedy = `on the primary run ALTER TABLE ... ENGINE=InnoDB for each, or ALTER TABLE ... COMMENT '${MAY_BE_EMPTY}' if its rows may be lost`;
   return names.length === 0 ? null : `a copy lacks the rows of ${named(names)}: ${remedy}`;
 }
 
-/** Reads a row of each table, and names those that lack a file, a key or their engine's plugin. Null if there is none. */
+/**
+ * Reads a row from each table, and names the tables that are missing a file, an encryption key or their engine's
+ * plugin. Returns null if all are readable.
+ */
 export async function whyUnreadable(ask: Ask, ignored: readonly string[] = []): Promise<string | null> {
   const unreadable: string[] = [];
   for (const row of await ask(tablesWhere(`engine IS NULL OR ${isOf(IN_FILES)}`))) {
@@ -83,7 +92,7 @@ export async function whyUnreadable(ask: Ask, ignored: readonly string[] = []): 
       await ask(`SELECT 1 FROM ${parts.map(identifier).join(".")} LIMIT 1`);
     } catch (error) {
       const found = `${parts.join(".")} (${(error as Error).message})`;
-      // The session is lost, perhaps because this table has ended the server.
+      // The connection was lost, perhaps because reading this table crashed the server.
       if (!isServerRefusal(error)) throw new Error(`the copy's server did not read ${found}`, { cause: error });
       if (codeOf(error) === NOT_ALLOWED) continue;
       unreadable.push(unreadable.length === 0 ? found : parts.join("."));
@@ -100,7 +109,10 @@ export function named(names: readonly string[]): string {
   return names.slice(0, MAX_NAMED).join(", ") + more;
 }
 
-/** `./shop/order@0020lines#P#p0.ibd` belongs to `shop.order lines`. A file of no table keeps its name. */
+/**
+ * Decodes a file's path to its table: `./shop/order@0020lines#P#p0.ibd` becomes `shop.order lines`. Any other path is
+ * returned unchanged.
+ */
 export function tableOfFile(path: string): string {
   const [, db, name] = /([^/]*[^/.])\/([^/#.]+)(?:#[^/.]*)?\.\w+$/.exec(path) ?? [];
   if (db === undefined || name === undefined) return path;

@@ -1,10 +1,10 @@
 /**
- * Which replicas may acknowledge commits.
+ * Controls which replicas may acknowledge commits.
  *
- * A primary takes an acknowledgement from any replica that offers some, and cannot choose. So a replica offers
- * them only while it streams with an account of its own, and a primary has that account exactly as long as its sync set
- * names the member. All other replicas stream with the common replication account, and acknowledge nothing.
- * Spec: SYNC-1
+ * A primary accepts an acknowledgement from any semi-synchronous replica, and cannot choose among them. So a replica
+ * enables semi-synchronous replication only while it streams with its own account, and the primary has that account
+ * exactly as long as the member is in its sync set. All other replicas stream with the common replication account, and
+ * acknowledge nothing. Spec: SYNC-1
  */
 import { streamNameOf } from "#shared/domain/successor.ts";
 import { Refusal } from "../../refusal.ts";
@@ -16,7 +16,10 @@ import type { SemiSync } from "./semi-sync.ts";
 
 const NO_SUCH_USER = new Set<unknown>([1_133, 1_141, 1_269, 1_396]);
 
-/** The account with which a member streams when it acknowledges. A name that is too long ends in a checksum. */
+/**
+ * Returns the account with which a member streams when it acknowledges. A name that would be too long is shortened, and
+ * ends in a checksum.
+ */
 export function acknowledgerOf(replicationUser: string, member: string, longest = Infinity): string {
   const prefix = prefixOf(replicationUser);
   if (prefix.length + member.length <= longest) return `${prefix}${member}`;
@@ -24,7 +27,7 @@ export function acknowledgerOf(replicationUser: string, member: string, longest 
   return `${prefix}${member.slice(0, Math.max(0, longest - prefix.length - sum.length))}${sum}`;
 }
 
-/** That of this host's member. */
+/** Returns the acknowledging account of this host's member. */
 export function ownAcknowledger(
   { replicationUser, applicationName, streamTag }: BinlogOptions,
   longest: number,
@@ -32,7 +35,10 @@ export function ownAcknowledger(
   return acknowledgerOf(replicationUser, streamNameOf(applicationName, streamTag), longest);
 }
 
-/** The common replication account, where `account` is a member's own one. `accounts`: all that may replicate. */
+/**
+ * Maps a member's own account to the common replication account, and returns any other account unchanged. `accounts`
+ * lists all accounts that may replicate.
+ */
 export function commonAccountOf(account: string, accounts: readonly string[]): string {
   return accounts.find((common) => account.startsWith(prefixOf(common))) ?? account;
 }
@@ -41,13 +47,13 @@ function prefixOf(replicationUser: string): string {
   return `${replicationUser}.`;
 }
 
-/** A condition on a column with the names of accounts. */
+/** Returns an SQL condition that is true if the user name in `column` is a member's own account. */
 export function isAcknowledgerSql(column: string, replicationUser: string): string {
   const prefix = prefixOf(replicationUser);
   return `LEFT(${column}, ${prefix.length}) = ${quoted(prefix)}`;
 }
 
-/** An account, as the server's tables have it. */
+/** An account, as it appears in `mysql.user`. */
 interface Account {
   user: string;
   host: string;
@@ -63,7 +69,7 @@ export function namesOf({ options, semiSync }: Accounts, members: readonly strin
   return members.map((member) => acknowledgerOf(options.replicationUser, member, semiSync.longestUser));
 }
 
-/** Gives each of these members its account, with the password and all conditions of the common one. */
+/** Creates or updates the account of each of these members, with the password and all options of the common account. */
 export async function admit(accounts: Accounts, members: readonly string[]): Promise<void> {
   const { replicationUser } = accounts.options;
   const common = (await accountsOf(accounts)).filter(({ user }) => user === replicationUser);
@@ -72,7 +78,7 @@ export async function admit(accounts: Accounts, members: readonly string[]): Pro
     const model = await definitionOf(accounts, { user: replicationUser, host });
     for (const user of namesOf(accounts, members)) {
       const wanted = model.replace(nameIn(replicationUser), () => nameIn(user));
-      // The statement would replace the common account, and take its rights away.
+      // If the name was not substituted, the statement would replace the common account and drop its privileges.
       if (wanted === model)
         throw new Refusal("account-not-copied", `${replicationUser}: give replicas an account with a plain name`);
       if ((await definitionOf(accounts, { user, host })) === wanted) continue;
@@ -82,20 +88,20 @@ export async function admit(accounts: Accounts, members: readonly string[]): Pro
   await unlogged(accounts, statements);
 }
 
-/** Gives the members' accounts that there are the present password of the common one. */
+/** Copies the current password of the common account to all existing member accounts. */
 export async function admitAgain(accounts: Accounts): Promise<void> {
   const { length } = prefixOf(accounts.options.replicationUser);
   await admit(accounts, [...new Set((await admitted(accounts)).map((name) => name.slice(length)))]);
 }
 
-/** The names of the members' own accounts that the server has. */
+/** Lists the member accounts that exist on the server. */
 export async function admitted(accounts: Accounts): Promise<string[]> {
   return (await accountsOf(accounts))
     .map(({ user }) => user)
     .filter((user) => user !== accounts.options.replicationUser);
 }
 
-/** Takes the accounts of all other members away, and ends their streams. Resolves when none is left. */
+/** Drops the accounts of all other members, and terminates their streams. Resolves when no such stream is left. */
 export async function dismissOthers(accounts: Accounts, members: readonly string[]): Promise<void> {
   const named = new Set([accounts.options.replicationUser, ...namesOf(accounts, members)]);
   const others = (await accountsOf(accounts)).filter(({ user }) => !named.has(user));
@@ -104,14 +110,14 @@ export async function dismissOthers(accounts: Accounts, members: readonly string
   while ((await endStreams(accounts, named)) > 0);
 }
 
-/** Ends the streams that may acknowledge, but for those of these accounts. Returns how many it has found. */
+/** Terminates the streams of member accounts, except those of the `spared` accounts. Returns how many it found. */
 export async function endStreams(control: Control, spared: ReadonlySet<string>): Promise<number> {
   const streams = (await streamsOf(control)).filter(({ user }) => !spared.has(user));
   for (const { id } of streams) await ask(control, `KILL CONNECTION ${id}`).catch(() => {});
   return streams.length;
 }
 
-/** The sessions of replicas that may acknowledge. */
+/** Lists the sessions of the replicas that may acknowledge. */
 export async function streamsOf(control: Control): Promise<{ id: number; user: string }[]> {
   const rows = await ask(
     control,
@@ -129,7 +135,7 @@ async function accountsOf(control: Control): Promise<Account[]> {
   return rows.map((row) => ({ user: textOf(row["user"]), host: textOf(row["host"]) }));
 }
 
-/** The statement that creates an account; empty if there is no such one. */
+/** Returns the account's CREATE USER statement, or the empty string if the account does not exist. */
 async function definitionOf(control: Control, account: Account): Promise<string> {
   try {
     const [row = {}] = await ask(control, `SHOW CREATE USER ${quotedName(account)}`);
@@ -140,7 +146,10 @@ async function definitionOf(control: Control, account: Account): Promise<string>
   }
 }
 
-/** Each server has accounts of its own, so these statements must not reach the log. Fails with `session-lost`. */
+/**
+ * Runs the statements with `sql_log_bin = 0`, because each server has its own set of member accounts. Fails with
+ * `session-lost`.
+ */
 async function unlogged(accounts: Accounts, statements: readonly string[]): Promise<void> {
   if (statements.length === 0) return;
   const { connection, semiSync } = accounts;
@@ -150,7 +159,7 @@ async function unlogged(accounts: Accounts, statements: readonly string[]): Prom
     const session = connection.id;
     try {
       for (const sql of statements) {
-        // A lost connection would be opened again, and log again.
+        // A lost connection would be reopened with binary logging enabled again.
         if (session === null || connection.id !== session) throw new Refusal("session-lost", "accounts are unchanged");
         await ask(accounts, sql);
       }

@@ -4,7 +4,7 @@ import { textOf } from "../connection/connection.ts";
 import { ask, type Control, patienceOf } from "../control.ts";
 import { replicaStatus } from "./status.ts";
 
-/** Throws if the thread stops with an error before `isThere`. */
+/** Waits until `isDone` returns true. Throws if the SQL thread stops with an error before that. */
 export async function awaitApplier(
   control: Control,
   isThere: () => Promise<boolean>,

@@ -1,7 +1,8 @@
 /**
- * Resolves a deadlock on a synchronous primary: a copy waits for the commits under way, and these wait for the replica that the copy is to
- * become. Or they hold all connections, so that no replica can log in. Their sessions are terminated, so no client is told success.
- * Later commits wait as before.
+ * Resolves a deadlock on a synchronous primary. A copy waits for the commits in progress, while those commits wait for
+ * the replica that the copy is to become. Or the waiting commits use up all connections, so that no replica can log in.
+ *
+ * The sessions of these commits are terminated, so no client sees a success. Later commits wait as before.
  * Spec: REBUILD-7
  */
 import { Deadline } from "../../../os/deadline.ts";
@@ -9,9 +10,9 @@ import { ask, type Control } from "../control.ts";
 import type { SemiSync } from "./semi-sync.ts";
 
 const CHECK_EVERY_MS = 2_000;
-/** A copy that waits still sends signs of life. */
+/** A blocked copy still sends keepalives, so fewer bytes than this do not count as progress. */
 const MIN_PROGRESS_BYTES = 16_384;
-/** `mariadb-backup` alone opens four. */
+/** `mariadb-backup` alone opens four connections. */
 const MIN_FREE_CONNECTIONS = 5;
 
 export class BlockedCopy {
@@ -23,7 +24,7 @@ export class BlockedCopy {
     this.#semiSync = semiSync;
   }
 
-  /** To be called after each probe. `isStarved`: commits wait, and too few replicas are connected. */
+  /** Call this after each probe. `isStarved` means that commits are waiting, and too few replicas are connected. */
   isCheckDue(isStarved: boolean): boolean {
     if (!isStarved) {
       this.#sentBytes = null;

@@ -1,8 +1,9 @@
 /**
- * A replica cannot turn to a new primary while a client's lock holds up its SQL thread: `FLUSH TABLES WITH READ LOCK` or
- * `BACKUP STAGE` of a backup, which may last for hours. That is waited for, unless commits wait for this replica. Then its
- * client sessions are terminated, because neither server says reliably which of them holds the lock.
- * Spec: SYNC-12
+ * A replica cannot switch to a new primary while a client's lock blocks its SQL thread. That can be a backup's `FLUSH
+ * TABLES WITH READ LOCK` or `BACKUP STAGE`, which may last for hours.
+ *
+ * The agent waits for the lock, unless the primary's commits are waiting for this replica. Then it terminates all
+ * client sessions, because neither engine shows reliably which of them holds the lock. Spec: SYNC-12
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
@@ -10,7 +11,7 @@ import type { ServerConnection } from "../connection/connection.ts";
 import { endClients, type Sessions } from "../server/sessions.ts";
 import { isStarved, readStatus } from "./semi-sync.ts";
 
-/** Before the first check, and between two. Most backups hold their lock for less. */
+/** The pause before the first check, and between checks. Most backups release their lock sooner. */
 const CHECK_EVERY_MS = 3_000;
 const STEP_MS = 5_000;
 
@@ -28,13 +29,16 @@ export class BlockedFollow {
     this.#options = options;
   }
 
-  /** The upstream that the replica is to follow, and does not yet; null if there is none. */
+  /** Sets the upstream that the replica is about to follow, or null if no change is pending. */
   expect(upstream: Endpoint | null): void {
     if (this.#upstream === null) this.#pause = new Deadline(CHECK_EVERY_MS);
     this.#upstream = upstream;
   }
 
-  /** To be called after each probe. `k`: how many replicas a commit waits for. True if it has terminated sessions. */
+  /**
+   * Call this after each probe. `k` is the number of replicas that a commit waits for. Returns true if it terminated
+   * sessions.
+   */
   async check(k: number): Promise<boolean> {
     const upstream = this.#upstream;
     if (upstream === null || k === 0 || !this.#pause.isOver) return false;

@@ -1,20 +1,21 @@
 /**
- * Keeps a synchronous primary open for the logins of its replicas. On MySQL `CREATE USER`, `GRANT` and their like hold the lock on all
- * accounts while their commit waits for a replica. If none is connected, none can log in, and the commit waits for ever.
+ * Ensures that replicas can log in to a synchronous primary. On MySQL, statements such as `CREATE USER` and `GRANT`
+ * hold the lock on all accounts while their commit waits for a replica. If no replica is connected, none can log in,
+ * and the commit waits forever.
  *
- * A new primary holds such statements back until its replicas are connected. If a stream ends later, the sessions of the waiting
- * commits are terminated, so no client is told success. The agent cannot log in then either, so it keeps sessions ready.
- * Spec: SYNC-11
+ * A new primary therefore holds such statements back until its replicas are connected. If a stream ends later, the
+ * sessions of the waiting commits are terminated, so no client sees a success. The agent cannot log in at that point
+ * either, so it keeps spare sessions open. Spec: SYNC-11
  */
 import { Deadline } from "../../../os/deadline.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 import { isStarved, readStatus, type SemiSync } from "./semi-sync.ts";
 import { pause, until } from "../../../os/wait.ts";
 
-/** How long a new primary waits for its replicas, before it lets statements on accounts begin. */
+/** How long a new primary waits for its replicas before it allows account management statements. */
 const HOLD_MS = 10_000;
 const HOLD_POLL_MS = 20;
-/** The lock is also held for a moment by statements that wait for nobody. */
+/** A login must stay blocked for this long, because statements that wait for no replica also hold the lock briefly. */
 const CONFIRM_MS = 500;
 const STEP_MS = 5_000;
 
@@ -28,7 +29,7 @@ export interface BlockedLoginsOptions {
 export class BlockedLogins {
   readonly #options: BlockedLoginsOptions;
   #holder: ServerConnection | null = null;
-  /** One for each replica that a commit waits for. */
+  /** Spare sessions, one for each replica that a commit waits for. */
   #ready: ServerConnection[] = [];
   #isChecking = false;
 
@@ -40,7 +41,10 @@ export class BlockedLogins {
     return [...this.#ready, ...(this.#holder ? [this.#holder] : [])].map(({ id }) => id);
   }
 
-  /** For a server that is about to be opened. Statements on accounts wait until `k` replicas acknowledge, or until `release`. */
+  /**
+   * Call this just before the server is made writable. It blocks account management statements until `k` replicas
+   * acknowledge, or until `release`.
+   */
   async holdAccounts(k: number, ms: number): Promise<void> {
     this.release();
     const holder = this.#options.connection();
@@ -59,7 +63,9 @@ export class BlockedLogins {
     this.#holder = null;
   }
 
-  /** To be called after each probe: that replaces a session that was terminated. Never rejects. */
+  /**
+   * Keeps `k` spare sessions open. Call it after each probe, so that a terminated session is replaced. Never rejects.
+   */
   async keepReady(k: number): Promise<void> {
     if (this.#options.semiSync.blockedLogins === null) return;
     for (const spare of this.#ready.splice(k)) spare.discard();
@@ -67,7 +73,10 @@ export class BlockedLogins {
     await Promise.allSettled(this.#ready.map((connection) => connection.connect()));
   }
 
-  /** For a primary whose commits may wait for more replicas than are connected. Returns how many sessions were terminated. */
+  /**
+   * Terminates the sessions of waiting commits if they block logins while too few replicas are connected. Returns how
+   * many sessions were terminated.
+   */
   async check(): Promise<number> {
     const [first] = this.#ready;
     const { semiSync, onUnacknowledged } = this.#options;
@@ -83,7 +92,8 @@ export class BlockedLogins {
       const status = await readStatus((sql) => first.ask(sql, STEP_MS));
       if (!isStarved(status, this.#ready.length)) return 0;
       const used = this.#ready.splice(0);
-      // These logins wait for the lock, and so get it before the next statement that takes it.
+      // The logins of the new spare sessions queue for the lock now, and so get it before the next statement that takes
+      // it.
       void this.keepReady(used.length);
       const spares = [...used];
       const apart = <T>(use: (connection: ServerConnection) => Promise<T>) => use(spares.pop() ?? first);
@@ -104,7 +114,7 @@ export class BlockedLogins {
     const patience = new Deadline(HOLD_MS);
     const clients = async () => Number((await readStatus((sql) => holder.ask(sql, STEP_MS)))["clients"]);
     const isOver = async () => !holder.isUp || patience.isOver || (await clients()) >= k;
-    // After an error the lock ends with its session.
+    // After an error the lock is released together with its session.
     await until({ everyMs: HOLD_POLL_MS }, isOver).catch(() => {});
     holder.discard();
   }

@@ -1,6 +1,7 @@
 /**
- * A replica whose relay log is unusable fetches it again. A crash during `RESET REPLICA`, which follows each promotion, leaves
- * MySQL with metadata that names deleted files. A crash of the host can leave a torn file, and people delete files to make room.
+ * Makes a replica fetch its relay log again if it is unusable. A crash during `RESET REPLICA`, which follows each
+ * promotion, leaves MySQL with metadata that names deleted files. A crash of the host can leave a torn file, and people
+ * delete files to free space.
  */
 import { Refusal } from "../../refusal.ts";
 import { codeOf, isEnabled, type Row, textOf, withConnection } from "../connection/connection.ts";
@@ -9,9 +10,12 @@ import type { Comparing } from "../errant/find.ts";
 import { updateMetadata } from "../server/metadata.ts";
 import { forChannel, replicaStatus } from "./status.ts";
 
-/** The server cannot load the metadata of its applier or its receiver, or cannot find the relay log that this names. */
+/**
+ * The errors of a server that cannot load its applier or connection metadata, or cannot find the relay log that the
+ * metadata names.
+ */
 const NOT_LOADED = new Set<unknown>([1_201, 1_371, 1_373, 1_380, 1_871, 1_872, "ENOENT"]);
-/** The applier cannot read an event: MariaDB's number, and MySQL's. */
+/** The errors of an applier that cannot read an event, on MariaDB and on MySQL. */
 const NOT_READ = new Set([1_594, 13_121]);
 
 export function isRelayLogUnreadable(replica: Row | undefined): boolean {
@@ -19,16 +23,18 @@ export function isRelayLogUnreadable(replica: Row | undefined): boolean {
 }
 
 /**
- * Runs `follow`, and once more without the relay log if that is what it has failed at. A replica that `acknowledges` keeps a relay log
- * that it has loaded: the coordinator counts on what it has received, and would take a failover during the new fetch for lossless.
- * Spec: CHOOSE-8
+ * Runs `follow`. If that fails because of the relay log, it discards the relay log and tries once more.
+ *
+ * A replica that `acknowledges` never discards a relay log that it has loaded. The coordinator relies on what it has
+ * received, and would consider a failover during the new fetch lossless. Spec: CHOOSE-8
  */
 export async function withUsableRelayLog(
   control: Control,
   { acknowledges, ...comparing }: Comparing & { acknowledges: boolean },
   follow: () => Promise<void>,
 ): Promise<void> {
-  // MariaDB would continue with the first file that it can read, and skip what was in the others.
+  // This is checked first, because MariaDB would continue with the first readable file, and skip the content of the
+  // others.
   if (isRelayLogUnreadable(await replicaStatus((sql) => ask(control, sql)))) {
     if (acknowledges) throw new Refusal("not-applied", "its relay log is unreadable, and holds acknowledged commits");
     if (!(await discard(control, comparing)))
@@ -45,8 +51,8 @@ export async function withUsableRelayLog(
 }
 
 /**
- * Returns false, and changes nothing, unless the upstream is an open primary that has all that was received. Otherwise the relay
- * log may be the last copy of acknowledged commits.
+ * Discards the relay log, but only if the upstream is a writable primary that has everything the replica received.
+ * Otherwise the relay log may be the last copy of acknowledged commits, so this changes nothing and returns false.
  * Spec: CHOOSE-8
  */
 async function discard(control: Control, { gtids, primary, dataDirectory }: Comparing): Promise<boolean> {
@@ -56,7 +62,7 @@ async function discard(control: Control, { gtids, primary, dataDirectory }: Comp
   if (row === null || isEnabled(row["read_only"])) return false;
   const received = textOf(status?.["Retrieved_Gtid_Set"] ?? status?.["Gtid_IO_Pos"]);
   if (gtids.compare(received, gtids.ofPrimary.read(row), dataDirectory) !== null) return false;
-  // The reset ends the replica's delay, which it gets back when it follows.
+  // RESET REPLICA clears the replica's delay, so the delay is stored, and set again when the replica follows.
   const endedDelayS = Number(status?.["SQL_Delay"] ?? 0);
   if (endedDelayS > 0) updateMetadata(dataDirectory, { endedDelayS });
   await ask(control, "STOP REPLICA");

@@ -1,6 +1,6 @@
 /**
- * The delay of a replica (`MASTER_DELAY`, `SOURCE_DELAY`). Clients wait for a replica that is to be promoted, so it applies without its
- * delay. It gets that back when it follows again.
+ * Handles delayed replicas (`MASTER_DELAY`, `SOURCE_DELAY`). Clients are waiting while a replica is promoted, so it
+ * applies its relay log without the delay. The delay is restored when it follows again.
  */
 import { assertNotCancelled } from "../../refusal.ts";
 import { ask, type Control } from "../control.ts";
@@ -9,14 +9,17 @@ import { connectInTime } from "../server/sessions.ts";
 import { replicaStatus } from "./status.ts";
 import { meanwhile } from "../../../os/wait.ts";
 
-/** A stop waits for the statement that is being applied. The coordinator calls the task off before this, by default. */
+/**
+ * STOP REPLICA waits for the statement that is being applied. By default, the coordinator cancels the task before this
+ * timeout.
+ */
 const LONGEST_STOP_MS = 2 * 3_600_000;
 const POLL_EVERY_MS = 20;
 
 /**
- * Stops a delayed replica and notes its delay; false for any other. `onProgress` is called until it has stopped. The delay is not
- * changed here: without a place from which to apply, that would discard the relay log.
- * Spec: CHOOSE-8
+ * Stops a delayed replica and stores its delay. Returns false for a replica without a delay. `onProgress` is called
+ * until the replica has stopped. The delay is not changed here, because a change without a relay log position would
+ * discard the relay log. Spec: CHOOSE-8
  */
 export async function stopIfDelayed(control: Control, onProgress: () => Promise<void>): Promise<boolean> {
   const endedDelayS = await delayOf(control);
@@ -34,8 +37,8 @@ export async function stopIfDelayed(control: Control, onProgress: () => Promise<
 }
 
 /**
- * For a stopped replica whose relay log is applied. `statement` sets the delay if a number and `end` follow it. A delay that the operator has
- * set meanwhile stays.
+ * Restores the stored delay on a stopped replica that has applied its relay log. The SQL is `statement`, the number of
+ * seconds, and `end`. A delay that the operator has set meanwhile is kept.
  */
 export async function restoreDelay(control: Control, statement: string, end = ""): Promise<void> {
   const { dataDirectory } = control.options;

@@ -1,8 +1,7 @@
 /**
- * Lists a server's replication filters, and remembers that a replica has run with one. Its GTIDs do not show what it has left out, so
- * without this it would look sound as soon as the filter is removed. The mark is a file of its own: a clone ends it, and an operator
- * may delete it.
- * Spec: DEFECT-1
+ * Lists a server's replication filters, and remembers that a replica has run with one. GTIDs do not show what a filter
+ * has left out, so the replica would otherwise look healthy as soon as the filter is removed. The marker is a separate
+ * file, which a clone removes and an operator may delete. Spec: DEFECT-1
  */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
@@ -37,7 +36,7 @@ export function watchFilters(dataDirectory: string, replica: Row | undefined): P
   return [];
 }
 
-/** The data of a primary is complete by definition. */
+/** Removes the marker, because the data of a primary is complete by definition. */
 export function forgetFilters(dataDirectory: string): void {
   rmSync(join(dataDirectory, MARK), { force: true });
 }

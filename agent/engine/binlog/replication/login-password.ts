@@ -1,4 +1,4 @@
-/** The password of the account with which replicas stream, in this host's password file and in its server. */
+/** Reads and changes the password of the replication account, in this host's password file and on its server. */
 import { createHash } from "node:crypto";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
@@ -24,10 +24,13 @@ import { tryLogins } from "./login.ts";
 import { localTarget } from "../connection/targets.ts";
 
 const TIMEOUT_MS = 5_000;
-/** How long a replica may take to reach what its primary has logged. */
+/** How long a replica may take to catch up with its primary's binary log. */
 const CATCH_UP_S = 1;
 
-/** A replica takes a password of 32 characters at most, and `validate_password` wants all kinds of them. */
+/**
+ * A suffix with every character class that `validate_password` requires. With it, the password must still fit the 32
+ * characters that a replica accepts.
+ */
 const ALL_KINDS = "Aa1_";
 const MAX_PASSWORD_CHARS = 32;
 
@@ -35,7 +38,10 @@ export function mysqlPassword(given: string): string {
   return given.slice(0, MAX_PASSWORD_CHARS - ALL_KINDS.length) + ALL_KINDS;
 }
 
-/** As MariaDB stores it, so that no log of the server gets the password itself. MySQL hides it by itself. */
+/**
+ * Computes the `mysql_native_password` hash, so that the password itself appears in none of MariaDB's logs. MySQL hides
+ * passwords by itself.
+ */
 export function nativeHash(password: string): string {
   const once = createHash("sha1").update(password).digest();
   return `*${createHash("sha1").update(once).digest("hex").toUpperCase()}`;
@@ -64,7 +70,8 @@ export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boo
     return `ALTER USER ${found.map(({ host }) => `${LOGIN}@${quoted(textOf(host))} IDENTIFIED ${identified}`).join(", ")}`;
   };
   const remoteTls = () => tlsIn(optionsOf(passwordFile, LOGIN));
-  // MariaDB logs a change of accounts before its tables are durable, and does not repeat it after a crash.
+  // Applies a password change again on a replica that has lost it. MariaDB logs an account change before its grant
+  // tables are durable, and does not redo the change after a crash.
   const repair = async (primary: Endpoint, given: string) => {
     const { logged } = await withConnection(
       { at: primary, tls: remoteTls, user: LOGIN, password: () => given, takesKey: false },
@@ -105,7 +112,7 @@ export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boo
       const sql = alteration(await accounts(), given);
       await withConnection(own, async (connection) => {
         const { value } = await connection.askOne("SELECT @@global.read_only AS value", TIMEOUT_MS);
-        // A server that was restarted meanwhile is a replica, and must log nothing.
+        // A server that was restarted meanwhile is a replica, and must not write to its binary log.
         if (!isEnabled(value) && connection.id !== null) await connection.ask(sql, TIMEOUT_MS);
       });
     },

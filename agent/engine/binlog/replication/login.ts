@@ -1,4 +1,7 @@
-/** With which account and password a replica logs in to its upstream. A login that works is never replaced by one that was not tried. */
+/**
+ * Chooses the account and password with which a replica logs in to its upstream. A working login is never replaced by
+ * an untested one.
+ */
 import { within } from "../../../os/deadline.ts";
 import {
   codeOf,
@@ -11,18 +14,20 @@ import {
 } from "../connection/connection.ts";
 import { commonAccountOf } from "./acknowledgers.ts";
 
-/** A failover may be waiting for the trial. */
+/** This is short, because a failover may be waiting for the test login. */
 const LOGIN_TIMEOUT_MS = 1_000;
 /** MySQL treats an account that does not exist as one with a plugin chosen at random, which may not be loaded. */
 export const PLUGIN_NOT_LOADED = 1_524;
 /** The account does not exist, has another password, or is locked (MariaDB's number, and MySQL's). */
 const LOGIN_REFUSED = new Set<unknown>([1_045, 1_698, 4_151, 3_118, PLUGIN_NOT_LOADED]);
 
-/** An account with its password from the password file, and what the upstream has said to them. */
+/** An account, its password from the password file, and the result of a test login at the upstream. */
 export interface Login {
   user: string;
   password: string;
-  /** `unknown`: the upstream cannot be reached, or wants a kind of login that only a server knows. */
+  /**
+   * `unknown` means that the upstream is unreachable, or requires an authentication method that only a server supports.
+   */
   trial: "accepted" | "refused" | "unknown";
 }
 
@@ -49,33 +54,36 @@ async function tryLogin(target: ConnectionTarget, timeoutMs: number): Promise<Lo
   }
 }
 
-/** Whether the upstream has refused the login that a replica has. `status` is the state of its replication. */
+/** Whether the upstream has refused the replica's current login. `status` is the row of `SHOW REPLICA STATUS`. */
 export function isLoginRefused(status: Row): boolean {
   return LOGIN_REFUSED.has(Number(status["Last_IO_Errno"]));
 }
 
-/** What to give a replica in place of the login that it has. A password of null keeps its own. Spec: LOGIN-2 */
+/**
+ * Chooses the credentials that replace a replica's current ones. A null password means that the replica keeps its
+ * password. Spec: LOGIN-2
+ */
 export function credentialsFor(login: Login, status: Row | undefined): { user: string; password: string | null } {
   const user = textOf(status?.["Master_User"]);
   if (status === undefined || user === "" || login.trial === "accepted") return login;
   if (login.trial === "unknown" && isLoginRefused(status)) return login;
-  // A member's own account has the password of the common one, and only a member that acknowledges may use it.
+  // The replica keeps its password, which a member's own account shares with the common one. It falls back to the
+  // common account, because only a member that acknowledges may use its own.
   return { user: commonAccountOf(user, [login.user]), password: null };
 }
 
 export interface Answer {
   value: "writable" | "read-only" | "no-answer";
-  /** What the server said instead of an answer, for people. */
+  /** The error that occurred instead of a result, for display. */
   detail?: string;
 }
 
-/** The server is shutting down. */
+/** The SQLSTATE of a server that is shutting down. */
 const ENDING = /^08S01$/;
 
 /**
- * Asks, and closes the connection. Never rejects. A server that refuses the agent is alive, and may let others write:
- * it counts as `writable`.
- * Spec: UPSTREAM-1
+ * Queries whether the upstream is writable, and closes the connection. Never rejects. A server that refuses the agent
+ * is alive and may accept writes from others, so it counts as `writable`. Spec: UPSTREAM-1
  */
 export async function askUpstream(connection: ServerConnection, deadlineMs: number): Promise<Answer> {
   try {
@@ -84,7 +92,8 @@ export async function askUpstream(connection: ServerConnection, deadlineMs: numb
   } catch (error) {
     const detail = error instanceof Error ? error.message : String(error);
     const refuses = isServerRefusal(error) && !ENDING.test((error as { sqlState?: string }).sqlState ?? "");
-    // Whoever shows a certificate lives, also when that is not the right one, and whoever asks for another login.
+    // A server that presents a certificate, even a wrong one, is alive. So is a server that demands another way of
+    // logging in.
     const isAlive = refuses || /certificate|does not support secure connection|authentication/i.test(detail);
     return isAlive
       ? { value: "writable", detail: `it is running, but could not be queried: ${detail}` }

@@ -1,8 +1,9 @@
 /**
- * Leaves a replica to an administrator who is changing its replication. Most procedures in the servers' manuals begin with
- * `STOP REPLICA`, and fail or do harm if replication is started before their last statement. The server counts the
- * statements that control replication, so a count that grows while the agent sends none shows that somebody is at work.
- * Spec: CHOOSE-9
+ * Keeps the agent away from a replica while an administrator changes its replication. Most procedures in the servers'
+ * manuals begin with `STOP REPLICA`, and fail or do harm if replication is started before their last statement.
+ *
+ * The server counts the statements that control replication. A count that grows while the agent sends none shows that
+ * an administrator is working. Spec: CHOOSE-9
  */
 import { type Endpoint, MAX_TROUBLES } from "#shared/domain/messages.ts";
 import { Deadline, within } from "../../../os/deadline.ts";
@@ -15,23 +16,23 @@ import { readMetadata } from "../server/metadata.ts";
 import { readStatus } from "./semi-sync.ts";
 import { replicaStatus } from "./status.ts";
 
-/** The time for the administrator's next statement. A recovery waits twice as long for its member. */
+/** How long to wait for the administrator's next statement. A recovery waits twice as long for its member. */
 const QUIET_MS = 15_000;
 const POLL_EVERY_MS = 200;
 const ANSWER_MS = 1_000;
 
-/** MariaDB's names, and MySQL's. */
+/** The counters under MariaDB's names and under MySQL's. */
 const COUNTERS_SQL = `SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_stop_slave', 'Com_stop_all_slaves', 'Com_start_slave',
   'Com_change_master', 'Com_reset', 'Com_replica_stop', 'Com_replica_start', 'Com_change_replication_source')`;
 
 const DETAIL = `somebody has stopped its replication, and the agent waits ${QUIET_MS / 1_000} s for further statements`;
 
 export class ManualChanges {
-  /** The count that is accounted for. It is unknown from the agent's own statements until the next probe. */
+  /** The last known statement count. It is null from the agent's own statements until the next probe. */
   #count: Promise<number> | null = null;
   #quiet = new Deadline(0);
 
-  /** Adds to an observation why the replica is not started. */
+  /** Adds to an observation why the agent is not starting replication. */
   after(observation: Observation): Observation {
     const { health, receiver } = observation;
     if (this.#quiet.isOver || receiver.configured !== null) return observation;
@@ -39,27 +40,28 @@ export class ManualChanges {
     return { ...observation, health: { ...health, troubles: troubles.slice(0, MAX_TROUBLES.count) } };
   }
 
-  /** To be called when the agent itself has controlled replication. */
+  /** Call this after the agent itself has run replication statements. */
   forget(): void {
     this.#count = null;
     this.#quiet = new Deadline(0);
   }
 
-  /** To be called after each probe of a replica during which no task ran. */
+  /** Reads the statement count if it is unknown. Call this after each probe of a replica during which no task ran. */
   async note(query: Ask): Promise<void> {
     await (this.#count ??= countStatements(query).catch(() => Number.POSITIVE_INFINITY));
   }
 
   /**
-   * Waits while somebody is at work. Returns true if the replica then streams from `upstream` without the agent's help.
-   * There is no wait for another upstream than the present one, or while commits need this replica. Fails with `not-in-time`.
+   * Waits while an administrator is working. Returns true if the replica then streams from `upstream` without the
+   * agent's help. It does not wait if `upstream` is a new upstream, or while commits need this replica. Fails with
+   * `not-in-time`.
    */
   async awaitEnd(control: Control, upstream: Endpoint, primary: ConnectionTarget): Promise<boolean> {
     const { upstream: followed, awaited } = readMetadata(control.options.dataDirectory);
     if (followed?.host !== upstream.host || followed.port !== upstream.port) return false;
     const { deadline, signal } = control;
     const query: Ask = (sql) => ask(control, sql);
-    // The last look must not be cut short, because a timeout would hide the reason.
+    // Polling ends before the task's deadline, because a query that timed out would hide the real reason.
     const timeout = { everyMs: POLL_EVERY_MS, deadline: new Deadline(deadline.remainingMs - ANSWER_MS), signal };
     const end = await until(timeout, async (before) => {
       if (await streamsFrom(query, upstream)) return before === 0 && this.#quiet.isOver ? "follow" : "streaming";
@@ -88,7 +90,7 @@ async function streamsFrom(query: Ask, { host, port }: Endpoint): Promise<boolea
   return textOf(status["Master_Host"]) === host && Number(status["Master_Port"]) === port;
 }
 
-/** Whether fewer than `k` replicas acknowledge the primary's commits. True also if it does not say. */
+/** Whether fewer than `k` replicas acknowledge the primary's commits. Also true if the primary does not respond. */
 async function mayLackReplicas(primary: ConnectionTarget, k: number): Promise<boolean> {
   const status = await withConnection(primary, (connection) =>
     readStatus((sql) => connection.ask(sql, ANSWER_MS)),

@@ -1,6 +1,7 @@
 /**
- * Replication connections that the agent does not steer: those that MariaDB's `CHANGE MASTER 'name' TO` makes, and MySQL's channels
- * where there are several. The agent never removes one, because it may be all that is left of its login.
+ * Handles replication connections that the agent does not manage: those created by MariaDB's `CHANGE MASTER 'name' TO`,
+ * and MySQL's channels if there are several. The agent never removes one, because it may hold the only copy of its
+ * credentials.
  */
 import { type Endpoint, MAX_TROUBLES, type ProblemReport } from "#shared/domain/messages.ts";
 import { problemReport } from "../../engine.ts";
@@ -15,7 +16,7 @@ type Engine = "mariadb" | "mysql";
 type Ask = (sql: string) => Promise<Row[]>;
 
 export interface Connections {
-  /** The state of the connection that the agent steers; undefined if there is none. */
+  /** The status row of the connection that the agent manages; undefined if there is none. */
   steered: Row | undefined;
   named: Row[];
 }
@@ -28,27 +29,32 @@ export async function connectionsOf(say: Ask, engine: Engine): Promise<Connectio
   return { steered, named: rows.filter((row) => row !== steered) };
 }
 
-/** What such a connection has received is in no position, and it can change the data at any time. */
+/**
+ * Whether either thread of a connection is running. No position includes what a named connection has received, and it
+ * can change the data at any time.
+ */
 export function isRunning(row: Row): boolean {
   return isReceiving(row) || row["Slave_SQL_Running"] !== "No";
 }
 
-/** For a freeze: a named connection could continue acknowledging the old primary's commits. Spec: FREEZE-2 */
+/**
+ * Part of a freeze, because a named connection could otherwise keep acknowledging the old primary's commits.
+ * Spec: FREEZE-2
+ */
 export async function stopNamedReceivers(control: Control, engine: Engine): Promise<void> {
   const { named } = await connectionsOf((sql) => ask(control, sql), engine);
   for (const row of named.filter(isReceiving)) await ask(control, statement("STOP", row, "IO_THREAD"));
 }
 
-/** Fails with `named-connection`. Spec: FREEZE-2 */
+/** Fails with `named-connection` if a named connection is running. Spec: FREEZE-2 */
 export async function assertPromotable(control: Control, engine: Engine): Promise<void> {
   const connections = await connectionsOf((sql) => ask(control, sql), engine);
   if (connections.named.some(isRunning)) throw refusalOf(connections);
 }
 
 /**
- * Fails with `named-connection` where the server could not follow `upstream`. It then receives from no other server any more, so that
- * it does not continue following a former primary.
- * Spec: FREEZE-2
+ * Fails with `named-connection` if named connections prevent the server from following `upstream`. Before that it stops
+ * all I/O threads to other servers, so that the server does not keep following an old primary. Spec: FREEZE-2
  */
 export async function assertSteerable(control: Control, engine: Engine, upstream: Endpoint): Promise<void> {
   const connections = await connectionsOf((sql) => ask(control, sql), engine);
@@ -62,7 +68,7 @@ export async function assertSteerable(control: Control, engine: Engine, upstream
   throw refusalOf(connections);
 }
 
-/** Its remedy leaves the rest to the agent. */
+/** Reports named connections. The remedy only removes them, and the agent does the rest. */
 export function namedTroubles(connections: Connections, member: string): ProblemReport[] {
   if (connections.named.length === 0) return [];
   const remedy = `Run \`${removal(connections).join("; ")}\` on ${member}. If it is a replica and FAILED, run \`datasource ${member} recover\`.`;
@@ -71,13 +77,16 @@ export function namedTroubles(connections: Connections, member: string): Problem
   ];
 }
 
-/** For a primary. Its only connection has no other purpose, and is repointed when it becomes a replica. */
+/**
+ * Reports a primary that replicates from an outside source. The agent repoints that connection when the server becomes
+ * a replica.
+ */
 export function outsideTroubles({ steered }: Connections): ProblemReport[] {
   if (steered === undefined || !isReceiving(steered)) return [];
   return [problemReport("outside-source", `${textOf(steered["Master_Host"])}:${Number(steered["Master_Port"])}`)];
 }
 
-/** For `--check`, and so for setup. */
+/** The check of `rex agent --check`, which setup runs too. */
 export async function checkConnections(say: Ask, engine: Engine): Promise<Verdict> {
   const connections = await connectionsOf(say, engine);
   const { steered, named } = connections;
@@ -93,7 +102,7 @@ export async function checkConnections(say: Ask, engine: Engine): Promise<Verdic
   return failing(found, `run this on it, with the account's password: ${statements.join("; ")}`);
 }
 
-/** The same connection without its name. */
+/** Builds the statement that recreates the connection without a name. */
 function unnamed(row: Row, engine: Engine): string {
   const word = engine === "mariadb" ? "master" : "source";
   const values = {

@@ -1,4 +1,4 @@
-/** Stops a replica's receiver, and takes over a running primary. */
+/** Stops a replica's I/O thread, and adopts a running primary. */
 import { processSeen } from "../../../os/processes.ts";
 import { interruptThread } from "../../../os/threads.ts";
 import { meanwhile } from "../../../os/wait.ts";
@@ -13,11 +13,13 @@ const INTERRUPT_EVERY_MS = 500;
 const CONNECTING_SQL = `SELECT tid AS tid FROM information_schema.processlist
   WHERE user = 'system user' AND (state LIKE 'Connecting%' OR state LIKE 'Reconnecting%')`;
 
-/** Stops receiving, also after a restart. What was received is still applied. Spec: FREEZE-2 */
+/**
+ * Stops receiving from the upstream, in a way that survives a restart. The relay log is still applied. Spec: FREEZE-2
+ */
 export async function freeze(control: Control, isRunning: boolean): Promise<void> {
   if (isRunning) await mustBeReadOnly(control, "the server is a primary: it has no replication source");
   updateMetadata(control.options.dataDirectory, { upstream: null });
-  // A server that is down receives nothing, nor when it starts.
+  // A stopped server receives nothing, and without an upstream in the metadata it will not after a start either.
   if (isRunning) await stopReceiving(control);
 }
 
@@ -31,7 +33,10 @@ export async function stopReceiving(control: Control): Promise<void> {
     : stopped);
 }
 
-/** MariaDB 11.8 waits for a receiver that is connecting: to a host without power, for `slave_net_timeout`. Spec: FREEZE-2 */
+/**
+ * On MariaDB 11.8, STOP REPLICA waits for an I/O thread that is connecting. If the upstream's host has lost power, that
+ * takes `slave_net_timeout`, so the thread is interrupted. Spec: FREEZE-2
+ */
 async function interruptConnecting({ apart, options }: Control): Promise<void> {
   const threads = await apart((connection) => connection.ask(CONNECTING_SQL, INTERRUPT_EVERY_MS));
   const pid = processSeen(options.dataDirectory);
@@ -41,7 +46,7 @@ async function interruptConnecting({ apart, options }: Control): Promise<void> {
 /** Takes over a running primary without touching its sessions. Fails with `in-recovery`. Spec: OPEN-6 */
 export async function adopt(control: Control): Promise<void> {
   if (await isReadOnly(control)) throw new Refusal("in-recovery", "the server is not a primary: promote it instead");
-  // What is left of a former upstream would make the primary's own writes look like a replica's.
+  // Leftover settings of an old upstream would make the primary's own writes look like those of a replica.
   const left = await replicaStatus((sql) => ask(control, sql));
   if (left?.["Slave_IO_Running"] === "No" && left["Slave_SQL_Running"] === "No")
     await ask(control, "RESET REPLICA ALL");

@@ -1,38 +1,58 @@
-/** The variables and the status of semi-synchronous replication, whatever a server calls them, and what differs by engine. */
+/**
+ * Reads and sets the variables and the status of semi-synchronous replication under either naming scheme, and declares
+ * what differs between the engines.
+ */
 import { codeOf, type Row, textOf, UNKNOWN_VARIABLE, type Ask } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
 
 export interface SemiSync {
-  /** Whether a commit waits before or after other sessions can read it. */
+  /** The wait point: whether a commit waits before or after it becomes visible to other sessions. */
   point: "AFTER_SYNC" | "AFTER_COMMIT";
-  /** What the manual of the engine calls the two sides. */
+  /** The engine's terms for the two sides, as they appear in variable names and statements. */
   words: { source: string; replica: string };
-  /** How many characters the name of an account may have. */
+  /** The maximum length of a user name. */
   longestUser: number;
-  /** Asks a primary for the `Server_id`, `Host` and `Port` of its replicas. */
+  /** A query for the `Server_id`, `Host` and `Port` of a primary's replicas. */
   replicas: string;
-  /** Installs what is missing for it. True if the primary's side was: streams that run already will not acknowledge. */
+  /**
+   * Installs the missing plugins. Returns true if the source's plugin was missing, because streams that are already
+   * running will then not acknowledge.
+   */
   install: (control: Control) => Promise<boolean>;
-  /** Runs `work`, which changes accounts, also on a replica. */
+  /** Runs `work`, which changes accounts, in a way that also succeeds on a read-only replica. */
   unlocked: (control: Control, work: () => Promise<void>) => Promise<void>;
-  /** The statements that replace `account` by one that may replicate. `definition` is a `CREATE USER`. */
+  /**
+   * Returns the statements that replace `account` with one that may replicate. `definition` is a `CREATE USER`
+   * statement.
+   */
   creation: (account: string, definition: string) => string[];
-  /** Before the name of a table that does not exist: a statement that changes nothing, and is logged all the same. */
+  /**
+   * Followed by the name of a table that does not exist, this is a statement that changes nothing but is still logged.
+   */
   noOperation: string;
-  /** Asks for the sessions of copies that may be waiting for commits, with the bytes that each has `sent`. */
+  /** A query for the sessions of copies that may be waiting for commits, with the bytes that each has `sent`. */
   copies: string;
-  /** Asks for the `id` of each login that waits for a commit. Null where a commit holds no lock that a login needs. */
+  /**
+   * A query for the `id` of each login that waits for a commit. Null for an engine whose commits hold no lock that a
+   * login needs.
+   */
   blockedLogins: string | null;
-  /** Ends the wait of the commits under way, and tells none of their clients success. Returns how many sessions were terminated. */
+  /**
+   * Ends the wait of all commits in progress, without reporting success to their clients. Returns how many sessions
+   * were terminated.
+   */
   abandonCommits: (
     control: Pick<Control, "connection" | "deadline" | "apart">,
     onUnacknowledged: () => void,
   ) => Promise<number>;
-  /** Whether all commits that are under way end within `ms`. Null where a commit waits for one replica at most. */
+  /**
+   * Returns whether all commits in progress end within `ms`. Null for an engine whose commits wait for at most one
+   * replica.
+   */
   haveCommitsEnded: ((control: Control, ms: number) => Promise<boolean>) | null;
 }
 
-/** In MariaDB's words, without `rpl_semi_sync_` and `master_`. */
+/** The variables under MariaDB's names, without `rpl_semi_sync_` and `master_`. */
 export type Variable =
   | "enabled"
   | "timeout"
@@ -41,12 +61,13 @@ export type Variable =
   | "wait_for_slave_count"
   | "slave_enabled";
 
-/** One that the server does not have is missing. A switch is "0" or "1". */
+/** A variable that the server does not have is absent. Booleans are "0" or "1". */
 export type Variables = Partial<Record<Variable, { name: string; value: string }>>;
 
 /**
- * MySQL has two pairs of plugins: one speaks of masters and slaves, the other of sources and replicas. The status tells which are
- * there. `SHOW VARIABLES` would too, but it waits while an account is being changed, and that may be waiting for a replica.
+ * MySQL has two pairs of plugins, one with `master` and `slave` in its names, the other with `source` and `replica`.
+ * SHOW STATUS tells which are installed. SHOW VARIABLES would too, but it blocks during an account change, which may
+ * itself be waiting for a replica.
  */
 export async function readVariables(ask: Ask): Promise<Variables> {
   const [row = {}] = (await askAsBefore(ask)) ?? (await askAfterStatus(ask));
@@ -57,7 +78,10 @@ export async function readVariables(ask: Ask): Promise<Variables> {
   return Object.fromEntries(entries) as Variables;
 }
 
-/** The last query that found both sides. It is tried first, because the status costs MySQL ten times as much. */
+/**
+ * The last query that found the variables of both sides. It is tried first, because SHOW STATUS costs ten times as much
+ * on MySQL.
+ */
 let bothSidesSql: string | null = null;
 
 async function askAsBefore(ask: Ask): Promise<Row[] | null> {
@@ -84,7 +108,7 @@ function column(name: string): string {
   return `@@global.rpl_semi_sync_${name} AS rpl_semi_sync_${name}`;
 }
 
-/** MariaDB has no count, and skips the comment. */
+/** MariaDB has no variable for the replica count, and skips the versioned comment. */
 function primaryColumns(side: string, other: string): string {
   const both = ["enabled", "timeout", "wait_point", `wait_no_${other}`].map((name) => column(`${side}_${name}`));
   return `${both.join(", ")} /*!80000 , ${column(`${side}_wait_for_${other}_count`)} */`;
@@ -97,7 +121,7 @@ const COLUMNS: Readonly<Record<string, string>> = {
   replica: column("replica_enabled"),
 };
 
-/** Sets those that the server has and that differ, in this order. Returns what they were. */
+/** Sets the variables that exist and differ, in the order of `wanted`. Returns the previous values. */
 export async function setVariables(ask: Ask, wanted: Partial<Record<Variable, string>>): Promise<Variables> {
   const found = await readVariables(ask);
   for (const [key, value] of Object.entries(wanted)) {
@@ -107,10 +131,10 @@ export async function setVariables(ask: Ask, wanted: Partial<Record<Variable, st
   return found;
 }
 
-/** Ten years, in ms: after that time the server would continue without a replica. */
+/** Ten years. After this timeout the server would fall back to asynchronous replication. */
 const ENDLESS_MS = 315_360_000_000;
 
-/** With these, every commit waits until `k` replicas have it. */
+/** Returns the values with which every commit waits until `k` replicas have it. */
 export function waitingFor(k: number, { point, haveCommitsEnded }: SemiSync): Partial<Record<Variable, string>> {
   return {
     wait_point: point,

@@ -2,7 +2,7 @@
 import { crc32 } from "../log/events.ts";
 import type { Ask } from "../connection/connection.ts";
 
-/** No server id of a member may be in this range. */
+/** The range of the ids that primaries write under. No member's configured `server_id` may be in it. */
 const FIRST_REIGN_ID = 0x4900_0000;
 const REIGN_IDS = 0x100_0000;
 
@@ -14,10 +14,12 @@ export function serverIdOf(timeline: number): number {
 const FIRST_FOLLOWER_ID = FIRST_REIGN_ID + REIGN_IDS;
 
 /**
- * The server id of replica `member`, whose own is `server`. A replica skips what its upstream has under the replica's
- * id, also what it has lost itself since: a former primary that was restored from a backup would silently lack rows.
- * Nobody writes under this id. No two members share one, because a primary ends the older of two such streams; but their
- * own ids are often the same, as packages set them.
+ * Returns the server id that `member` uses as a replica. `server` is its configured id.
+ *
+ * A replica skips events that carry its own id, even if it has since lost them, so an old primary that was restored
+ * from a backup would silently miss rows. Nobody writes under the id returned here. It also differs between members,
+ * because a primary ends the older of two streams with the same id, and packages often configure the same id
+ * everywhere.
  */
 export function followerIdOf(server: number, member: string): number {
   return server >= FIRST_FOLLOWER_ID && server < FIRST_FOLLOWER_ID + REIGN_IDS
@@ -30,7 +32,10 @@ export async function setFollowerId(ask: Ask, member: string): Promise<void> {
   await ask(`SET GLOBAL server_id = ${followerIdOf(Number(row?.["id"]), member)}`);
 }
 
-/** Operators derive server ids from addresses. These would be multicast addresses. */
+/**
+ * Operators often derive server ids from IP addresses. This range would be multicast addresses, so it is unlikely to be
+ * in use.
+ */
 const FIRST_MARKER_ID = 0xe000_0000;
 
 /** The server id of the one transaction that can mark the beginning of a timeline. */
@@ -38,12 +43,12 @@ export function markerIdOf(timeline: number): number {
   return FIRST_MARKER_ID + (timeline % REIGN_IDS);
 }
 
-/** The timeline whose marker has a server id; null for any other id. */
+/** Returns the timeline whose marker has this server id, or null for any other id. */
 export function markedBy(server: number): number | null {
   return reignOf(server - FIRST_MARKER_ID + FIRST_REIGN_ID);
 }
 
-/** The timeline whose primary writes under a server id; null for any other server. */
+/** Returns the timeline whose primary writes under this server id, or null for any other id. */
 export function reignOf(server: number): number | null {
   const timeline = server - FIRST_REIGN_ID;
   return timeline > 0 && timeline < REIGN_IDS ? timeline : null;

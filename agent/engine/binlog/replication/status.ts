@@ -1,14 +1,17 @@
-/** The state of a replica in MariaDB's column names, and the location of its relay log. */
+/** Reads a replica's status under MariaDB's column names, and locates its relay log. */
 import { parse, resolve } from "node:path";
 import { quoted, type Row, textOf } from "../connection/connection.ts";
 import { ask, type Control } from "../control.ts";
 
-/** How the server replicates, in the words of MariaDB. Undefined if it has no upstream that the agent steers. */
+/**
+ * Returns the row of `SHOW REPLICA STATUS` with MariaDB's column names, or undefined if the server has no connection
+ * that the agent manages.
+ */
 export async function replicaStatus(query: (sql: string) => Promise<Row[]>): Promise<Row | undefined> {
   return steeredAmong((await query("SHOW REPLICA STATUS")).map(withMariadbColumns));
 }
 
-/** MySQL has sources and replicas where MariaDB has masters and slaves. */
+/** Renames MySQL's `Source` and `Replica` columns to MariaDB's `Master` and `Slave`. */
 export function withMariadbColumns(row: Row): Row {
   const named = Object.entries(row).map(([name, value]) => [
     name.replace(/^Replica_/, "Slave_").replace(/(^|_)Source(?=_|$)/, "$1Master"),
@@ -17,10 +20,13 @@ export function withMariadbColumns(row: Row): Row {
   return Object.fromEntries(named) as Row;
 }
 
-/** Other names are encoded in the names of a channel's files. */
+/** MySQL encodes any other channel name in the names of the channel's files. */
 const PLAIN_CHANNEL = /^[a-z0-9_]+$/;
 
-/** The connection without a name, or else MySQL's only channel: statements that name no channel concern them all. */
+/**
+ * Picks the connection that the agent manages: the one without a name, or else MySQL's only channel. It must be the
+ * only one, because statements without FOR CHANNEL apply to all channels.
+ */
 export function steeredAmong(rows: readonly Row[]): Row | undefined {
   const isOnlyChannel = (row: Row) => rows.length === 1 && PLAIN_CHANNEL.test(channelOf(row));
   return rows.find((row) => isOnlyChannel(row) || textOf(row["Channel_Name"] ?? row["Connection_name"]) === "");
@@ -31,19 +37,19 @@ export function channelOf(status: Row | undefined): string {
   return textOf(status?.["Channel_Name"]);
 }
 
-/** The end of a `CHANGE REPLICATION SOURCE`. */
+/** Returns the FOR CHANNEL clause that ends a `CHANGE REPLICATION SOURCE` statement. */
 export function forChannel(status: Row | undefined): string {
   return `FOR CHANNEL ${quoted(channelOf(status))}`;
 }
 
-/** What the files of the relay log are called, without their numbers; empty if there is none. */
+/** Returns the base name of the relay log files, without their numbers; empty if there is no relay log. */
 export function relayLogOf(replica: Row | undefined): string {
   return parse(textOf(replica?.["Relay_Log_File"])).name;
 }
 
 /**
- * The file that lists those of the relay log; null if there is none. `named` is the server's `relay_log_index`, which can
- * be empty.
+ * Returns the path of the relay log's index file, or null if there is none. `configured` is the server's
+ * `relay_log_index`, which can be empty.
  */
 export function relayIndexOf(named: unknown, replica: Row | undefined, dataDirectory: string): string | null {
   const name = relayLogOf(replica);
@@ -54,7 +60,7 @@ export function relayIndexOf(named: unknown, replica: Row | undefined, dataDirec
   return index === "" ? null : resolve(dataDirectory, index);
 }
 
-/** `replica`: the state of its replication. */
+/** `replica` is the row of `SHOW REPLICA STATUS`. */
 export async function findRelayIndex(control: Control, replica: Row | undefined): Promise<string | null> {
   const [row] = await ask(control, "SELECT @@global.relay_log_index AS named");
   return relayIndexOf(row?.["named"], replica, control.options.dataDirectory);

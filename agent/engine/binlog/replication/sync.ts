@@ -1,7 +1,7 @@
 /**
- * Synchronous replication: commits that wait for replicas, by the server's semi-synchronous replication. The server takes
- * acknowledgements from whichever replicas are first; `acknowledgers.ts` says who may give them. A commit waits for as
- * long as it takes.
+ * Makes commits wait for replicas, through the server's semi-synchronous replication. The server accepts
+ * acknowledgements from whichever replicas are first, and `acknowledgers.ts` controls who may send them. A commit waits
+ * without a timeout.
  */
 import type { SyncSet } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
@@ -13,11 +13,11 @@ import { type Accounts, admit, admitted, dismissOthers, endStreams, namesOf, str
 import { readStatus, readVariables, type SemiSync, setVariables, waitingFor } from "./semi-sync.ts";
 import { until } from "../../../os/wait.ts";
 
-/** How long the replicas get to offer acknowledgements, before commits wait for them. */
+/** How long replicas get to connect as semi-synchronous replicas, before commits start to wait for them. */
 const OFFER_MS = 5_000;
 const OFFER_POLL_MS = 50;
 const WAKE_MS = 30_000;
-/** How long commits that are under way get to end. Other tasks wait meanwhile. */
+/** How long commits in progress get to finish. Other tasks wait meanwhile. */
 const COMMITS_MS = 1_000;
 
 export interface Syncing extends Accounts {
@@ -26,8 +26,8 @@ export interface Syncing extends Accounts {
 }
 
 /**
- * Has commits wait for `k` of the members of `set`, or for nobody. A read-only server begins with that when it is opened.
- * Fails with `not-supported`, `superseded`, `commits-wait`, `foreign-acknowledger`, `not-in-time`.
+ * Makes commits wait for `k` of the `members`, or for nobody if `k` is 0. On a read-only server that takes effect when
+ * it is promoted. Fails with `not-supported`, `superseded`, `commits-wait`, `foreign-acknowledger`, `not-in-time`.
  * Spec: SYNC-3
  */
 export async function applySyncSet(context: Syncing, { k, members }: SyncSet): Promise<void> {
@@ -37,7 +37,8 @@ export async function applySyncSet(context: Syncing, { k, members }: SyncSet): P
   const say: Ask = (sql) => ask(context, sql);
   updateMetadata(options.dataDirectory, { awaited: k });
   const isReplica = await isReadOnly(context);
-  // A primary thereby acknowledges what waits: nothing is promised then. A replica must never wait. Spec: SYNC-9
+  // On a primary this releases the waiting commits, which is correct because with `k` = 0 nothing is guaranteed. A
+  // replica must never wait. Spec: SYNC-9
   if (k === 0 || isReplica) await setVariables(say, { enabled: "0" });
   if (k === 0) return;
   await install(context);
@@ -64,20 +65,21 @@ export async function waitForReplicas(say: Ask, semiSync: SemiSync, k: number): 
 }
 
 /**
- * Has the server send something more. A replica of MariaDB that comes back acknowledges nothing that it had before, so a
- * commit would wait for ever if no other follows it.
+ * Logs a statement that changes nothing, so that replicas have something to acknowledge. A MariaDB replica that
+ * reconnects does not acknowledge what it already had, so a waiting commit would hang forever unless another one
+ * follows.
  */
 export async function wakeCommits(connection: ServerConnection, { noOperation }: SemiSync): Promise<void> {
   const { value } = await connection.askOne("SELECT @@global.read_only AS value", WAKE_MS);
-  // A server that was restarted meanwhile is a replica, and must log nothing.
+  // A server that was restarted meanwhile is a replica, and must not write to its binary log.
   if (isEnabled(value) || connection.id === null) return;
-  // One that waits locks its table's name, so each has another.
+  // Each statement uses a different table name, because a waiting statement keeps its name locked.
   await connection.ask(`${noOperation} interrex.wake_${Date.now()}`, WAKE_MS);
 }
 
-// A server that counts to two remembers the first acknowledgement, also after its replica has left the set. With that of a
-// replica that joins later it would confirm a commit that no sync set has `k` times. So while a commit may be waiting
-// since a member left, only the members of that time are admitted.
+// A server that waits for two acknowledgements remembers the first, even after that replica has left the sync set.
+// Together with that of a replica that joins later, it would confirm a commit that no single sync set has `k` times. So
+// while a commit may still be waiting from before a member left, only the members of that time are admitted.
 
 async function dismissCounted(context: Syncing, members: readonly string[]): Promise<void> {
   const { dataDirectory } = context.options;
@@ -100,13 +102,16 @@ async function forgetCounted(context: Syncing): Promise<boolean> {
   return haveEnded;
 }
 
-/** For how many replicas commits wait. */
+/** Returns how many replicas the server's commits currently wait for. */
 async function awaitedBy(context: Syncing): Promise<number> {
   const { enabled, wait_point: point, wait_for_slave_count: count } = await readVariables((sql) => ask(context, sql));
   return enabled?.value === "1" && point?.value === context.semiSync.point ? Number(count?.value ?? 1) : 0;
 }
 
-/** Clients need not wait while replicas change their accounts. Where none comes, commits wait: that is what was asked. */
+/**
+ * Waits briefly for `k` semi-synchronous replicas, so that clients are not blocked while replicas change their
+ * accounts. If none connects, commits will wait, as was requested.
+ */
 async function untilOffered(context: Syncing, k: number): Promise<void> {
   const patience = new Deadline(Math.min(OFFER_MS, context.deadline.remainingMs / 2));
   await until(
@@ -115,7 +120,10 @@ async function untilOffered(context: Syncing, k: number): Promise<void> {
   );
 }
 
-/** A replica that is no member, and acknowledges commits all the same, would have them confirmed that no member has. */
+/**
+ * Fails if a replica that is not a member acknowledges commits, because the primary could then confirm commits that no
+ * member has.
+ */
 async function refuseForeign(context: Syncing): Promise<void> {
   const patience = new Deadline(OFFER_MS);
   await waitFor("the end of the other replicas' acknowledgements", patienceOf(context), async () => {
@@ -128,7 +136,7 @@ async function refuseForeign(context: Syncing): Promise<void> {
   });
 }
 
-/** How many replicas acknowledge commits. */
+/** Returns how many semi-synchronous replicas are connected. */
 async function clientsOf(control: Control): Promise<number> {
   return Number((await readStatus((sql) => ask(control, sql)))["clients"] ?? 0);
 }

@@ -1,6 +1,6 @@
 /**
- * Gives a replica the end of a dead primary's log that it has not received. It is put in the place of a relay log that is
- * applied, and then applied from there like what was received.
+ * Gives a replica the end of a dead primary's binary log that it has not received. The tail overwrites a relay log file
+ * that is already applied, and the replica then applies it like any received events.
  */
 import { closeSync, fsyncSync, openSync } from "node:fs";
 import type { LogPoint } from "#shared/domain/messages.ts";
@@ -13,11 +13,11 @@ import { ask, type Control, mustBeReadOnly } from "../control.ts";
 import { whileApplying } from "../server/sessions.ts";
 import { findRelayIndex, replicaStatus } from "./status.ts";
 
-/** How much is requested at a time. */
+/** How many bytes are requested at a time. */
 const PIECE_BYTES = 4 * 1_024 * 1_024;
-/** A longer tail is refused: it could not be had within moments. */
+/** A longer tail is refused, because fetching it would take too long. */
 const LONGEST_TAIL_BYTES = 256 * 1_024 * 1_024;
-/** Behind the four bytes by which a log begins. */
+/** The offset of the first event, after the four magic bytes of a log file. */
 const FIRST_EVENT = 4;
 
 /** Where an event of the relay log begins. */
@@ -26,17 +26,17 @@ export interface RelayPlace {
   position: number;
 }
 
-/** How a server applies its relay log. */
+/** The engine's operations for applying a relay log. */
 export interface Receiving {
   /** Applies all that was received, without the replica's delay. `onProgress` is called meanwhile. */
   applyAtOnce: (control: Control, onProgress: () => Promise<void>) => Promise<void>;
-  /** Stops a replica that receives nothing, and has applied every transaction that it has whole. */
+  /** Stops a replica that is receiving nothing, and has applied all complete transactions. */
   stop: (control: Control) => Promise<void>;
-  /** Begins to apply the relay log from a place on, without the replica's delay. */
+  /** Starts applying the relay log at the given position, without the replica's delay. */
   applyFrom: (control: Control, place: RelayPlace) => Promise<void>;
-  /** Waits until all up to a sequence number is applied. */
+  /** Waits until everything up to the sequence number `end` is applied. */
   untilApplied: (control: Control, end: number, onProgress: () => Promise<void>) => Promise<void>;
-  /** The statement that begins a new relay log. */
+  /** The statement that rotates the relay log. */
   rotate: string;
 }
 
@@ -45,15 +45,14 @@ export interface Tail {
   /** How far the replica's own log reaches. */
   own: Position | null;
   until: LogPoint;
-  /** Fetches a piece; rejects when it is not available. */
+  /** Fetches a piece of the tail. Rejects if it is not available. */
   fetch: (range: TailRange) => Promise<Buffer>;
 }
 
 /**
- * Takes the tail, waits until it is applied, and returns its length in bytes. The time in which the server applies does not count: a
- * promotion would wait for that as well. Fails with `not-in-recovery`, `another-timeline`, `not-following`, `tail-too-long`,
- * `tail-not-had`, `not-applied`, `not-in-time`.
- * Spec: CHOOSE-10
+ * Fetches the tail, waits until it is applied, and returns its length in bytes. Time spent applying does not count
+ * against the deadline, because a promotion would wait for that as well. Fails with `not-in-recovery`,
+ * `another-timeline`, `not-following`, `tail-too-long`, `tail-not-had`, `not-applied`, `not-in-time`. Spec: CHOOSE-10
  */
 export async function takeTail(control: Control, { receiving, own, until, fetch }: Tail): Promise<number> {
   await mustBeReadOnly(control, "the server is a primary");
@@ -67,7 +66,7 @@ export async function takeTail(control: Control, { receiving, own, until, fetch 
   const tail = await fetchAll(control, { own, until, fetch });
   const onProgress = whileApplying(control);
   await receiving.applyAtOnce(control, onProgress);
-  // A newer command may be to follow a primary that lacks the tail.
+  // A newer command may tell the replica to follow a primary that does not have the tail.
   assertNotCancelled(control);
   await receiving.stop(control);
   const file = await usedRelayLog(control, receiving);
@@ -98,7 +97,7 @@ async function fetchAll(
   throw new Refusal("tail-too-long", `more than ${LONGEST_TAIL_BYTES} bytes are too many`);
 }
 
-/** The server begins a new relay log. All of the one before it is applied, so its content is of no more use. */
+/** Rotates the relay log, and returns the previous file. That file is fully applied, so it can be overwritten. */
 async function usedRelayLog(control: Control, { rotate }: Receiving): Promise<string> {
   await ask(control, rotate);
   const replica = await replicaStatus((sql) => ask(control, sql));
@@ -108,7 +107,10 @@ async function usedRelayLog(control: Control, { rotate }: Receiving): Promise<st
   return file;
 }
 
-/** In place, because the server's index names the file. It is of no use unless it is whole: `applyReceived` checks it. */
+/**
+ * Overwrites the file in place, because the server's index names it. A partly written file is of no use, which
+ * `applyReceived` checks.
+ */
 function replaceContent(path: string, content: Buffer): void {
   const file = openSync(path, "w");
   try {

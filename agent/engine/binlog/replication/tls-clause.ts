@@ -2,7 +2,7 @@
 import { textOf, type Row, quoted } from "../connection/connection.ts";
 import { VERIFY, type TlsOptions, verifies } from "../connection/tls.ts";
 
-/** Each option of a client, its word in `CHANGE MASTER`, and its column in `SHOW SLAVE STATUS`. */
+/** Each client option, with its keyword in `CHANGE MASTER` and its column in `SHOW SLAVE STATUS`. */
 const PLACES = [
   ["ssl-ca", "master_ssl_ca", "Master_SSL_CA_File"],
   ["ssl-capath", "master_ssl_capath", "Master_SSL_CA_Path"],
@@ -13,14 +13,17 @@ const PLACES = [
   ["ssl-crlpath", "master_ssl_crlpath", "Master_SSL_Crlpath"],
 ] as const;
 
-/** To be added to a `CHANGE MASTER`. Where the operator has written nothing, the server keeps what it has. */
+/**
+ * Returns the TLS options to append to a `CHANGE MASTER` statement. If the operator has configured none, the result is
+ * empty, and the server keeps its current ones.
+ */
 export function tlsClause(tls: TlsOptions | null): string {
   if (tls === null) return "";
   const places = PLACES.map(([option, word]) => `${word}=${quoted(tls.get(option) ?? "")}`);
   return [", master_ssl=1", `master_ssl_verify_server_cert=${verifies(tls) ? 1 : 0}`, ...places].join(", ");
 }
 
-/** How a replica logs in now; null without TLS. */
+/** Returns the TLS options that a replica currently uses, or null if it does not use TLS. */
 export function tlsOfReplica(slave: Row | undefined): TlsOptions | null {
   if (slave?.["Master_SSL_Allowed"] !== "Yes") return null;
   const places = PLACES.map(([option, , column]) => [option, textOf(slave[column])] as const);
@@ -29,8 +32,9 @@ export function tlsOfReplica(slave: Row | undefined): TlsOptions | null {
 }
 
 /**
- * The same as lines of the file that names its account; none where a new replica logs in like that by itself. From MariaDB 11.4 on
- * that is with TLS, and the password proves the server. From MySQL 9.5 on it is with TLS, and nothing does.
+ * Returns the replica's TLS options as lines for the password file, or no lines if they match the defaults of a new
+ * replica. From 11.4 on, MariaDB defaults to TLS and verifies the server through the password. From 9.5 on, MySQL
+ * defaults to TLS without verification.
  */
 export function linesOfReplica(slave: Row | undefined, version: string): string[] {
   const tls = [...(tlsOfReplica(slave) ?? [])];

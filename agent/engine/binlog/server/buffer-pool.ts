@@ -1,16 +1,22 @@
-/** Prepares the buffer pool for a stop while clients still write, so that the next start has little to recover, and is warm. */
+/**
+ * Prepares the InnoDB buffer pool for a stop while clients are still writing, so that the next start has little to
+ * recover and a warm cache.
+ */
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
 import type { Task } from "../../driver.ts";
 import { readMetadata, updateMetadata } from "./metadata.ts";
 import type { Ask } from "../connection/connection.ts";
 
-/** A crash recovery of so few pages takes less time than the wait for the page cleaner. */
+/** Crash recovery of this few dirty pages is faster than waiting for the page cleaner. */
 const FEW_PAGES = 1_000;
 const POLL_EVERY_MS = 100;
-/** The page cleaner wakes once a second. Without a new low in this time, clients write as fast as it flushes. */
+/**
+ * The page cleaner wakes once a second. If the dirty pages reach no new low within this time, clients are writing as
+ * fast as it flushes.
+ */
 const PROGRESS_MS = 2_500;
-/** The second may never exceed the first. */
+/** The low water mark must never exceed the first limit, so the order of changes matters. */
 const LIMITS = ["innodb_max_dirty_pages_pct", "innodb_max_dirty_pages_pct_lwm"];
 
 export class BufferPool {
@@ -21,7 +27,10 @@ export class BufferPool {
     this.#dataDirectory = dataDirectory;
   }
 
-  /** Saves the list of its pages, and flushes until few are dirty, or the task's time is over. Spec: SWITCH-11 */
+  /**
+   * Dumps the list of cached pages, then flushes until few pages are dirty, or the task's deadline has passed.
+   * Spec: SWITCH-11
+   */
   async flush(ask: Ask, { deadline, signal }: Task): Promise<void> {
     await ask("SET GLOBAL innodb_buffer_pool_dump_now = ON");
     let fewest = await dirtyPages(ask);
@@ -44,7 +53,10 @@ export class BufferPool {
     }
   }
 
-  /** Also after an agent has ended in a flush. A value that somebody has set since then stays. */
+  /**
+   * Restores the limits that `flush` lowered, even if the agent exited during the flush. A value that somebody has set
+   * since is kept.
+   */
   async restoreLimits(ask: Ask): Promise<void> {
     const { dirtyLimits } = readMetadata(this.#dataDirectory);
     if (!dirtyLimits || this.#flushes > 0) return;
@@ -55,7 +67,7 @@ export class BufferPool {
   }
 }
 
-/** As `SHOW VARIABLES` prints them. */
+/** Returns the limits in the format of `SHOW VARIABLES`. */
 async function readLimits(ask: Ask): Promise<Record<string, string>> {
   const [row = {}] = await ask(`SELECT ${LIMITS.map((name) => `@@global.${name} AS ${name}`).join()}`);
   return Object.fromEntries(LIMITS.map((name) => [name, Number(row[name]).toFixed(6)]));

@@ -1,4 +1,4 @@
-/** What the server's option files say for its next start, as the server itself reads them. */
+/** Reads the options that the server would get at its next start, by running its executable with `--print-defaults`. */
 import { join } from "node:path";
 import type { Deadline } from "../../../os/deadline.ts";
 import { commandAs } from "../../../os/account.ts";
@@ -7,11 +7,11 @@ import { lastOutput, run } from "../../../os/programs.ts";
 import type { BinlogOptions } from "../options.ts";
 import { loggingSettings } from "../settings.ts";
 
-/** Where packages put the server's program, and its data. */
+/** Where packages install the server's executable, and its data. */
 export const PROGRAM_DIRECTORIES = ["/usr/sbin", "/usr/libexec", "/usr/bin"];
 export const USUAL_DATA_DIRECTORY = "/var/lib/mysql";
 
-/** Every option with its value, by its name with dashes. The last word on an option counts. Fails with `no-defaults`. */
+/** Returns all options, with dashes in their names. The last occurrence of an option wins. Fails with `no-defaults`. */
 export async function readDefaults(
   options: BinlogOptions,
   deadline: Deadline,
@@ -21,7 +21,7 @@ export async function readDefaults(
   const args = [...(configFile === null ? [] : [`--defaults-file=${configFile}`]), "--print-defaults"];
   const end = await run({
     command: () => commandAs(runAs, { path: join(binDirectory, program), args, usual: {}, given: {}, own: {} }),
-    // In the data directory it would be taken for the server.
+    // A process that runs in the data directory would be mistaken for the server.
     workingDirectory: "/",
     deadline,
   });
@@ -33,7 +33,10 @@ export function parseDefaults(output: string): Map<string, string> {
   return new Map(optionsIn(output));
 }
 
-/** In their order, with repetitions. The options are on one line, separated by blanks. A value can contain blanks as well. */
+/**
+ * Parses the output of `--print-defaults`, keeping order and repetitions. The options are on one line, separated by
+ * spaces, and a value can contain spaces too.
+ */
 export function optionsIn(output: string): [name: string, value: string][] {
   const words = output.split(/\s+(?=--)|\s*\n/).filter((word) => word.startsWith("--"));
   return words.map((word) => {
@@ -42,12 +45,15 @@ export function optionsIn(output: string): [name: string, value: string][] {
   });
 }
 
-/** Whether the server starts read-only and without receiving, whoever starts it. Spec: OPEN-4 */
+/** Whether the option files make the server start read-only and without replication, whoever starts it. Spec: OPEN-4 */
 export function startsReadOnly(defaults: ReadonlyMap<string, string>): boolean {
   return ["read-only", "skip-slave-start"].every((name) => isOn(defaults.get(name)));
 }
 
-/** Why a server without data could not begin to replicate, and what to write; null if it could. */
+/**
+ * Returns why these options would keep a server from logging what it replicates, with the remedy, or null if they are
+ * fine.
+ */
 export function logsNothing(defaults: ReadonlyMap<string, string>): { found: string; remedy: string } | null {
   const needed = loggingSettings("mariadb");
   const isWritten = (name: string, value = defaults.get(name.replaceAll("_", "-"))) =>
@@ -57,7 +63,7 @@ export function logsNothing(defaults: ReadonlyMap<string, string>): { found: str
   return { found: "the server would not log what it replicates, and could not take over", remedy };
 }
 
-/** Whether the value of an option switches it on. */
+/** Whether an option's value means "on". */
 export function isOn(value: string | undefined): boolean {
   return value !== undefined && /^(?:1|on|true|yes)$/i.test(value);
 }

@@ -1,7 +1,6 @@
 /**
- * Turns the primary of a switch into a replica without stopping it. Every step only takes a right to write away, so the server can be
- * stopped after any of them.
- * Spec: PROOF-8
+ * Turns the primary into a replica during a switch, without stopping it. Each step only removes a way to write, so the
+ * server can safely be stopped after any of them. Spec: PROOF-8
  */
 import { meanwhile, pause } from "../../../os/wait.ts";
 import { assertNotCancelled, Refusal, waitFor } from "../../refusal.ts";
@@ -15,18 +14,21 @@ import { setFollowerId } from "../replication/server-id.ts";
 import { stopEvents } from "./events.ts";
 import { AWAITING_REPLICA_SQL, clientSessions, endClients, endSession, sessionsOf } from "./sessions.ts";
 
-/** How often sessions are terminated that may keep the server from becoming read-only. */
+/** How often client sessions are terminated while they may keep the server from becoming read-only. */
 const TERMINATE_EVERY_MS = 20;
 const WAKE_EVERY_MS = 5;
-/** The lock ends by itself if no order comes. */
+/** The lock is released after this time if no command to follow or to promote arrives. */
 const LOCK_MS = 5_000;
-/** The time for the other replicas to leave, before a privileged writer can give them an errant transaction. */
+/** How long the other replicas get to disconnect, before a privileged writer could send them an errant transaction. */
 const REPLICAS_LEAVE_MS = 1_000;
 const STEP_MS = 1_000;
 
 const AWAITING_LOCK_SQL = "SELECT id AS id FROM information_schema.processlist WHERE state = 'Waiting for backup lock'";
 
-/** Why the server must be stopped, as far as that is known while clients still write; null if nothing says so. */
+/**
+ * Returns why the server must be stopped instead of demoted, as far as that is known while clients still write, or null
+ * if no reason is known.
+ */
 export async function foreseenObstacle(say: Ask, dialect: Dialect): Promise<string | null> {
   const [account] = (await dialect.demotion.privilegedClients?.(say)) ?? [];
   return account === undefined
@@ -34,7 +36,7 @@ export async function foreseenObstacle(say: Ask, dialect: Dialect): Promise<stri
     : `the account ${account} is in use, and can write on a replica: keep its direct clients away from this server`;
 }
 
-/** What could change the data without a client's new transaction. */
+/** Finds anything that could change the data without a new client transaction. */
 async function obstacle(say: Ask, { engine }: Dialect): Promise<string | null> {
   if ((await say("XA RECOVER")).length > 0) return "it has prepared XA transactions";
   const { steered, named } = await connectionsOf(say, engine);
@@ -49,7 +51,7 @@ export class Demotion {
   #unlock = (): void => {};
   #isLogFinal = false;
 
-  /** `holder` serves nothing else. */
+  /** `holder` must not be used for anything else. */
   constructor(dialect: Dialect, holder: ServerConnection) {
     this.#dialect = dialect;
     this.#holder = holder;
@@ -63,7 +65,7 @@ export class Demotion {
     return this.#unlocked;
   }
 
-  /** Whether only its lock keeps a privileged commit from being acknowledged, and lost. */
+  /** Whether only the demotion's lock keeps a privileged client's commit from succeeding, and then being lost. */
   get holdsCommitsBack(): boolean {
     return this.#isLogFinal && this.#dialect.demotion.holdsLock;
   }
@@ -77,10 +79,11 @@ export class Demotion {
     await this.#raiseBarrier(control);
     const found = await obstacle(say, this.#dialect);
     if (found !== null) throw new Refusal("writable", found);
-    // A session keeps the server id that it began with, and nothing more may be logged under the reign's.
+    // This comes before the sessions are terminated: a session keeps the server id that it began with, and nothing more
+    // may be logged under the reign's id.
     await setFollowerId(say, control.options.applicationName);
     await endPresentSessions(control);
-    // The next statement would tell their clients success.
+    // Disabling semi-synchronous replication, which comes next, would report success to the clients of waiting commits.
     if ((await say(AWAITING_REPLICA_SQL)).length > 0) throw new Refusal("writable", "a commit waits for a replica");
     this.#isLogFinal = true;
     await this.#endSemiSync(control, session);
@@ -89,7 +92,7 @@ export class Demotion {
     else this.#holder.discard();
   }
 
-  /** For a server that is about to follow, or to be promoted. Never rejects. */
+  /** Releases the lock, for a server that is about to follow or to be promoted. Never rejects. */
   unlock(): Promise<void> {
     this.#unlock();
     return this.#unlocked;
@@ -101,7 +104,7 @@ export class Demotion {
     this.#unlock();
   }
 
-  /** Another session would not have the lock. */
+  /** A reopened connection would not hold the lock. */
   #assertSession(session: number | null): void {
     if (this.session !== session) throw new Refusal("writable", "the agent's session was terminated");
   }
@@ -116,7 +119,10 @@ export class Demotion {
     }
   }
 
-  /** The thread that reads acknowledgements sleeps for a second, unless one of its streams ends. Replicas connect again at once. */
+  /**
+   * Disables semi-synchronous replication. That waits for the ACK receiver thread, which sleeps for a second unless one
+   * of its streams ends, so streams are terminated to wake it. Replicas reconnect at once.
+   */
   async #endSemiSync(control: Control, session: number | null): Promise<void> {
     const { deadline } = control;
     const { enabled } = await readVariables((sql) => ask(control, sql));
@@ -124,7 +130,7 @@ export class Demotion {
     const streams = await streamsOf(control);
     this.#assertSession(session);
     await meanwhile(
-      // A timeout ends the session and its lock, so the caller's must come first.
+      // A timeout here would close the session and release its lock, so the caller's timeout must expire first.
       this.#holder.ask(`SET GLOBAL ${enabled.name} = 0`, deadline.remainingMs + LOCK_MS),
       WAKE_EVERY_MS,
       async () => {
@@ -134,7 +140,10 @@ export class Demotion {
     );
   }
 
-  /** Whoever waits for the lock has got past `read_only`, and is not let through. */
+  /**
+   * Holds the lock until `unlock` or the timeout. A session that is waiting for the lock has got past `read_only`, so
+   * it is terminated before the lock is released.
+   */
   async #holdLock(): Promise<void> {
     const connection = this.#holder;
     await new Promise<void>((resolve) => {
@@ -147,14 +156,17 @@ export class Demotion {
       await pause(REPLICAS_LEAVE_MS);
       for (const { id } of await waiting()) await endSession({ connection }, Number(id), STEP_MS);
     } catch {
-      // The lock has ended with its session.
+      // The lock was released together with its session.
     } finally {
       this.abandon();
     }
   }
 }
 
-/** Waits until they are gone. Clients that connect meanwhile are a replica's. */
+/**
+ * Terminates the current client sessions, and waits until they are gone. Clients that connect meanwhile already find a
+ * replica, and may stay.
+ */
 async function endPresentSessions(control: Control): Promise<void> {
   const { connection, deadline } = control;
   const sessions = sessionsOf(control, connection);

@@ -1,9 +1,10 @@
 /**
- * The server's scheduled events. They run on the primary alone: on a replica those of an administrator would write in spite of `read_only`.
+ * Manages the server's scheduled events. They run only on the primary, because on a replica an administrator's events
+ * would write in spite of `read_only`.
  *
- * A replica marks every event that it receives as disabled on replicas, whether it is enabled on the primary or not. So the primary's agent
- * records that in `interrex.events`, which is replicated, and the agent of the next primary restores it. A row counts only for the version of
- * its event that it was made from.
+ * A replica marks every replicated event as disabled on the replica side, whether or not it is enabled on the primary.
+ * So the primary's agent records each status in the replicated table `interrex.events`, and the next primary's agent
+ * restores it. A row is valid only for the version of the event that it was recorded from.
  */
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
@@ -26,15 +27,18 @@ import { isOn, readDefaults } from "./defaults.ts";
 import { pause } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 5_000;
-/** The time of an event's last change has whole seconds. */
+/** An event's `last_altered` has a resolution of one second. */
 const SECOND_MS = 1_000;
 const MAX_NAMED = 3;
-/** Reading the option files takes a process. The clients that have waited for a new primary come first, for this long. */
+/**
+ * Reading the option files spawns a process. It is delayed by this long, so that the clients that waited for the new
+ * primary come first.
+ */
 const CLIENTS_FIRST_MS = 100;
 const DEFAULTS_MS = 30_000;
-/** A write may wait for a replica for long. It ends with the server. */
+/** A write may wait long for a replica. It ends at the latest when the server stops. */
 const WRITE_MS = 3_600_000;
-/** No such table, no such database, no right to read it. */
+/** The errors for an unknown table, an unknown database, and a missing privilege. */
 const NO_RECORD = new Set<unknown>([1_146, 1_049, 1_142]);
 
 /** MariaDB shows the time of the last change in the event's time zone, and MySQL in the session's, which is UTC. */
@@ -49,13 +53,15 @@ const TABLE_SQL = `CREATE TABLE IF NOT EXISTS interrex.events (db VARCHAR(64) NO
   ENGINE = InnoDB CHARACTER SET utf8mb4 COLLATE utf8mb4_bin`;
 const COLUMNS = ["db", "name", "altered", "status", "scheduler"];
 
-/** Stops the scheduler of a replica, which an operator's start may have begun. */
+/** Stops the event scheduler on a replica. It may be running if an operator started the server. */
 export async function stopEvents(control: Control): Promise<void> {
   const [row] = await ask(control, "SELECT @@global.event_scheduler AS value");
   if (row?.["value"] === "ON") await ask(control, "SET GLOBAL event_scheduler = OFF");
 }
 
-/** What the server's option files say of its scheduler (null: nothing), and what its program does without that. */
+/**
+ * `configured` is `event_scheduler` in the option files, or null if it is not set. `byDefault` is the engine's default.
+ */
 interface SchedulerSetting {
   configured: boolean | null;
   byDefault: boolean;
@@ -71,7 +77,10 @@ export class ScheduledEvents {
   readonly #apart: Control["apart"];
   readonly #onFailure: (error: unknown) => void;
   #pause = new Deadline(0);
-  /** The events when all was restored and recorded last. Nothing is written for a server that has none. */
+  /**
+   * A fingerprint of the events when they were last restored and recorded. It starts as the empty list, so nothing is
+   * written on a server without events.
+   */
   #settled = "[]";
   /** The events that do not run because it is not known whether they should. */
   #undecided: string[] = [];
@@ -91,7 +100,10 @@ export class ScheduledEvents {
     return [problemReport("events-disabled", detail)];
   }
 
-  /** To be called at each probe of a writable server at rest. `look` is for statements that never wait. `isOurs`: it may be written to. */
+  /**
+   * Call this at each probe of a writable server while no task runs. `probeQuery` runs statements that never block.
+   * `mayWrite` says whether the agent may write to this server.
+   */
   watch(look: Ask, isOurs: boolean): void {
     if (this.#jobs > 0 || !this.#pause.isOver) return;
     this.#pause = new Deadline(POLL_EVERY_MS);
@@ -103,12 +115,12 @@ export class ScheduledEvents {
     });
   }
 
-  /** Brings the record up to date before a switch. Never rejects. */
+  /** Updates `interrex.events` before a switch. Never rejects. */
   record(): Promise<void> {
     return this.#queue(() => this.#onPrimary((say) => this.#settle(say)));
   }
 
-  /** Has a new primary run what the last one ran. Never rejects. */
+  /** Makes a new primary run the events that the old one ran. Never rejects. */
   resume(setting: () => Promise<SchedulerSetting>): Promise<void> {
     this.#settled = "[]";
     this.#undecided = [];
@@ -125,7 +137,7 @@ export class ScheduledEvents {
     });
   }
 
-  /** Does nothing on a replica. A session that was lost is not opened again: the server's next life is a replica. */
+  /** Runs `use` only on a writable server. A lost session is not reopened, because a restarted server is a replica. */
   #onPrimary(use: (say: Ask) => Promise<void>): Promise<void> {
     return this.#apart(async (connection) => {
       if (isEnabled((await connection.askOne("SELECT @@global.read_only AS value"))["value"])) return;
@@ -150,7 +162,8 @@ export class ScheduledEvents {
     if (stampOf(events) === this.#settled) return;
     const record = await recordOf(say);
     events = await this.#restore(say, events, record);
-    // It could be changed again without getting another time.
+    // An event that was altered in the current second could be altered again without getting a new timestamp, so that
+    // second is waited out.
     if (events.some(isFresh)) events = await pause(SECOND_MS).then(() => say(EVENTS_SQL));
     this.#undecided = undecidedOf(events);
     const known = events.filter((event) => !isFresh(event) && !isUndecided(event));
@@ -164,13 +177,14 @@ export class ScheduledEvents {
     this.#settled = events.some(isFresh) ? "" : stampOf(events);
   }
 
-  /** Returns the events as they are afterwards. */
+  /** Gives the events their recorded status, and returns them as they are afterwards. */
   async #restore(say: Ask, events: Row[], record: readonly Row[]): Promise<Row[]> {
     const changes = events.flatMap((event) => {
       const row = record.find((each) => ["db", "name", "altered"].every((key) => each[key] === event[key]));
-      // A copy has its source's status, and the scheduler disables an event that has expired on its own server only.
+      // An event can be enabled here although it was disabled on the primary: a copy has its source's status, and the
+      // scheduler disables an expired event only on its own server.
       if (row?.["status"] === "DISABLED" && event["status"] !== "DISABLED") return [{ event, verb: "DISABLE" }];
-      // Nobody knows whether a single run whose time has passed took place.
+      // A one-time event whose time has passed stays disabled, because nobody knows whether it ran.
       const isDue = row?.["status"] === "ENABLED" && isUndecided(event) && Number(event["is_past"]) !== 1;
       return isDue ? [{ event, verb: "ENABLE" }] : [];
     });
@@ -186,7 +200,8 @@ export class ScheduledEvents {
       }
     }
     const after = await say(EVENTS_SQL);
-    // These are new versions, for which the next primary would have no row if this one ended now.
+    // ALTER EVENT has created new versions. Their rows are updated at once, because the next primary would have no
+    // valid row if this one failed now.
     for (const event of after.filter((each) => altered.has(keyOf(each)))) {
       const [time, status] = ["altered", "status"].map((column) => quoted(textOf(event[column])));
       await say(
@@ -197,11 +212,14 @@ export class ScheduledEvents {
   }
 }
 
-/** An `ALTER EVENT` would give the event the session's account and character sets. */
+/**
+ * Enables or disables an event. The definer, `sql_mode` and character sets are given explicitly, because `ALTER EVENT`
+ * would replace them with those of the session.
+ */
 async function alter(say: Ask, event: Row, verb: string): Promise<void> {
   const [mode, client, collation] = ["mode", "client", "collation"].map((key) => quoted(textOf(event[key])));
   const [, user = "", host = ""] = /^([^]*)@([^@]*)$/.exec(textOf(event["definer"])) ?? [];
-  // A role of MariaDB has no host.
+  // A MariaDB role has no host part.
   const definer = host === "" ? nameOf(user) : `${nameOf(user)}@${nameOf(host)}`;
   await say(`SET SESSION sql_mode = ${mode}, character_set_client = ${client}, collation_connection = ${collation}`);
   try {

@@ -1,4 +1,4 @@
-/** Makes a server unable to write: by a stop, or in a switch by a demotion where that is certain. */
+/** Makes a server unable to write. It is stopped, or in a switch demoted to a replica if that is certain to be safe. */
 import { DEMOTED, type StopKind } from "#shared/domain/messages.ts";
 import { Deadline, within } from "../../../os/deadline.ts";
 import { processSeen } from "../../../os/processes.ts";
@@ -15,21 +15,21 @@ import { readMetadata } from "./metadata.ts";
 import { type FenceLimits, fenceProcess } from "./stop.ts";
 
 /**
- * The share of the time for an orderly stop that each step before it may take. A switch leaves three seconds, and MySQL waits
- * for two of them if it still has a session.
+ * The share of the clean shutdown's time limit that each preparatory step may take. A switch allows three seconds, and
+ * MySQL waits for two of them if a session is still open.
  */
 const BEFORE_STOP = 1 / 6;
-/** The same for the commits that are under way. */
+/** The share of that limit for ending the commits in progress. */
 const END_COMMITS = 1 / 2;
-/** The same for a demotion. If that fails, the stop has the rest. */
+/** The share of that limit for a demotion. If the demotion fails, the stop gets the rest. */
 const FOR_DEMOTION = 1 / 3;
-/** The share of a switch's preparation in which dirty pages are flushed. */
+/** The share of a switch's preparation time for flushing dirty pages. */
 const FOR_FLUSHING = 1 / 3;
 
 interface Means extends Pick<Control, "options" | "apart"> {
   dialect: Dialect;
   probe: Probe;
-  /** A connection for demotions alone. */
+  /** A connection that is used only for demotions. */
   holder: ServerConnection;
   /** Runs `work` when the earlier tasks have ended. */
   exclusively: (ms: number, work: (control: Control) => Promise<void>) => Promise<EngineOutcome>;
@@ -39,7 +39,7 @@ export class Fence {
   readonly demotion: Demotion;
   readonly bufferPool: BufferPool;
   readonly #means: Means;
-  /** Set from the preparation of a switch on. `obstacle`: why the server cannot be demoted. */
+  /** Set once a switch has been prepared. `blocker` says why the server cannot be demoted. */
   #prepared: { obstacle: string | null } | null = null;
 
   constructor(means: Means) {
@@ -49,15 +49,15 @@ export class Fence {
   }
 
   /**
-   * A new file of the log is short, and so read at once when the server has stopped, even by an agent that has just started.
-   * Fails with `log-stopped`.
+   * Prepares the server for a switch while clients still write. A large binary log file is rotated, so that the newest
+   * file is quick to read after the stop, even for an agent that has just started. Fails with `log-stopped`.
    */
   async prepare({ deadline, signal }: Task, { mayDemote, isUrgent }: StopKind): Promise<void> {
     const { probe, dialect, apart } = this.#means;
     await apart(async (connection) => {
       const ask: Ask = (sql) => connection.ask(sql, deadline.remainingMs);
       const obstacle = mayDemote ? await within(this.#obstacle(ask), deadline.remainingMs, "the server") : NOT_PREPARED;
-      // The stop needs this privilege, and a refusal costs nothing yet.
+      // This tests a privilege that the stop needs, at a point where a failure does no harm yet.
       await ask("SET GLOBAL innodb_fast_shutdown = @@global.innodb_fast_shutdown");
       if (obstacle !== null && !isUrgent)
         await this.bufferPool
@@ -75,7 +75,10 @@ export class Fence {
     this.#prepared = null;
   }
 
-  /** `isBlocked`: a switch has just terminated all sessions. A demotion that fails leaves the limits as they are. Spec: PROOF-8 */
+  /**
+   * Demotes or stops the server. `isBlocked` means that a switch has just terminated all sessions. A failed demotion
+   * does not extend the time limits. Spec: PROOF-8
+   */
   async run(
     limits: FenceLimits,
     { isBlocked, mayDemote }: { isBlocked: boolean; mayDemote: boolean },
@@ -98,13 +101,13 @@ export class Fence {
     return foreseenObstacle(ask, dialect).catch((error: Error) => error.message);
   }
 
-  /** Resolves with null, or with why it has failed. */
+  /** Returns null on success, and otherwise the reason for the failure. */
   async #demote(ms: number): Promise<string | null> {
     const { probe, exclusively } = this.#means;
     if (probe.acknowledgesAlone) return "its binary log had stopped";
     const demoting = exclusively(ms, async (control) => {
       await this.demotion.carryOut(control);
-      // An earlier probe would report a position that is not final.
+      // A probe that began earlier would report a position that is not final.
       await within(probe.settled(), control.deadline.remainingMs, "the probe");
       probe.unacknowledged.forget();
     });
@@ -123,7 +126,7 @@ export class Fence {
     const { dataDirectory } = options;
     const { fastMs, deadlineMs } = limits;
     const beforeStop = (isBlocked && dialect.beforeSwitchStop) || dialect.beforeStop;
-    // An orderly stop could end the lock before the commits that wait for it.
+    // The server is killed, because a clean shutdown could release the lock while commits are still waiting for it.
     if (probe.acknowledgesAlone || this.demotion.holdsCommitsBack)
       return fenceProcess(dataDirectory, { fastMs: 0, deadlineMs }).finally(() => this.demotion.abandon());
     this.demotion.abandon();
@@ -134,9 +137,9 @@ export class Fence {
     try {
       if (await this.#isToBeKilled(fastMs * END_COMMITS, isForSwitch))
         return await fenceProcess(dataDirectory, { fastMs: 0, deadlineMs: deadline.remainingMs });
-      // A server that does not answer is stopped all the same.
+      // A server that does not respond is stopped anyway.
       await apart(async (connection) => {
-        // It then writes only the log, and leaves the tables to the next start.
+        // With this value InnoDB only flushes its redo log, and leaves the tables to crash recovery at the next start.
         if (isForSwitch) await connection.ask("SET GLOBAL innodb_fast_shutdown = 2", fastMs * BEFORE_STOP);
         await beforeStop?.(connection, fastMs * BEFORE_STOP);
       }).catch(() => {});
@@ -150,7 +153,10 @@ export class Fence {
     }
   }
 
-  /** Where SIGTERM would gain nothing, or might acknowledge a commit that waits for a replica. Spec: FENCE-1 */
+  /**
+   * Ends the commits in progress, and returns whether to use SIGKILL. That is the case if SIGTERM would gain nothing,
+   * or might report success for a commit that waits for a replica. Spec: FENCE-1
+   */
   async #isToBeKilled(ms: number, isForSwitch: boolean): Promise<boolean> {
     const { dialect, apart, options } = this.#means;
     const [{ endCommits }, { dataDirectory }] = [dialect, options];

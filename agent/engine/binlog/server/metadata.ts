@@ -1,6 +1,6 @@
 /**
- * What the agent keeps about a server beside its data: what it belongs to, whom it follows, and where its logs are. MariaDB keeps its
- * upstream itself, but not that it must not follow it for now.
+ * The agent's metadata file in the data directory: which dataservice the server belongs to, whom it follows, and where
+ * its logs are. MariaDB stores its upstream itself, but cannot store that it must not follow it for now.
  */
 import { dirname, join } from "node:path";
 import { statSync } from "node:fs";
@@ -10,34 +10,45 @@ import { writeDurably } from "../../../os/files.ts";
 import type { ServerDirectories } from "../../space.ts";
 
 export interface Metadata {
-  /** The id in `interrex.service`, which a dead server cannot be asked for. */
+  /** The id in `interrex.service`, stored here because a dead server cannot be queried. */
   systemId: string | null;
   /** Whom the server follows when it starts; null after a freeze or a promotion. */
   upstream: Endpoint | null;
-  /** How many replicas must have a commit before it is acknowledged, once the server is opened. */
+  /** How many replicas must acknowledge a commit when this server is the primary; 0 in an asynchronous dataservice. */
   awaited: number;
-  /** The accounts whose acknowledgements the server may still count, since one of them has left the sync set; else null. */
+  /**
+   * The accounts whose acknowledgements the server may still be counting after one of them has left the sync set;
+   * otherwise null.
+   */
   countedWith: string[] | null;
-  /** The index files of the binary and the relay log, as the server said. */
+  /** The index files of the binary log and the relay log, as the server reported them. */
   logIndex: string | null;
   relayIndex: string | null;
-  /** The GTIDs that a MySQL server has and its binary log has not, as after a copy; empty on MariaDB. */
+  /**
+   * MySQL's `gtid_purged`: the GTIDs that the server has but its binary log does not, as after a copy. Empty on
+   * MariaDB.
+   */
   purged: string;
   /** What a MySQL replica has found by comparing its GTIDs with its primary's (`../../mysql/comparison.ts`). */
   compared: { lacked: string; shared: string; unlogged: string };
-  /** The newest GTID of a MariaDB replica, if somebody wrote it there before it began to follow; else empty. */
+  /**
+   * The newest GTID of a MariaDB replica, if it was a local write from before the replica began to follow; otherwise
+   * empty.
+   */
   ownWrite: string;
-  /** Whether it continued applying after its binary log had stopped, and has not begun to follow since. */
+  /** Whether the replica kept applying after its binary log had stopped, and has not begun to follow since. */
   hasLogGap: boolean;
   /** GTIDs that the server once had in this data directory (`../errant/history.ts`); empty if none are known. */
   hadGtids: string;
-  /** Whether it was seen to accept writes without logging them. */
+  /** Whether the server was seen to accept writes without logging them. */
   wroteUnlogged: boolean;
-  /** The replica's delay in seconds, from when it was ended for a failover until the server follows again; else 0. */
+  /**
+   * The replica's delay in seconds while it is suspended, from a failover until the server follows again; otherwise 0.
+   */
   endedDelayS: number;
   /** Where the binary log of a MySQL primary ended before the last stop: the identity and size of its file, and all GTIDs. */
   logEnd?: { file: string; bytes: number; gtids: string };
-  /** The server's limits on dirty pages, by variable, while the agent has lowered them. */
+  /** The original limits on dirty pages, by variable, while the agent has lowered them. */
   dirtyLimits?: Record<string, string> | undefined;
 }
 
@@ -58,15 +69,15 @@ const NOTHING: Metadata = {
   endedDelayS: 0,
 };
 
-/** By data directory. */
+/** The metadata of servers that are only watched, by data directory. */
 const inMemory = new Map<string, Metadata>();
 
-/** From now on this process neither reads nor writes the file: the data directory is somebody else's. */
+/** From now on this process neither reads nor writes the file, because somebody else manages the data directory. */
 export function keepMetadataInMemory(dataDirectory: string): void {
   inMemory.set(dataDirectory, NOTHING);
 }
 
-/** An unreadable file counts as none: the coordinator then says whom to follow. */
+/** An unreadable file counts as missing. The coordinator then says whom to follow. */
 export function readMetadata(dataDirectory: string): Metadata {
   const kept = inMemory.get(dataDirectory);
   if (kept) return kept;
@@ -77,7 +88,10 @@ export function readMetadata(dataDirectory: string): Metadata {
   }
 }
 
-/** Writes only what has changed, and returns all. Throws the system's error. Spec: FREEZE-2 */
+/**
+ * Merges `change` into the metadata and returns the result. The file is written only if something has changed. Throws
+ * the system's error. Spec: FREEZE-2
+ */
 export function updateMetadata(dataDirectory: string, change: Partial<Metadata>): Metadata {
   const before = readMetadata(dataDirectory);
   const after = { ...before, ...change };
@@ -87,7 +101,10 @@ export function updateMetadata(dataDirectory: string, change: Partial<Metadata>)
   return after;
 }
 
-/** Where the server writes, as far as it has said so. Every commit needs space for the binary log. */
+/**
+ * Returns the directories that the server is known to write to. That of the binary log is essential, because every
+ * commit needs space there.
+ */
 export function serverDirectories(dataDirectory: string): ServerDirectories {
   const { logIndex, relayIndex } = readMetadata(dataDirectory);
   return {
@@ -96,7 +113,7 @@ export function serverDirectories(dataDirectory: string): ServerDirectories {
   };
 }
 
-/** Whether a data directory is missing or empty: that of a new host, or of one whose disk is not mounted. */
+/** Whether a data directory is missing or empty, as on a new host, or when its disk is not mounted. */
 export function isWithoutTables(dataDirectory: string): boolean {
   try {
     statSync(join(dataDirectory, "mysql"));

@@ -1,20 +1,23 @@
-/** The options that a second server needs to open this host's data. */
+/** Selects the options that a second server needs in order to open this host's data. */
 import { basename, resolve } from "node:path";
 
-/** The name has dashes, and no `loose-`. */
+/** The name is spelled with dashes, and without `loose-`. */
 export type Option = readonly [name: string, value: string];
 
-/** These were fixed when the data directory was made, so the backup knows them better than the host. */
+/**
+ * These options were fixed when the data directory was initialised, so the backup's values take precedence over the
+ * host's.
+ */
 const FORMAT = /^(?:lower-case-table-names|aria-block-size|innodb-(?:page-size|data-file-path|undo-tablespaces))$/;
 
-/** None of these makes the server write outside its directories, or listen. */
+/** None of these options makes the server write outside its directories, or listen on a port. */
 const NEEDED = [
   FORMAT,
   /^(?:basedir|plugin-(?:dir|maturity|load|load-add)|early-plugin-load|lc-messages-dir|character-sets-dir|thread-stack)$/,
-  // Keys
+  // Encryption keys.
   /^(?:keyring|file-key-management|hashicorp-key-management|aws-key-management)-/,
   /^(?:innodb-(?:encrypt-(?:tables|log)|default-encryption-key-id|(?:redo|undo)-log-encrypt)|aria-encrypt-tables)$/,
-  // What a replayed statement makes depends on these.
+  // The result of a replayed statement depends on these.
   /^(?:character-set-(?:server|collations)|collation-server|default-(?:time-zone|storage-engine|table-encryption))$/,
   /^innodb-(?:strict-mode|file-per-table|default-row-format|compression-(?:algorithm|default)|checksum-algorithm)$/,
   /^(?:explicit-defaults-for-timestamp|old-mode|partial-revokes|max-heap-table-size|mysql56-temporal-format)$/,
@@ -24,18 +27,21 @@ const NEEDED = [
 
 const KEY_FILE = /^(?:file-key-management-filename|keyring-(?:encrypted-)?file-data)$/;
 
-/** Plugins that talk to other hosts, or keep a log. */
+/** Plugins that connect to other hosts, or write a log. */
 const OUTWARD =
   /semisync|group_replication|wsrep|audit|errlog|handlersocket|feedback|spider|federated|sphinx|ha_connect|ha_s3/;
 
-/** The host says where programs and keys are, and the backup which format the data has. */
+/**
+ * Merges the options of a backup and of the host. The host determines where programs and keys are, and the backup
+ * determines the data's format.
+ */
 export function neededOf(backups: readonly Option[], hosts: readonly Option[], homeDirectory: string): Option[] {
   const all = [...backups, ...hosts, ...backups.filter(([name]) => FORMAT.test(name))].filter(([name]) =>
     NEEDED.some((pattern) => pattern.test(name)),
   );
   const isLoad = ([name]: Option) => name.startsWith("plugin-load");
   const plugins = all.filter(isLoad).flatMap(([, list]) => list.split(";"));
-  // One that is named twice is refused the second time.
+  // Each library is loaded only once, because the server refuses a plugin that is named twice.
   const byLibrary = new Map(plugins.map((plugin) => [basename(plugin.replace(/.*=/, ""), ".so"), plugin]));
   const inPlace = ([name, value]: Option): Option => {
     if (name === "innodb-data-file-path") return [name, value.replaceAll(/[^;:]*\//g, "")];

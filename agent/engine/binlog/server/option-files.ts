@@ -1,30 +1,36 @@
-/** What a server's option files say, read without its program, whose `--print-defaults` masks passwords and splits values. */
+/** Reads a server's option files directly, because `--print-defaults` masks passwords and splits values. */
 import { existsSync } from "node:fs";
 import { readGroup, type Option } from "../connection/option-file.ts";
 
 const USUAL_FILES = ["/etc/my.cnf", "/etc/mysql/my.cnf"];
 const GROUPS = { mariadb: ["mariadb", "mariadbd", "client-server", "galera"], mysql: [] };
 
-/** `11.8` of `11.8.3-MariaDB`. */
+/** Returns the release series, such as `11.8` for `11.8.3-MariaDB`. */
 export function seriesOf(version: string): string {
   return version.split(".").slice(0, 2).join(".");
 }
 
-/** In their order, with repetitions. `configFile`: the file that the server reads alone, if there is one. */
+/**
+ * Returns the options in order, with repetitions. `configFile` is the server's `--defaults-file`, or null if it reads
+ * the default files.
+ */
 export function optionsInFiles(engine: keyof typeof GROUPS, series: string, configFile: string | null): Option[] {
   const groups = ["mysqld", "server", ...GROUPS[engine]].flatMap((group) => [group, `${group}-${series}`]);
   const files = configFile === null ? USUAL_FILES.filter((path) => existsSync(path)) : [configFile];
   return files.flatMap((path) => readGroup(path, groups));
 }
 
-/** Whether each line of this option adds to the lines before it. */
+/** Whether repeating this option adds to its value instead of replacing it. */
 export function isList(variable: string): boolean {
   return /^(?:plugin_load_add|replicate_\w+_(?:db|table)|binlog_(?:do|ignore)_db|ignore_db_dirs|performance_schema_instrument)$/.test(
     variable,
   );
 }
 
-/** Separates the options that come from these lines of a file that is read late. */
+/**
+ * Splits off the options that come from `lines`. These belong to a file that is read late, so the last occurrence of
+ * each name is taken.
+ */
 export function withoutOptions(all: readonly Option[], lines: readonly string[]): [others: Option[], these: Option[]] {
   const [others, these] = [[...all], [] as Option[]];
   for (const line of lines) {

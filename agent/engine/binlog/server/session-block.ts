@@ -1,6 +1,6 @@
 /**
- * The session block of a switch: while it lasts, the server's client sessions are ended, and replication continues. It is
- * a loop in the agent and leaves nothing in the server.
+ * The session block of a switch. While it lasts, client sessions are terminated, and replication continues. It is a
+ * polling loop in the agent, and leaves no state in the server.
  */
 import { blockResultValue } from "#shared/domain/session-block.ts";
 import { reportOf, type Transaction } from "#shared/domain/transactions.ts";
@@ -12,7 +12,7 @@ import { listTransactions } from "./transactions.ts";
 import { repeat, until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 3;
-/** Once the sessions are gone, the stop needs the processor more. */
+/** Once the sessions are gone, polling slows down, because the stop needs the CPU time more. */
 const KEEP_EMPTY_EVERY_MS = 10;
 
 const CANCELLED: EngineOutcome = { ok: false, code: "called-off", detail: "a newer request came" };
@@ -22,17 +22,17 @@ interface Block {
   deadline: Deadline;
   isCancelled: () => boolean;
   ended: Set<number>;
-  /** Those that were open when the drain was over. */
+  /** The transactions that were still open when the drain period ended. */
   overdue?: Transaction[];
-  /** The sessions of the first look. Any other is new, and ended at once. */
+  /** The sessions that the first poll found. Any other session is new, and is terminated at once. */
   known: Set<number> | null;
-  /** Until it is over, open transactions are not asked for again. */
+  /** Open transactions are not queried again before this deadline. */
   transactions: Deadline;
-  /** The sessions as they were when their transactions were asked for last. */
+  /** The sessions at the last poll that included their transactions. */
   listed: readonly Session[];
-  /** The sessions that are ended as soon as they execute nothing. */
+  /** The sessions that are terminated as soon as they are between statements. */
   leaving: Set<number>;
-  /** Whether the drain outlasts the block, so that no transaction may be terminated. */
+  /** Whether the drain period is longer than the block, so that no transaction may be terminated. */
   sparesAll: boolean;
 }
 
@@ -42,7 +42,7 @@ export class SessionBlock {
   /** Grows with every request to begin or end a block. Only the newest request counts. */
   #request = 0;
   #loop: Promise<unknown> = Promise.resolve();
-  /** The latest block that has ended all sessions. */
+  /** The latest block that has terminated all sessions. */
   #reached: Block | null = null;
 
   /** `sessions.connection` is used for the session block alone. */
@@ -52,8 +52,8 @@ export class SessionBlock {
   }
 
   /**
-   * ok when two looks in a row have found no session that was there before. New ones do not count, because clients that
-   * reconnect at once would delay the end for ever. Fails with `sessions-left`, `stopped`, `called-off`.
+   * Succeeds when two polls in a row find none of the original sessions. New sessions do not count, because clients
+   * that reconnect at once would delay the end forever. Fails with `sessions-left`, `stopped`, `called-off`.
    * Spec: SWITCH-1
    */
   async begin({ drainMs, deadlineMs }: BlockTask): Promise<EngineOutcome> {
@@ -78,14 +78,14 @@ export class SessionBlock {
     return this.#reached !== null && !this.#reached.deadline.isOver && !this.#reached.isCancelled();
   }
 
-  /** Once this settles, no more sessions are ended. */
+  /** Once this resolves, no more sessions are terminated. */
   async end(deadlineMs: number): Promise<void> {
     this.#request += 1;
     await within(this.#loop, deadlineMs, "the last look").catch(() => {});
     this.#sessions.connection.discard();
   }
 
-  /** Ends the block without waiting for the look under way. */
+  /** Ends the block without waiting for the current poll. */
   abandon(): void {
     this.#request += 1;
     this.#sessions.connection.discard();
@@ -95,7 +95,7 @@ export class SessionBlock {
     let left = 0;
     let emptyLooks = 0;
     return until<EngineOutcome>({ everyMs: POLL_EVERY_MS }, async () => {
-      // No replica tells this server what it has, so the coordinator asks the successor itself.
+      // This server does not know what its replicas have received, so the coordinator asks the successor itself.
       if (emptyLooks === 2)
         return { ok: true, value: blockResultValue({ ended: block.ended.size, hasSuccessorAll: false }) };
       if (block.isCancelled()) return CANCELLED;
@@ -105,7 +105,7 @@ export class SessionBlock {
         emptyLooks = left === 0 ? emptyLooks + 1 : 0;
       } catch (error) {
         if (this.#isServerGone()) return { ok: false, code: "stopped", detail: "the server has ended" };
-        // A full server has room again as soon as somebody leaves.
+        // "Too many connections" is retried, because the server has room again as soon as a client leaves.
         if (isServerRefusal(error) && codeOf(error) !== TOO_MANY_CONNECTIONS) {
           return { ok: false, code: "refused-by-server", detail: error instanceof Error ? error.message : "" };
         }
@@ -120,7 +120,7 @@ export class SessionBlock {
     if (!block.isCancelled()) this.#sessions.connection.discard();
   }
 
-  /** Ends the sessions that are due, and counts those that are left from the first look. */
+  /** Terminates the sessions that are due, and returns how many of the original sessions it found. */
   async #look(block: Block): Promise<number> {
     const asksTransactions = block.transactions.isOver;
     if (asksTransactions) block.transactions = new Deadline(TRANSACTIONS_EVERY_MS);
@@ -146,9 +146,9 @@ export class SessionBlock {
 }
 
 /**
- * A busy client is seldom idle just when transactions are asked for. So a session that has none then, or another than `before`, is ended
- * after its next statement. What it has begun since is younger than the block, and rolled back.
- * Spec: SWITCH-10
+ * Selects the sessions to terminate after their current statement: those that have no transaction now, or a different
+ * one than in `before`. A busy client is rarely idle at the moment when transactions are queried. Any transaction that
+ * it has begun since is newer than the block, and is rolled back. Spec: SWITCH-10
  */
 export function leavingAmong(sessions: readonly Session[], before: readonly Session[]): Set<number> {
   const open = new Map(before.map(({ id, transaction }) => [id, transaction]));

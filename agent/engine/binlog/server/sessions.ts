@@ -1,4 +1,4 @@
-/** Ends client sessions. Replication, the server's own threads and the agent are spared. */
+/** Lists and terminates client sessions. Replication, the server's own threads and the agent's sessions are spared. */
 import type { Transaction } from "#shared/domain/transactions.ts";
 import {
   type ServerConnection,
@@ -13,7 +13,7 @@ import { Deadline } from "../../../os/deadline.ts";
 import { Refusal, waitFor } from "../../refusal.ts";
 import { type Control, patienceOf } from "../control.ts";
 
-/** Somebody else has ended the session. */
+/** ER_NO_SUCH_THREAD: the session has already ended. */
 const NO_SUCH_THREAD = 1_094;
 
 export interface Sessions {
@@ -27,13 +27,13 @@ export interface Session {
   id: number;
   isExecuting: boolean;
   /**
-   * Its open transaction: InnoDB's id for one that has changed rows, empty for any other. Null without one, while its commit waits for a
-   * replica, and where that was not asked for.
+   * The session's open transaction: InnoDB's id if it has changed rows, and otherwise the empty string. Null if there
+   * is none, if its commit is waiting for a replica, or if transactions were not queried.
    */
   transaction: string | null;
 }
 
-/** Sessions that are no client's. */
+/** The process list commands of threads that are not clients. */
 const OTHERS = "('Binlog Dump', 'Binlog Dump GTID', 'Daemon', 'Slave_IO', 'Slave_SQL', 'Slave_worker')";
 const COLUMNS = "p.id AS id, p.command IN ('Query', 'Execute') AS executes";
 const PLAIN = `SELECT ${COLUMNS} FROM information_schema.processlist p`;
@@ -41,7 +41,7 @@ const WITH_TRANSACTIONS = `
   SELECT ${COLUMNS}, t.trx_id AS trx, t.trx_rows_modified > 0 AS writes, p.state LIKE 'Waiting for semi-sync ACK%' AS commits
   FROM information_schema.processlist p LEFT JOIN information_schema.innodb_trx t ON t.trx_mysql_thread_id = p.id`;
 
-/** Says whose session the row `p` of the process list is. */
+/** The columns that identify the session in row `p` of the process list. */
 export const DESCRIPTION =
   "p.id AS id, p.user AS user, COALESCE(p.db, '') AS db, p.host AS host, p.command = 'Sleep' AS idle";
 
@@ -49,19 +49,19 @@ export const AWAITING_REPLICA_SQL =
   "SELECT id AS id FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%'";
 
 /**
- * InnoDB answers from a copy of its list of transactions, and renews that only if nobody has read it for 100 ms.
+ * `information_schema.innodb_trx` is served from a cache, which InnoDB refreshes only if nobody has read it for 100 ms.
  */
 export const TRANSACTIONS_EVERY_MS = 110;
 
-/** Whether the row `p` of the process list is a client's. */
+/** Returns an SQL condition that is true if row `p` of the process list is a client session. */
 export function isClientSql(replicationUser: string): string {
   return `p.command NOT IN ${OTHERS} AND p.user NOT IN ('system user', 'event_scheduler', ${quoted(replicationUser)})
     AND NOT ${isAcknowledgerSql("p.user", replicationUser)} AND p.id <> CONNECTION_ID()`;
 }
 
 /**
- * All client sessions. One that has only just connected is among them, before it has logged in. `asksTransactions`: at
- * most every TRANSACTIONS_EVERY_MS.
+ * Lists all client sessions, including those that have connected but not yet logged in. Set `includesTransactions` at
+ * most once every TRANSACTIONS_EVERY_MS.
  */
 export async function clientSessions(
   { connection, replicationUser, own }: Sessions,
@@ -82,8 +82,8 @@ function sessionOf({ id, executes, trx = null, writes, commits }: Row): Session 
 }
 
 /**
- * Ends a session with all that it does. `KILL QUERY` is never used: a commit that waits for a replica would then be
- * acknowledged.
+ * Terminates a session. `KILL QUERY` is never used, because a commit that waits for a replica would then be reported as
+ * successful.
  */
 export async function endSession({ connection }: Pick<Sessions, "connection">, id: number, ms: number): Promise<void> {
   try {
@@ -93,19 +93,22 @@ export async function endSession({ connection }: Pick<Sessions, "connection">, i
   }
 }
 
-/** Ends all client sessions, and does not wait until they are gone. */
+/** Terminates all client sessions, without waiting until they are gone. */
 export async function endClients(sessions: Sessions, ms: number): Promise<void> {
   for (const { id } of await clientSessions(sessions, { ms, asksTransactions: false }))
     await endSession(sessions, id, ms);
 }
 
-/** How long the server may apply before its readers are suspected of holding it up, and again after each time. */
+/**
+ * How long the replica may apply before its readers are suspected of blocking it and are terminated, and the interval
+ * at which that repeats.
+ */
 const READERS_TIMEOUT_MS = 100;
 
 /**
- * Returns what to call while the server applies what it has received. That may take as long as it continues, because a single transaction
- * can take minutes, and would begin again after a restart. Readers come back, so their sessions are ended again and again.
- * Spec: CHOOSE-8
+ * Returns the progress callback for a replica that is applying its relay log. The callback keeps extending the
+ * deadline, because a single transaction can take minutes, and would start over after a restart. It also terminates
+ * client sessions repeatedly, because readers reconnect. Spec: CHOOSE-8
  */
 export function whileApplying(control: Control, connection = control.connection): () => Promise<void> {
   const { deadline } = control;
@@ -119,7 +122,7 @@ export function whileApplying(control: Control, connection = control.connection)
   };
 }
 
-/** Connects `opener`, and ends all sessions that began before it. Fails with `not-in-time`. */
+/** Connects `opener`, and terminates all client sessions that began before it. Fails with `not-in-time`. */
 export async function endOlderSessions(control: Control, opener: ServerConnection): Promise<void> {
   const { deadline } = control;
   await connectInTime(control, opener);
@@ -136,7 +139,10 @@ export async function endOlderSessions(control: Control, opener: ServerConnectio
   }
 }
 
-/** Reads who they are while they still exist. No promotion may fail because of that. */
+/**
+ * Records the details of sessions that are about to be terminated, while they still exist. Errors are ignored, because
+ * this must not fail a promotion.
+ */
 async function noteTerminated(
   { terminated, deadline }: Control,
   opener: ServerConnection,
@@ -148,7 +154,10 @@ async function noteTerminated(
   terminated.push(...(await opener.ask(sql, deadline.remainingMs).catch(() => [])).map(describeSession));
 }
 
-/** For a row with the columns of DESCRIPTION and `age`. The server counts whole seconds, so an age is the least that it can be. */
+/**
+ * Converts a row with SESSION_COLUMNS and `age`. The server counts whole seconds, so the smallest possible age is
+ * reported.
+ */
 export function describeSession(row: Row): Transaction {
   return {
     session: Number(row["id"]),
@@ -160,7 +169,10 @@ export function describeSession(row: Row): Transaction {
   };
 }
 
-/** Makes room on a server that is full of readers, whose sessions end anyway. */
+/**
+ * Connects `opener`. If readers have used up all connections, it terminates them, as their sessions are about to end
+ * anyway.
+ */
 export async function connectInTime(control: Control, opener: ServerConnection): Promise<void> {
   const { deadline, connection } = control;
   const sessions = sessionsOf(control, connection);
@@ -180,12 +192,11 @@ export function sessionsOf({ options, own }: Control, connection: ServerConnecti
   return { connection, replicationUser: options.replicationUser, own };
 }
 
-// Has commits wait on a synchronous primary whose binary log has stopped. Commits wait for replicas only where they are logged,
-// so the server itself would acknowledge them at once.
+// Blocks commits on a synchronous primary whose binary log has stopped. Only logged commits wait for replicas, so the
+// server would otherwise confirm them at once.
 //
-// The server is neither ended nor made read-only. It alone has what it acknowledged before the agent noticed, and a
-// failover would lose that.
-// Spec: SYNC-3
+// The server is neither stopped nor made read-only. It alone has the commits that it confirmed before the agent
+// noticed, and a failover would lose them. Spec: SYNC-3
 
 const STEP_MS = 30_000;
 
@@ -193,21 +204,24 @@ export class CommitLock {
   readonly #holder: ServerConnection;
   readonly #sessions: Sessions;
   #isBusy = false;
-  /** The session that was last given the lock. */
+  /** The session that last acquired the lock. */
   #heldBy: number | null = null;
 
-  /** The lock lasts as long as the session of `holder`. Both connections serve nothing else. */
+  /** The lock lasts as long as the session of `holder`. Neither connection may be used for anything else. */
   constructor(holder: ServerConnection, sessions: Sessions) {
     this.#holder = holder;
     this.#sessions = sessions;
   }
 
-  /** The server's number for the session that has the lock or waits for it; null if there is none. */
+  /** The id of the session that holds the lock or waits for it; null if there is none. */
   get session(): number | null {
     return this.#holder.id;
   }
 
-  /** To be called at each look: that keeps the session from timing out, and replaces one that was ended. Rejects with the server's error. */
+  /**
+   * Takes or keeps the lock. Call this at each probe, which keeps the session from timing out, and replaces a
+   * terminated one. Rejects with the server's error.
+   */
   async hold(): Promise<void> {
     if (this.#isBusy) return;
     this.#isBusy = true;
@@ -215,13 +229,15 @@ export class CommitLock {
       await this.#holder.ask("SELECT 1", STEP_MS);
       const { id } = this.#holder;
       if (id === null || id === this.#heldBy) return;
-      // The lock waits for statements that are under way, and these would be acknowledged.
+      // Clients are terminated at the same time, because the lock waits for running statements, and those would be
+      // confirmed.
       await Promise.all([
         this.#holder.ask("FLUSH TABLES WITH READ LOCK", STEP_MS),
         endClients(this.#sessions, STEP_MS),
       ]);
       this.#heldBy = id;
-      // InnoDB leaves it to the binary log to complete its last commits after a crash. Without one it would not start.
+      // InnoDB relies on the binary log to complete its last commits after a crash. Without a binary log the server
+      // would not start, so the redo log is flushed.
       await this.#holder.ask("FLUSH LOCAL ENGINE LOGS", STEP_MS);
     } finally {
       this.#sessions.connection.discard();

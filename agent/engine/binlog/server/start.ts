@@ -19,16 +19,16 @@ const LOG_TAIL_BYTES = 4_000;
 const DEFAULTS_MS = 2_000;
 const TOLD_LINES = 3;
 const ROW_EVENT_OPTION = "binlog-row-event-max-size";
-/** The servers' default is 8 kB. */
+/** The default of both engines is 8 kB. */
 const ROW_EVENT_BYTES = 262_144;
 
-/** The server's program, and the arguments of every start beside its place. */
+/** The server's executable, and the arguments of every start apart from its paths and port. */
 export interface Program {
   name: string;
   args: readonly string[];
   /** Arguments that depend on the server's files. */
   moreArgs?: (options: BinlogOptions, deadline: Deadline) => Promise<string[]>;
-  /** Corrects what would outweigh the arguments. Throws a Refusal. */
+  /** Corrects anything that would override the arguments. Throws a Refusal. */
   beforeStart?: (dataDirectory: string) => void;
 }
 
@@ -39,18 +39,22 @@ export function argumentsOf(settings: Readonly<Record<string, string>>): string[
 export interface StartContext extends Task {
   options: BinlogOptions;
   connection: ServerConnection;
-  /** Called when the server's process ends, at any time from now on. */
+  /** Called when the server's process exits, even long after the start. */
   onExit: () => void;
 }
 
-/** Resolves when the server answers. The deadline begins again while it recovers. Rejects with a Refusal. Spec: OPEN-7 */
+/**
+ * Resolves when the server responds. The deadline is extended while crash recovery makes progress. Rejects with a
+ * Refusal. Spec: OPEN-7
+ */
 export async function startServer(context: StartContext, program: Program): Promise<void> {
   const { options, deadline, signal } = context;
   const isGone = () => serverProcesses(options.dataDirectory).length === 0;
   const awaitRunning = () => untilAnswering(context, () => (isGone() ? "the server's process ended" : null));
   if (!isGone()) return awaitRunning();
   const named = [...((await program.moreArgs?.(options, deadline)) ?? []), ...(await rowEventSize(options, program))];
-  // Nothing is awaited from here to the spawn: a fence in between would find no process, and the server would outlive it.
+  // There must be no `await` between here and the spawn. A fence in that gap would find no process, and the server
+  // would then start in spite of it.
   if (!isGone()) return awaitRunning();
   assertNotCancelled({ signal });
   program.beforeStart?.(options.dataDirectory);
@@ -77,20 +81,25 @@ export async function startServer(context: StartContext, program: Program): Prom
   }
 }
 
-/** A synchronous replica flushes its relay log for each event, while all commits wait. A value in the option files stays. */
+/**
+ * Makes row events larger, because a synchronous replica syncs its relay log after each event while all commits wait. A
+ * value in the option files is kept.
+ */
 async function rowEventSize(options: BinlogOptions, { name }: Program): Promise<string[]> {
   const defaults = await readDefaults(options, new Deadline(DEFAULTS_MS), name).catch(() => null);
   return defaults === null || defaults.has(ROW_EVENT_OPTION) ? [] : [`--${ROW_EVENT_OPTION}=${ROW_EVENT_BYTES}`];
 }
 
-/** The server gets a session of its own, because what ends the agent must not end the database. Spec: FENCE-5 */
+/**
+ * The server runs in its own process session, so that whatever ends the agent does not end the database. Spec: FENCE-5
+ */
 function spawnServer(options: BinlogOptions, program: Program, log: number) {
   const { dataDirectory, binDirectory, socketDirectory, port, configFile, runAs } = options;
   makeSocketDirectory(options);
   const command = commandAs(runAs, {
     path: join(binDirectory, program.name),
     args: [
-      // This one must come first.
+      // The server requires `--defaults-file` to be the first argument.
       ...(configFile === null ? [] : [`--defaults-file=${configFile}`]),
       `--datadir=${dataDirectory}`,
       `--socket=${socketPathOf(options)}`,
@@ -103,25 +112,26 @@ function spawnServer(options: BinlogOptions, program: Program, log: number) {
     own: {},
   });
   const { env } = command;
-  // It connects the output to the journal, and becomes the server.
+  // `systemd-cat` connects the output to the journal and then executes the server, so the process id stays the same.
   const journal = options.isJournal === true ? ["systemd-cat", `--identifier=${program.name}`] : [];
   const [file = "", ...args] = [...journal, command.file, ...command.args];
-  // Its working directory lets a fence find it at once.
+  // The working directory lets a fence find the process from its first moment.
   return startProcess({ file, args, env }, { cwd: dataDirectory, stdio: ["ignore", log, log], rank: "server" });
 }
 
-/** `/run` is empty after a restart of the host, and what its package does for the server may not happen. */
+/** `/run` is empty after a reboot, and the package's service, which would create the directory, may not run. */
 function makeSocketDirectory({ socketDirectory, runAs }: BinlogOptions): void {
   if (mkdirSync(socketDirectory, { recursive: true }) === undefined || runAs === null) return;
   chownSync(socketDirectory, runAs.uid, runAs.gid);
 }
 
-/** The socket is there once the server has read its own log. */
+/** Waits until the server responds. Its socket appears only after it has read its own log. */
 async function untilAnswering(
   { options, connection, deadline, signal }: StartContext,
   ended: () => string | null,
 ): Promise<void> {
-  // One that listens has recovered. If it does not answer, what it does for others is no progress.
+  // A server that listens has finished recovery. If it then does not respond, its disk activity for other clients does
+  // not count as progress.
   const recovery = new DiskProgress(() => {
     const pid = processSeen(options.dataDirectory);
     return pid === null || listeningSocketsOf(pid).length > 0 ? [] : [pid];
@@ -136,7 +146,7 @@ async function untilAnswering(
     } catch (error) {
       if (recovery.hasAdvanced()) deadline.beginAgain();
       if (deadline.isOver) throw new Refusal("not-ready", `the server does not answer: ${(error as Error).message}`);
-      // It has started, and does not let the agent in.
+      // The server has started, but refuses the agent's login.
       if (isServerRefusal(error)) throw error;
       return false;
     }
@@ -144,7 +154,7 @@ async function untilAnswering(
   deadline.beginAgain();
 }
 
-/** What a server said last that writes its errors to a file of its own; "" if there is none. */
+/** Returns the last errors from the server's `log_error` file, or "" if there is no such file. */
 async function lastLinesElsewhere(options: BinlogOptions, program: Program): Promise<string> {
   try {
     const named = (await readDefaults(options, new Deadline(DEFAULTS_MS), program.name)).get("log-error") ?? "";
@@ -169,7 +179,7 @@ function lastLines(log: number, fromByte: number): string {
   return complaintsIn(buffer.toString("utf8"));
 }
 
-/** The same from the journal; "" if that cannot be read. */
+/** Like `readLastErrors`, but from the journal. Returns "" if the journal cannot be read. */
 async function lastLinesOf(pid: number | undefined): Promise<string> {
   const journalctl = (...args: string[]) => outputOf({ file: "journalctl", args }, { timeoutMs: DEFAULTS_MS });
   try {

@@ -1,4 +1,4 @@
-/** Ends a server that is one process, such as mariadbd, or waits until a former one has ended. */
+/** Stops a single-process server such as mariadbd, or waits until an old server process has exited. */
 import { Deadline } from "../../../os/deadline.ts";
 import type { EngineOutcome } from "../../engine.ts";
 import { DiskProgress } from "../../../os/disks.ts";
@@ -8,14 +8,17 @@ import { until, type Attempt, type Patience } from "../../../os/wait.ts";
 const POLL_EVERY_MS = 3;
 
 export interface FenceLimits {
-  /** After this time, SIGKILL. */
+  /** After this time the server gets SIGKILL. */
   fastMs: number;
   deadlineMs: number;
-  /** For a stop that is no fence: both times begin again, and this is called, whenever the server has written or read more. */
+  /**
+   * Set for a stop that is not a fence. Whenever the server has done more disk I/O, both time limits restart and this
+   * is called.
+   */
   onProgress?: () => void;
 }
 
-/** SIGTERM, then SIGKILL; ok only when two scans in a row find no process. Spec: PROOF-2, FENCE-1 */
+/** Sends SIGTERM, and later SIGKILL. Succeeds only when two scans in a row find no process. Spec: PROOF-2, FENCE-1 */
 export function fenceProcess(dataDirectory: string, limits: FenceLimits): Promise<EngineOutcome> {
   const { fastMs, deadlineMs, onProgress } = limits;
   const [orderly, deadline] = [new Deadline(fastMs), new Deadline(deadlineMs)];
@@ -36,7 +39,7 @@ export function fenceProcess(dataDirectory: string, limits: FenceLimits): Promis
         onProgress();
       }
       for (const pid of pids) {
-        // A stopped process takes no notice of anything else.
+        // A suspended process (state T) reacts only to SIGKILL.
         if (orderly.isOver || processState(pid) === "T") signal(pid, "SIGKILL");
         else if (!asked.has(pid)) signal(pid, "SIGTERM");
         asked.add(pid);
@@ -47,9 +50,8 @@ export function fenceProcess(dataDirectory: string, limits: FenceLimits): Promis
 }
 
 /**
- * ok when two scans in a row find no process, or only one that said in between that it is read-only. Fails with
- * `writable`, `not-in-time`, `cannot-see-processes`.
- * Spec: POLICY-5
+ * Succeeds when two scans in a row find no process, or find the same single process, which reported between them that
+ * it is read-only. Fails with `writable`, `not-in-time`, `cannot-see-processes`. Spec: POLICY-5
  */
 export function awaitOldProcess(
   dataDirectory: string,
@@ -64,7 +66,7 @@ export function awaitOldProcess(
     found = null;
     if (pids.length === 0) found = who;
     else if (pids.length === 1) {
-      // One that does not answer is starting or ending, and waited for.
+      // A server that does not respond is starting or stopping, so polling continues.
       const answer = await isReadOnly().catch(() => null);
       if (answer === false) return { ok: false, code: "writable", detail: `process ${who} accepts writes` };
       if (answer === true) found = who;

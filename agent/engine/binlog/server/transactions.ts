@@ -1,4 +1,4 @@
-/** The open transactions of a server's clients, and their running statements. */
+/** Lists the open transactions and running statements of a server's clients. */
 import type { Transaction } from "#shared/domain/transactions.ts";
 import type { Deadline } from "../../../os/deadline.ts";
 import type { OpenTransactions } from "../../driver.ts";
@@ -15,24 +15,27 @@ import {
 } from "./sessions.ts";
 import { pause } from "../../../os/wait.ts";
 
-/** InnoDB gives the host's local time, whatever the session's time zone is. */
+/** `trx_started` is in the host's local time, whatever the session's time zone is. */
 const LIST_SQL = `
   SELECT ${DESCRIPTION},
     GREATEST(p.time, COALESCE(TIMESTAMPDIFF(SECOND, t.trx_started, CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', 'SYSTEM')), 0)) AS age
   FROM information_schema.processlist p LEFT JOIN information_schema.innodb_trx t ON t.trx_mysql_thread_id = p.id
   WHERE (p.command IN ('Query', 'Execute', 'Killed') OR t.trx_id IS NOT NULL)`;
 
-/** The states of MariaDB and of MySQL. */
+/** The thread states of a commit, on MariaDB and on MySQL. */
 const COMMITTING_SQL = `${AWAITING_REPLICA_SQL} OR state IN ('Commit', 'waiting for handler commit')`;
 
-/** At most every TRANSACTIONS_EVERY_MS. */
+/** Call this at most once every TRANSACTIONS_EVERY_MS. */
 export async function listTransactions(sessions: Sessions, ms: number): Promise<Transaction[]> {
   const rows = await sessions.connection.ask(`${LIST_SQL} AND ${isClientSql(sessions.replicationUser)}`, ms);
   const spared = new Set(sessions.own());
   return rows.map(describeSession).filter(({ session }) => !spared.has(session));
 }
 
-/** Each list, and the session block after the last one, finds InnoDB's copy renewed. */
+/**
+ * Pauses after each listing, so that the next one, or the session block that follows, finds InnoDB's cache of
+ * transactions refreshed.
+ */
 export async function withTransactions<T>(
   sessions: Sessions,
   deadline: Deadline,
@@ -50,7 +53,7 @@ export async function withTransactions<T>(
       const ask: Ask = (sql) => sessions.connection.ask(sql, deadline.remainingMs);
       const found = (await ask(COMMITTING_SQL)).map(({ id }) => Number(id));
       if (found.length === 0) return found;
-      // Without replicas they might wait for ever.
+      // With too few replicas these commits might wait forever, so they are not reported as committing.
       return lacksReplicas(await lookAtSemiSync(ask, { isSet: true, isReadOnly: false })) ? [] : found;
     },
     terminate: (session) => endSession(sessions, session, deadline.remainingMs),
