@@ -42,6 +42,14 @@ export interface Requirement<Facts> extends Declared {
 
 type Verdicts = Verdict | readonly Verdict[];
 
+/** One line of `rex agent --check`: a verdict, together with the requirement that it is about. */
+export interface EngineCheck extends Verdict, Pick<Declared, "code" | "alias" | "setup" | "sameAs"> {
+  /** The name of the line, for people. */
+  name: string;
+  /** False if the level is `fail`. */
+  ok: boolean;
+}
+
 export function well(found: string): Verdict {
   return { level: "ok", found };
 }
@@ -104,7 +112,8 @@ export function lineOf(
     code,
     name: line.replace("*", () => subject ?? "any"),
     ok: level !== "fail",
-    ...(remedy === undefined ? { detail: found } : { detail: `${found}: ${remedy}`, remedy }),
+    found,
+    ...(remedy !== undefined && { remedy }),
     level,
     ...(subject !== undefined && { subject }),
     ...(sameAs.length > 0 && { sameAs }),
@@ -114,9 +123,17 @@ export function lineOf(
   };
 }
 
-/** What a line has found, without the remedy that `lineOf` has added. */
-export function foundBy({ detail, remedy }: EngineCheck): string {
-  return remedy === undefined ? detail : detail.slice(0, -`: ${remedy}`.length);
+/** Joins the finding and its remedy, for output that has only one text for both. */
+export function formatVerdict({ found, remedy }: Verdict): string {
+  return remedy === undefined ? found : `${found}: ${remedy}`;
+}
+
+/** A check as `rex agent --check --json` and `rex diag` print it: `detail` holds the finding and ends with the remedy. */
+export type CheckJson = Omit<EngineCheck, "found"> & { detail: string };
+
+export function checkToJson(check: EngineCheck): CheckJson {
+  const { code, name, ok, found: _found, ...rest } = check;
+  return { code, name, ok, detail: formatVerdict(check), ...rest };
 }
 
 type Settings = Readonly<Record<string, string>>;
@@ -169,19 +186,4 @@ export function judgeExpiry(validTo: string, harm: string, remedy: string, soonD
 export interface Fault {
   found: string;
   remedy: string;
-}
-
-/** One line of `rex agent --check`: a verdict on a requirement (`requirements.ts`). */
-export interface EngineCheck
-  extends Pick<Declared, "code" | "alias" | "setup" | "sameAs">, Pick<Verdict, "hasTimedOut"> {
-  /** For people. */
-  name: string;
-  subject?: string;
-  /** False for what prevents a failover, or stops the agent itself. */
-  ok: boolean;
-  /** What was found, and the remedy. */
-  detail: string;
-  level: Verdict["level"];
-  /** The line or command that solves the problem. `detail` ends with it. */
-  remedy?: string | undefined;
 }

@@ -3,7 +3,7 @@
  * Spec: FOUND-13
  */
 import type { Engine, EngineHint, EngineOutcome, Observation } from "./engine.ts";
-import { foundBy, type EngineCheck } from "./requirements.ts";
+import { formatVerdict, type EngineCheck } from "./requirements.ts";
 
 export interface Observer extends Pick<Engine, "endpoint" | "check" | "readProfile"> {
   observe(): Promise<Observation>;
@@ -90,14 +90,16 @@ function remedyBesideManager({ code, remedy }: EngineCheck): string | undefined 
 
 /** What an agent that only watches says in place of a line of its check. */
 export function whileWatched(check: EngineCheck): EngineCheck {
-  const { code, level, setup, detail } = check;
+  const { code, level, setup, found } = check;
   const remedy = level === "ok" ? undefined : remedyBesideManager(check);
-  if (remedy !== undefined) return { ...check, remedy, detail: `${foundBy(check)}: ${remedy}` };
+  if (remedy !== undefined) return { ...check, remedy };
   // The primary has no password until it gets the login `interrex`.
   const isMet =
-    MET_BY_TAKEOVER.has(code) || setup === "meets" || (code === "streaming-from" && detail.includes("password_file"));
+    MET_BY_TAKEOVER.has(code) ||
+    setup === "meets" ||
+    (code === "streaming-from" && formatVerdict(check).includes("password_file"));
   if (level === "ok" || !(EXPECTED.has(code) || isMet)) return check;
   const { remedy: _remedy, ...line } = check;
   const why = EXPECTED.has(code) ? "Interrex only watches" : "`rex agent setup --take-over` sees to that";
-  return { ...line, ok: true, level: "ok", detail: `${foundBy(check)}; ${why}` };
+  return { ...line, ok: true, level: "ok", found: `${found}; ${why}` };
 }

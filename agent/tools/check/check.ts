@@ -15,9 +15,10 @@ import type { Surroundings } from "../../engine/engine.ts";
 import {
   about,
   causedBy,
+  type CheckJson,
+  checkToJson,
   type Declared,
   failing,
-  foundBy,
   judge,
   lineOf,
   messageOf,
@@ -52,8 +53,8 @@ export async function checkAgent(config: AgentConfig, { json }: { json: boolean 
   return ok ? 0 : 1;
 }
 
-function documented(line: EngineCheck): EngineCheck[] {
-  const { alias, setup: _setup, sameAs: _sameAs, hasTimedOut: _hasTimedOut, ...check } = line;
+function documented(line: EngineCheck): CheckJson[] {
+  const { alias, setup: _setup, sameAs: _sameAs, hasTimedOut: _hasTimedOut, ...check } = checkToJson(line);
   return alias === undefined ? [check] : [check, { ...check, name: alias }];
 }
 
@@ -131,9 +132,6 @@ export function showChecks(checks: readonly EngineCheck[]): string {
 }
 
 /** The remedy gets a line of its own, so that it can be copied. */
-function linesOf(label: string, check: EngineCheck): string[] {
-  return [
-    `${label}  ${check.name}: ${foundBy(check)}`,
-    ...(check.remedy === undefined ? [] : [`      -> ${check.remedy}`]),
-  ];
+function linesOf(label: string, { name, found, remedy }: EngineCheck): string[] {
+  return [`${label}  ${name}: ${found}`, ...(remedy === undefined ? [] : [`      -> ${remedy}`])];
 }

@@ -3,7 +3,7 @@ import os from "node:os";
 import { MAX_CHECK, type CheckResult } from "#shared/domain/host-check.ts";
 import { agentChecks } from "./check.ts";
 import { ConfigError, readConfig, type AgentConfig } from "../../config/config.ts";
-import { failing, foundBy, lineOf, warning, type EngineCheck } from "../../engine/requirements.ts";
+import { failing, lineOf, warning, type EngineCheck } from "../../engine/requirements.ts";
 import { CONFIGURATION, PRIORITY } from "./host.ts";
 import type { CheckOrder } from "../../member/jobs/check.ts";
 
@@ -51,8 +51,8 @@ async function checksOf(config: AgentConfig): Promise<EngineCheck[]> {
 /** On an overloaded host a timeout says nothing about the requirement. The agent's own probes and polls find what really hangs. */
 function excuseTimeout(check: EngineCheck): EngineCheck {
   if (check.ok || !check.hasTimedOut) return check;
-  const [detail, remedy] = [`could not be checked, because this host is overloaded: ${foundBy(check)}`, undefined];
-  return { ...check, ok: true, level: "warning", detail, remedy };
+  const found = `could not be checked, because this host is overloaded: ${check.found}`;
+  return { ...check, ok: true, level: "warning", found, remedy: undefined };
 }
 
 function refused(error: unknown): EngineCheck[] {
@@ -64,7 +64,7 @@ function resultOf(check: EngineCheck): CheckResult[] {
   const { code, sameAs, level, remedy = "" } = check;
   if (level === "ok") return [];
   const [name, subject] = [check.name.slice(0, MAX_CHECK.name), check.subject?.slice(0, MAX_CHECK.name)];
-  const found = foundBy(check).slice(0, MAX_CHECK.text);
+  const found = check.found.slice(0, MAX_CHECK.text);
   // Half a command must not be typed.
   const whole = remedy.length <= MAX_CHECK.text ? remedy : "rex agent --check";
   return [{ code, name, subject, sameAs: sameAs && [...sameAs], level, found, remedy: whole }];

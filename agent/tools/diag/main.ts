@@ -7,6 +7,7 @@ import { fileURLToPath } from "node:url";
 import { getSystemErrorMap } from "node:util";
 import type { Diagnose, DiagOrder, Missing } from "#shared/domain/diag.ts";
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import { checkToJson } from "../../engine/requirements.ts";
 import { agentChecks } from "../check/check.ts";
 import { parseToml } from "../../config/keys.ts";
 import { readConfig, readServerConfig, type ServerConfig } from "../../config/config.ts";
@@ -133,7 +134,7 @@ async function addAgent(all: Collection, { agentConfig, agentLog }: DiagOrder): 
       await all.add(name, async () => JSON.parse(await readFile(join(config.state_directory, file), "utf8")));
     const guardianLog = join(config.state_directory, "guardian.log");
     if (existsSync(guardianLog)) await all.add("guardianLog", async () => ownLog(await tailOf(guardianLog)), showLog);
-    if (answers) await all.add("check", () => agentChecks(config));
+    if (answers) await all.add("check", async () => (await agentChecks(config)).map(checkToJson));
   }
   if (server && answers) await addServer(all, server);
   return server ?? null;

@@ -6,7 +6,7 @@ import type { HostView } from "#shared/protocol/hosts.ts";
 import { askCoordinator } from "../check/coordinator.ts";
 import type { SetupOptions } from "./server.ts";
 import { ConfigError, readConfig } from "../../config/config.ts";
-import { foundBy, type EngineCheck } from "../../engine/requirements.ts";
+import type { EngineCheck } from "../../engine/requirements.ts";
 import { renderConfig, type ConfigValues } from "./config-text.ts";
 import { agentFile, type Host } from "./host.ts";
 import { SetupError } from "../../os/file-changes.ts";
@@ -73,12 +73,11 @@ export function tasksOf(checks: readonly EngineCheck[]): Task[] {
   return checks.filter((each) => each.level !== "ok" && each.setup !== "meets").map(taskOf);
 }
 
-function taskOf(check: EngineCheck): Task {
-  const { code, name, remedy } = check;
+function taskOf({ code, name, level, found, remedy }: EngineCheck): Task {
   return {
     requirement: code,
-    why: `${name}: ${foundBy(check)}`,
+    why: `${name}: ${found}`,
     lines: remedy === undefined ? [] : [remedy],
-    isAdvice: check.level === "warning",
+    isAdvice: level === "warning",
   };
 }

@@ -1,7 +1,7 @@
 /** Sets up an agent that only watches: its own files and its own unit, and nothing of the server's. Spec: FOUND-13 */
 import { existsSync, mkdirSync } from "node:fs";
 import { LOGIN } from "../../engine/configuration.ts";
-import { foundBy, SERVER_TIMED_OUT, type EngineCheck } from "../../engine/requirements.ts";
+import { SERVER_TIMED_OUT, type EngineCheck } from "../../engine/requirements.ts";
 import { lookForManager, TAKE_OVER } from "../../member/watch/other-manager.ts";
 import { timeoutError, type Plan } from "./changes.ts";
 import { configFiles, readToken } from "./config-files.ts";
@@ -82,7 +82,7 @@ function mustSee(host: Host, { found: { server } }: Watched, checks: readonly En
       ? "the .pgpass of the server's account: *:*:*:NAME:PASSWORD"
       : `${passwordsFile(host)}, mode 600: the lines [NAME] and password = PASSWORD`;
   throw new SetupError([
-    `the server cannot be queried by the agent: ${foundBy(refusal)}. Nothing was changed.`,
+    `the server cannot be queried by the agent: ${refusal.found}. Nothing was changed.`,
     `Name an account that may log in over the Unix socket with --watch-user NAME. It needs: ${GRANTS[server.engine]}`,
     `Write its password to ${place}`,
   ]);

@@ -73,7 +73,7 @@ test("a damaged page fails the backup by its table's name, expires nothing, and 
   });
   const [kept, marked] = await stanza.labelsIn(1);
   expect(kept).toBe(sound);
-  expect(await findings()).toMatchObject([{ detail: expect.stringContaining(`${marked} has damaged pages`) }]);
+  expect(await findings()).toMatchObject([{ found: expect.stringContaining(`${marked} has damaged pages`) }]);
   expect(await restore()).toMatchObject({ ok: true, detail: expect.stringContaining(`the backup ${sound}`) });
   expect(stanza.warnings).toEqual([`${marked} has damaged pages, so an older backup is restored`]);
   expect(await stanza.rowsOfReplica()).toBe(500);

@@ -19,7 +19,7 @@ const ENGINES = ["MyISAM", "CSV", "ARCHIVE", "MEMORY"];
 const NAMED = "app.of_archive (ARCHIVE), app.of_csv (CSV), app.of_myisam (MyISAM):";
 const TABLES = ENGINES.map((engine) => `of_${engine.toLowerCase()}`);
 
-const lineOf = async (name: string) => (await copies.source.engine.check()).find((line) => line.name === name)?.detail;
+const lineOf = async (name: string) => (await copies.source.engine.check()).find((line) => line.name === name)?.found;
 
 test("tables of other engines are named by the check, and no backup or copy begins", async () => {
   for (const [index, engine] of ENGINES.entries()) await copies.fill(TABLES[index]!, `ENGINE = ${engine}`);

@@ -87,7 +87,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     expect(check).toMatchObject({ level: "warning", remedy: expect.stringContaining("move these files") as string });
     const refused = await db2.engine.provision(db1.engine.endpoint, STEP_MS);
     expect(refused).toMatchObject({ ok: false, code: "clone-failed" });
-    for (const line of lines) for (const said of [check, refused]) expect(said?.detail).toContain(line);
+    for (const line of lines) for (const text of [check?.found, refused.detail]) expect(text).toContain(line);
     expect(readdirSync(db2.home).filter((name) => name.startsWith("data."))).toEqual([]);
     await expectToReplicate();
 
@@ -158,7 +158,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     const check = await checkOf("upstreams");
     expect(check).toMatchObject({
       level: "fail",
-      detail: expect.stringContaining(`'${NAME}' from 127.0.0.1`) as string,
+      found: expect.stringContaining(`'${NAME}' from 127.0.0.1`) as string,
     });
     const statements =
       check?.remedy

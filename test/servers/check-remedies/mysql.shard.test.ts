@@ -15,7 +15,7 @@ import { fixedPorts } from "../../support/harness/ports.ts";
 import { demoAccount, demoDirectory, removeDirectory, type RealMember } from "../../support/harness/postgres.ts";
 import type { ServerSoftware } from "../../support/harness/server.ts";
 import { type, type Phrase } from "./typist.ts";
-import type { EngineCheck } from "../../../agent/engine/requirements.ts";
+import { type CheckJson, checkToJson, type EngineCheck } from "../../../agent/engine/requirements.ts";
 
 let directory: string;
 let member: RealMember;
@@ -95,8 +95,8 @@ function check(): Promise<EngineCheck[]> {
   return engine.check(Promise.resolve({ durability: "async", others }));
 }
 
-async function lineOf(name: string): Promise<EngineCheck | undefined> {
-  const all = await check();
+async function lineOf(name: string): Promise<CheckJson | undefined> {
+  const all = (await check()).map(checkToJson);
   return all.find((each) => each.name === name) ?? all[0];
 }
 

@@ -492,7 +492,7 @@ test.runIf(server.major >= 17)("a failover slot is well only when the replica ha
   const remedy = await remedyOf(db1, name, "sync_replication_slots");
   // The settings alone copy nothing.
   await configure(db2, ["sync_replication_slots = on", "hot_standby_feedback = on"]);
-  await untilLine(db1, name, (line) => line?.detail.startsWith("it has no copy of cdc") === true);
+  await untilLine(db1, name, (line) => line?.found.startsWith("it has no copy of cdc") === true);
   expect(remedy).toContain((await remedyOf(db2, "dbname for copying slots")).replace("in psql: ", ""));
   await configure(db2, ["sync_replication_slots = off"]);
   await type(remedy, phrasesOn(db1));
@@ -548,7 +548,7 @@ test("a server that has no client certificate is told so, and where to put one",
   rules(db1, [LOCAL, "hostssl replication all 127.0.0.1/32 cert"]);
   psql(db2, `ALTER SYSTEM SET primary_conninfo = 'user=''${role}''';`);
   await restart(db2);
-  await untilLine(db2, "streaming from db1", (line) => /requires a valid client certificate/.test(line?.detail ?? ""));
+  await untilLine(db2, "streaming from db1", (line) => /requires a valid client certificate/.test(line?.found ?? ""));
   await expectRemedyToWork(db2, "streaming from db1", "put a client certificate");
   await untilStreamsAgain();
   expect(await stage.sql(db1, "SELECT DISTINCT usename FROM pg_stat_replication")).toContainEqual({ usename: role });

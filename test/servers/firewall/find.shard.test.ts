@@ -20,7 +20,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { readClocks } from "../../../agent/os/clocks.ts";
 import { ConfigError, readConfig, type AgentConfig, type ServerConfig } from "../../../agent/config/config.ts";
 import { findFirewall, FIREWALL, judgeFirewall } from "../../../agent/member/firewall/find.ts";
-import { lineOf } from "../../../agent/engine/requirements.ts";
+import { checkToJson, lineOf } from "../../../agent/engine/requirements.ts";
 import { LeaseFirewall, listFirewalls } from "../../../agent/member/firewall/lease-firewall.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 
@@ -91,7 +91,7 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
 
   async function checked(leaseFirewall: "auto" | "off" | "require"): Promise<{ ok: boolean; detail: string }> {
     const { config, its } = configured(leaseFirewall);
-    const { ok, detail } = lineOf(FIREWALL, await judgeFirewall(config, its));
+    const { ok, detail } = checkToJson(lineOf(FIREWALL, await judgeFirewall(config, its)));
     return { ok, detail };
   }
 

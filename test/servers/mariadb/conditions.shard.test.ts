@@ -204,11 +204,11 @@ test("an account that writes on replicas through roles is named, until the remed
   const found = await line();
   expect(found).toMatchObject({
     level: "warning",
-    detail: expect.stringMatching(/^'app'@'%' through the role 'dba':/),
+    found: "'app'@'%' through the role 'dba'",
   });
   await primary.run(...statementsIn(found?.remedy), "GRANT READ_ONLY ADMIN ON *.* TO PUBLIC");
   const everybody = await line();
-  expect(everybody?.detail).toMatch(/^PUBLIC:/);
+  expect(everybody?.found).toBe("PUBLIC");
   await primary.run(...statementsIn(everybody?.remedy));
   expect(await line()).toMatchObject({ level: "ok" });
 });

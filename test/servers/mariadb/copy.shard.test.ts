@@ -142,7 +142,7 @@ test("a missing mariadb-backup is named with its host, by a copy and by the chec
   vi.stubEnv("PATH", path);
   expect(await copies()).toMatchObject({
     level: "warning",
-    detail: expect.stringContaining("mariadb-backup is missing"),
+    found: expect.stringContaining("mariadb-backup is missing"),
   });
   await expect(ask(PASSWORD)).rejects.toThrow("mariadb-backup is missing on 'db1'");
   expect(await db2.engine.provision(db1.engine.endpoint, STEP_MS)).toMatchObject({

@@ -779,8 +779,8 @@ test("the checks pass, and name what is missing", async () => {
   ];
   expect(found.map(({ name }) => name)).toEqual(names);
   expect(found[0]?.remedy).toContain("DELETE_DOMAIN_ID");
-  expect(found[2]?.detail).toContain("replicate_wild_ignore_table = app.cache%");
-  for (const table of ["old", "brief"]) expect(found.at(-1)?.detail).toContain(`${CLIENT}.${table}`);
+  expect(found[2]?.found).toContain("replicate_wild_ignore_table = app.cache%");
+  for (const table of ["old", "brief"]) expect(found.at(-1)?.found).toContain(`${CLIENT}.${table}`);
   expect(await engineOf(1).fence(FENCE)).toEqual({ ok: true });
   expect((await engineOf(1).check())[0]).toMatchObject({ name: "server", ok: false });
 });

@@ -8,7 +8,7 @@ import { accountName, giveCertificate, reload, setLogins } from "./members.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
-import type { EngineCheck } from "../../../agent/engine/requirements.ts";
+import { type CheckJson, checkToJson } from "../../../agent/engine/requirements.ts";
 
 /** What a test of its own needs, whatever else it forbids. */
 const BACKDOOR = "host postgres postgres 127.0.0.1/32 trust";
@@ -67,7 +67,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     node: Node,
     surroundings: Surroundings | null,
     changes: Partial<PostgresOptions> = {},
-  ): Promise<Map<string, EngineCheck>> {
+  ): Promise<Map<string, CheckJson>> {
     const control = stage.controlOf(node);
     const options = { ...control.options, memberSlots: true, ...changes };
     control.connection.discard();
@@ -75,7 +75,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     const checks = await engine.check(Promise.resolve(surroundings)).finally(() => void engine.close());
     // A name stands for one line.
     expect(new Set(checks.map(({ name }) => name)).size).toBe(checks.length);
-    return new Map(checks.map((check) => [check.name, check]));
+    return new Map(checks.map((check) => [check.name, checkToJson(check)]));
   }
 
   // Spec: FOUND-5

@@ -564,7 +564,7 @@ describe("with pg_rewind and pg_basebackup", () => {
     const unreadable = join(reigning.dataDirectory, "pg_hba.conf.saved");
     writeFileSync(unreadable, "# by root", { mode: 0 });
     const lines = await (scene.engines[1] as Engine).check();
-    expect(lines.find(({ code }) => code === "readable-files")?.detail).toContain(unreadable);
+    expect(lines.find(({ code }) => code === "readable-files")?.found).toContain(unreadable);
     const refused = await rebuild(engine);
     expect(refused).toMatchObject({
       code: "rewind-not-possible",

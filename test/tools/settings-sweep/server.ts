@@ -14,7 +14,7 @@ import { until } from "../../support/harness/until.ts";
 import { openClient } from "./client.ts";
 import type { Change } from "./plan.ts";
 import { type Ask, WITH_CLONE } from "./settings.ts";
-import type { EngineCheck } from "../../../agent/engine/requirements.ts";
+import { type CheckJson, checkToJson } from "../../../agent/engine/requirements.ts";
 
 const START = { deadlineMs: 90_000, everyMs: 50 };
 const QUOTED_LINES = 4;
@@ -50,7 +50,7 @@ export interface BareServer {
   /** As an administrator, on a session of its own. */
   session: <T>(work: (ask: Ask) => Promise<T>) => Promise<T>;
   /** The server's part of `rex agent --check`. */
-  check: () => Promise<EngineCheck[]>;
+  check: () => Promise<CheckJson[]>;
   /** Why an agent would not see it run, or could not read its profile; null if it could. */
   whyUnread: () => Promise<string | null>;
 }
@@ -74,7 +74,7 @@ export async function withBareServer<T>(
     const check = async () => {
       const engine = pristine.database.engineOf(member, pristine);
       try {
-        return await engine.check();
+        return (await engine.check()).map(checkToJson);
       } finally {
         await engine.close();
       }

@@ -6,7 +6,7 @@ import { type Change, type Plan, planOf, shown } from "./plan.ts";
 import { type BareServer, withBareServer } from "./server.ts";
 import { listSettings, readVariables, type Setting } from "./settings.ts";
 import { runTrial } from "./trial.ts";
-import type { EngineCheck } from "../../../agent/engine/requirements.ts";
+import type { CheckJson } from "../../../agent/engine/requirements.ts";
 
 /**
  * - `works`: the dataservice did everything with it
@@ -179,7 +179,7 @@ class Batch {
   }
 
   /** Whether a check names any. */
-  settleNamed(checks: readonly EngineCheck[]): boolean {
+  settleNamed(checks: readonly CheckJson[]): boolean {
     const before = this.left;
     for (const change of before) {
       const check = checks.find((each) => names(each, change));
@@ -199,12 +199,12 @@ export function withoutLogs(failure: string): string {
   return failure.split("\n--- ", 1).join("");
 }
 
-function textOf(checks: readonly EngineCheck[]): string {
+function textOf(checks: readonly CheckJson[]): string {
   return checks.map(({ name, detail }) => `${name}: ${detail}`).join("; ");
 }
 
 /** A name without an underscore, such as `old` or `flush`, may be a plain word in the text. */
-function names({ name, detail }: EngineCheck, change: Change): boolean {
+function names({ name, detail }: CheckJson, change: Change): boolean {
   // MySQL has many variables under a former name, too.
   return (
     [change.name, change.name.replace("slave_", "replica_")].includes(name) ||

@@ -11,7 +11,7 @@ import { until } from "../../support/harness/until.ts";
 import { openClient } from "./client.ts";
 import { type Change, shown } from "./plan.ts";
 import { configure } from "./server.ts";
-import type { EngineCheck } from "../../../agent/engine/requirements.ts";
+import type { CheckJson } from "../../../agent/engine/requirements.ts";
 
 const WAIT = { deadlineMs: 60_000, everyMs: 100 };
 const WRITE_EVERY_MS = 20;
@@ -22,13 +22,13 @@ export interface Outcome {
   /** The step that failed, and how; null if all worked. */
   failure: string | null;
   /** What `rex agent --check` held against the primary or a replica before the kill. */
-  checks: EngineCheck[];
+  checks: CheckJson[];
 }
 
 /** After a failure the logs and events are copied to `logDirectory`. */
 export async function runTrial(stage: Stage, changes: readonly Change[], logDirectory: string): Promise<Outcome> {
   const { database } = await stage.pristine();
-  const progress = { step: "start", directory: "", checks: [] as EngineCheck[] };
+  const progress = { step: "start", directory: "", checks: [] as CheckJson[] };
   let cluster: RealCluster | null = null;
   try {
     cluster = await stage.cluster({
@@ -58,7 +58,7 @@ export async function runTrial(stage: Stage, changes: readonly Change[], logDire
 async function exercise(
   cluster: RealCluster,
   changes: readonly Change[],
-  progress: { step: string; checks: EngineCheck[] },
+  progress: { step: string; checks: CheckJson[] },
 ): Promise<void> {
   const writer = new Writer(cluster, changes);
   const step = async (name: string, work: () => Promise<unknown>) => {
@@ -99,12 +99,12 @@ async function exercise(
   await cluster.untilOnline(undefined, WAIT.deadlineMs);
 }
 
-async function failedChecks(cluster: RealCluster): Promise<EngineCheck[]> {
-  const failed: EngineCheck[] = [];
+async function failedChecks(cluster: RealCluster): Promise<CheckJson[]> {
+  const failed: CheckJson[] = [];
   for (const host of [FIRST_PRIMARY, "db2"]) {
     const { stdout, stderr } = await runRex(["agent", "--config", cluster.host(host).configPath, "--check", "--json"]);
     if (stdout === "") throw new Error(`--check on ${host} printed nothing: ${stderr}`);
-    failed.push(...(JSON.parse(stdout) as { checks: EngineCheck[] }).checks.filter(({ ok }) => !ok));
+    failed.push(...(JSON.parse(stdout) as { checks: CheckJson[] }).checks.filter(({ ok }) => !ok));
   }
   return failed;
 }

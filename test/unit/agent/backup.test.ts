@@ -218,7 +218,7 @@ test("--check names a missing program, and a directory on the disk of the data",
     backup_directory: "backups",
   });
   expect(await (await Backups.open(server!, "db1", log)).check()).toMatchObject([
-    { level: "warning", detail: expect.stringContaining("does not find no-such-tool") },
-    { level: "warning", detail: expect.stringContaining("on the disk of the data") },
+    { level: "warning", found: expect.stringContaining("does not find no-such-tool") },
+    { level: "warning", found: expect.stringContaining("on the disk of the data") },
   ]);
 });

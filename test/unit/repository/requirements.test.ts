@@ -86,7 +86,7 @@ test("a row that cannot be judged says so, and the others count", async () => {
     { code: "each", line: "slot *", must: "", judge: () => ({ ...well("kept"), subject: "$&" }) },
   ];
   expect(await judge(rows, null, failing)).toEqual([
-    { code: "broken", name: "broken", ok: false, level: "fail", detail: "could not be checked: no answer" },
-    { code: "each", name: "slot $&", subject: "$&", ok: true, level: "ok", detail: "kept" },
+    { code: "broken", name: "broken", ok: false, level: "fail", found: "could not be checked: no answer" },
+    { code: "each", name: "slot $&", subject: "$&", ok: true, level: "ok", found: "kept" },
   ]);
 });

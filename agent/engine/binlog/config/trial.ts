@@ -10,7 +10,6 @@ import { createConnection } from "mysql2/promise";
 import { within } from "../../../os/deadline.ts";
 import type { Scratch } from "../../config/scratch.ts";
 import { Refusal } from "../../refusal.ts";
-import { foundBy } from "../../requirements.ts";
 import {
   codeOf,
   type ConnectionTarget,
@@ -163,7 +162,7 @@ async function assertWithinLimits(scratch: ConnectionTarget, { own, replicator }
     ...(await limitChecks({ own, replicator })).flatMap(({ name, ok }) => (ok ? [] : name)),
   ]);
   const broken = (await limitChecks({ own: scratch, replicator })).find(({ name, ok }) => !ok && !known.has(name));
-  if (broken) throw new Refusal("harmful-value", `${broken.name}: ${foundBy(broken)}`);
+  if (broken) throw new Refusal("harmful-value", `${broken.name}: ${broken.found}`);
 }
 
 async function workAsApplication(administrator: ServerConnection, socketPath: string): Promise<void> {

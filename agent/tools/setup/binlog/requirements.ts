@@ -13,7 +13,7 @@ import { commandFor } from "./administrator.ts";
 import type { SetupDialect, Variables } from "./dialect.ts";
 import { isInner } from "../../../os/networks.ts";
 import { type Task, unfitError } from "../tasks.ts";
-import type { EngineCheck } from "../../../engine/requirements.ts";
+import { type EngineCheck, formatVerdict } from "../../../engine/requirements.ts";
 
 /** Why no setting makes this server fit; null if one may. */
 export function unsupported(dialect: SetupDialect, variables: Variables): Task | null {
@@ -129,7 +129,7 @@ function obstacles(dialect: SetupDialect, host: Host, found: FoundServer, checks
   const others = facts.unfit.length > 0 ? failed.filter(({ code }) => code !== "server-answers") : failed;
   return [
     ...facts.unfit,
-    ...others.map(({ name, detail }) => ({ why: `${name}: ${detail}`, lines: [] })),
+    ...others.map((check) => ({ why: `${check.name}: ${formatVerdict(check)}`, lines: [] })),
     ...login(dialect, host, found, checks),
   ];
 }
@@ -160,5 +160,5 @@ function login(dialect: SetupDialect, host: Host, { facts }: FoundServer, checks
     return [{ why, lines: [`[${dialect.program}]`, "bind-address = 0.0.0.0"] }];
   }
   // What was named already may be the cause, as missing words about TLS are.
-  return facts.unfit.length > 0 ? [] : [{ why: `replication account: ${check.detail}`, lines: [] }];
+  return facts.unfit.length > 0 ? [] : [{ why: `replication account: ${formatVerdict(check)}`, lines: [] }];
 }

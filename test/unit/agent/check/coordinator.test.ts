@@ -13,7 +13,7 @@ import type { HostView } from "#shared/protocol/hosts.ts";
 import { agentChecks, showChecks } from "../../../../agent/tools/check/check.ts";
 import { expiryOf } from "../../../../agent/tools/check/coordinator.ts";
 import { checkResults } from "../../../../agent/tools/check/results.ts";
-import { judgeExpiry, type EngineCheck } from "../../../../agent/engine/requirements.ts";
+import { type CheckJson, checkToJson, judgeExpiry } from "../../../../agent/engine/requirements.ts";
 import { readConfig, type AgentConfig } from "../../../../agent/config/config.ts";
 import { Addresses } from "../../../../agent/member/coordinator/addresses.ts";
 import { EXPIRED, GOOD } from "../certificates.ts";
@@ -59,10 +59,10 @@ function configured(port = (coordinator.address() as AddressInfo).port, token = 
   return readConfig(path);
 }
 
-async function checked(name: string, config = configured()): Promise<EngineCheck | undefined> {
+async function checked(name: string, config = configured()): Promise<CheckJson | undefined> {
   const checks = await agentChecks(config);
   expect(JSON.stringify(checks)).not.toContain(config.token);
-  return checks.find((check) => check.name === name);
+  return checks.map(checkToJson).find((check) => check.name === name);
 }
 
 const view = (wallMs: number): HostView => ({
@@ -147,7 +147,7 @@ test("one that listens and says nothing is given up in time, and named meanwhile
   expect(checks.at(-1)).toMatchObject({
     name: "coordinator",
     ok: false,
-    detail: expect.stringContaining("within 3 s"),
+    found: expect.stringContaining("within 3 s"),
   });
 });
 
@@ -183,9 +183,9 @@ test.each([
 
 test("the bad lines come first, each with its remedy below", () => {
   const shown = showChecks([
-    { code: "a", name: "a", level: "ok", ok: true, detail: "fine" },
-    { code: "b", name: "b", ok: true, level: "warning", detail: "slow: buy another", remedy: "buy another" },
-    { code: "c", name: "c", level: "fail", ok: false, detail: "broken: fix it" },
+    { code: "a", name: "a", level: "ok", ok: true, found: "fine" },
+    { code: "b", name: "b", ok: true, level: "warning", found: "slow", remedy: "buy another" },
+    { code: "c", name: "c", level: "fail", ok: false, found: "broken: fix it" },
   ]);
   expect(shown).toBe(`FAIL  c: broken: fix it
 WARN  b: slow

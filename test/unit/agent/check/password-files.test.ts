@@ -40,7 +40,7 @@ test.each([
 test("a file that the connector ignores is named, with the remedy", async () => {
   const password_file = join(directory, "applications");
   const connector = { keep_sessions: true, password_file } as NonNullable<AgentConfig["connector"]>;
-  expect(await judge(PASSWORD_FILES, { connector })).toMatchObject([{ detail: expect.stringContaining("(ENOENT)") }]);
+  expect(await judge(PASSWORD_FILES, { connector })).toMatchObject([{ found: expect.stringContaining("(ENOENT)") }]);
   writeFileSync(password_file, "*:*:*:app:s3cret\n", { mode: 0o600 });
   expect(await judge(PASSWORD_FILES, { connector })).toEqual([]);
   chmodSync(password_file, 0o640);

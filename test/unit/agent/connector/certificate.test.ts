@@ -194,18 +194,16 @@ describe("--check", () => {
     install(issued(["a"], 3.5));
     chmodSync(join(directory, "key.pem"), 0o644);
     expect(await check()).toMatchObject([
-      { level: "warning", detail: expect.stringContaining("ends in 3 days") },
+      { level: "warning", found: expect.stringContaining("ends in 3 days") },
       { level: "warning", remedy: `chmod 600 ${join(directory, "key.pem")}` },
     ]);
   });
 
   test("says that the servers' CA cannot be used", async () => {
     const check = () => checkServersCa(configured(['server_tls = "verify-full"', 'server_ca_file = "cert.pem"']));
-    expect(await check()).toMatchObject([
-      { level: "fail", detail: expect.stringContaining("cannot be read (ENOENT)") },
-    ]);
+    expect(await check()).toMatchObject([{ level: "fail", found: expect.stringContaining("cannot be read (ENOENT)") }]);
     install({ cert: "no certificate" });
-    expect(await check()).toMatchObject([{ level: "fail", detail: expect.stringContaining("holds no certificate") }]);
+    expect(await check()).toMatchObject([{ level: "fail", found: expect.stringContaining("holds no certificate") }]);
     install(issued(["a"]));
     expect(await check()).toEqual([]);
     expect(await checkServersCa(configured(['server_ca_file = "cert.pem"']))).toMatchObject([{ level: "warning" }]);
@@ -217,7 +215,7 @@ describe("--check", () => {
     onTestFinished(() => void coordinator.close());
     const config = configured([], `http://127.0.0.1:${(coordinator.address() as AddressInfo).port}`);
     expect(await judge(CONNECTOR_TLS, config)).toMatchObject([
-      { level: "warning", detail: expect.stringMatching(/^none is stored.*without a CA: upgrade it$/) },
+      { level: "warning", found: expect.stringMatching(/^none is stored.*without a CA$/), remedy: "upgrade it" },
     ]);
   });
 });

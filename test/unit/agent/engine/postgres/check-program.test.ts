@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { HOST } from "../../../../../agent/engine/postgres/check/host.ts";
 import type { PostgresOptions } from "../../../../../agent/engine/postgres/options.ts";
-import { failing, judge } from "../../../../../agent/engine/requirements.ts";
+import { checkToJson, failing, judge } from "../../../../../agent/engine/requirements.ts";
 
 test.each([
   ["fails is a fault", "exit 1", "fail", /set bin_directory/],
@@ -15,7 +15,7 @@ test.each([
   onTestFinished(() => rmSync(binDirectory, { recursive: true }));
   writeFileSync(join(binDirectory, "postgres"), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
   const rows = HOST.filter(({ code }) => code === "server-program");
-  expect(await judge(rows, { binDirectory } as PostgresOptions, failing)).toMatchObject([
+  expect((await judge(rows, { binDirectory } as PostgresOptions, failing)).map(checkToJson)).toMatchObject([
     { level, detail: expect.stringMatching(detail) },
   ]);
 });
