@@ -1,9 +1,9 @@
 /** Gives the coordinator a command, and follows its operation. */
-import type { OperationStatus } from "#shared/protocol/api.ts";
+import type { OperationStatus, Status } from "#shared/protocol/api.ts";
 import type { CommandRequest } from "./client.ts";
 import type { Call, OptionSpec } from "./commands/command.ts";
 import { followOperation } from "./follow.ts";
-import { maySwitch, slotWarning } from "./logical-slots.ts";
+import { plain } from "./render/text.ts";
 import { clientOf, serviceOf, type Session } from "./session.ts";
 import { failure } from "./failure.ts";
 import { commandRow } from "#shared/domain/commands.ts";
@@ -84,4 +84,30 @@ export async function confirmExpert(session: Session, what: string): Promise<voi
 
 export function isYes(answer: string | null): boolean {
   return ["y", "yes"].includes((answer ?? "").trim().toLowerCase());
+}
+
+function maySwitch(command: CommandRequest): boolean {
+  return (
+    command.command === "switch" || command.command === "restart" || ("restart" in command && command.restart === true)
+  );
+}
+
+/**
+ * Warns that a switch would lose logical replication slots, or returns null if the target has them all.
+ * Without a target, any ONLINE replica may be chosen.
+ */
+function slotWarning({ primary, datasources }: Status, target: string | undefined): string | null {
+  const slots = datasources.find(({ member }) => member === primary)?.logicalSlots ?? [];
+  const lines = datasources
+    .filter(({ member, state }) => (target === undefined ? state === "online" : member === target))
+    .flatMap(({ member, logicalSlots: copies = slots }) => {
+      const missing = slots.filter((slot) => !copies.includes(slot));
+      return missing.length === 0 ? [] : `  ${plain(`${member} lacks ${missing.join(", ")}`)}`;
+    });
+  if (lines.length === 0) return null;
+  return [
+    "WARNING: A switch loses the logical replication slots that the new primary lacks:",
+    ...lines,
+    "Their consumers would miss changes, and must copy their tables again. `validate` says how to keep a slot.",
+  ].join("\n");
 }

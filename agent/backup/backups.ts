@@ -15,7 +15,8 @@ import { jobOf, runScript, type Job } from "../os/job.ts";
 import { deleteExpired } from "./retention.ts";
 import { assertRoom, spaceAt, watchDataDisk } from "./space.ts";
 import { type RestorePlace, NOT_COPIED, type RestoreTask } from "../engine/restore.ts";
-import { makeBackupDriver } from "./drivers.ts";
+import { postgresBackups } from "./postgres/driver.ts";
+import { binlogOptionsOf, optionsOf } from "../engine/options.ts";
 
 /** Where a backup reports while it runs. */
 interface Reporting {
@@ -215,4 +216,16 @@ export class Backups {
   #job(signal: AbortSignal, warn?: Job["warn"]): Job {
     return jobOf(this.#driver.runAs, signal, { warn });
   }
+}
+
+async function makeBackupDriver(server: ServerConfig, host: string, log: Logger): Promise<BackupDriver> {
+  const { engine, backup_stanza: stanza = "", backup_config_file: configFile } = server;
+  if (engine === "mariadb")
+    return (await import("./binlog-drivers.ts")).mariadbBackups(binlogOptionsOf(server, host, log));
+  if (engine === "mysql") return (await import("./binlog-drivers.ts")).mysqlBackups(binlogOptionsOf(server, host, log));
+  return postgresBackups(optionsOf(server, host, log), {
+    stanza,
+    configFile,
+    fullEveryMs: server.backup_full_every_ms,
+  });
 }

@@ -8,7 +8,6 @@ import { Writable } from "node:stream";
 import type { Logger, LoggerOptions } from "pino";
 import type { MemberLogEvent } from "#shared/core/member/state.ts";
 import { sentenceOf } from "./event-sentences.ts";
-import { isJournal, textLine } from "./log-text.ts";
 import { pause } from "../os/wait.ts";
 
 type LogFormat = "json" | "text";
@@ -18,6 +17,14 @@ const STDERR = 2;
 const MAX_BYTES = 1_048_576;
 /** pino's number for the level `fatal`. Such lines report a broken invariant, and are never dropped. */
 const FATAL = 60;
+/** Maps pino's level number to the level's name and its syslog priority. */
+const LEVELS: Record<number, [name: string, priority: number]> = {
+  20: ["DEBUG", 7],
+  30: ["INFO", 6],
+  40: ["WARNING", 4],
+  50: ["ERROR", 3],
+  60: ["FATAL", 2],
+};
 const METADATA = Symbol.for("pino.metadata");
 
 /** A destination for pino that drops lines instead of blocking or buffering without a limit. Spec: LOG-1 */
@@ -134,4 +141,36 @@ export function tellOfChange(tell: (message: string) => void): (message: string)
     if (message !== last) tell(message);
     last = message;
   };
+}
+
+/**
+ * Whether this descriptor leads to systemd's journal. `JOURNAL_STREAM` being set is not enough, because processes with
+ * redirected output inherit it too.
+ */
+function isJournal(descriptor: number, environment: NodeJS.ProcessEnv): boolean {
+  const { dev, ino } = fstatSync(descriptor, { bigint: true });
+  return environment["JOURNAL_STREAM"] === `${dev}:${ino}`;
+}
+
+/**
+ * Formats a line of pino's JSON for `log_format = "text"`: the message, followed by its fields.
+ * The journal takes the priority from the prefix, and adds time and host itself.
+ */
+function textLine(json: string, isForJournal: boolean): string {
+  const { level, time, msg = "", ...rest } = JSON.parse(json) as { level: number; time: number; msg?: string };
+  const [name, priority] = LEVELS[level] ?? ["INFO", 6];
+  const prefix = isForJournal ? `<${priority}>` : `${new Date(time).toISOString()} ${name}: `;
+  const facts = factsOf(rest, "");
+  const line = facts.length === 0 ? msg : `${msg} (${facts.join(", ")})`;
+  return `${prefix}${line.replaceAll(/\p{Cc}+/gu, " ")}\n`;
+}
+
+/** Flattens a record into `key=value` pairs, omitting null and empty strings. */
+function factsOf(record: object, path: string): string[] {
+  return Object.entries(record).flatMap(([key, value]: [string, unknown]) => {
+    if (value === null || value === "") return [];
+    if (typeof value === "object" && !Array.isArray(value)) return factsOf(value, `${path}${key}.`);
+    const isPlain = typeof value === "string" && /^[\w./:@+-]+$/.test(value);
+    return [`${path}${key}=${isPlain ? value : JSON.stringify(value)}`];
+  });
 }

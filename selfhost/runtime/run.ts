@@ -21,6 +21,8 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import type { LogFormat } from "#shared/domain/coordinator-log.ts";
 import { AUTHORITY_FILE, type Seed } from "#shared/net/seed.ts";
@@ -30,7 +32,6 @@ import { ServedCertificate } from "./certificate.ts";
 import { openFront, type Front } from "./front.ts";
 import { noteHttpClients } from "./http-clients.ts";
 import { complain, formatFor, logIn } from "./log.ts";
-import { staySmall } from "./memory.ts";
 import { CannotStart, capnpConfig, placeOf } from "./config.ts";
 import { secretsOf, type Secrets } from "./secrets.ts";
 import { readPair, seedFolder } from "./seeding.ts";
@@ -44,6 +45,8 @@ import { type Keeper, openKeeper } from "./keeper.ts";
 const START_MS = 15_000;
 const BUILD_MS = 120_000;
 const HEALTH_MS = 5_000;
+/** Connections leave memory that V8 does not count, and only a full collection frees. The standby's link makes them all the time. */
+const COLLECT_EVERY_MS = 60_000;
 
 const BUNDLE = fileURLToPath(new URL("../../dist/worker/index.js", import.meta.url));
 const BUILD = fileURLToPath(new URL("../../scripts/build/worker.mjs", import.meta.url));
@@ -259,4 +262,13 @@ function signalled(signals: NodeJS.Signals[]): { asked: Promise<void>; forget: (
       for (const name of signals) process.off(name, listener);
     },
   };
+}
+
+/** Keeps the memory of this process small. Call it after the start, which it would slow down. */
+function staySmall(): void {
+  // Few objects live long: more room for new ones would only be filled.
+  setFlagsFromString("--semi-space-growth-factor=1");
+  setFlagsFromString("--expose-gc");
+  // The flag gives the function only to contexts that are made after it.
+  setInterval(runInNewContext("gc") as () => void, COLLECT_EVERY_MS).unref();
 }

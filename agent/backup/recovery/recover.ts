@@ -3,6 +3,7 @@ import { existsSync, realpathSync } from "node:fs";
 import { freemem } from "node:os";
 import { basename, dirname, join } from "node:path";
 import { copyText } from "#shared/domain/copy-progress.ts";
+import type { EngineName } from "#shared/domain/position.ts";
 import {
   RECOVERY_CODES,
   type RecoveryResult,
@@ -19,8 +20,9 @@ import {
   type RecoveryRequest,
   type RecoverySource,
   type RecoveryWork,
+  type RecoveryDriver,
 } from "./driver.ts";
-import { recoveryDriverOf } from "./drivers.ts";
+import { postgresRecovery } from "../postgres/recovery/driver.ts";
 import { lastOutput } from "../../os/programs.ts";
 import { bytesIn } from "../directory.ts";
 import { type Guard, guarded } from "../guards.ts";
@@ -204,4 +206,10 @@ function serversIn({ logFile }: RecoveryPlace, job: Job): Pick<RecoveryWork, "ru
       await runScript(job, `{ setsid sh -c 'echo; ${logged}' "$@" & } 2>/dev/null | read -r _`, [logFile, ...words]);
     },
   };
+}
+
+async function recoveryDriverOf(engine: EngineName): Promise<RecoveryDriver> {
+  if (engine === "postgres") return postgresRecovery;
+  const { mariadbRecovery, mysqlRecovery } = await import("../binlog-drivers.ts");
+  return engine === "mariadb" ? mariadbRecovery : mysqlRecovery;
 }

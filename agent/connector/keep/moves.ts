@@ -5,7 +5,6 @@ import { SpacedSignal } from "../../os/spaced-signal.ts";
 import type { ServerTls } from "./channel.ts";
 import type { ClientTls } from "./client-tls.ts";
 import type { KeepingOptions, KeepingProtocol } from "./keeper.ts";
-import { Turns } from "./turns.ts";
 
 /** Failures are logged at most this often, because all sessions of a pool fail at once for the same reason. */
 const FAILURES_SPACING_MS = 1_000;
@@ -21,6 +20,42 @@ export interface Keeping {
   passwordFor?: KeepingOptions["passwordFor"];
   /** False if the connector takes part in logins only to encrypt the connection to the server. */
   keepsSessions?: boolean;
+}
+
+/**
+ * A semaphore that limits how many sessions are saved at a time. A thousand concurrent saves would all finish late, and
+ * would delay the agent's polls until it counts as silent.
+ */
+export class Turns {
+  #free: number;
+  readonly #waiting = new Set<() => void>();
+
+  constructor(atATime: number) {
+    this.#free = atATime;
+  }
+
+  /**
+   * Takes a slot and returns true if one is free. Otherwise `tryAgain` is called when one becomes free. A caller that
+   * asks again moves to the end of the queue, so the busiest sessions keep working longest. Spec: KEEP-2
+   */
+  take(tryAgain: () => void): boolean {
+    this.#waiting.delete(tryAgain);
+    if (this.#free === 0) {
+      this.#waiting.add(tryAgain);
+      return false;
+    }
+    this.#free -= 1;
+    return true;
+  }
+
+  release(): void {
+    this.#free += 1;
+    for (const tryAgain of this.#waiting) {
+      if (this.#free === 0) return;
+      this.#waiting.delete(tryAgain);
+      tryAgain();
+    }
+  }
 }
 
 export class MoveCounts {

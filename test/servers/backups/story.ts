@@ -7,7 +7,7 @@ import { dirname, join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Backup } from "#shared/protocol/backups.ts";
 import { DUE_FILE } from "../../../agent/config/backup-keys.ts";
-import { readRun } from "../../../agent/member/jobs/record.ts";
+import { readRun } from "../../../agent/member/jobs/runner.ts";
 import { agentChecks } from "../../../agent/tools/check/check.ts";
 import { readConfig } from "../../../agent/config/config.ts";
 import { DATASERVICE, type RealCluster, type StartOptions } from "../../support/harness/cluster.ts";

@@ -17,7 +17,7 @@ import {
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Backup } from "#shared/protocol/backups.ts";
-import { readRun } from "../../../agent/member/jobs/record.ts";
+import { readRun } from "../../../agent/member/jobs/runner.ts";
 import { DATASERVICE } from "../../support/harness/cluster.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { startReadOnly } from "../../support/harness/server.ts";

@@ -33,7 +33,7 @@ const LAYERS: [folder: string, layers: string][] = [
   ["agent/", "os  config  guardian  backup|connector"],
   ["agent/", "config  member"],
   ["agent/engine/", "binlog|postgres  options.ts  registry.ts"],
-  ["agent/backup/", "driver.ts  binlog|postgres  mariadb|mysql  drivers.ts"],
+  ["agent/backup/", "driver.ts  binlog|postgres  mariadb|mysql  backups.ts"],
   ["agent/engine/", "supervisor.ts  binlog  mariadb|mysql"],
   ["agent/engine/", "postgres|mariadb|mysql"],
   [

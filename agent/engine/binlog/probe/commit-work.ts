@@ -5,7 +5,8 @@
 import { processSeen } from "../../../os/processes.ts";
 import { isComputing } from "../../../os/threads.ts";
 import { type ConnectionTarget, ServerConnection } from "../connection/connection.ts";
-import { LogFlush } from "./log-flush.ts";
+import { bytesWrittenTo, MIB } from "../../../os/disks.ts";
+import { type LogEnd, readLogEnd } from "../log/files.ts";
 
 const QUERY_MS = 5_000;
 /** A commit that waits for the binary log or the redo log is in another state. */
@@ -42,5 +43,50 @@ export class CommitWork {
 
   close(): void {
     this.#connection.discard();
+  }
+}
+
+/**
+ * Detects whether the disk is still flushing what a large commit has added to the binary log. The file reaches its full
+ * size before the flush begins, so only the device's write counter shows progress. Other programs write to the device
+ * too, so a commit is credited with progress at most once for each MiB that it has added. Spec: FENCE-2
+ */
+class LogFlush {
+  readonly #dataDirectory: string;
+  #last: { index: string; end: LogEnd; statements: readonly string[] } | null = null;
+  /**
+   * Where the log ended before the current commits, how often they were credited with progress, and the device's write
+   * counter at the last time.
+   */
+  #flush: { from: LogEnd; steps: number; writtenBytes: number | null } | null = null;
+
+  constructor(dataDirectory: string) {
+    this.#dataDirectory = dataDirectory;
+  }
+
+  /**
+   * Records the statements that the primary is committing. Returns the end of its binary log, or null if that is
+   * unknown.
+   */
+  async note(index: string | null, statements: readonly string[]): Promise<LogEnd | null> {
+    const end = index === null ? null : await readLogEnd(index, this.#dataDirectory).catch(() => null);
+    const last = this.#last;
+    if (!statements.some((statement) => last?.statements.includes(statement)))
+      this.#flush = last && { from: last.end, steps: 0, writtenBytes: null };
+    this.#last = index === null || end === null ? null : { index, end, statements };
+    return end;
+  }
+
+  /** Reads the log's size from the file system, because the probe may be blocked behind the commit. Never rejects. */
+  async hasAdvanced(): Promise<boolean> {
+    const flush = this.#flush;
+    const end = this.#last && (await readLogEnd(this.#last.index, this.#dataDirectory).catch(() => null));
+    const writtenBytes = end && bytesWrittenTo(end.dev);
+    if (!flush || !end || writtenBytes === null) return false;
+    flush.writtenBytes ??= writtenBytes;
+    if (writtenBytes - flush.writtenBytes < MIB) return false;
+    flush.writtenBytes = writtenBytes;
+    flush.steps += 1;
+    return flush.steps * MIB <= end.size - (end.path === flush.from.path ? flush.from.size : 0);
   }
 }

@@ -3,7 +3,6 @@ import { dirname, join } from "node:path";
 import { standbysAwaited } from "#shared/domain/standby-names.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { configurationsOf, hasLeftFiles, PATRONI } from "../../../os/managers.ts";
-import { neverPromotedBy } from "../../../os/never-promoted.ts";
 import { putBlock } from "../../../os/file-blocks.ts";
 import type { Host } from "../host.ts";
 import type { FoundServer, Inheritance } from "../server.ts";
@@ -77,4 +76,20 @@ function keepPassword({ facts }: FoundServer, path: string): Change[] {
   const line = [replicationUser.name, password].map((word) => word.replaceAll(/([\\:])/g, String.raw`\$1`)).join(":");
   const block = { title: "the login that Patroni has used", lines: [`*:*:*:${line}`], isSecret: true };
   return putBlock(path, { ...block, place: "last" }, { ...account, mode: 0o600 });
+}
+
+/**
+ * Returns the setting that tells Patroni or repmgr never to promote this server, or null if there is none.
+ * `text` is the manager's file on this host: YAML or JSON, or repmgr.conf.
+ * Spec: FOUND-14
+ */
+export function neverPromotedBy(text: string): string | null {
+  const code = text.replaceAll(/(?:^|\s)#.*/gm, "");
+  const last = (pattern: RegExp): string | undefined => [...code.matchAll(pattern)].at(-1)?.[1];
+  const nofailover = last(/\bnofailover["']?[ \t]*:[ \t]*([^\s,}]+)/g);
+  // It outweighs the priority. Patroni takes every string for true, also "false" in quotes.
+  if (nofailover !== undefined && !/^(?:null|~)$/i.test(nofailover))
+    return /^(?:false|no|off|0|""|'')$/i.test(nofailover) ? null : "Patroni's tag nofailover";
+  if (Number(last(/\bfailover_priority["']?[ \t]*:[ \t]*["']?(-?\d+)/g)) <= 0) return "Patroni's tag failover_priority";
+  return Number(last(/^[ \t]*priority[ \t]*=[ \t]*'?(\d+)/gm)) === 0 ? "repmgr's priority" : null;
 }

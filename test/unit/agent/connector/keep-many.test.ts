@@ -1,7 +1,7 @@
 /** What many sessions share while they move. Spec: KEEP-2 */
 import { expect, onTestFinished, test, vi } from "vitest";
 import { SharedAnswers } from "../../../../agent/connector/keep/shared-answers.ts";
-import { Turns } from "../../../../agent/connector/keep/turns.ts";
+import { Turns } from "../../../../agent/connector/keep/moves.ts";
 
 test("a turn goes to the session that has been idle longest, and none is lost to one that is busy again", () => {
   const turns = new Turns(1);

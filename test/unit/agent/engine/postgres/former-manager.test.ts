@@ -1,7 +1,7 @@
 /** What setup reads in the files of Patroni and repmgr. The rules are those of Patroni 4.0. Spec: FOUND-14 */
 import { expect, test } from "vitest";
 import { type Slot, sortSlots } from "../../../../../agent/tools/setup/postgres/managers-slots.ts";
-import { neverPromotedBy } from "../../../../../agent/os/never-promoted.ts";
+import { neverPromotedBy } from "../../../../../agent/tools/setup/postgres/inherit.ts";
 
 const physical = (name: string, isActive = false): Slot => ({
   name,
