@@ -215,7 +215,11 @@ describe("--check", () => {
     onTestFinished(() => void coordinator.close());
     const config = configured([], `http://127.0.0.1:${(coordinator.address() as AddressInfo).port}`);
     expect(await judge(CONNECTOR_TLS, config)).toMatchObject([
-      { level: "warning", found: expect.stringMatching(/^none is stored.*without a CA$/), remedy: "upgrade it" },
+      {
+        level: "warning",
+        found: expect.stringMatching(/^none is stored/),
+        remedy: expect.stringMatching(/without a CA: upgrade it$/),
+      },
     ]);
   });
 });
