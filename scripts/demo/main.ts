@@ -19,7 +19,7 @@ import { ReadingClient } from "../../test/support/harness/reader.ts";
 import { runScenario, type ScenarioFigures } from "../../test/support/harness/scenarios/scenario.ts";
 import { Stage } from "../../test/support/harness/stage.ts";
 import { renderTimeline } from "../../test/support/harness/scenarios/timeline.ts";
-import { until } from "../../test/support/harness/until.ts";
+import { notYet, until } from "../../test/support/harness/until.ts";
 
 type OptionsOf<K extends DemoOptions["kind"]> = Extract<DemoOptions, { kind: K }>;
 
@@ -128,10 +128,10 @@ async function play(stage: Stage, script: string | null, json: boolean): Promise
   const { connectorPort, readOnlyPort, database } = cluster;
   const clients = new WritingClients({ connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS, database });
   await clients.start();
-  await until("the clients' first writes", { deadlineMs: FIRST_WRITES_MS, everyMs: POLL_EVERY_MS }, () =>
-    clients.ackCount >= FIRST_WRITES
-      ? { found: true }
-      : { missing: `${clients.ackCount} of ${FIRST_WRITES} are acknowledged` },
+  await until(
+    "the clients' first writes",
+    { deadlineMs: FIRST_WRITES_MS, everyMs: POLL_EVERY_MS },
+    () => clients.ackCount >= FIRST_WRITES || notYet(`${clients.ackCount} of ${FIRST_WRITES} are acknowledged`),
   );
   const reader = new ReadingClient({ readOnlyPort, holdTimeoutMs: HOLD_TIMEOUT_MS, database });
   reader.start();

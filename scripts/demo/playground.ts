@@ -102,10 +102,10 @@ export class Playground {
   async #untilNoticed(name: string): Promise<void> {
     await until(`the coordinator hears of ${name}`, { deadlineMs: NOTICED_MS, everyMs: POLL_EVERY_MS }, async () => {
       const status = await this.cluster.status().catch(() => null);
-      if (status === null) return { found: true };
+      if (status === null) return true;
       const datasource = status.datasources.find(({ member }) => member === name);
       const isNews = datasource?.state !== "online" || datasource.dataserver.state !== "online";
-      return isNews ? { found: true } : { missing: "it still shows the server ONLINE" };
+      return isNews;
     });
   }
 

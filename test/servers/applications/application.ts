@@ -3,7 +3,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
 export const WORKERS = 4;
 /** Between two orders of a worker. */
@@ -64,7 +64,7 @@ export class Program implements Application {
     await until(`orders of ${this.name}`, WAIT, () => {
       if (this.#exit !== null) throw new Error(this.#state());
       const working = [...this.#latestMs.values()].filter((ms) => ms > sinceMs);
-      return working.length === WORKERS ? { found: true } : { missing: this.#state() };
+      return working.length === WORKERS || notYet(this.#state());
     });
     const longestMs = this.#longestMs;
     this.#longestMs = 0;
@@ -75,9 +75,7 @@ export class Program implements Application {
     const { directory, stopSignal } = this.#options;
     if (stopSignal) this.#child.kill(stopSignal);
     else writeFileSync(join(directory, "stop"), "");
-    await until(`the end of ${this.name}`, WAIT, () =>
-      this.#exit === null ? { missing: this.#state() } : { found: true },
-    );
+    await until(`the end of ${this.name}`, WAIT, () => this.#exit !== null || notYet(this.#state()));
     if (this.#exit !== 0) throw new Error(this.#state());
   }
 

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { OwnedChild } from "../../support/harness/child.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { ROOT } from "../../support/runner/suites.ts";
 import { Program, type ProgramOptions, THINK_MS, WAIT, WORKERS } from "./application.ts";
 
@@ -74,9 +74,7 @@ export async function pgbouncer(site: Site): Promise<Program> {
     cwd: directory,
     logFile: join(directory, "pgbouncer.log"),
   });
-  await until("pgbouncer listens", WAIT, () =>
-    child.logTail().includes("process up") ? { found: true } : { missing: child.logTail() },
-  );
+  await until("pgbouncer listens", WAIT, () => child.logTail().includes("process up") || notYet(child.logTail()));
   return node({ ...site, port }, "pg", "pgbouncer");
 }
 

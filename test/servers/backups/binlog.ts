@@ -15,7 +15,7 @@ import type { Database } from "../../support/harness/database.ts";
 import { AGENT, optionFileOf } from "../../support/harness/mariadb.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { anotherMember, emptyDirectory } from "../../support/harness/pristine.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
 import { restoreByThePage, typeAsOperator } from "./page.ts";
 import { type Plot, type Story, tellStory, untilSo } from "./story.ts";
@@ -78,7 +78,7 @@ export async function untilArchived({ engine }: Database, backupDirectory: strin
   );
   return until("the archive", { deadlineMs: STEP_MS, everyMs: 500 }, async () => {
     const plan = await archive.plan({ gtids: gtids ?? "", systemId });
-    return (plan.completeToWallMs ?? 0) >= nowMs ? { found: plan } : { missing: JSON.stringify(plan) };
+    return (plan.completeToWallMs ?? 0) >= nowMs ? plan : notYet(JSON.stringify(plan));
   });
 }
 

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { NotInstalled } from "../../support/harness/binaries.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { GOOD } from "../../unit/agent/certificates.ts";
 import { Stanza } from "./stanza.ts";
 
@@ -47,7 +47,7 @@ async function startS3(): Promise<string[]> {
   });
   await until("the S3 server", { deadlineMs: 120_000, everyMs: 200 }, () => {
     const said = readFileSync(logFile, "utf8");
-    return /Start Seaweed S3 API Server .* https port/.test(said) ? { found: true } : { missing: said.slice(-1_000) };
+    return /Start Seaweed S3 API Server .* https port/.test(said) || notYet(said.slice(-1_000));
   });
   // A bucket is a directory of the filer.
   expect((await fetch(`http://127.0.0.1:${filer}/buckets/backups/`, { method: "POST" })).ok).toBe(true);

@@ -18,7 +18,7 @@ import { Stage } from "../../support/harness/stage.ts";
 import { until } from "../../support/harness/until.ts";
 
 /** Backups run at a low priority, beside other tests. */
-const LOOK = { deadlineMs: 180_000, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: 180_000, everyMs: 100 };
 
 export interface Plot {
   database: Database;
@@ -40,7 +40,7 @@ export interface Plot {
 }
 
 export function untilSo(what: string, isSo: () => Promise<boolean> | boolean): Promise<true> {
-  return until(what, LOOK, async () => ((await isSo()) ? { found: true } : { missing: "not yet" }));
+  return until(what, POLL_LIMITS, async () => await isSo());
 }
 
 export class Story {
@@ -61,7 +61,7 @@ export class Story {
   }
 
   async sql(text: string, port = this.cluster.connectorPort): Promise<Record<string, unknown>[]> {
-    return (await withClient(this.cluster.database, { port, ...LOOK }, (client) => client.query(text))).rows;
+    return (await withClient(this.cluster.database, { port, ...POLL_LIMITS }, (client) => client.query(text))).rows;
   }
 
   async write(): Promise<void> {

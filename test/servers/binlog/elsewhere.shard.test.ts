@@ -6,7 +6,7 @@
 import { describe, expect, test } from "vitest";
 import { comparePositions, hasReached, type Position } from "#shared/domain/position.ts";
 import { printedRemedy } from "../check-remedies/printed.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { statementsIn } from "./watched.ts";
 import { follow, KILL, OK, type Server, sharePair, STEP_MS, untilLevel, untilSeen } from "./pair.ts";
 
@@ -82,7 +82,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       for (const { sql } of [db1, db2]) {
         const [newest] = await sql(rotate, "SHOW MASTER STATUS");
         // A log that a replica is still reading is not purged yet.
-        await eventually("the domain is deleted", () =>
+        await until("the domain is deleted", () =>
           sql(purge.replace("NEWEST", String(newest?.["File"])), remove.replace("(N)", "(7)")).catch(() => null),
         );
       }

@@ -10,7 +10,7 @@ import { coversPosition } from "#shared/domain/position.ts";
 import { UNFOUNDED } from "../../../agent/engine/conditions.ts";
 import { type EngineOutcome, UNWATCHED } from "../../../agent/engine/engine.ts";
 import { giveKeyring, withKeyring } from "../../support/harness/keyring.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { follow, KILL, makePair, OK, open, type Pair, type Server, STEP_MS, untilLevel, untilSeen } from "./pair.ts";
 
 const SLOW_STOP = { fastMs: 120_000, killMs: 120_000, deadlineMs: 150_000 };
@@ -18,14 +18,10 @@ const FORK = { timeline: 1, lsn: "0/0" };
 
 /** What the agent of a diverged member reports, once it has found so many. */
 function untilErrant(server: Server, primary: Server, count: number): Promise<Errant> {
-  return eventually(
-    `${count} errant transactions`,
-    async () => {
-      const { health } = await server.engine.observe({ mayRestart: false, divergedFrom: primary.engine.endpoint });
-      return health.errant?.count === count ? health.errant : null;
-    },
-    STEP_MS,
-  );
+  return until(`${count} errant transactions`, { deadlineMs: STEP_MS }, async () => {
+    const { health } = await server.engine.observe({ mayRestart: false, divergedFrom: primary.engine.endpoint });
+    return health.errant?.count === count ? health.errant : null;
+  });
 }
 
 function recover(server: Server, primary: Server): Promise<EngineOutcome> {
@@ -101,7 +97,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       `CREATE EVENT app.changed ${every} ${run("changed")}`,
     );
     const orders = () => ({ ...UNFOUNDED, role: "primary" as const, isMaintenance: true });
-    await eventually("the events are recorded", async () => {
+    await until("the events are recorded", async () => {
       await db1.engine.observe({ mayRestart: false, orders });
       return (await valueOn(db1, "SELECT COUNT(*) FROM interrex.events").catch(String)) === "3";
     });
@@ -121,7 +117,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     expect(await db1.engine.fence(KILL)).toEqual(OK);
     expect(await db2.engine.promote(3, STEP_MS)).toEqual(OK);
 
-    await eventually("an event runs", async () => (await valueOn(db2, "SELECT COUNT(*) FROM app.runs")) !== "0");
+    await until("an event runs", async () => (await valueOn(db2, "SELECT COUNT(*) FROM app.runs")) !== "0");
     const states = await db2.sql("SELECT status AS status FROM information_schema.events ORDER BY event_name");
     expect(states.map(({ status }) => status)).toEqual([
       expect.stringContaining("SIDE_DISABLED"),
@@ -172,7 +168,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     const stopped = await untilSeen(db2, "its end is known", ({ isWhole }) => isWhole);
     expect(stopped).toMatchObject({ position, shutdownLsn: expect.any(String) as string });
     expect(await db1.engine.promote(4, STEP_MS)).toEqual(OK);
-    await eventually("its scheduler runs", async () => (await valueOn(db1, "SELECT @@event_scheduler")) === "ON");
+    await until("its scheduler runs", async () => (await valueOn(db1, "SELECT @@event_scheduler")) === "ON");
     const states = "SELECT GROUP_CONCAT(status ORDER BY event_name) FROM information_schema.events";
     expect(await valueOn(db1, states)).toBe("DISABLED,ENABLED,ENABLED");
     await rejoin(db2, db1);
@@ -186,7 +182,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       await db2.sql("FLUSH BINARY LOGS");
       const newest = await valueOn(db2, "SHOW MASTER STATUS");
       // The server keeps a file until its checkpoint is written.
-      await eventually("it is purged", async () => {
+      await until("it is purged", async () => {
         return (await db2.sql(`PURGE BINARY LOGS TO '${newest}'`, "SHOW BINARY LOGS")).length === 1;
       });
     }

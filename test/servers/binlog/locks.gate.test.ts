@@ -3,7 +3,7 @@ import { createConnection } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { AGENT } from "../../support/harness/mariadb.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { makePair, OK, open, type Pair, type Server, STEP_MS } from "./pair.ts";
 
 const PROBE_EVERY_MS = 200;
@@ -41,7 +41,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
   function untilShown(server: Server, condition: string): Promise<boolean> {
     const sql = `SELECT id FROM information_schema.processlist WHERE id <> CONNECTION_ID() AND ${condition}`;
-    return eventually(condition, async () => (await server.sql(sql)).length > 0);
+    return until(condition, async () => (await server.sql(sql)).length > 0);
   }
 
   test.each([
@@ -66,7 +66,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     await backup.query("FLUSH TABLES WITH READ LOCK");
     await db1.sql(insert());
     expect(await db2.engine.freeze(STEP_MS)).toEqual(OK);
-    await eventually("the lock as the reason", async () =>
+    await until("the lock as the reason", async () =>
       (await db2.engine.observe()).health.troubles.some(
         ({ code, names }) => code === "not-streaming" && names?.[0] === "lock",
       ),

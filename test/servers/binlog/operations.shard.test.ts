@@ -14,7 +14,7 @@ import { processSeen, signal } from "../../../agent/os/processes.ts";
 import { optionFileOf, REPLICATOR } from "../../support/harness/mariadb.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { follow, KILL, OK, type Server, sharePair, STEP_MS, STOP, untilLevel, untilSeen } from "./pair.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 
 const SHORT_MS = 5_000;
 const HOLDS = 3;
@@ -53,10 +53,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     await write();
     await untilLevel(db2, db1);
     // Its position says what it has received.
-    await eventually(
-      "it is applied",
-      async () => (await db2.sql(`SELECT 1 FROM app.kept WHERE id = ${lastId}`))[0] ?? null,
-    );
+    await until("it is applied", async () => (await db2.sql(`SELECT 1 FROM app.kept WHERE id = ${lastId}`))[0] ?? null);
     expect(await db2.sql("SELECT * FROM app.kept")).toEqual(await db1.sql("SELECT * FROM app.kept"));
   }
 
@@ -204,7 +201,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       await write();
       await db1.engine.observe();
       expect(await db1.engine.fence(KILL)).toEqual(OK);
-      const tail = await eventually("its log is read", async () => (await db1.engine.observe()).tail);
+      const tail = await until("its log is read", async () => (await db1.engine.observe()).tail);
       const fetch = (range: TailRange) => db1.engine.readTail(range);
       expect(await db2.engine.takeTail(tail, fetch, STEP_MS)).toMatchObject(OK);
       expect(await db2.engine.promote(3, STEP_MS)).toEqual(OK);
@@ -235,7 +232,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       const starting = engine.start(SHORT_MS);
       const ended = new AbortController();
       void starting.then(() => ended.abort());
-      const pid = await eventually("its process", () => processSeen(member.dataDirectory));
+      const pid = await until("its process", () => processSeen(member.dataDirectory));
       const reported: (number | undefined)[] = [];
       // A disk that pauses after each read or write, for longer than the start may take in all.
       for (let held = 0; held < HOLDS; held += 1) {
@@ -251,7 +248,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
       expect(await engine.fence(KILL)).toEqual(OK);
       const hanging = engine.start(SHORT_MS);
-      const stopped = await eventually("its process", () => processSeen(member.dataDirectory));
+      const stopped = await until("its process", () => processSeen(member.dataDirectory));
       signal(stopped, "SIGSTOP");
       expect(await hanging).toMatchObject({ ok: false, code: "not-ready" });
       signal(stopped, "SIGCONT");

@@ -19,7 +19,7 @@ import {
   type RealMember,
   removeDirectory,
 } from "../../support/harness/postgres.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { binlogEngine } from "../../../agent/engine/binlog/driver.ts";
 
 export const STEP_MS = 60_000;
@@ -127,7 +127,7 @@ export function untilSeen(
   what: string,
   isSo: (seen: Observation) => boolean,
 ): Promise<Observation> {
-  return eventually(what, async () => {
+  return until(what, async () => {
     const seen = await engine.observe();
     return isSo(seen) ? seen : null;
   });

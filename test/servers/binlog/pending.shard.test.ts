@@ -9,9 +9,9 @@ import { engineOptionsOf, MARIADB, optionFileOf } from "../../support/harness/ma
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
-import { KILL, LOOK, STEP_MS } from "./watched.ts";
+import { KILL, POLL_LIMITS, STEP_MS } from "./watched.ts";
 
 describe.each([
   { database: MARIADB, engineOf: mariadbEngine },
@@ -34,9 +34,7 @@ describe.each([
     engine = newEngine();
     const outcome = await engine.start(STEP_MS);
     if (!outcome.ok) throw new Error(outcome.detail);
-    await until("its answer", LOOK, async () =>
-      (await engine.observe()).report.state === "running" ? { found: true } : { missing: "none" },
-    );
+    await until("its answer", POLL_LIMITS, async () => (await engine.observe()).report.state === "running");
   });
 
   afterAll(async () => {
@@ -48,11 +46,11 @@ describe.each([
   const included = () => join(dirname(member.dataDirectory), "conf.d");
 
   function untilPending(...names: string[]): Promise<unknown> {
-    return until(`pending: ${names.join()}`, LOOK, async () => {
+    return until(`pending: ${names.join()}`, POLL_LIMITS, async () => {
       const { report, health } = await engine.observe();
       const found = health.troubles.find(({ code }) => code === "restart-pending")?.names ?? [];
       const isSo = report.state === "running" && found.join() === names.join();
-      return isSo ? { found } : { missing: JSON.stringify(health.troubles) };
+      return isSo ? found : notYet(JSON.stringify(health.troubles));
     });
   }
 

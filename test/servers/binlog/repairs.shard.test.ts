@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import type { Errant } from "#shared/domain/errant.ts";
 import { UNWATCHED } from "../../../agent/engine/engine.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { follow, KILL, OK, type Server, sharePair, STEP_MS, untilLevel } from "./pair.ts";
 
 const FORK = { timeline: 1, lsn: "0/0" };
@@ -17,7 +17,7 @@ async function delayOn(server: Server): Promise<number> {
 async function untilErrant({ engine }: Server, primary: Server): Promise<Errant> {
   await engine.observe({ mayRestart: false });
   const rights = { mayRestart: false, divergedFrom: primary.engine.endpoint };
-  return eventually("errant transactions", async () => (await engine.observe(rights)).health.errant ?? null);
+  return until("errant transactions", async () => (await engine.observe(rights)).health.errant ?? null);
 }
 
 describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
@@ -93,7 +93,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   // Spec: RECOVER-1
   test("a restart does not hide that change behind the primary's later transactions", async () => {
     await db1.sql("INSERT INTO app.kept VALUES (3)", "INSERT INTO app.kept VALUES (4)");
-    await eventually("it has received them", async () => {
+    await until("it has received them", async () => {
       const [status = {}] = await db2.sql("SHOW REPLICA STATUS");
       const [log = {}] = await db1.sql(kind === "mysql" ? "SHOW BINARY LOG STATUS" : "SHOW MASTER STATUS");
       return String(status["Read_Master_Log_Pos"] ?? status["Read_Source_Log_Pos"]) === String(log["Position"]);

@@ -8,12 +8,12 @@ import { CLIENT } from "../../support/harness/mariadb.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import type { ServerSoftware } from "../../support/harness/server.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
 
 export const STEP_MS = 60_000;
 export const KILL = { fastMs: 0, killMs: 0, deadlineMs: STEP_MS };
-export const LOOK = { deadlineMs: STEP_MS, everyMs: 50 };
+export const POLL_LIMITS = { deadlineMs: STEP_MS, everyMs: 50 };
 const PROBE_EVERY_MS = 200;
 
 export class WatchedServer {
@@ -53,10 +53,10 @@ export class WatchedServer {
 
   /** Waits until the agent reports these troubles and no others. */
   untilTroubles(...codes: string[]): Promise<ProblemReport[]> {
-    return until(`${codes.join(", ") || "no trouble"} on ${this.member.name}`, LOOK, () =>
+    return until(`${codes.join(", ") || "no trouble"} on ${this.member.name}`, POLL_LIMITS, () =>
       this.#health && this.codes.toSorted().join() === codes.toSorted().join()
-        ? { found: this.#health.troubles.filter(({ code }) => codes.includes(code)) }
-        : { missing: JSON.stringify(this.#health) },
+        ? this.#health.troubles.filter(({ code }) => codes.includes(code))
+        : notYet(JSON.stringify(this.#health)),
     );
   }
 
@@ -64,11 +64,11 @@ export class WatchedServer {
   async untilRepaired(codes: string[], change: () => Promise<unknown>): Promise<string> {
     const before = this.#health?.repairs?.at(-1)?.seq ?? 0;
     await change();
-    return until(`the repair of ${codes.join(", ")}`, LOOK, () => {
+    return until(`the repair of ${codes.join(", ")}`, POLL_LIMITS, () => {
       const repairs = (this.#health?.repairs ?? []).filter(({ seq, code }) => seq > before && codes.includes(code));
       return codes.every((code) => repairs.some((repair) => repair.code === code))
-        ? { found: repairs.map(({ detail }) => detail).join("; ") }
-        : { missing: JSON.stringify(this.#health) };
+        ? repairs.map(({ detail }) => detail).join("; ")
+        : notYet(JSON.stringify(this.#health));
     });
   }
 

@@ -24,13 +24,13 @@ import {
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { demoAccount, demoDirectory, removeDirectory, type RealMember } from "../../support/harness/postgres.ts";
 import type { ServerSoftware } from "../../support/harness/server.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { printedRemedy } from "./printed.ts";
 import { type, type Phrase } from "./typist.ts";
 import { mariadbEngine } from "../../../agent/engine/mariadb/engine.ts";
 import type { EngineCheck } from "../../../agent/engine/requirements.ts";
 
-const LOOK = { deadlineMs: 60_000, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 100 };
 
 let directory: string;
 let member: RealMember;
@@ -73,11 +73,11 @@ async function restart(): Promise<void> {
 /** The server keeps a file until it has written a checkpoint to the next. */
 async function purge(): Promise<void> {
   await sql("FLUSH BINARY LOGS");
-  await until("one binary log", LOOK, async () => {
+  await until("one binary log", POLL_LIMITS, async () => {
     const files = readdirSync(member.dataDirectory).filter((name) => /^binlog\.\d+$/.test(name));
-    if (files.length === 1) return { found: true };
+    if (files.length === 1) return true;
     await sql(`PURGE BINARY LOGS TO '${files.toSorted().at(-1)}'`);
-    return { missing: files.join() };
+    return notYet(files.join());
   });
 }
 
@@ -139,11 +139,11 @@ test.each(CASES)("%s", async (name, provoke) => {
 
 test("a server that does not log all, as `ls` prints it and the check of a host without data", async () => {
   const untilSeen = (isLogging: boolean) =>
-    until("the agent's report", LOOK, async () => {
+    until("the agent's report", POLL_LIMITS, async () => {
       const seen = await engine.observe();
       const codes = seen.health.troubles.map(({ code }) => code);
       const isSo = seen.report.state === "running" && codes.includes("log-incomplete") !== isLogging;
-      return isSo ? { found: seen } : { missing: JSON.stringify(seen) };
+      return isSo ? seen : notYet(JSON.stringify(seen));
     });
   const logNothing = () => remove(/^log[-_](?:bin|slave[-_]updates) = .*$/gm);
   logNothing();
@@ -163,10 +163,10 @@ test("a server that does not log all, as `ls` prints it and the check of a host 
 
 test("a primary that refuses writes although read_only is off, as `ls` prints it", async () => {
   const untilTrouble = (code: string, isWanted: boolean) =>
-    until(code, LOOK, async () => {
+    until(code, POLL_LIMITS, async () => {
       const seen = await engine.observe();
       const isSo = seen.report.state === "running" && seen.health.troubles.some((each) => each.code === code);
-      return isSo === isWanted && seen.report.state === "running" ? { found: seen } : { missing: JSON.stringify(seen) };
+      return isSo === isWanted && seen.report.state === "running" ? seen : notYet(JSON.stringify(seen));
     });
   await sql("SET GLOBAL read_only = OFF, GLOBAL tx_read_only = ON");
   await expect(sql("CREATE DATABASE refused")).rejects.toThrow("READ ONLY");
@@ -205,10 +205,10 @@ test("the limits, with one restart for all", async () => {
   await restart();
   await sql("SET GLOBAL sql_select_limit = 0, GLOBAL tx_read_only = ON");
   const untilLines = (...names: string[]) =>
-    until("the lines of the check", LOOK, async () => {
+    until("the lines of the check", POLL_LIMITS, async () => {
       const lines = await check();
       const found = lines.map(({ name }) => name).toSorted();
-      return found.join() === names.toSorted().join() ? { found: lines } : { missing: found.join() };
+      return found.join() === names.toSorted().join() ? lines : notYet(found.join());
     });
   const lines = await untilLines(...Object.keys(broken), "sql_select_limit", "tx_read_only");
   for (const { remedy = "" } of lines) await type(remedy, [[/restart it/, () => {}], ...PHRASES]);

@@ -10,7 +10,7 @@ import { dirname, join, resolve } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import type { Observation } from "../../../agent/engine/engine.ts";
 import type { PostgresOptions } from "../../../agent/engine/postgres/options.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { AUTHORITY, EXPIRED, GOOD, STRANGER } from "../../unit/agent/certificates.ts";
 import { giveCertificate, postmasterOf, reload, setLogins } from "../postgres/members.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "../postgres/replicated.ts";
@@ -21,7 +21,7 @@ import { type, type Phrase } from "./typist.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
 import type { EngineCheck } from "../../../agent/engine/requirements.ts";
 
-const LOOK = { deadlineMs: 2 * STEP_MS, everyMs: 200 };
+const POLL_LIMITS = { deadlineMs: 2 * STEP_MS, everyMs: 200 };
 const LOCAL = "local all all trust";
 /** How the test itself gets in. */
 const BACKDOOR = "host all postgres 127.0.0.1/32 trust";
@@ -148,11 +148,11 @@ function untilLine(
   name: string,
   isSo: (line: EngineCheck | undefined, all: EngineCheck[]) => boolean,
 ): Promise<EngineCheck[]> {
-  return until(`the line "${name}" of ${node.member.name}`, LOOK, async () => {
+  return until(`the line "${name}" of ${node.member.name}`, POLL_LIMITS, async () => {
     const all = await check(node);
     const line = all.find((each) => each.name === name);
     const unwell = all.filter((each) => each.level !== "ok" || each === line);
-    return isSo(line, all) ? { found: all } : { missing: JSON.stringify(unwell) };
+    return isSo(line, all) ? all : notYet(JSON.stringify(unwell));
   });
 }
 
@@ -406,11 +406,11 @@ async function remedyOfTrouble(node: Node, code: string): Promise<string> {
 }
 
 function untilTrouble({ engine }: Node, code: string, isWanted: boolean): Promise<Observation> {
-  return until(`${isWanted ? "" : "the end of "}${code}`, LOOK, async () => {
+  return until(`${isWanted ? "" : "the end of "}${code}`, POLL_LIMITS, async () => {
     const seen = await engine.observe();
     const isSo =
       seen.report.state === "running" && seen.health.troubles.some((each) => each.code === code) === isWanted;
-    return isSo ? { found: seen } : { missing: JSON.stringify([seen.report, seen.health.troubles]) };
+    return isSo ? seen : notYet(JSON.stringify([seen.report, seen.health.troubles]));
   });
 }
 
@@ -477,7 +477,7 @@ test.runIf(server.major >= 17)("a replica that is to copy slots needs wal_level 
     change({ memberSlots });
     await configure(db2, ["primary_slot_name = ''"]);
     await expectRemedyToWork(db2, "primary_slot_name for copying slots");
-    await stage.eventually("the stream by the slot", async () => {
+    await until("the stream by the slot", async () => {
       const used = await stage.sql(db1, "SELECT FROM pg_replication_slots WHERE slot_name = 'interrex_db2' AND active");
       return used.length === 1;
     });
@@ -496,7 +496,7 @@ test.runIf(server.major >= 17)("a failover slot is well only when the replica ha
   expect(remedy).toContain((await remedyOf(db2, "dbname for copying slots")).replace("in psql: ", ""));
   await configure(db2, ["sync_replication_slots = off"]);
   await type(remedy, phrasesOn(db1));
-  await until("the copy", LOOK, async () => {
+  await until("the copy", POLL_LIMITS, async () => {
     // The copy needs a consumer that continues.
     psql(db1, "INSERT INTO kept VALUES (1); SELECT pg_log_standby_snapshot();");
     psql(
@@ -504,7 +504,7 @@ test.runIf(server.major >= 17)("a failover slot is well only when the replica ha
       "SELECT FROM pg_logical_slot_get_binary_changes('cdc', NULL, NULL, 'proto_version', '1', 'publication_names', 'changes');",
     );
     const line = (await check(db1)).find((each) => each.name === name);
-    return line?.level === "ok" ? { found: true } : { missing: JSON.stringify(line) };
+    return line?.level === "ok" || notYet(JSON.stringify(line));
   });
   const copies = await stage.sql(db2, "SELECT slot_name FROM pg_replication_slots WHERE synced AND NOT temporary");
   expect(copies).toEqual([{ slot_name: "cdc" }]);

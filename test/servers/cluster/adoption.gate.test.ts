@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { afterAll, expect } from "vitest";
 import { type RealCluster, FIRST_PRIMARY } from "../../support/harness/cluster.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { KeptSession, startServing } from "../../support/servers/serving-cluster.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
@@ -33,10 +33,10 @@ afterAll(async () => {
 test("the session continues through the bootstrap: the same backend, no failed write, no promotion", async () => {
   const { epoch, primary } = await cluster.untilOnline();
   const writes = session.writes;
-  await until("writes after the bootstrap", { deadlineMs: 30_000, everyMs: 10 }, () =>
-    session.writes > writes + 20 || session.failure !== null
-      ? { found: true }
-      : { missing: `${session.writes - writes} of 20` },
+  await until(
+    "writes after the bootstrap",
+    { deadlineMs: 30_000, everyMs: 10 },
+    () => session.writes > writes + 20 || session.failure !== null || notYet(`${session.writes - writes} of 20`),
   );
 
   expect({ epoch, primary }).toEqual({ epoch: 1, primary: FIRST_PRIMARY });
@@ -57,9 +57,7 @@ test("when it is killed, a replica takes over what it had", async () => {
   expect(["db2", "db3"]).toContain(primary);
   expect(epoch).toBe(2);
 
-  await until("the end of the kept session", { deadlineMs: 30_000, everyMs: 10 }, () =>
-    session.failure === null ? { missing: "it continues" } : { found: true },
-  );
+  await until("the end of the kept session", { deadlineMs: 30_000, everyMs: 10 }, () => session.failure !== null);
   const rows = await withSession({ port: cluster.connectorPort, deadlineMs: ANSWER_MS }, async (client) => {
     await client.query("insert into kept(n) values (-1)");
     return (await client.query<{ n: string }>("select n from kept")).rows;

@@ -12,7 +12,7 @@ import { WritingClients } from "../../support/harness/clients.ts";
 import { DATASERVICE, HOLD_TIMEOUT_MS, SHORTER_TIMING } from "../../support/harness/cluster.ts";
 import { Probe } from "../../support/harness/probe.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 const AWAY_MS = 3 * SHORTER_TIMING.ttlMs;
@@ -64,8 +64,10 @@ test("when a replica's host dies meanwhile, the primary's log says whose promise
   writeFileSync(file, `${settings}\nno_such_setting = on\n`);
   await cluster.coordinator.kill();
   await cluster.host(dead).crash();
-  await until("the primary's server is closed", { deadlineMs: DEADLINE_MS, everyMs: 50 }, () =>
-    linesOf("released").length > 0 ? { found: true } : { missing: linesOf("promise-missing").join("\n") },
+  await until(
+    "the primary's server is closed",
+    { deadlineMs: DEADLINE_MS, everyMs: 50 },
+    () => linesOf("released").length > 0 || notYet(linesOf("promise-missing").join("\n")),
   );
   const [told = "{}"] = linesOf("promise-missing");
   expect(JSON.parse(told)).toMatchObject({ of: [dead], msg: expect.stringContaining(`${dead} has not promised`) });
@@ -76,7 +78,7 @@ test("when a replica's host dies meanwhile, the primary's log says whose promise
   await until("`ls` names the promise", { deadlineMs: DEADLINE_MS, everyMs: 50 }, async () => {
     const { stdout, stderr } = await cluster.rex(["ls"]);
     const screen = (stdout + stderr).replaceAll(/\s+/g, " ");
-    return screen.includes(`no promise of ${dead}. Start the agents`) ? { found: true } : { missing: screen };
+    return screen.includes(`no promise of ${dead}. Start the agents`) || notYet(screen);
   });
   writeFileSync(file, settings);
   const after = await cluster.untilPrimary({ afterEpoch: epoch });
@@ -107,9 +109,11 @@ class Line {
   }
 
   /** Settles when an answer has come through it. */
-  answered(): Promise<void> {
-    return until("the agent speaks to the coordinator through the line", { deadlineMs: DEADLINE_MS, everyMs: 50 }, () =>
-      this.#hasAnswered ? { found: undefined } : { missing: "no answer has come through it" },
+  async answered(): Promise<void> {
+    await until(
+      "the agent speaks to the coordinator through the line",
+      { deadlineMs: DEADLINE_MS, everyMs: 50 },
+      () => this.#hasAnswered,
     );
   }
 
@@ -148,9 +152,7 @@ test("a primary that alone cannot reach the coordinator speaks to it through its
     const began = now();
     line.cut();
     // It is heard all the same, and its lease is extended: for longer than any promise asked for before the first tunnel.
-    await until("time passes", { deadlineMs: DEADLINE_MS, everyMs: 100 }, () =>
-      now().atMs - began.atMs > AWAY_MS ? { found: true } : { missing: "not yet" },
-    );
+    await until("time passes", { deadlineMs: DEADLINE_MS, everyMs: 100 }, () => now().atMs - began.atMs > AWAY_MS);
     const status = await cluster.status();
     expect(status.datasources.find(({ member }) => member === primary)).toMatchObject({
       state: "online",

@@ -8,7 +8,7 @@ import { POSTGRES } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { ask, crashWithOwnCommit, insertHanging } from "../../support/servers/own-commit.ts";
 
 const SOON = { deadlineMs: 120_000, everyMs: 100 };
@@ -41,7 +41,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
       const { problems = [] } = await cluster.status();
       const diverged = problems.filter(({ facts }) => facts?.["hasDiverged"] === true);
       const isStuck = diverged.length === 2 && problems.some(({ code }) => code === "commits-wait");
-      return isStuck ? { found: true } : { missing: JSON.stringify(problems) };
+      return isStuck || notYet(JSON.stringify(problems));
     });
 
     expect(await cluster.rex(["set", "auto_rebuild", "true"])).toMatchObject({ status: 0 });
@@ -95,9 +95,7 @@ test(
     expect((paths as string[]).filter((path) => !existsSync(path))).toEqual([]);
 
     expect(await cluster.rex(["coordinator", "restore", backup, "--force", "--yes"])).toMatchObject({ status: 0 });
-    await until("the loss, at the restored coordinator", SOON, async () =>
-      (await saved()) ? { found: true } : { missing: "it" },
-    );
+    await until("the loss, at the restored coordinator", SOON, async () => Boolean(await saved()));
     expect(await saved()).toEqual(paths);
     expect(await cluster.rex(["datasource", "db1", "acknowledge"])).toMatchObject({ status: 0 });
     expect(await saved()).toBeUndefined();

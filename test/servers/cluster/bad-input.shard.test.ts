@@ -12,7 +12,7 @@ import { fixedPorts } from "../../support/harness/ports.ts";
 import { createCluster, demoAccount } from "../../support/harness/postgres.ts";
 import { REX, runRex, runToEnd, type Ended } from "../../support/harness/rex.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 const REFUSAL_MS = 30_000;
@@ -70,8 +70,8 @@ async function refusalTo(host: RealHost): Promise<{ code: string; detail: string
     return await until("a refusal", { deadlineMs: REFUSAL_MS, everyMs: POLL_EVERY_MS }, () => {
       const refusal = entriesOf(log).find(({ msg }) => msg === "coordinator refuses");
       return refusal
-        ? { found: { code: String(refusal["code"]), detail: String(refusal["detail"]) } }
-        : { missing: readFileSync(log, "utf8") };
+        ? { code: String(refusal["code"]), detail: String(refusal["detail"]) }
+        : notYet(readFileSync(log, "utf8"));
     });
   } finally {
     await host.endAgent();
@@ -224,7 +224,7 @@ test("members of several systems are never bootstrapped", async () => {
     return until("the obstacle is told", { deadlineMs: REFUSAL_MS, everyMs: POLL_EVERY_MS }, async () => {
       const { events } = await client.events("beta", 0);
       const found = events.find(({ kind }) => kind === "founding-blocked");
-      return found ? { found } : { missing: JSON.stringify(events) };
+      return found ? found : notYet(JSON.stringify(events));
     });
   });
   expect(event.data).toMatchObject({ why: "several-systems", members: ["m1", "m2"] });
@@ -266,7 +266,7 @@ test("a data directory that another agent looks after is refused", async () => {
         { deadlineMs: REFUSAL_MS, everyMs: POLL_EVERY_MS },
         async () => {
           const why = await host.agentFailure();
-          return why === null ? { missing: "it looks after the same server" } : { found: why };
+          return why === null ? notYet("it looks after the same server") : why;
         },
       );
       expect(failure).toContain("exit status 1");

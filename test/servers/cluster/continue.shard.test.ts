@@ -11,7 +11,7 @@ import { MYSQL } from "../../support/harness/mysql.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { until } from "../../support/harness/until.ts";
 
-const LOOK = { deadlineMs: 120_000, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 100 };
 
 test.for([POSTGRES, MARIADB, MYSQL])(
   "a stopped primary of $title writes again, and the coordinator takes it up",
@@ -34,8 +34,8 @@ test.for([POSTGRES, MARIADB, MYSQL])(
     await clients.start();
     const untilWritten = (afterMs = 0) => {
       const sinceMs = performance.now() + afterMs;
-      return until("a write is acknowledged", LOOK, () =>
-        clients.kept.acks.some(({ sentAtMs }) => sentAtMs > sinceMs) ? { found: true } : { missing: "none yet" },
+      return until("a write is acknowledged", POLL_LIMITS, () =>
+        clients.kept.acks.some(({ sentAtMs }) => sentAtMs > sinceMs),
       );
     };
     const order = (at: string, ...words: string[]) =>
@@ -45,9 +45,9 @@ test.for([POSTGRES, MARIADB, MYSQL])(
 
     await cluster.host(gone).crash();
     await cluster.coordinator.kill();
-    const log = await until("the primary's server is read-only", LOOK, () => {
+    const log = await until("the primary's server is read-only", POLL_LIMITS, () => {
       const text = readFileSync(join(host.plan.directory, "agent.log"), "utf8");
-      return /"released".*"task":"start".*"task":"sync"/s.test(text) ? { found: text } : { missing: "not yet" };
+      return /"released".*"task":"start".*"task":"sync"/s.test(text) ? text : null;
     });
     expect(log).toMatch(new RegExp(`${gone}\\b.* not promised.*rex agent continue`));
     expect((await cluster.rex(["ls"])).stderr).toContain("rex agent continue");
@@ -65,9 +65,7 @@ test.for([POSTGRES, MARIADB, MYSQL])(
     await untilWritten(15_000);
     await cluster.coordinator.start();
     await cluster.host(gone).start();
-    await until("the coordinator knows the epoch", LOOK, async () =>
-      (await cluster.status()).epoch > epoch ? { found: true } : { missing: "not yet" },
-    );
+    await until("the coordinator knows the epoch", POLL_LIMITS, async () => (await cluster.status()).epoch > epoch);
     expect(await cluster.untilOnline()).toMatchObject({ primary, epoch: epoch + 1 });
     await cluster.untilSettled();
     expect(clients.kept.errors).toHaveLength(errors);

@@ -4,10 +4,10 @@ import { expect, onTestFinished } from "vitest";
 import { WritingClients } from "../../support/harness/clients.ts";
 import { DATASERVICE, HOLD_TIMEOUT_MS } from "../../support/harness/cluster.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
-const LOOK = { deadlineMs: 90_000, everyMs: 200 };
+const POLL_LIMITS = { deadlineMs: 90_000, everyMs: 200 };
 const TABLE = `inet test_cut_${process.pid}`;
 
 const nft = (input: string) => spawnSync("nft", ["-f", "-"], { input, encoding: "utf8" });
@@ -18,21 +18,21 @@ test("its neighbour takes over, and no acknowledged write is lost", { skip: !has
   await cluster.untilOnline();
   for (const line of ["site set east db1 db2", "site set west db3", "set sync_site remote"])
     expect(await cluster.rex(line.split(" "))).toMatchObject({ status: 0 });
-  await until("a remote sync set", LOOK, async () => {
+  await until("a remote sync set", POLL_LIMITS, async () => {
     const { durability } = await cluster.status();
-    return durability.settled && durability.members.join() === "db3" ? { found: true } : { missing: "another" };
+    return durability.settled && durability.members.join() === "db3";
   });
   const { connectorPort } = cluster;
   const clients = new WritingClients({ connectorPort, everyMs: 200, holdTimeoutMs: HOLD_TIMEOUT_MS });
   onTestFinished(() => clients.abandon());
   await clients.start();
   const moreWrites = (goal = clients.ackCount + 10) =>
-    until("writes", LOOK, () => (clients.ackCount >= goal ? { found: true } : { missing: `${clients.ackCount}` }));
+    until("writes", POLL_LIMITS, () => clients.ackCount >= goal || notYet(`${clients.ackCount}`));
   await moreWrites();
 
   // All hosts have one address. So db3's connections to db1 are dropped by their ports, and new ones of everybody.
   const port = cluster.servers[0]?.port ?? 0;
-  const { rows } = await withSession({ port, ...LOOK }, (client) =>
+  const { rows } = await withSession({ port, ...POLL_LIMITS }, (client) =>
     client.query<{ from: number }>(
       `SELECT client_port AS "from" FROM pg_stat_activity WHERE application_name LIKE '%db3%' AND client_port > 0`,
     ),

@@ -9,12 +9,12 @@ import { CLIENT, MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { type Login, withSession } from "../../support/harness/session.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { slowTransaction } from "../mariadb/slow-transaction.ts";
 import { openClient } from "../../tools/settings-sweep/client.ts";
 
 const LONG = { timeout: 400_000 };
-const LOOK = { deadlineMs: 90_000, everyMs: 200 };
+const POLL_LIMITS = { deadlineMs: 90_000, everyMs: 200 };
 
 async function clusterOf(database: Database, count: number) {
   const stage = await Stage.open(() => {}, database);
@@ -31,10 +31,10 @@ async function clusterOf(database: Database, count: number) {
 }
 
 function untilProblem(cluster: RealCluster, member: string | null, text: RegExp) {
-  return until(`a problem like ${text}`, LOOK, async () => {
+  return until(`a problem like ${text}`, POLL_LIMITS, async () => {
     const { problems = [] } = await cluster.status();
     const found = problems.find((each) => (member === null || each.member === member) && text.test(each.detail));
-    return found ? { found } : { missing: JSON.stringify(problems) };
+    return found ? found : notYet(JSON.stringify(problems));
   });
 }
 
@@ -54,12 +54,12 @@ function servedBy(cluster: RealCluster, port: number, login: Login = {}): Promis
 }
 
 function untilReadersReach(cluster: RealCluster, expected: string, login?: Login): Promise<string> {
-  return until(`readers on ${expected}`, LOOK, async () => {
+  return until(`readers on ${expected}`, POLL_LIMITS, async () => {
     const reached = new Set<string>();
     for (let turn = 0; turn < 4 && reached.size < 3; turn += 1)
       reached.add(await servedBy(cluster, cluster.readOnlyPort, login));
     const members = [...reached].toSorted().join();
-    return members === expected ? { found: members } : { missing: members };
+    return members === expected ? members : notYet(members);
   });
 }
 
@@ -165,10 +165,10 @@ test("MariaDB: `ls` shows what the successor still applies", LONG, async () => {
   const { cluster, run } = await clusterOf(MARIADB, 2);
   // The statement sleeps on read-only servers, like a large change to a table without a key.
   await run("db1", ...slowTransaction(25_000));
-  await until("a replica at work", LOOK, async () => {
+  await until("a replica at work", POLL_LIMITS, async () => {
     const { datasources } = await cluster.status();
     const isBusy = datasources.some(({ member, latencyMs }) => member === "db2" && (latencyMs ?? 0) >= 2_000);
-    return isBusy ? { found: true } : { missing: JSON.stringify(datasources) };
+    return isBusy || notYet(JSON.stringify(datasources));
   });
   const { epoch } = await cluster.status();
   await cluster.host("db1").stopServer("immediate");

@@ -5,7 +5,7 @@
 import { afterEach, expect } from "vitest";
 import type { RealCluster } from "../../support/harness/cluster.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { Writers } from "../../support/servers/writers.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
@@ -66,7 +66,7 @@ test("what is acknowledged from then on outlives a killed primary, and back agai
   expect(durability).toEqual({ mode: "async", goal: "async", k: 0, members: [], settled: true });
   await until("servers that wait for nobody", { deadlineMs: 30_000, everyMs: 50 }, async () => {
     const names = await standbyNames(cluster);
-    return names.every((value) => value === "") ? { found: true } : { missing: names.join(" | ") };
+    return names.every((value) => value === "") || notYet(names.join(" | "));
   });
 
   // No commit waits any more: with both replicas dead the primary continues.

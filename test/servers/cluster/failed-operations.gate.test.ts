@@ -10,6 +10,7 @@ import { Stage } from "../../support/harness/stage.ts";
 import { until } from "../../support/harness/until.ts";
 
 const STEP_MS = 60_000;
+const STEP = { deadlineMs: STEP_MS, everyMs: 20 };
 /** Holds the state that the tests examine: the lease still runs while a reply is held up, and while a host boots. */
 const SETTINGS = { ttlMs: 60_000, pollTimeoutMs: 15_000 };
 
@@ -30,12 +31,6 @@ afterAll(async () => {
 
 function sql(text: string) {
   return withClient(POSTGRES, { port: cluster.connectorPort, deadlineMs: STEP_MS }, (client) => client.query(text));
-}
-
-function eventually(what: string, isSo: () => boolean | Promise<boolean>): Promise<true> {
-  return until(what, { deadlineMs: STEP_MS, everyMs: 20 }, async () =>
-    (await isSo()) ? { found: true } : { missing: "not yet" },
-  );
 }
 
 async function eventsOf(wanted: string) {
@@ -80,11 +75,11 @@ test("a switch that loses its target while `shut` is on its way ends only when s
   const before = await starts();
   try {
     await cluster.host("db1").reachCoordinatorAt(link.url);
-    await eventually("the agent is heard through the link", async () => (await starts()) > before);
+    await until("the agent is heard through the link", STEP, async () => (await starts()) > before);
     const typed = cluster.rex(["switch", "to", "db2"]);
-    await eventually("the reply with `shut`", link.isHolding);
+    await until("the reply with `shut`", STEP, link.isHolding);
     await cluster.host("db2").kill();
-    await eventually("the loss of the target", async () => (await eventsOf("switch-rolled-back")).length > 0);
+    await until("the loss of the target", STEP, async () => (await eventsOf("switch-rolled-back")).length > 0);
     expect((await cluster.status()).operation).toMatchObject({ kind: "switch" });
     link.release();
     const { status, stdout } = await typed;
@@ -96,7 +91,7 @@ test("a switch that loses its target while `shut` is on its way ends only when s
     await cluster.host("db1").reachCoordinatorAt(cluster.coordinator.url);
     link.close();
   }
-  await eventually("the agent is heard again", async () => (await starts()) > before + 1);
+  await until("the agent is heard again", STEP, async () => (await starts()) > before + 1);
   await cluster.untilOnline();
 });
 
@@ -109,10 +104,10 @@ test("writers are not led to a primary's server that was started before its agen
   await host.crash();
   const before = await created();
   const early = roleOf();
-  await eventually("the first client", async () => (await created()) > before);
+  await until("the first client", STEP, async () => (await created()) > before);
   await host.launchServer();
   const late = roleOf();
-  await eventually("the second client", async () => (await created()) > before + 1);
+  await until("the second client", STEP, async () => (await created()) > before + 1);
   await host.startAgent();
   expect(await Promise.all([early, late])).toEqual([[{ standby: false }], [{ standby: false }]]);
   const { primary: next } = await cluster.untilPrimary({ afterEpoch: epoch });
@@ -128,7 +123,7 @@ test("a primary whose postmaster is stopped is a problem while old sessions writ
     const postmaster = livingPostmaster(host.plan.server?.member.dataDirectory ?? "");
     if (!postmaster) throw new Error(`${host.name} has no postmaster`);
     signal(postmaster.pid, "SIGSTOP");
-    await eventually("the problem", async () => {
+    await until("the problem", STEP, async () => {
       const { problems = [] } = await cluster.status();
       return problems.some(({ code, member }) => code === "not-accepting" && member === primary);
     });

@@ -11,7 +11,7 @@ import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster
 import { readClocks } from "../../../agent/os/clocks.ts";
 import type { RealCluster } from "../../support/harness/cluster.ts";
 import type { RealHost } from "../../support/harness/host.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 const LEASE_MS = DEFAULT_SETTINGS.ttlMs;
@@ -57,8 +57,10 @@ async function deathAfterLease(host: RealHost): Promise<number> {
   const { base, ttlMs } = keptLease(host);
   expect(host.servers.length).toBeGreaterThan(0);
   const deadlineMs = LEASE_MS * 2;
-  await until(`the end of ${host.name}'s server`, { deadlineMs, everyMs: POLL_EVERY_MS }, () =>
-    host.servers.length === 0 ? { found: true } : { missing: `${host.servers.length} processes are there` },
+  await until(
+    `the end of ${host.name}'s server`,
+    { deadlineMs, everyMs: POLL_EVERY_MS },
+    () => host.servers.length === 0 || notYet(`${host.servers.length} processes are there`),
   );
   return readClocks().monoMs - base.monoMs - ttlMs;
 }
@@ -90,12 +92,10 @@ test("an agent that finds its server open renews the lease without waiting for a
     await host.startAgent();
     const first = await until("the agent's start", { deadlineMs: ONLINE_MS, everyMs: 20 }, () => {
       const found = /agent started|no guardian/.exec(log().slice(before))?.[0];
-      return found ? { found } : { missing: "it has logged nothing of it" };
+      return found ? found : notYet("it has logged nothing of it");
     });
     expect(first).toBe("agent started");
-    await until("a new lease", { deadlineMs: LEASE_MS, everyMs: 20 }, () =>
-      keptLease(host).base.monoMs > endedMs ? { found: true } : { missing: "the old one is kept" },
-    );
+    await until("a new lease", { deadlineMs: LEASE_MS, everyMs: 20 }, () => keptLease(host).base.monoMs > endedMs);
   } finally {
     process.kill(guardianPid, "SIGCONT");
   }
@@ -119,9 +119,7 @@ test("an agent whose ports are taken keeps its server open all the same, and lis
   expect(await primary()).toEqual({ host, epoch });
   for (const server of taken) server.close();
   for (const port of [connector, peer]) {
-    await until(`port ${port}`, { deadlineMs: LEASE_MS, everyMs: 50 }, async () =>
-      (await isOpen(port ?? 0)) ? { found: true } : { missing: "nobody listens" },
-    );
+    await until(`port ${port}`, { deadlineMs: LEASE_MS, everyMs: 50 }, async () => await isOpen(port ?? 0));
   }
   await host.endAgent();
   writeFileSync(host.configPath, before);
@@ -152,9 +150,7 @@ test("a guardian that is killed is replaced at once, and the server continues", 
   const [postmaster, before] = [postmasterOf(host), host.guardianPid];
   host.killGuardian();
   const limits = { deadlineMs: LEASE_MS, everyMs: POLL_EVERY_MS, isExact: true };
-  await until("another guardian", limits, () =>
-    host.guardianPid !== null && host.guardianPid !== before ? { found: true } : { missing: "there is none" },
-  );
+  await until("another guardian", limits, () => host.guardianPid !== null && host.guardianPid !== before);
   await pause(LEASE_MS * 1.5);
   expect(postmasterOf(host)).toBe(postmaster);
   expect(await primary()).toEqual({ host, epoch });
@@ -186,7 +182,7 @@ test("an agent that hangs leaves a server that ends with the lease; awake again,
   const limits = { deadlineMs: ONLINE_MS, everyMs: 20 };
   await until("released", limits, () => {
     const { released } = JSON.parse(readFileSync(stateFile(host, "state.json"), "utf8")) as { released: number };
-    return released >= epoch ? { found: true } : { missing: `released is ${released}` };
+    return released >= epoch || notYet(`released is ${released}`);
   });
 });
 

@@ -14,7 +14,7 @@ import { POSTGRES, withClient } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { moveToDisk, run } from "../../support/servers/disks.ts";
 
 const STEP_MS = 60_000;
@@ -95,7 +95,7 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (da
       await until("a full disk", { deadlineMs: STEP_MS, everyMs: 100 }, async () => {
         const { stdout } = await cluster.rex(["ls", "--json"]);
         const isTold = stdout.includes("disk-full") && stdout.includes(state);
-        return isTold ? { found: true } : { missing: stdout };
+        return isTold || notYet(stdout);
       });
       for (let restarts = 0; restarts < 2; restarts += 1) {
         await host.endAgent();

@@ -1,7 +1,7 @@
 /** Members that join and leave a dataservice while clients write. */
 import { expect } from "vitest";
 import type { RealCluster } from "../../support/harness/cluster.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 let cluster: RealCluster;
@@ -21,7 +21,7 @@ function stateOf(name: string): Promise<string> {
   return until(`${name} ONLINE`, { deadlineMs: 60_000, everyMs: 50 }, async () => {
     const { datasources } = await cluster.status();
     const state = datasources.find(({ member }) => member === name)?.state ?? "unknown";
-    return state === "online" ? { found: state } : { missing: `it is ${state}` };
+    return state === "online" ? state : notYet(`it is ${state}`);
   });
 }
 

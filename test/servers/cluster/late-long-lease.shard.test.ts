@@ -11,7 +11,7 @@ import { until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 const DELAY_MS = 2_000;
-const LOOK = { deadlineMs: 60_000, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 100 };
 
 /** Returns the address of a relay that delays the coordinator's replies. */
 async function slowWayTo(url: string, beforeReply: (text: string) => void): Promise<string> {
@@ -43,22 +43,18 @@ test("the guardian leaves the primary running for as long as the long lease last
   });
   // The primary would poll through a peer that has a faster way.
   for (const name of [ROUTER, "db2", "db3", FIRST_PRIMARY]) await cluster.host(name).reachCoordinatorAt(url);
-  await until("promises", LOOK, () => {
+  await until("promises", POLL_LIMITS, () => {
     const isFresh = (leaseLeftMs(state) ?? 0) > DEFAULT_SETTINGS.ttlMs - DELAY_MS / 4;
-    return isFresh ? { found: true } : { missing: "none has extended the lease" };
+    return isFresh;
   });
   const isLong = () => (leaseLeftMs(state) ?? 0) > DEFAULT_SETTINGS.ttlMs;
   const announced = keepLease({ ...thisHost(""), configuration: host.plan.directory }, state);
-  await until("the long lease", { ...LOOK, everyMs: 10 }, () => (isLong() ? { found: true } : { missing: "none" }));
+  await until("the long lease", { ...POLL_LIMITS, everyMs: 10 }, () => isLong());
   host.killAgent();
   const overMs = (leaseLeftMs(state) ?? 0) - DEFAULT_SETTINGS.ttlMs - DELAY_MS;
   await announced;
-  await until("the end of an ordinary lease", LOOK, () =>
-    (leaseLeftMs(state) ?? 0) <= overMs ? { found: true } : { missing: "it would still run" },
-  );
+  await until("the end of an ordinary lease", POLL_LIMITS, () => (leaseLeftMs(state) ?? 0) <= overMs);
   expect(cluster.host("db2").isAgentRunning).toBe(false);
   expect(host.servers).not.toEqual([]);
-  await until("the end of the server, with the long lease", LOOK, () =>
-    host.servers.length === 0 ? { found: true } : { missing: "it runs" },
-  );
+  await until("the end of the server, with the long lease", POLL_LIMITS, () => host.servers.length === 0);
 });

@@ -20,8 +20,10 @@ async function restartWithoutState(host: RealHost): Promise<void> {
 }
 
 function untilStopped(host: RealHost): Promise<boolean> {
-  return until(`the end of ${host.name}'s server`, { deadlineMs: 60_000, everyMs: 100 }, () =>
-    host.servers.length === 0 ? { found: true } : { missing: "it still runs" },
+  return until(
+    `the end of ${host.name}'s server`,
+    { deadlineMs: 60_000, everyMs: 100 },
+    () => host.servers.length === 0,
   );
 }
 

@@ -10,7 +10,7 @@ import { freezeAll, thawAll } from "../../support/harness/freeze.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { launchServer, stopServer } from "../../support/harness/server.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import { connect, query, reload } from "../postgres/members.ts";
 
@@ -26,7 +26,7 @@ function serverOf(cluster: RealCluster, name: string) {
 function untilSo<T>(awaited: string, look: () => Promise<T>, isSo: (seen: T) => boolean): Promise<T> {
   return until(awaited, WAIT, async () => {
     const seen = await look();
-    return isSo(seen) ? { found: seen } : { missing: JSON.stringify(seen) };
+    return isSo(seen) ? seen : notYet(JSON.stringify(seen));
   });
 }
 

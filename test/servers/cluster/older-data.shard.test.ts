@@ -19,10 +19,10 @@ import {
 } from "../../support/harness/cluster.ts";
 import type { RealHost } from "../../support/harness/host.ts";
 import { lostNumbers } from "../../support/harness/figures.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
-const LOOK = { deadlineMs: 60_000, everyMs: 20 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 20 };
 const WRITES = 300;
 const RESTARTS = 3;
 const TEST_MS = 300_000;
@@ -47,18 +47,20 @@ afterAll(async () => {
 /** So many more writes are acknowledged. */
 async function untilWritten(): Promise<void> {
   const wanted = clients.ackCount + WRITES;
-  await until(`${wanted} writes`, LOOK, () =>
-    clients.ackCount >= wanted ? { found: true } : { missing: `${clients.ackCount} are acknowledged` },
+  await until(
+    `${wanted} writes`,
+    POLL_LIMITS,
+    () => clients.ackCount >= wanted || notYet(`${clients.ackCount} are acknowledged`),
   );
 }
 
 /** Something was written that this member has streamed since it came back, and that its agent has seen it to have. */
 async function untilSeenAhead(name: string): Promise<void> {
   const streamed = (what: string, isIt: (lsn: bigint) => boolean) =>
-    until(`the agent of ${name} sees ${what}`, LOOK, async () => {
+    until(`the agent of ${name} sees ${what}`, POLL_LIMITS, async () => {
       const seen = (await cluster.status()).datasources.find(({ member }) => member === name);
       const lsn = seen?.position && seen.replicator.state === "online" ? lsnBytes(seen.position.lsn) : null;
-      return lsn !== null && isIt(lsn) ? { found: lsn } : { missing: `position ${lsn}, ${seen?.replicator.state}` };
+      return lsn !== null && isIt(lsn) ? lsn : notYet(`position ${lsn}, ${seen?.replicator.state}`);
     });
   // What is told first may be of the life before, or the end of what lay on the disk: two words later it is neither.
   let last = await streamed("where it is", () => true);
@@ -81,10 +83,10 @@ interface Told {
 }
 
 async function untilTold(after: number, kind: string, isIt: (data: Told["data"]) => boolean): Promise<Told> {
-  return until(`${kind} is told`, LOOK, async () => {
+  return until(`${kind} is told`, POLL_LIMITS, async () => {
     const { events } = await cluster.client.events(DATASERVICE, after);
     const found = events.find((event) => event.kind === kind && isIt(event.data));
-    return found ? { found } : { missing: events.map((event) => event.kind).join(" ") };
+    return found ? found : notYet(events.map((event) => event.kind).join(" "));
   });
 }
 
@@ -195,8 +197,10 @@ test(
     expect(primary).not.toBe(name);
     await untilWritten();
     // What the deposed one is called is another matter: it may have to be recovered.
-    await until(`${name} streams`, LOOK, async () =>
-      (await reasonOf(name)) === "none" ? { found: true } : { missing: String(await reasonOf(name)) },
+    await until(
+      `${name} streams`,
+      POLL_LIMITS,
+      async () => (await reasonOf(name)) === "none" || notYet(String(await reasonOf(name))),
     );
   },
 );
@@ -216,10 +220,10 @@ test(
     const restart = async () => {
       await host.startAgent();
       // The postmaster before it may not have been reaped yet.
-      await until(`the server of ${name}`, LOOK, () =>
+      await until(`the server of ${name}`, POLL_LIMITS, () =>
         host.launchServer().then(
-          () => ({ found: true }),
-          (error: Error) => ({ missing: error.message }),
+          () => true,
+          (error: Error) => notYet(error.message),
         ),
       );
     };

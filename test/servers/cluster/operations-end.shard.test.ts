@@ -8,7 +8,7 @@ import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts"
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import { takeBaseBackup } from "../postgres/base-backup.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import { configure, query, reload } from "../postgres/members.ts";
 
@@ -57,7 +57,7 @@ function rejectStreams(primary: RealMember): () => void {
 // Spec: SYNC-3, SYNC-5
 test("with `degrade`, commits continue although the WAL senders hang", async () => {
   const primary = cluster.member("db1");
-  await eventually("two acknowledge", async () => (await cluster.untilSettled()).durability.members.length === 2);
+  await until("two acknowledge", async () => (await cluster.untilSettled()).durability.members.length === 2);
   const events = await watchEvents();
   const senders = (await query(primary, `SELECT pid ${STREAMS}`)).map(({ pid }) => Number(pid));
   // Otherwise the replicas get new senders, and acknowledge the commit, before `silent_ms` is over.
@@ -83,7 +83,7 @@ test("a primary that was shut down after its replicas' streams had ended comes b
   const events = await watchEvents();
   // As when all servers are shut down at once: nobody receives the shutdown checkpoint.
   const restoreRules = rejectStreams(primary);
-  await eventually("no stream", async () => {
+  await until("no stream", async () => {
     return (await query(primary, `SELECT pg_terminate_backend(pid) ${STREAMS}`)).length === 0;
   });
   restoreRules();
@@ -102,17 +102,21 @@ test("a restore_command that hangs keeps no replica from the new primary, and is
   const after = await cluster.untilPrimary({ afterEpoch: epoch });
   const other = replicas.find((name) => name !== after.primary);
   await cluster.untilOnline(() => [primary ?? ""]);
-  await eventually("its archive opens", () => !isArchiveShut(cluster.member(other ?? "").dataDirectory), WAIT_MS);
+  await until(
+    "its archive opens",
+    { deadlineMs: WAIT_MS },
+    () => !isArchiveShut(cluster.member(other ?? "").dataDirectory),
+  );
   await query(cluster.member(after.primary ?? ""), `SELECT pg_terminate_backend(pid) ${STREAMS}`);
   const named = async () => {
     const { problems = [] } = await cluster.status();
     return problems.flatMap(({ code, member }) => (code === "restore-command-hangs" ? [member] : []));
   };
-  await eventually("the problem", async () => (await named()).includes(other ?? ""), WAIT_MS);
+  await until("the problem", { deadlineMs: WAIT_MS }, async () => (await named()).includes(other ?? ""));
   expect((await cluster.rex(["ls"])).stderr).toContain(`${other}: it waits for its WAL archive`);
   for (const name of replicas) rmSync(join(cluster.member(name).dataDirectory, HANGS));
   await cluster.untilOnline(() => [primary ?? ""]);
-  await eventually("the end of the problem", async () => (await named()).length === 0);
+  await until("the end of the problem", async () => (await named()).length === 0);
 });
 
 // Spec: OPEN-4
@@ -124,7 +128,7 @@ test("`recover` of a primary that is being restored to a point in time is refuse
   const [now] = await query(member, "SELECT clock_timestamp()::text AS time");
   await query(member, "DELETE FROM kept");
   await host.kill();
-  await eventually("no primary", async () => (await cluster.status()).primary === null);
+  await until("no primary", async () => (await cluster.status()).primary === null);
   await restore();
   const target = `recovery_target_time = '${String(now?.["time"])}'`;
   appendFileSync(join(member.dataDirectory, "postgresql.conf"), `${target}\nrecovery_target_action = promote\n`);
@@ -139,12 +143,12 @@ test("`recover` of a primary that is being restored to a point in time is refuse
   const events = await watchEvents();
   await host.endAgent();
   await host.launchServer();
-  await eventually("the end of the restore", async () => {
+  await until("the end of the restore", async () => {
     return (await query(member, "SELECT pg_is_in_recovery() AS value"))[0]?.["value"] === false;
   });
   await host.stopServer("fast");
   await host.startAgent();
-  await eventually("its agent is heard", async () => {
+  await until("its agent is heard", async () => {
     return (await events()).some(({ kind }) => kind === "agent-started");
   });
   await rex("datasource", name, "shun");
@@ -152,7 +156,7 @@ test("`recover` of a primary that is being restored to a point in time is refuse
   await rex("recover");
   expect(await query(member, "SELECT n FROM kept")).toEqual([{ n: 1 }]);
   await rex("set", "policy", "automatic");
-  await eventually("the replicas are out", async () => {
+  await until("the replicas are out", async () => {
     return (await cluster.status()).datasources.every((each) => each.member === name || each.state !== "online");
   });
   await rex("recover");

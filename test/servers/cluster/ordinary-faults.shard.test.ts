@@ -9,7 +9,7 @@ import { DATASERVICE, type CreateOptions, type RealCluster } from "../../support
 import { RealHost } from "../../support/harness/host.ts";
 import { anotherMember, emptyDirectory, type Pristine } from "../../support/harness/pristine.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import type { Stage } from "../../support/harness/stage.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
@@ -43,7 +43,7 @@ function portOf(cluster: RealCluster, member: string): number {
 function untilKept(cluster: RealCluster, member: string, n: number): Promise<boolean> {
   return until(`row ${n} on ${member}`, SOON, async () => {
     const rows = await ask(portOf(cluster, member), `select from kept where n = ${n}`);
-    return rows.length === 1 ? { found: true } : { missing: "it is not there" };
+    return rows.length === 1;
   });
 }
 
@@ -90,9 +90,9 @@ function untilWritten(cluster: RealCluster, n: number): Promise<Record<string, u
   const sql = `insert into kept values (${n}) on conflict (n) do update set n = excluded.n returning n`;
   return until(`row ${n} is written`, SOON, async () => {
     try {
-      return { found: await ask(cluster.connectorPort, sql) };
+      return await ask(cluster.connectorPort, sql);
     } catch (error) {
-      return { missing: String(error) };
+      return notYet(String(error));
     }
   });
 }
@@ -118,7 +118,7 @@ test("after a power failure the first to boot does not succeed while another hol
     await db2.startAgent();
     await until("a vacancy that waits", SOON, async () => {
       const { events } = await cluster.client.events("alpha", 0);
-      return events.some(({ kind }) => kind === "members-awaited") ? { found: true } : { missing: "nobody is awaited" };
+      return events.some(({ kind }) => kind === "members-awaited");
     });
     expect((await cluster.status()).primary).toBeNull();
     const { stdout, stderr } = await cluster.rex(["ls"]);
@@ -145,7 +145,7 @@ async function typed(cluster: RealCluster, command: string): Promise<{ status: n
 function untilProblem(cluster: RealCluster, wanted: string): Promise<boolean> {
   return until(wanted, SOON, async () => {
     const { problems = [] } = await cluster.status();
-    return problems.some(({ code }) => code === wanted) ? { found: true } : { missing: JSON.stringify(problems) };
+    return problems.some(({ code }) => code === wanted) || notYet(JSON.stringify(problems));
   });
 }
 

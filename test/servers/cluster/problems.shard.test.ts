@@ -9,24 +9,24 @@ import type { Status } from "#shared/protocol/api.ts";
 import { signal, titleOf } from "../../../agent/os/processes.ts";
 import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../support/harness/cluster.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
-const LOOK = { deadlineMs: 60_000, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 100 };
 const { maxLossBytes, pollMs, stallMs, ttlMs } = DEFAULT_SETTINGS;
 
 let cluster: RealCluster;
 
 test.beforeAll(async ({ stage }) => {
   // Replicas that are cut off stay candidates, however long a busy machine takes.
-  cluster = await stage.cluster({ create: { settings: { silentMs: LOOK.deadlineMs } } });
+  cluster = await stage.cluster({ create: { settings: { silentMs: POLL_LIMITS.deadlineMs } } });
   await cluster.untilOnline();
   await ask(FIRST_PRIMARY, "create table kept(n int) with (autovacuum_enabled = off)");
 });
 
 function onMember<T>(name: string, work: (client: Client) => Promise<T>): Promise<T> {
   const port = cluster.servers.find(({ member }) => member === name)?.port ?? 0;
-  return withSession({ port, deadlineMs: LOOK.deadlineMs }, work);
+  return withSession({ port, deadlineMs: POLL_LIMITS.deadlineMs }, work);
 }
 
 /** The first column of each row. */
@@ -42,9 +42,9 @@ async function typed(command: string): Promise<{ status: number | null; screen: 
 }
 
 function untilStatus(awaited: string, isSo: (status: Status) => boolean): Promise<Status> {
-  return until(awaited, LOOK, async () => {
+  return until(awaited, POLL_LIMITS, async () => {
     const status = await cluster.status();
-    return isSo(status) ? { found: status } : { missing: JSON.stringify([status.problems, status.datasources]) };
+    return isSo(status) ? status : notYet(JSON.stringify([status.problems, status.datasources]));
   });
 }
 
@@ -82,9 +82,9 @@ async function crashAfterUnsent(statement: string): Promise<number> {
 
 test("`validate` finds nothing in a healthy dataservice", async () => {
   // On a busy machine a late poll is a finding for a moment.
-  const ready = await until("no finding", LOOK, async () => {
+  const ready = await until("no finding", POLL_LIMITS, async () => {
     const { status, screen } = await typed("validate");
-    return status === 0 ? { found: screen } : { missing: screen };
+    return status === 0 ? screen : notYet(screen);
   });
   expect(ready).toContain("alpha is ready for a failover.");
 });
@@ -135,7 +135,7 @@ test("a primary that refuses its agent's login stays, and `ls` and `events` name
   expect(screen).toMatch(/The server of db1 refuses its agent's login: .*role postgres.* Add a line that admits/);
   expect(screen.replaceAll(" ", "")).toContain(file);
   expect((await typed("events")).screen).toMatch(/login-refused .*pg_hba\.conf.*Add a line that admits/);
-  await withSession({ port: cluster.connectorPort, deadlineMs: LOOK.deadlineMs }, (client) =>
+  await withSession({ port: cluster.connectorPort, deadlineMs: POLL_LIMITS.deadlineMs }, (client) =>
     client.query("insert into kept values (0)"),
   );
   writeFileSync(file, rules);

@@ -6,12 +6,11 @@ import { CLONE_COMMAND } from "../../../agent/engine/postgres/rebuild/clone-comm
 import type { RealCluster } from "../../support/harness/cluster.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import { wordsForEmpty } from "../check-remedies/printed.ts";
 
-const LOOK = { deadlineMs: 60_000, everyMs: 50 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 50 };
 const QUESTION_MS = 30_000;
 
 let cluster: RealCluster;
@@ -57,9 +56,9 @@ test("a new member with an empty data directory is filled from a replica, and be
   const pristine = await stage.pristine();
   const slow = `while [ -e '${brake}' ]; do echo ' 1024/4096 kB (25%), 0/1 tablespace' >&2; sleep 0.1; done; ${CLONE_COMMAND}`;
   await cluster.addMember("db4", token, pristine, { isEmpty: true, more: { clone_command: slow } });
-  await until("its problem", LOOK, async () => {
+  await until("its problem", POLL_LIMITS, async () => {
     const problem = await problemOf("db4");
-    return problem.startsWith("needs-provision") ? { found: true } : { missing: problem };
+    return problem.startsWith("needs-provision") || notYet(problem);
   });
   const member = cluster.host("db4").plan.server?.member as RealMember;
   const transcript = await rex(...(await wordsForEmpty(member, pristine)));
@@ -76,20 +75,20 @@ test("a copy is shown with its progress, and can be cancelled and repeated; the 
   const started = await startOf("db4");
   writeFileSync(brake, "");
   const provision = cluster.rex(["datasource", "db4", "provision", "from", "db3"]);
-  await until("its progress", LOOK, async () => {
+  await until("its progress", POLL_LIMITS, async () => {
     const problem = await problemOf("db4");
-    return problem.includes("clone of db3: 1.0 of 4.2 MB") ? { found: true } : { missing: problem };
+    return problem.includes("clone of db3: 1.0 of 4.2 MB") || notYet(problem);
   });
   expect((await cluster.status()).operation?.copy).toMatchObject({ member: "db4", copiedBytes: 1_048_576 });
   expect(await rex("cancel")).toContain("CANCELLED BY admin");
   expect(await provision).toMatchObject({ status: 1, stderr: expect.stringContaining("cancelled") as string });
   await cluster.untilOnline();
   expect(await startOf("db4")).toBe(started);
-  await eventually("the copy is removed", () => beside().length === 0);
+  await until("the copy is removed", () => beside().length === 0);
   const again = cluster.rex(["datasource", "db4", "provision", "from", "db3"]);
-  await until("the second copy", LOOK, async () => {
+  await until("the second copy", POLL_LIMITS, async () => {
     const problem = await problemOf("db4");
-    return problem.includes("clone of db3: 1.0 of 4.2 MB") ? { found: true } : { missing: problem };
+    return problem.includes("clone of db3: 1.0 of 4.2 MB") || notYet(problem);
   });
   cluster.host("db4").killAgents();
   await cluster.host("db4").startAgent();
@@ -108,10 +107,10 @@ test("settings that wait for a restart are shown, and a rolling restart applies 
     await ask(portOf(member), "ALTER SYSTEM SET track_activity_query_size = 2048");
     await ask(portOf(member), "SELECT pg_reload_conf()");
   }
-  await until("the problems", LOOK, async () => {
+  await until("the problems", POLL_LIMITS, async () => {
     const problems = await Promise.all(members.map(problemOf));
     const isTold = problems.every((problem) => problem.includes("restart-pending"));
-    return isTold ? { found: true } : { missing: problems.join() };
+    return isTold || notYet(problems.join());
   });
   const before = await Promise.all(members.map(startOf));
   await rex("datasource", "db3", "restart");

@@ -7,10 +7,10 @@ import { signal } from "../../../agent/os/processes.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { FIRST_PRIMARY, type RealCluster, SHORTER_TIMING } from "../../support/harness/cluster.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
-const LOOK = { deadlineMs: 60_000, everyMs: 50 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 50 };
 const SQL_MS = 20_000;
 const TEST_MS = 300_000;
 const READS = 12;
@@ -45,10 +45,10 @@ const causeOf = ({ datasources }: Status, name: string) => {
 };
 
 function untilCause(name: string, cause: string): Promise<Status> {
-  return until(`${name} is ${cause}`, LOOK, async () => {
+  return until(`${name} is ${cause}`, POLL_LIMITS, async () => {
     const status = await cluster.status();
     const now = causeOf(status, name);
-    return now === cause ? { found: status } : { missing: `it is ${now}` };
+    return now === cause ? status : notYet(`it is ${now}`);
   });
 }
 
@@ -82,18 +82,18 @@ describe("a replica that was down while the primary removed log that it needs", 
     // Its log ends with a segment, and of the next one it has nothing.
     await sqlOn(FIRST_PRIMARY, "insert into story values (0)");
     const [end] = await sqlOn(FIRST_PRIMARY, "select pg_switch_wal()::text as lsn");
-    await until("db3 has all of the segment", LOOK, async () => {
+    await until("db3 has all of the segment", POLL_LIMITS, async () => {
       const [row] = await sqlOn("db3", `select pg_last_wal_replay_lsn() >= '${String(end?.["lsn"])}' as has`);
-      return row?.["has"] === true ? { found: true } : { missing: "it is behind" };
+      return row?.["has"] === true;
     });
     await cluster.host("db3").crash();
     await writeAndForget(FIRST_PRIMARY, [1, 2, 3, 4, 5, 6]);
     await cluster.host("db3").startAgent();
     await untilCause("db3", "failed log-removed");
     // The connector hears of it with its next poll.
-    await until("readers on db2 alone", LOOK, async () => {
+    await until("readers on db2 alone", POLL_LIMITS, async () => {
       const ports = await readersReach().then((reached) => [...reached].join(), String);
-      return ports === String(portOf("db2")) ? { found: true } : { missing: ports };
+      return ports === String(portOf("db2")) || notYet(ports);
     });
     await recover("db3");
     expect(causeOf(await cluster.status(), "db3")).toBe("online none");
@@ -144,7 +144,7 @@ describe("with one acknowledgement, and `degrade`,", () => {
       for (const pid of receivers) signal(pid, "SIGSTOP");
       try {
         // It waits for an acknowledgement, until none is asked for any more.
-        await withSession({ port: synchronous.connectorPort, deadlineMs: LOOK.deadlineMs }, (client) =>
+        await withSession({ port: synchronous.connectorPort, deadlineMs: POLL_LIMITS.deadlineMs }, (client) =>
           client.query("create table story(n bigint)"),
         );
         const status = await synchronous.status();
@@ -156,9 +156,9 @@ describe("with one acknowledgement, and `degrade`,", () => {
         for (const pid of receivers) signal(pid, "SIGCONT");
       }
       await synchronous.untilOnline();
-      await until("a replica acknowledges again", LOOK, async () => {
+      await until("a replica acknowledges again", POLL_LIMITS, async () => {
         const { durability } = await synchronous.status();
-        return durability.k === 1 && durability.settled ? { found: true } : { missing: JSON.stringify(durability) };
+        return (durability.k === 1 && durability.settled) || notYet(JSON.stringify(durability));
       });
     },
   );

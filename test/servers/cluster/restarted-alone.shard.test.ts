@@ -19,16 +19,16 @@ const DEADLINE_MS = 60_000;
 async function restartAgent(cluster: RealCluster, name: string): Promise<void> {
   const host = cluster.host(name);
   host.killAgent();
-  await until(`the end of the agent of ${name}`, { deadlineMs: DEADLINE_MS, everyMs: 10 }, () =>
-    host.isAgentRunning ? { missing: "it is still there" } : { found: true },
-  );
+  await until(`the end of the agent of ${name}`, { deadlineMs: DEADLINE_MS, everyMs: 10 }, () => !host.isAgentRunning);
   await host.startAgent();
 }
 
 /** Writes continue until the last right to write that the coordinator gave is long over. */
 async function untilBeyondTheLease(actors: Actors, sinceMs: number): Promise<void> {
-  await until("the lease is long over", { deadlineMs: DEADLINE_MS, everyMs: 100 }, () =>
-    now().atMs - sinceMs > AWAY_MS ? { found: true } : { missing: "not yet" },
+  await until(
+    "the lease is long over",
+    { deadlineMs: DEADLINE_MS, everyMs: 100 },
+    () => now().atMs - sinceMs > AWAY_MS,
   );
   await untilWritesSince(actors, now().atMs);
 }

@@ -23,7 +23,7 @@ import { WritingClients } from "../../support/harness/clients.ts";
 import { type CreateOptions, DATASERVICE, HOLD_TIMEOUT_MS } from "../../support/harness/cluster.ts";
 import { Probe } from "../../support/harness/probe.ts";
 import type { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { moveToGroup } from "../../support/servers/control-groups.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
@@ -67,7 +67,7 @@ async function untilRestarted(actors: Actors, quiet: Quiet, starts: number): Pro
   await until("the coordinator hears of the start", { deadlineMs: DEADLINE_MS, everyMs: 50 }, async () => {
     const { events } = await actors.cluster.client.events(DATASERVICE, quiet.lastEvent);
     const heard = events.filter(({ kind }) => kind === "agent-started").length;
-    return heard === starts ? { found: true } : { missing: `it has heard of ${heard}` };
+    return heard === starts || notYet(`it has heard of ${heard}`);
   });
   await untilWritesSince(actors, now().atMs);
 }
@@ -113,8 +113,10 @@ test("after setup's announcement a synchronous primary writes on while its agent
   await keepLease(setup, state);
   await host.endAgent();
   const overMs = (leaseLeftMs(state) ?? 0) - AWAY_MS;
-  await until("the end of an ordinary lease", { deadlineMs: DEADLINE_MS, everyMs: 100 }, () =>
-    (leaseLeftMs(state) ?? 0) <= overMs ? { found: true } : { missing: "it would still run" },
+  await until(
+    "the end of an ordinary lease",
+    { deadlineMs: DEADLINE_MS, everyMs: 100 },
+    () => (leaseLeftMs(state) ?? 0) <= overMs,
   );
   await host.startAgent();
   await untilRestarted(actors, quiet, 1);
@@ -147,15 +149,13 @@ test(
       });
       await until("the agent's start", { deadlineMs: DEADLINE_MS, everyMs: 20 }, () => {
         const starts = readFileSync(join(host.plan.directory, "agent.log"), "utf8").split("agent started").length - 1;
-        return starts === (job === "stop" ? 2 : 3) ? { found: true } : { missing: `${starts} starts` };
+        return starts === (job === "stop" ? 2 : 3) || notYet(`${starts} starts`);
       });
       const pid = host.agentPid;
       if (pid === null) throw new Error("no agent");
       moveToGroup(pid, unit);
       process.kill(pid, "SIGTERM");
-      await until("its end", { deadlineMs: DEADLINE_MS, everyMs: 20 }, () =>
-        host.isAgentRunning ? { missing: "it runs" } : { found: true },
-      );
+      await until("its end", { deadlineMs: DEADLINE_MS, everyMs: 20 }, () => !host.isAgentRunning);
       const leftMs = leaseLeftMs(host.stateDirectory) ?? 0;
       await host.startAgent();
       return leftMs;

@@ -9,11 +9,11 @@ import { readConfig } from "../../../agent/config/config.ts";
 import { OwnedChild } from "../../support/harness/child.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { QUICK_REX, runRex } from "../../support/harness/rex.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import { Writers } from "../../support/servers/writers.ts";
 
-const LOOK = { deadlineMs: 60_000, everyMs: 200 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 200 };
 
 /** With its own CA, and with its token in its folder. */
 function coordinatorIn(directory: string, port: number, ...more: string[]) {
@@ -39,9 +39,7 @@ function coordinatorIn(directory: string, port: number, ...more: string[]) {
       env: process.env,
       logFile,
     });
-    await until("it answers", LOOK, async () =>
-      (await shown()) ? { found: true } : { missing: child?.logTail() ?? "" },
-    );
+    await until("it answers", POLL_LIMITS, async () => (await shown()) || notYet(child?.logTail() ?? ""));
   };
   const shown = (trusted?: string) =>
     handshake(wayTo(url, { ca: trusted }), AbortSignal.timeout(5_000)).catch(() => null);
@@ -51,15 +49,13 @@ function coordinatorIn(directory: string, port: number, ...more: string[]) {
     return stdout;
   };
   const isWhole = (hasStandby: boolean) =>
-    until("all hosts report", LOOK, async () => {
+    until("all hosts report", POLL_LIMITS, async () => {
       const status = zStatus.parse(JSON.parse(await typed("ls --json")));
       const { standby } = status.coordinator;
       const isKnown = !hasStandby || (standby?.state === "online" && standby.unknownTo.length === 0);
       const isHeard =
         status.routers.length > 0 && status.datasources.every(({ manager }) => manager.state === "online");
-      return isKnown && isHeard
-        ? { found: status }
-        : { missing: JSON.stringify([status.coordinator, status.problems]) };
+      return isKnown && isHeard ? status : notYet(JSON.stringify([status.coordinator, status.problems]));
     });
   const held = () => ({
     ca: readFileSync(ca, "utf8"),

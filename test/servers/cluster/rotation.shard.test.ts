@@ -15,9 +15,9 @@ import { POSTGRES } from "../../support/harness/database.ts";
 import { AGENT, MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
-const LOOK = { deadlineMs: 60_000, everyMs: 50 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 50 };
 const MEMBERS = ["db1", "db2", "db3"];
 
 const tokenOf = (cluster: RealCluster, name: string) => readConfig(cluster.host(name).configPath).token;
@@ -88,10 +88,10 @@ async function useSetupsLogin(cluster: RealCluster): Promise<void> {
   }
   await root?.query(`DROP USER IF EXISTS ${AGENT}@localhost, ${AGENT}@'127.0.0.1'`);
   await root?.end();
-  await until("all agents have started again", LOOK, async () => {
+  await until("all agents have started again", POLL_LIMITS, async () => {
     const { events } = await cluster.client.events(DATASERVICE, 0);
     const starts = events.filter(({ kind, data }) => kind === "agent-started" && data["startCount"] === 2);
-    return starts.length === MEMBERS.length ? { found: true } : { missing: `${starts.length} have` };
+    return starts.length === MEMBERS.length || notYet(`${starts.length} have`);
   });
 }
 
@@ -132,18 +132,20 @@ test.for([POSTGRES, MARIADB, MYSQL])(
     expect(readFileSync(join(dirname(cluster.host("app1").configPath), "state", "peers.json"), "utf8")).not.toContain(
       second.peerKey,
     );
-    const whole = await until("all replicas stream", LOOK, async () => {
+    const whole = await until("all replicas stream", POLL_LIMITS, async () => {
       const status = await cluster.status();
       const isWell = status.datasources.every(
         ({ state, replicator }) => state === "online" && replicator.state === "online",
       );
-      return isWell ? { found: status } : { missing: JSON.stringify(status.problems) };
+      return isWell ? status : notYet(JSON.stringify(status.problems));
     });
     expect(whole.epoch).toBe(epoch);
 
     const interrupted = cluster.rex(["rotate", "replication", "--yes", "--wait", "30"]);
-    await until("the password changes", LOOK, async () =>
-      (await keysOf(cluster, "db1")).password === second.password ? { missing: "not yet" } : { found: true },
+    await until(
+      "the password changes",
+      POLL_LIMITS,
+      async () => (await keysOf(cluster, "db1")).password !== second.password,
     );
     await cluster.host("db2").kill();
     const { primary } = await cluster.untilPrimary({ afterEpoch: epoch });
@@ -184,10 +186,10 @@ test(
     // What a crash between the binary log and the grant tables leaves.
     await db2.query(`SET STATEMENT sql_log_bin = 0 FOR ALTER USER interrex@'%' IDENTIFIED BY '${former.password}'`);
     await cluster.host("db2").upgradeAgent();
-    await until("db2 accepts the new password", LOOK, () =>
+    await until("db2 accepts the new password", POLL_LIMITS, () =>
       logIn("mariadb", { port, user: "interrex", password }).then(
-        () => ({ found: true }),
-        (error) => ({ missing: String(error) }),
+        () => true,
+        (error) => notYet(String(error)),
       ),
     );
     await expect(logIn("mariadb", { port, user: "interrex", password: former.password })).rejects.toThrow(/password/);

@@ -8,11 +8,11 @@ import { WritingClients } from "../../support/harness/clients.ts";
 import { DATASERVICE, FIRST_PRIMARY, HOLD_TIMEOUT_MS, type RealCluster } from "../../support/harness/cluster.ts";
 import { lostNumbers } from "../../support/harness/figures.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 const ANSWER_MS = 20_000;
-const LOOK = { deadlineMs: 30_000, everyMs: 5 };
+const POLL_LIMITS = { deadlineMs: 30_000, everyMs: 5 };
 /** Writes before the streams hang, and while they do. */
 const BEFORE = 200;
 const UNSENT = 100;
@@ -33,9 +33,7 @@ afterAll(async () => {
 });
 
 async function untilAcks(count: number, of: () => number): Promise<void> {
-  await until(`${count} writes`, LOOK, () =>
-    of() >= count ? { found: true } : { missing: `${of()} are acknowledged` },
-  );
+  await until(`${count} writes`, POLL_LIMITS, () => of() >= count || notYet(`${of()} are acknowledged`));
 }
 
 /** The senders hang from here on: what is acknowledged now is sent to nobody. */

@@ -5,10 +5,10 @@ import { expect } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { DATASERVICE, type RealCluster, ROUTER } from "../../support/harness/cluster.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
-const LOOK = { deadlineMs: 60_000, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 100 };
 
 let cluster: RealCluster;
 
@@ -20,9 +20,9 @@ test.beforeAll(async ({ stage }) => {
 const codesOf = ({ problems = [] }: Status) => problems.map(({ member, code }) => `${member} ${code}`);
 
 function untilProblem(problem: string, isThere = true): Promise<string[]> {
-  return until(problem, LOOK, async () => {
+  return until(problem, POLL_LIMITS, async () => {
     const codes = codesOf(await cluster.status());
-    return codes.includes(problem) === isThere ? { found: codes } : { missing: codes.join() };
+    return codes.includes(problem) === isThere ? codes : notYet(codes.join());
   });
 }
 
@@ -63,9 +63,9 @@ test("a primary outlives the rotation of its token, and is replaced by a member 
   await revokeOldest("db1");
   // Too early: the agent still has the old one, and lives on promises.
   await untilProblem("db1 primary-silent");
-  await until("promises", LOOK, async () => {
+  await until("promises", POLL_LIMITS, async () => {
     const { events } = await cluster.client.events(DATASERVICE, 0);
-    return events.some(({ kind }) => kind === "promises-outstanding") ? { found: true } : { missing: "none yet" };
+    return events.some(({ kind }) => kind === "promises-outstanding");
   });
   expect(await writesOn()).toBe("db1");
   await restartAgent("db1", "token", () => `${token}\n`);
@@ -81,13 +81,13 @@ test("a primary outlives the rotation of its token, and is replaced by a member 
 // Spec: TOKEN-5
 test("a removed router leads nowhere", async () => {
   await restartAgent(ROUTER, "agent.toml", (text) => text.replace(/hold_timeout_ms = \d+/, "hold_timeout_ms = 1000"));
-  await expect.poll(writesOn, { timeout: LOOK.deadlineMs }).toBe("db3");
+  await expect.poll(writesOn, { timeout: POLL_LIMITS.deadlineMs }).toBe("db3");
   await cluster.client.removeRouter(DATASERVICE, ROUTER);
-  const refusal = await until("a refusal", LOOK, () =>
+  const refusal = await until("a refusal", POLL_LIMITS, () =>
     writesOn().then(
-      (member) => ({ missing: `it leads to ${member}` }),
+      (member) => notYet(`it leads to ${member}`),
       // A session that began just before the removal is cut.
-      ({ message }: Error) => (/terminated|ECONNRESET/.test(message) ? { missing: message } : { found: message }),
+      ({ message }: Error) => (/terminated|ECONNRESET/.test(message) ? notYet(message) : message),
     ),
   );
   expect(refusal).toContain("no primary");

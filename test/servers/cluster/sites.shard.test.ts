@@ -7,9 +7,9 @@ import { POSTGRES, withClient } from "../../support/harness/database.ts";
 import { blocksOf } from "../../support/harness/hosts/page.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
-const LOOK = { deadlineMs: 90_000, everyMs: 200 };
+const POLL_LIMITS = { deadlineMs: 90_000, everyMs: 200 };
 
 async function type(cluster: RealCluster, line: string): Promise<string> {
   const ended = await cluster.rex(line.split(" ").slice(1));
@@ -20,9 +20,9 @@ async function type(cluster: RealCluster, line: string): Promise<string> {
 const linesOf = (page: string, heading: string) => blocksOf(`operate/${page}.md`, heading)[0]?.commands ?? [];
 
 function untilSo(cluster: RealCluster, what: string, isSo: (status: Status) => boolean): Promise<Status> {
-  return until(what, LOOK, async () => {
+  return until(what, POLL_LIMITS, async () => {
     const status = await cluster.status();
-    return isSo(status) ? { found: status } : { missing: JSON.stringify([status.durability, status.problems]) };
+    return isSo(status) ? status : notYet(JSON.stringify([status.durability, status.problems]));
   });
 }
 
@@ -61,12 +61,12 @@ test.for([POSTGRES, MARIADB])(
     onTestFinished(() => clients.abandon());
     await clients.start();
     const moreWrites = (goal = clients.ackCount + 20) =>
-      until("writes", LOOK, () => (clients.ackCount >= goal ? { found: true } : { missing: `${clients.ackCount}` }));
+      until("writes", POLL_LIMITS, () => clients.ackCount >= goal || notYet(`${clients.ackCount}`));
     await moreWrites();
     const readFrom = new Set<string | undefined>();
     for (let count = 0; count < 6; count += 1) {
       const sql = `SELECT ${database === POSTGRES ? "inet_server_port()" : "@@port"} AS port`;
-      const { rows } = await withClient(database, { port: cluster.readOnlyPort, ...LOOK }, (client) =>
+      const { rows } = await withClient(database, { port: cluster.readOnlyPort, ...POLL_LIMITS }, (client) =>
         client.query(sql),
       );
       readFrom.add(cluster.servers.find(({ port }) => port === Number(rows[0]?.["port"]))?.member);

@@ -45,9 +45,7 @@ test("the standby takes over, fails over, and is followed by the first", async (
   );
   const token = (await typed(second, "token", "create", "operator")).trim();
   await until("the token is copied", { deadlineMs: 60_000, everyMs: 50 }, async () =>
-    (await clientAt(second).tokens(DATASERVICE)).some(({ id }) => token.includes(id))
-      ? { found: true }
-      : { missing: "not yet" },
+    (await clientAt(second).tokens(DATASERVICE)).some(({ id }) => token.includes(id)),
   );
 
   await first.kill();

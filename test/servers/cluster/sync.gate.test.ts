@@ -6,7 +6,7 @@
 import { afterEach, describe, expect, onTestFinished } from "vitest";
 import { type CreateOptions, type RealCluster, SHORTER_TIMING } from "../../support/harness/cluster.ts";
 import { openSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { Writers, WRITERS } from "../../support/servers/writers.ts";
 import type { Stage } from "../../support/harness/stage.ts";
 import { test } from "../../support/servers/fixtures.ts";
@@ -94,7 +94,7 @@ test("writes wait when nobody is left to acknowledge, and continue when somebody
   await until("the replicas' absence", { deadlineMs: 30_000, everyMs: 100 }, async () => {
     const { datasources } = await cluster.status();
     const failed = datasources.filter(({ state }) => state === "failed").length;
-    return failed === 2 ? { found: true } : { missing: `${failed} of 2 are FAILED` };
+    return failed === 2 || notYet(`${failed} of 2 are FAILED`);
   });
   const { primary, durability } = await cluster.status();
   expect({ primary, k: durability.k }).toEqual({ primary: "db1", k: 1 });

@@ -10,13 +10,13 @@ import { expect, vi } from "vitest";
 import { BIN_VARIABLE } from "../../support/harness/binaries.ts";
 import { demoAccount, type Account, type RealMember } from "../../support/harness/postgres.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import { oldest, server } from "../../support/servers/servers.ts";
 
 const OLD = oldest.binDirectory;
 const NEW = server.binDirectory;
-const LOOK = { deadlineMs: 60_000, everyMs: 50 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 50 };
 const PROGRAM_MS = 120_000;
 const CLUSTER = [
   "--encoding=UTF8",
@@ -75,9 +75,9 @@ test(
     const primary = cluster.host("db1");
     const member = primary.plan.server?.member as RealMember;
     await primary.stopServer("fast");
-    await until("the end of the reign", LOOK, async () => {
+    await until("the end of the reign", POLL_LIMITS, async () => {
       const { primary: reigning } = await cluster.status();
-      return reigning === null ? { found: true } : { missing: reigning };
+      return reigning === null || notYet(reigning);
     });
     expect((await cluster.rex(["--yes", "datasource", "db1", "upgraded"])).stderr).toContain("no other cluster");
     await primary.endAgent();
@@ -92,17 +92,17 @@ test(
         copyFileSync(join(member.dataDirectory, file), join(upgraded, file));
       await run(home, join(NEW, "postgres"), "--single", "-D", upgraded, "template1");
       await primary.serveAnother({ binDirectory: NEW, member: { ...member, dataDirectory: upgraded } });
-      await until("the refusal", LOOK, async () => {
+      await until("the refusal", POLL_LIMITS, async () => {
         const { problems = [] } = await cluster.status();
         const isRefused = problems.some(({ code }) => code === "wrong-system");
-        return isRefused ? { found: true } : { missing: problems.map(({ code }) => code).join() };
+        return isRefused || notYet(problems.map(({ code }) => code).join());
       });
     };
     const untilForgotten = async () => {
       await primary.endAgent();
-      await until("the end of the refusal", LOOK, async () => {
+      await until("the end of the refusal", POLL_LIMITS, async () => {
         const { problems = [] } = await cluster.status();
-        return problems.some(({ code }) => code === "wrong-system") ? { missing: "it stands" } : { found: true };
+        return !problems.some(({ code }) => code === "wrong-system");
       });
     };
     const sockets = ["-s", member.socketDirectory, "-U", "postgres"];
@@ -136,12 +136,10 @@ test(
       const old = host.plan.server?.member as RealMember;
       await host.stopServer("fast");
       await host.serveAnother({ binDirectory: NEW, member: { ...old, dataDirectory: newDirectory(old) } });
-      await until(`${name} heard`, LOOK, async () => {
+      await until(`${name} heard`, POLL_LIMITS, async () => {
         const { problems = [] } = await cluster.status();
         const codes = problems.flatMap((each) => (each.member === name ? [each.code] : []));
-        return codes.includes("wrong-system") || codes.includes("agent-silent")
-          ? { missing: codes.join() }
-          : { found: true };
+        return !(codes.includes("wrong-system") || codes.includes("agent-silent")) || notYet(codes.join());
       });
       await rex("datasource", name, "provision");
     }

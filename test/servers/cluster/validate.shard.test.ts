@@ -7,11 +7,11 @@ import type { Readiness } from "#shared/protocol/readiness.ts";
 import type { RealCluster } from "../../support/harness/cluster.ts";
 import { AGENT, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import { query, reload } from "../postgres/members.ts";
 
-const LOOK = { deadlineMs: 60_000, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 100 };
 
 let cluster: RealCluster;
 
@@ -34,9 +34,9 @@ async function validate() {
 test("a warning of a host is shown once, and leaves the exit status alone", async () => {
   await query(cluster.member("db1"), "CREATE UNLOGGED TABLE scratch (n int)");
   // On a busy machine a late poll is a finding for a moment.
-  const screen = await until("no finding", LOOK, async () => {
+  const screen = await until("no finding", POLL_LIMITS, async () => {
     const { status, stdout } = await cluster.rex(["validate"]);
-    return status === 0 && stdout.includes("db3: check 'unlogged") ? { found: stdout } : { missing: stdout };
+    return status === 0 && stdout.includes("db3: check 'unlogged") ? stdout : notYet(stdout);
   });
   expect(screen).toMatch(/^alpha is ready for a failover\..*\nThe timing is (?:.+\n)+\nWARNINGS:\n/);
   expect(screen).toContain("* db1, db2 and db3: check 'unlogged tables': 1 in this database");
@@ -66,10 +66,10 @@ test("a primary whose agent cannot reach its server, until the agent runs with t
   const restart = async () => {
     await host.endAgent();
     await host.startAgent();
-    await until("the agent's first poll", LOOK, async () => {
+    await until("the agent's first poll", POLL_LIMITS, async () => {
       const { checks = [], warnings = [] } = await cluster.client.readiness("alpha");
       const isNew = warnings.some(({ detail }) => /db1.*before the last change/.test(detail));
-      return isNew ? { found: true } : { missing: JSON.stringify([checks, warnings]) };
+      return isNew || notYet(JSON.stringify([checks, warnings]));
     });
   };
   await cluster.rex(["set", "policy", "maintenance"]);
@@ -100,9 +100,9 @@ test("a token that the agent's next start would use, and the command that makes 
 
 test("a host whose agent is silent is not waited for, and its last check is called old", async () => {
   await cluster.host("app1").endAgent();
-  await until("the silence", LOOK, async () => {
+  await until("the silence", POLL_LIMITS, async () => {
     const { warnings = [] } = await cluster.client.readiness("alpha");
-    return warnings.some(({ member }) => member === "app1") ? { found: true } : { missing: JSON.stringify(warnings) };
+    return warnings.some(({ member }) => member === "app1") || notYet(JSON.stringify(warnings));
   });
   expect((await validate()).warnings).toContainEqual(
     expect.objectContaining({ code: "check-old", detail: expect.stringMatching(/^app1: last checked \d+ s ago/) }),

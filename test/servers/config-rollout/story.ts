@@ -5,9 +5,9 @@ import { DATASERVICE, HOLD_TIMEOUT_MS, type RealCluster } from "../../support/ha
 import { type Database, withClient } from "../../support/harness/database.ts";
 import { lostNumbers } from "../../support/harness/figures.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
-const LOOK = { deadlineMs: 120_000, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 100 };
 
 const POSTGRES = {
   reloaded: { name: "Work_Mem", typed: "48mb", shown: "48MB" },
@@ -62,7 +62,7 @@ export function changeConfiguration(database: Database): void {
 
   afterEach(async () => {
     const goal = clients.perWrite.acks.length + 3;
-    await until("further writes", LOOK, () => (clients.perWrite.acks.length >= goal ? { found: 1 } : { missing: "" }));
+    await until("further writes", POLL_LIMITS, () => (clients.perWrite.acks.length >= goal ? 1 : null));
     const acks = [...clients.perWrite.acks, ...clients.kept.acks];
     expect(lostNumbers(acks, await clients.present())).toEqual([]);
   });
@@ -130,15 +130,15 @@ export function changeConfiguration(database: Database): void {
   test("a member that was away gets the version when it returns", async () => {
     const away = cluster.host("db1");
     await away.endAgent();
-    await until("its silence", LOOK, async () => {
+    await until("its silence", POLL_LIMITS, async () => {
       const { members } = await cluster.client.config(DATASERVICE);
-      return members[0]?.state === "unknown" ? { found: 1 } : { missing: JSON.stringify(members) };
+      return members[0]?.state === "unknown" ? 1 : notYet(JSON.stringify(members));
     });
     expect(await rex(["config", "set", reloaded.name, reloaded.typed])).toContain("NOT CONFIRMED BY db1");
     await away.startAgent();
-    await until("one version", LOOK, async () => {
+    await until("one version", POLL_LIMITS, async () => {
       const { members } = await cluster.client.config(DATASERVICE);
-      return members.every(({ state }) => state === "current") ? { found: 1 } : { missing: JSON.stringify(members) };
+      return members.every(({ state }) => state === "current") ? 1 : notYet(JSON.stringify(members));
     });
     expect(await valuesOf(reloaded.name)).toEqual(everywhere(reloaded.shown));
   });

@@ -33,8 +33,10 @@ test("max_connections is lowered as the refusal and the manual say", { timeout: 
   await type("set", "policy", "maintenance");
   alter("ALTER SYSTEM SET max_connections = 80");
   await host.stopServer();
-  await until("the end of the term", { deadlineMs: 60_000, everyMs: 100 }, async () =>
-    (await cluster.status()).primary === null ? { found: true } : { missing: "db1 is the primary" },
+  await until(
+    "the end of the term",
+    { deadlineMs: 60_000, everyMs: 100 },
+    async () => (await cluster.status()).primary === null,
   );
   const signal = join(member.dataDirectory, "standby.signal");
   rmSync(signal);

@@ -19,7 +19,7 @@ import {
   untilSeen,
 } from "../postgres/members.ts";
 import { hasPackages, PackagedServer } from "../postgres/packaged.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 import { applyOn, documentOf, FENCE, IN_FORCE, overriddenOn, STEP_MS, tryOn, watch } from "./documents.ts";
 
@@ -255,9 +255,9 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
       writeFileSync(fileOf(replica, "interrex.conf"), "work_mem = 14MB\n", { mode: 0o644 });
       writeFileSync(fileOf(replica, "pg_hba.conf"), "local all all trust\n");
       await query(replica.member, "SELECT pg_reload_conf()");
-      await eventually("the other value", async () => (await shown(replica, "work_mem")) === "14MB");
+      await until("the other value", async () => (await shown(replica, "work_mem")) === "14MB");
       await renew(replica);
-      await eventually("the document", () => watch(replica.engine, "replica").then(isWhole));
+      await until("the document", () => watch(replica.engine, "replica").then(isWhole));
     },
   );
 
@@ -268,7 +268,7 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
     const outcome = tryOn(replica.engine, documentOf({ work_mem: "15MB" }));
     const isOwn = (name: string) =>
       name.startsWith("interrex-trial-") && existsSync(join(parent, name, "postgresql.conf"));
-    const scratch = await eventually("the scratch cluster", () => readdirSync(parent).find(isOwn) ?? null);
+    const scratch = await until("the scratch cluster", () => readdirSync(parent).find(isOwn) ?? null);
     await mustSucceed(replica.engine.fence(FENCE));
     expect(await outcome).toMatchObject({ code: "called-off" });
     expect(existsSync(join(parent, scratch))).toBe(false);

@@ -24,7 +24,7 @@ const MOVED = { kind: "moved" };
 const UNKNOWN = expect.stringMatching(/outcome .*is unknown/);
 
 const untilTrue = (what: string, look: () => Promise<unknown>) =>
-  until(what, { deadlineMs: 60_000, everyMs: 10 }, async () => ((await look()) ? { found: true } : { missing: "no" }));
+  until(what, { deadlineMs: 60_000, everyMs: 10 }, async () => Boolean(await look()));
 const outcome = (request: Promise<unknown>): Promise<unknown> =>
   request.then(
     () => "success",

@@ -13,7 +13,7 @@ import { ConnectorCertificate } from "../../../agent/member/connector/certificat
 import { requestCertificate } from "../../../agent/member/connector/certificate/request.ts";
 import { FIRST_PRIMARY, ROUTER } from "../../support/harness/cluster.ts";
 import { runRex } from "../../support/harness/rex.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { AUTHORITY } from "../../unit/agent/certificates.ts";
 import { Rig } from "../../tools/moved-sessions/rig.ts";
 import { test } from "../../support/servers/fixtures.ts";
@@ -42,9 +42,7 @@ test("clients verify a connector by the dataservice's CA, across a renewal and a
   const config = readConfig(router.configPath);
   const metrics = async () => (await fetch(`http://127.0.0.1:${router.plan.monitoringPort}/metrics`)).text();
   await until("the connector has its certificate", WAIT, async () =>
-    /certificate_end_timestamp_seconds\{.*source="dataservice"/.test(await metrics())
-      ? { found: true }
-      : { missing: "it is self-signed" },
+    /certificate_end_timestamp_seconds\{.*source="dataservice"/.test(await metrics()),
   );
 
   const { stdout: ca } = await cluster.rex(["router", "ca"], { token: await cluster.createToken("viewer") });
@@ -86,9 +84,7 @@ test("clients verify a connector by the dataservice's CA, across a renewal and a
   const before = await verified("127.0.0.1", rig.port, ca);
   await before.client.query("set application_name = 'open'");
   renew();
-  await until("the renewal", WAIT, () =>
-    served.identity.certificate.fingerprint256 === before.shown ? { missing: "the old one is shown" } : { found: true },
-  );
+  await until("the renewal", WAIT, () => served.identity.certificate.fingerprint256 !== before.shown);
   const renewed = new X509Certificate(readFileSync(storedFile(config))).fingerprint256;
   expect((await verified("127.0.0.1", rig.port, ca)).shown).toBe(renewed);
   expect((await before.client.query("show application_name")).rows).toEqual([{ application_name: "open" }]);
@@ -98,8 +94,8 @@ test("clients verify a connector by the dataservice's CA, across a renewal and a
   await router.startAgent();
   await until("the agent is back", WAIT, () =>
     metrics().then(
-      () => ({ found: true }),
-      (error: Error) => ({ missing: error.message }),
+      () => true,
+      (error: Error) => notYet(error.message),
     ),
   );
   expect((await verified("127.0.0.1", port, ca)).shown).toBe(renewed);

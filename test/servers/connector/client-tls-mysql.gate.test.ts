@@ -179,8 +179,10 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     const older = await connect(rig, user, TLS);
     await admin.query(`alter user ${user} identified by 'new'`);
     await (await connect(rig, user, { ...TLS, password: "new" })).end();
-    await until("the new session has ended", { deadlineMs: 60_000, everyMs: 5 }, () =>
-      rig.connector.report().active === 1 ? { found: true } : { missing: "it is open" },
+    await until(
+      "the new session has ended",
+      { deadlineMs: 60_000, everyMs: 5 },
+      () => rig.connector.report().active === 1,
     );
     await expectKept(rig, older);
   });

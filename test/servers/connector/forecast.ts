@@ -1,5 +1,5 @@
 import { type RealCluster, ROUTER } from "../../support/harness/cluster.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
 type Counts = Record<string, number>;
 
@@ -8,6 +8,6 @@ export function untilForecast(cluster: RealCluster, isSo: (counts: Counts) => bo
   return until(`a switch would cut ${String(isSo)}`, { deadlineMs: 60_000, everyMs: 100 }, async () => {
     const { wouldCut } = (await cluster.status()).routers.find(({ host }) => host === ROUTER) ?? {};
     const found = wouldCut && Object.fromEntries(wouldCut.map(({ reason, count }) => [reason, count]));
-    return found && isSo(found) ? { found } : { missing: JSON.stringify(found ?? null) };
+    return found && isSo(found) ? found : notYet(JSON.stringify(found ?? null));
   });
 }

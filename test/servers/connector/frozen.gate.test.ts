@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { describe, expect, onTestFinished } from "vitest";
 import { thawAll } from "../../support/harness/freeze.ts";
 import { openSession } from "../../support/harness/session.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import { SHORTER_TIMING } from "../../support/harness/cluster.ts";
 
@@ -33,7 +33,7 @@ describe.each(["quiet", "busy"])("of a %s connector", (load) => {
         for (let each = 0; each < 300; each += 1) await Promise.all([early.query(""), late.query("")]);
       };
       const log = () => readFileSync(join(connector.plan.directory, "agent.log"), "utf8");
-      await eventually("the carrier's thread runs", () => keepBusy().then(() => log().includes("thread takes")));
+      await until("the carrier's thread runs", () => keepBusy().then(() => log().includes("thread takes")));
       await keepBusy();
     }
     await direct.query("CREATE TABLE kept (n int); SELECT pg_advisory_lock(1)");
@@ -41,7 +41,7 @@ describe.each(["quiet", "busy"])("of a %s connector", (load) => {
       () => true,
       () => false,
     );
-    await eventually("the first write has reached the server", async () => {
+    await until("the first write has reached the server", async () => {
       return (await direct.query("SELECT FROM pg_locks WHERE NOT granted")).rowCount === 1;
     });
 
@@ -51,7 +51,7 @@ describe.each(["quiet", "busy"])("of a %s connector", (load) => {
       () => false,
     );
     await direct.query("SELECT pg_advisory_unlock(1)");
-    await eventually("the first write is committed", async () => (await written()).length === 1);
+    await until("the first write is committed", async () => (await written()).length === 1);
     await server.freeze();
     await cluster.untilPrimary({ afterEpoch: epoch });
     // The old server continues without its agent and its guardian, and would accept writes.

@@ -83,7 +83,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
         killer,
         "select count(*) from information_schema.processlist where info = 'select sleep(600)'",
       );
-      return count ? { found: true } : { missing: "not yet" };
+      return Boolean(count);
     });
     await killer.query(`kill query ${client.threadId}`);
     expect(await sleeping).toEqual([1]);

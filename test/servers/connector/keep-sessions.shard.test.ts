@@ -8,7 +8,7 @@ import { promisify } from "node:util";
 import type { Client } from "pg";
 import { expect } from "vitest";
 import { DATASERVICE, ROUTER } from "../../support/harness/cluster.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import { server } from "../../support/servers/servers.ts";
 import { untilForecast } from "./forecast.ts";
@@ -26,7 +26,7 @@ const portOf = (client: Client) => one(client, "select inet_server_port()");
 
 function untilRunning(observer: Client, sql: string) {
   const seen = `select count(*)::int from pg_stat_activity where state = 'active' and query = '${sql}'`;
-  return until(sql, WAIT, async () => ((await one(observer, seen)) ? { found: true } : { missing: "not yet" }));
+  return until(sql, WAIT, async () => Boolean(await one(observer, seen)));
 }
 
 // Spec: KEEP-1, KEEP-2
@@ -56,7 +56,7 @@ test("a session moves with its settings, role and prepared statements, on both p
     const left = await one(late, "select pg_stat_clear_snapshot()").then(() =>
       one(late, "select count(*)::int from pg_stat_activity where usename in ('app', 'legacy')"),
     );
-    return left === 1 ? { found: true } : { missing: `${String(left)} sessions` };
+    return left === 1 || notYet(`${String(left)} sessions`);
   });
   await late.query("commit");
   expect(await switching).toContain("CONNECTORS MOVED 4 SESSIONS\n");
@@ -92,7 +92,7 @@ test("sessions return to a primary whose switch is cancelled", async ({ ownStage
   await until("the idle session has left", WAIT, async () => {
     await busy.query("select pg_stat_clear_snapshot()");
     const isThere = await one(busy, `select exists (select from pg_stat_activity where pid = ${Number(pid)})`);
-    return isThere ? { missing: "not yet" } : { found: true };
+    return !isThere;
   });
   const waiting = one(idle, "show app.tenant");
   await cluster.client.command(DATASERVICE, { command: "cancel" });
@@ -215,10 +215,10 @@ test(
       return n;
     });
     const written = Promise.all(writing).catch((error: unknown) => error);
-    await until("all write", WAIT, async () =>
-      (await one(observer, "select count(distinct client)::int from orders")) === 8
-        ? { found: true }
-        : { missing: "not yet" },
+    await until(
+      "all write",
+      WAIT,
+      async () => (await one(observer, "select count(distinct client)::int from orders")) === 8,
     );
     try {
       for (let round = 0; round < SWITCHES; round += 1)

@@ -6,7 +6,7 @@ import { expect } from "vitest";
 import type { RealCluster } from "../../support/harness/cluster.ts";
 import { type Login, openSession, withSession } from "../../support/harness/session.ts";
 import type { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { AUTHORITY, GOOD } from "../../unit/agent/certificates.ts";
 
 export const PASSWORD = "Wasser:Brot\\täglich";
@@ -64,8 +64,8 @@ export async function startKeeping(
     await withSession({ port, deadlineMs: DEADLINE_MS }, (client) => client.query("select pg_reload_conf()"));
     const login = { ...APP, ssl: { rejectUnauthorized: false } };
     await until(`${member} lets the application in`, { deadlineMs: DEADLINE_MS, everyMs: 50 }, () =>
-      withSession({ port, login, deadlineMs: DEADLINE_MS }, () => Promise.resolve({ found: true })).catch(
-        (error: Error) => ({ missing: error.message }),
+      withSession({ port, login, deadlineMs: DEADLINE_MS }, () => Promise.resolve(true)).catch((error: Error) =>
+        notYet(error.message),
       ),
     );
   }

@@ -6,7 +6,7 @@ import { OwnedChild } from "../../support/harness/child.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { GOOD } from "../../unit/agent/certificates.ts";
 import { Rig, startServer } from "../../tools/moved-sessions/rig.ts";
 import { test as base } from "../../support/servers/fixtures.ts";
@@ -41,8 +41,10 @@ async function startPgbouncer(directory: string, rig: Rig, settings: string[]): 
     logFile: join(directory, "pgbouncer.log"),
   });
   onTestFinished(() => child.end(0));
-  await until("pgbouncer listens", { deadlineMs: DEADLINE_MS, everyMs: 20 }, () =>
-    child.logTail().includes("process up") ? { found: true } : { missing: child.logTail() },
+  await until(
+    "pgbouncer listens",
+    { deadlineMs: DEADLINE_MS, everyMs: 20 },
+    () => child.logTail().includes("process up") || notYet(child.logTail()),
   );
   return port;
 }

@@ -13,7 +13,7 @@ import {
 } from "../../support/harness/postgres.ts";
 import { launchServer, type ServerSoftware, stopServer } from "../../support/harness/server.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { CANCEL_REQUEST, holding, inTime, request, route, Stage } from "../../unit/agent/connector/peers.ts";
 
 let software: ServerSoftware;
@@ -58,7 +58,7 @@ test("a statement can be cancelled while new connections are held", async () => 
   const ended = inTime(sleeping, "the end of the statement").catch((error: Error) => error);
   // A cancel that comes before the statement does nothing.
   await withSession({ port: member.port, deadlineMs: 60_000 }, (other) =>
-    eventually("the statement runs", async () => {
+    until("the statement runs", async () => {
       return (await other.query("select from pg_stat_activity where wait_event = 'PgSleep'")).rowCount === 1;
     }),
   );

@@ -12,9 +12,8 @@ import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { Crowd, Writer } from "../../support/harness/workload/clients.ts";
 import { administer, clusterForWork } from "../../support/harness/workload/servers.ts";
-import { eventually } from "../../support/servers/eventually.ts";
 import { clientAt } from "../workloads/cluster.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 
 const PATIENCE = { deadlineMs: 90_000, everyMs: 100 };
@@ -52,7 +51,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     await until("a new connector", PATIENCE, async () => {
       const { routers } = await cluster.status();
       const isServed = routers.some(({ pid, state }) => state === "online" && !before.includes(pid));
-      return isServed ? { found: true } : { missing: JSON.stringify(routers) };
+      return isServed || notYet(JSON.stringify(routers));
     });
   }
 
@@ -82,7 +81,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     await Promise.all(writers.map((each) => each.longestWaitMs().then(() => each.stop())));
     expect(writers.flatMap(({ errors }) => errors)).toEqual([]);
     for (const each of [crowd, later]) each.close();
-    await eventually("the exit of the old ones", () => pids().length === 1);
+    await until("the exit of the old ones", () => pids().length === 1);
     expect((await problems()).filter((code) => code.startsWith("process-"))).toEqual([]);
   });
 
@@ -106,7 +105,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     const waiting = isPostgres
       ? "pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '%direct%'"
       : "information_schema.processlist WHERE user = 'app' AND state LIKE '%semi-sync%'";
-    await eventually("its wait", async () => (await askPrimary(`SELECT 1 FROM ${waiting}`)).length > 0);
+    await until("its wait", async () => (await askPrimary(`SELECT 1 FROM ${waiting}`)).length > 0);
     await killer.query(isPostgres ? `SELECT pg_cancel_backend(${id})` : `KILL QUERY ${id}`);
     expect(await written).toContain("a cancel may have ended the commit's wait");
   });
@@ -132,13 +131,13 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     await untilServedByAnother(before);
     expect((await client.query("SELECT 1")).rows).toHaveLength(1);
     await client.end();
-    await eventually("the exit of the old one", () => !pids().includes(routers[0]?.pid ?? 0));
+    await until("the exit of the old one", () => !pids().includes(routers[0]?.pid ?? 0));
   });
 
   test("an old process cuts its sessions at its limit", async () => {
     const client = await clientAt(database, cluster.connectorPort);
     await upgrade(1_000);
-    await eventually("its exit", () => pids().length === 1);
+    await until("its exit", () => pids().length === 1);
     await expect(client.query("SELECT 1")).rejects.toThrow(/./);
   });
 
@@ -152,11 +151,11 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     writeFileSync(configPath, text.replace("[connector]\n", `$&read_only_port = ${port}\n`));
     await router().upgradeAgent();
     const isShown = async () => (await problems()).includes("process-not-listening");
-    await eventually("the problem", isShown);
+    await until("the problem", isShown);
     expect((await client.query("SELECT 1")).rows).toHaveLength(1);
     await client.end();
     squatter.close();
-    await eventually("its end", async () => pids().length === 1 && !(await isShown()));
+    await until("its end", async () => pids().length === 1 && !(await isShown()));
   });
 
   test("one that is killed or hangs is a problem, and is replaced without a failover", async () => {
@@ -167,7 +166,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     ] as const) {
       const before = pids();
       process.kill(before[0]!, signal);
-      await eventually(code, async () => (await problems()).includes(code));
+      await until(code, async () => (await problems()).includes(code));
       await untilServedByAnother(before);
       await (await clientAt(database, cluster.connectorPort)).query("SELECT 1");
     }
@@ -181,7 +180,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     await client.query("SELECT 1");
     await pause(DEFAULT_SETTINGS.ttlMs + 1_000);
     await expect(client.query(database.sql.direct, [-2])).rejects.toThrow(/./);
-    await eventually("its exit", () => pids().length === 0);
+    await until("its exit", () => pids().length === 0);
     expect(
       JSON.stringify(await askPrimary(`SELECT * FROM ${database === POSTGRES ? "" : "app."}direct`)),
     ).not.toContain("-2");

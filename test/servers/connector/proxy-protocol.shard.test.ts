@@ -6,13 +6,13 @@ import { Client } from "pg";
 import { describe, expect } from "vitest";
 import { OwnedChild } from "../../support/harness/child.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { route, Stage, startup } from "../../unit/agent/connector/peers.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 const HAPROXY = "/usr/sbin/haproxy";
 const ASK_MS = 5_000;
-const LOOK = { deadlineMs: 10_000, everyMs: 50 };
+const POLL_LIMITS = { deadlineMs: 10_000, everyMs: 50 };
 
 describe.skipIf(!existsSync(HAPROXY))("HAProxy (skipped where it is not installed)", () => {
   test("names its clients to the connector, and gets them named", async ({ ownStage, onTestFinished }) => {
@@ -63,13 +63,13 @@ listen pooler
         await client.end().catch(() => {});
       }
     };
-    const address = await until("a write through both", LOOK, async () => {
+    const address = await until("a write through both", POLL_LIMITS, async () => {
       const written = await writeAt(front).catch((error: Error) => error);
-      return written instanceof Error ? { missing: written.message } : { found: written };
+      return written instanceof Error ? notYet(written.message) : written;
     });
-    await until("the session's line in the log", LOOK, () => {
+    await until("the session's line in the log", POLL_LIMITS, () => {
       const log = readFileSync(logFile, "utf8");
-      return log.includes(`client ${address}\n`) ? { found: true } : { missing: log };
+      return log.includes(`client ${address}\n`) || notYet(log);
     });
 
     // The server itself ends a connection that begins with a PROXY header.

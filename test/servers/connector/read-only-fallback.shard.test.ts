@@ -1,7 +1,7 @@
 /** The port for readers, where it may lead to the primary: no replica may be read from, with the coordinator and without it. */
 import { expect } from "vitest";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
@@ -26,7 +26,7 @@ test("readers go to the primary while there is no replica for them, and cannot w
     until(`readers are led to port ${ports.join(" or ")}`, { deadlineMs: DEADLINE_MS, everyMs: 50 }, async () => {
       // Whoever is on a server that leaves the list is cut.
       const port = await server().catch((error: Error) => error.message);
-      return ports.some((wanted) => wanted === port) ? { found: port } : { missing: `they are led to ${port}` };
+      return ports.some((wanted) => wanted === port) ? port : notYet(`they are led to ${port}`);
     });
   const order = async (...words: string[]) =>
     expect(await cluster.rex([...words, "--yes"])).toMatchObject({ status: 0 });
@@ -49,7 +49,7 @@ test("readers go to the primary while there is no replica for them, and cannot w
     // A coordinator that has just started refuses until it has heard the members.
     await until("every agent is heard", { deadlineMs: DEADLINE_MS, everyMs: 50 }, async () => {
       const silent = (await cluster.status()).datasources.filter(({ manager }) => manager.state !== "online");
-      return silent.length === 0 ? { found: true } : { missing: silent.map(({ member }) => member).join(", ") };
+      return silent.length === 0 || notYet(silent.map(({ member }) => member).join(", "));
     });
 
     for (const { member } of replicas) await order("datasource", member, "online");

@@ -8,7 +8,7 @@ import { HEADER_BYTES, packetOf } from "../../../agent/connector/protocol/mysql-
 import { CLIENT } from "../../support/harness/mariadb.ts";
 import { route, Stage } from "../../unit/agent/connector/peers.ts";
 import { makePair, type Pair, STEP_MS } from "../binlog/pair.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 
 const READ_ONLY = { errno: 1_792, sqlState: "25006" };
 const WRITE = "insert into fallback values (1)";
@@ -84,7 +84,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   test("commands that are sent with the login, without waiting, get their own answers and write nothing", async () => {
     const client = await stage.client(ports.port);
     const answers = (count: number) =>
-      eventually(`${count} packets`, () => {
+      until(`${count} packets`, () => {
         const payloads = payloadsOf(client.bytes);
         return payloads.length >= count ? payloads : null;
       });
@@ -104,9 +104,9 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
   test("a client that asks for TLS all the same is told why it is refused", async () => {
     const client = await stage.client(ports.port);
-    await eventually("the greeting", () => payloadsOf(client.bytes).length > 0);
+    await until("the greeting", () => payloadsOf(client.bytes).length > 0);
     client.say(packetOf(1, Buffer.concat([Buffer.from([0x00, 0x8a, 0, 0]), Buffer.alloc(28)])));
-    const refusal = await eventually("the refusal", () => payloadsOf(client.bytes)[1] ?? null);
+    const refusal = await until("the refusal", () => payloadsOf(client.bytes)[1] ?? null);
     expect(refusal.toString("utf8", 3)).toMatch(/^#42000no replica serves readers, .*: the client asks for TLS/);
   });
 

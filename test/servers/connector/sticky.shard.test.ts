@@ -4,7 +4,7 @@ import { expect } from "vitest";
 import { findPostgres } from "../../support/harness/binaries.ts";
 import { runToEnd } from "../../support/harness/rex.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 // Spec: READ-1
@@ -12,7 +12,7 @@ test("pg_dump -j 3 works through the readers' port with read_only_sticky", async
   const cluster = await ownStage.cluster({ connector: { read_only_sticky: "true" } });
   await cluster.untilOnline();
   const [port, seen] = [cluster.readOnlyPort, new Set<unknown>()];
-  await eventually("a client without connections is led to each replica in turn", async () => {
+  await until("a client without connections is led to each replica in turn", async () => {
     const { rows } = await withSession({ port, deadlineMs: 60_000 }, (client) =>
       client.query<{ port: string }>("show port"),
     );

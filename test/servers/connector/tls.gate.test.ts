@@ -223,7 +223,7 @@ test("a statement is cancelled after a move, by psql's own TLS", async ({ server
   const slept = session.ask("select pg_sleep(100)");
   await until("the statement runs", WAIT, async () => {
     const { rowCount } = await administer(server, "select from pg_stat_activity where wait_event = 'PgSleep'");
-    return rowCount ? { found: true } : { missing: "not yet" };
+    return Boolean(rowCount);
   });
   session.child.kill("SIGINT");
   expect(await slept).toContain("canceling statement due to user request");
@@ -238,7 +238,7 @@ test("what was encrypted does not continue in the clear", async ({ server }) => 
   await administer(server, "select pg_reload_conf()");
   await until("the server has no TLS", WAIT, async () => {
     const { rowCount } = await administer(server, "select where current_setting('ssl') = 'off'");
-    return rowCount ? { found: true } : { missing: "not yet" };
+    return Boolean(rowCount);
   });
   expect(await rig.move()).toEqual({ kind: "ended", reason: "failed" });
   expect(rig.warnings.join(",")).toContain("the server offers no TLS, and the session is encrypted");

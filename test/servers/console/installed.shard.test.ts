@@ -8,7 +8,7 @@ import { clientFor, RealCoordinator } from "../../support/harness/coordinator.ts
 import { RealHost } from "../../support/harness/host.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { runRex } from "../../support/harness/rex.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { clearDirectory, makeTempdir } from "../../support/harness/tempdir.ts";
 import {
   askShop,
@@ -25,7 +25,7 @@ import { Writers } from "../../support/servers/writers.ts";
 import { HOLD_TIMEOUT_MS } from "../../support/harness/cluster.ts";
 
 const SHOP = "shop";
-const LOOK = { deadlineMs: 60_000, everyMs: 50 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 50 };
 const MORE = 300;
 
 const directory = makeTempdir();
@@ -130,9 +130,9 @@ describe.skipIf(!hasPackages)("a company's servers", () => {
     const oldLog = `SELECT slot_name, restart_lsn FROM pg_replication_slots WHERE slot_type = 'physical' AND pg_wal_lsn_diff(${end}, restart_lsn) > 2 * 16777216`;
     const slots = "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'physical'";
     for (const member of company.members) {
-      const held = await until(`${member.name} keeps no old log`, LOOK, () => {
+      const held = await until(`${member.name} keeps no old log`, POLL_LIMITS, () => {
         const [old, all] = [member.ask(oldLog), Number(member.ask(slots))];
-        return old === "" && all >= company.members.length - 1 ? { found: all } : { missing: `${all} slots; ${old}` };
+        return old === "" && all >= company.members.length - 1 ? all : notYet(`${all} slots; ${old}`);
       });
       expect(held).toBe(company.members.length - 1);
     }
@@ -143,16 +143,16 @@ describe.skipIf(!hasPackages)("a company's servers", () => {
     const primary = company.members.find(({ name }) => name === primaryName);
     if (!primary) throw new Error("there is no primary");
     const last = primary.ask("SELECT pg_walfile_name(pg_switch_wal())");
-    await until("the last segment is archived", LOOK, () =>
-      readdirSync(company.archive).includes(last)
-        ? { found: true }
-        : { missing: `${last}; ${primary.ask("SELECT last_archived_wal, last_failed_wal FROM pg_stat_archiver")}` },
+    await until(
+      "the last segment is archived",
+      POLL_LIMITS,
+      () =>
+        readdirSync(company.archive).includes(last) ||
+        notYet(`${last}; ${primary.ask("SELECT last_archived_wal, last_failed_wal FROM pg_stat_archiver")}`),
     );
     const server = await restore(company);
     restored = server;
-    await until("the restore is done", LOOK, () =>
-      server.ask("SELECT pg_is_in_recovery()") === "f" ? { found: true } : { missing: "it continues" },
-    );
+    await until("the restore is done", POLL_LIMITS, () => server.ask("SELECT pg_is_in_recovery()") === "f");
     const present = new Set((await askShop(server, "SELECT n FROM kept")).split("\n").map(Number));
     expect([...writers.acked].filter((n) => !present.has(n))).toEqual([]);
   });
@@ -199,11 +199,11 @@ function serverOf({ name, port, dataDirectory }: PackagedServer) {
 }
 
 function untilStatus(what: string, missing: (status: Status) => string | null): Promise<Status> {
-  return until(what, LOOK, async () => {
+  return until(what, POLL_LIMITS, async () => {
     const status = await client.status(SHOP);
     primaryName = status.primary ?? "";
     const lacking = missing(status);
-    return lacking === null ? { found: status } : { missing: lacking };
+    return lacking === null ? status : notYet(lacking);
   });
 }
 

@@ -3,7 +3,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { ENGINES, Story } from "./story.ts";
 
 const ROWS = Number(process.env["INTERREX_ROWS"] ?? 1_000);
@@ -47,9 +47,7 @@ describe.each([...ENGINES, MYSQL])("$title", (database) => {
     const since = await story.lastEvent();
     const typed = story.type("switch to db2");
     await until("the wait", { deadlineMs: 30_000, everyMs: 50 }, async () =>
-      (await story.eventsSince(since)).some(({ kind }) => kind === "open-transactions")
-        ? { found: true }
-        : { missing: "no transaction is named" },
+      (await story.eventsSince(since)).some(({ kind }) => kind === "open-transactions"),
     );
     return { typed };
   }
@@ -58,8 +56,10 @@ describe.each([...ENGINES, MYSQL])("$title", (database) => {
   async function untilListed(isListing: boolean) {
     if (!isPostgres) return;
     const listing = "select pid from pg_stat_activity where query like '%xact_start%' and pid <> pg_backend_pid()";
-    await until("the agent's wait", { deadlineMs: 30_000, everyMs: 50 }, async () =>
-      (await story.sql(listing)).length > 0 === isListing ? { found: true } : { missing: `listing: ${!isListing}` },
+    await until(
+      "the agent's wait",
+      { deadlineMs: 30_000, everyMs: 50 },
+      async () => (await story.sql(listing)).length > 0 === isListing || notYet(`listing: ${!isListing}`),
     );
   }
 

@@ -3,7 +3,7 @@
  * Spec: STATE-1
  */
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { tellOfReplicators } from "./replicators.ts";
 import { isIn, Story } from "./story.ts";
 
@@ -101,7 +101,7 @@ describe("a replica's server is killed", () => {
   it("is FAILED, started again and ONLINE by itself in AUTOMATIC", async () => {
     const after = await story.lastEvent();
     await story.cluster.host("db3").kill();
-    await eventually("db3 was FAILED", async () => (await statesOf("db3", after)).includes("failed"));
+    await until("db3 was FAILED", async () => (await statesOf("db3", after)).includes("failed"));
     await story.cluster.untilOnline();
     expect(await statesOf("db3", after)).toEqual(["failed", "online"]);
   });

@@ -5,7 +5,7 @@ import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../support/harn
 import { type Database, POSTGRES, withClient } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until, type Look } from "../../support/harness/until.ts";
+import { notYet, until, type CheckResult } from "../../support/harness/until.ts";
 import { OperatorsConsole, type Typed } from "./console.ts";
 import { normalised, readPage } from "./page.ts";
 
@@ -100,11 +100,11 @@ export class Story {
     const sql = LEVEL_SQL[this.cluster.database.engine];
     await until("level replicas", { deadlineMs: SOON_MS, everyMs: POLL_EVERY_MS }, async () => {
       const [own] = await this.sqlOn(FIRST_PRIMARY, sql.own);
-      if (typeof own?.["reached"] !== "string") return { missing: "the first checkpoint" };
+      if (typeof own?.["reached"] !== "string") return notYet("the first checkpoint");
       const others = this.cluster.servers.filter(({ member }) => member !== FIRST_PRIMARY);
       const has = sql.has(own["reached"]);
       const rows = await Promise.all(others.map(({ member }) => this.sqlOn(member, has)));
-      return rows.every(([row]) => Boolean(row?.["has"])) ? { found: true } : { missing: "a replica is behind" };
+      return rows.every(([row]) => Boolean(row?.["has"]));
     });
   }
 
@@ -120,9 +120,9 @@ export class Story {
   async untilPage(name: string, deadlineMs = SOON_MS): Promise<void> {
     const page = readPage(name);
     let seen = "";
-    const look = async (): Promise<Look<true>> => {
+    const look = async (): Promise<CheckResult<true>> => {
       seen = normalised((await this.console().type(page.typed)).screen);
-      return seen === page.text ? { found: true } : { missing: "the screen is another" };
+      return seen === page.text;
     };
     await until(`the page ${name}`, { deadlineMs, everyMs: POLL_EVERY_MS }, look).catch(() => {});
     equal(seen, page.text);
@@ -132,7 +132,7 @@ export class Story {
   until(what: string, isSo: (status: Status) => boolean, deadlineMs = SOON_MS): Promise<Status> {
     return until(what, { deadlineMs, everyMs: POLL_EVERY_MS }, async () => {
       const status = await this.cluster.status();
-      return isSo(status) ? { found: status } : { missing: pictureOf(status) };
+      return isSo(status) ? status : notYet(pictureOf(status));
     });
   }
 
@@ -142,7 +142,7 @@ export class Story {
     await until(what, { deadlineMs: 2 * forMs + SOON_MS, everyMs: POLL_EVERY_MS }, async () => {
       const status = await this.cluster.status();
       if (!isSo(status)) throw new Error(`${what}: ${pictureOf(status)}`);
-      return performance.now() >= end ? { found: true } : { missing: "the time is not over" };
+      return performance.now() >= end;
     });
   }
 
@@ -150,7 +150,7 @@ export class Story {
   async untilRow(member: string, n: number): Promise<void> {
     await until(`row ${n} on ${member}`, { deadlineMs: SOON_MS, everyMs: POLL_EVERY_MS }, async () => {
       const rows = await this.sqlOn(member, `select n from story where n = ${n}`);
-      return rows.length === 1 ? { found: true } : { missing: "it is not there" };
+      return rows.length === 1;
     });
   }
 

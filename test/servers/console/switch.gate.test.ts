@@ -5,7 +5,7 @@ import { HOLD_TIMEOUT_MS } from "../../support/harness/cluster.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { cutsSince, errorsOpened } from "../../support/harness/figures.ts";
 import { freezeAll, thawAll } from "../../support/harness/freeze.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { freezeReceiver } from "./receiver.ts";
 import { ENGINES, progressOf, Story } from "./story.ts";
 
@@ -119,8 +119,10 @@ describe.each(ENGINES)("$title", (database) => {
     }
 
     function untilAcks(count: number): Promise<true> {
-      return until("writes", { deadlineMs: ACKS_MS, everyMs: POLL_EVERY_MS }, () =>
-        clients.ackCount >= count ? { found: true } : { missing: `${clients.ackCount} of ${count} are acknowledged` },
+      return until(
+        "writes",
+        { deadlineMs: ACKS_MS, everyMs: POLL_EVERY_MS },
+        () => clients.ackCount >= count || notYet(`${clients.ackCount} of ${count} are acknowledged`),
       );
     }
   });

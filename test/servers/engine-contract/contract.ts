@@ -13,7 +13,7 @@ import { serverProcesses, signal } from "../../../agent/os/processes.ts";
 import { demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
 import type { Lab, LabSession, Node } from "./lab.ts";
 import { stallingLinkTo } from "./stalling-link.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 
 const STEP_MS = 30_000;
 const DELAY_S = 3_600;
@@ -95,11 +95,11 @@ export function describeContract(name: string, lab: Lab): void {
     }
 
     async function positionOf({ engine }: Node): Promise<Position> {
-      return eventually("its position", async () => (await engine.observe()).position);
+      return until("its position", async () => (await engine.observe()).position);
     }
 
     async function untilCaughtUp(replica: Node, primary: Node): Promise<Observation> {
-      return eventually(`${replica.member.name} has all of ${primary.member.name}`, async () => {
+      return until(`${replica.member.name} has all of ${primary.member.name}`, async () => {
         const goal = await positionOf(primary);
         const seen = await replica.engine.observe();
         const isLevel = seen.position !== null && comparePositions(seen.position, goal) === "equal";
@@ -210,9 +210,9 @@ export function describeContract(name: string, lab: Lab): void {
       const link = await stallingLinkTo(node(0).engine.endpoint);
       onTestFinished(link.close);
       const copying = engine.provision(link.endpoint, 20 * STEP_MS);
-      await eventually("the copy is under way", () => link.stalled() > 0);
+      await until("the copy is under way", () => link.stalled() > 0);
       expect(await engine.fence(FENCE)).toEqual({ ok: true });
-      await eventually("the copy has ended", () => link.stalled() === 0);
+      await until("the copy has ended", () => link.stalled() === 0);
       expect(await copying).toMatchObject({ ok: false, code: "called-off" });
       expect(readdirSync(dirname(member.dataDirectory)).filter((each) => each.startsWith("data."))).toEqual([]);
       expect(await engine.start(STEP_MS)).toEqual({ ok: true });
@@ -238,7 +238,7 @@ export function describeContract(name: string, lab: Lab): void {
 
     async function takeTail(replica: Node, primary: Node): Promise<void> {
       await untilGone(primary);
-      const tail = await eventually("its log is read", async () => (await primary.engine.observe()).tail);
+      const tail = await until("its log is read", async () => (await primary.engine.observe()).tail);
       const fetch = (range: TailRange) => primary.engine.readTail(range);
       const outcome = await replica.engine.takeTail(tail, fetch, STEP_MS);
       expect(outcome).toMatchObject({ ok: true });
@@ -312,7 +312,7 @@ export function describeContract(name: string, lab: Lab): void {
       await untilReceived(replica, primary);
       await freeze(replica);
       await replica.engine.follow(primary.engine.endpoint, 2_000);
-      await eventually("the reason", async () => {
+      await until("the reason", async () => {
         const { health } = await replica.engine.observe();
         return health.troubles.some(({ detail }) => detail.includes("delayed replica"));
       });
@@ -330,8 +330,8 @@ export function describeContract(name: string, lab: Lab): void {
       await pause(300);
       const killedMs = performance.now();
       kill(node(0));
-      await eventually("its agent knows", () => hintAfter(node(0), "server-lost", killedMs));
-      await eventually("its replica's agent knows", () => hintAfter(node(2), "upstream-lost", killedMs));
+      await until("its agent knows", () => hintAfter(node(0), "server-lost", killedMs));
+      await until("its replica's agent knows", () => hintAfter(node(2), "upstream-lost", killedMs));
       await untilGone(node(0));
       expect((await node(0).engine.observe()).report).toEqual({ state: "stopped" });
       await freeze(node(1));
@@ -372,7 +372,7 @@ export function describeContract(name: string, lab: Lab): void {
       await pause(1_200);
       const task = { drainMs: 20_000, successor: "db1", deadlineMs: 25_000 };
       const block = primary.engine.blockSessions(task);
-      await eventually("the idle session has ended", () =>
+      await until("the idle session has ended", () =>
         idle.rows().then(
           () => null,
           () => true,
@@ -395,12 +395,12 @@ export function describeContract(name: string, lab: Lab): void {
       await untilCaughtUp(node(0), node(1));
       expect(await node(1).engine.prepareStop(STEP_MS)).toEqual({ ok: true });
       expect(await node(1).engine.fence({ fastMs: 15_000, killMs: 18_000, deadlineMs: 20_000 })).toEqual({ ok: true });
-      const stopped = await eventually("its files are read", async () => {
+      const stopped = await until("its files are read", async () => {
         const seen = await node(1).engine.observe();
         return seen.shutdownLsn === null ? null : seen;
       });
       const end = { ...(stopped.position as Position), lsn: stopped.shutdownLsn ?? "" };
-      await eventually("the successor has it", async () =>
+      await until("the successor has it", async () =>
         comparePositions(await positionOf(node(0)), end) === "covers" ? true : null,
       );
       await promote(node(0));
@@ -447,7 +447,7 @@ export function describeContract(name: string, lab: Lab): void {
       session.close();
       expect(await engine.fence(FENCE)).toEqual({ ok: true });
       await lab.startByHand(member);
-      await eventually("it answers", async () => ((await engine.observe()).report.state === "running" ? true : null));
+      await until("it answers", async () => ((await engine.observe()).report.state === "running" ? true : null));
       expect((await engine.observe()).report).toEqual(READ_ONLY);
       expect(await engine.adopt(STEP_MS)).toMatchObject({ ok: false, code: "in-recovery" });
       expect(await missingOn(node(0))).toEqual([]);
@@ -483,7 +483,7 @@ export function describeContract(name: string, lab: Lab): void {
       const rebuilt = node(1);
       const alive = await positionOf(rebuilt);
       kill(rebuilt);
-      const dead = await eventually("its files are read", async () => {
+      const dead = await until("its files are read", async () => {
         const seen = await rebuilt.engine.observe();
         return seen.isWhole && seen.report.state === "stopped" ? seen.position : null;
       });
@@ -500,13 +500,13 @@ export function describeContract(name: string, lab: Lab): void {
     }
 
     function untilReceived(replica: Node, primary: Node): Promise<true> {
-      return eventually(`${replica.member.name} has received all`, async () =>
+      return until(`${replica.member.name} has received all`, async () =>
         comparePositions(await positionOf(replica), await positionOf(primary)) === "equal" ? true : null,
       );
     }
 
     function untilGone({ member }: Node): Promise<true> {
-      return eventually("it is dead", () => (serverProcesses(member.dataDirectory).length === 0 ? true : null));
+      return until("it is dead", () => (serverProcesses(member.dataDirectory).length === 0 ? true : null));
     }
   });
 }

@@ -18,7 +18,7 @@ import { demoAccount, type RealMember } from "../../support/harness/postgres.ts"
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { makeDirectory } from "../../support/harness/pristine.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
 const STEP_MS = 60_000;
 /** The longest pause between two of the agent's connections. */
@@ -59,7 +59,7 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB, MYSQL])("$titl
       until("the probe", { deadlineMs: STEP_MS, everyMs: 20 }, async () => {
         const { report, health } = await engine.observe();
         const isSo = report.state === "running" && wanted(health.acceptWaitMs);
-        return isSo ? { found: true } : { missing: JSON.stringify({ report, health }) };
+        return isSo || notYet(JSON.stringify({ report, health }));
       });
     await probe(() => true);
     skippedMs += INTERVAL_MS;

@@ -4,7 +4,7 @@ import { demoAccount, createCluster, removeLeftovers, sharedMemoryOf } from "../
 import { fixedPorts } from "../../support/harness/ports.ts";
 import type { RealMember, SharedMemory } from "../../support/harness/postgres.ts";
 import { engineOf, launchServer } from "../../support/harness/server.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { server } from "../../support/servers/servers.ts";
 import { describeContract } from "./contract.ts";
 import type { LabSession } from "./lab.ts";
@@ -37,7 +37,7 @@ async function delayOf(member: RealMember): Promise<number> {
 async function setDelay(member: RealMember, seconds: number): Promise<void> {
   await run(member, `ALTER SYSTEM SET recovery_min_apply_delay = '${seconds}s'`);
   await run(member, "SELECT pg_reload_conf()");
-  await eventually("the delay", async () => (await delayOf(member)) === seconds);
+  await until("the delay", async () => (await delayOf(member)) === seconds);
 }
 
 async function connect(member: RealMember): Promise<LabSession> {

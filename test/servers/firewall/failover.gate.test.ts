@@ -10,7 +10,7 @@ import { DATASERVICE, type RealCluster, SHORTER_TIMING } from "../../support/har
 import { POSTGRES } from "../../support/harness/database.ts";
 import type { RealHost } from "../../support/harness/host.ts";
 import { runScenario } from "../../support/harness/scenarios/scenario.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 const DEADLINE_MS = 30_000;
@@ -34,9 +34,7 @@ describe.skipIf(!trial.ok)(`with lease firewalls${whyNot}`, () => {
       async () => {
         const tables = await listFirewalls();
         const found = members.filter((host) => tables.includes(tableOf(host))).map(({ name }) => name);
-        return found.join() === names.join()
-          ? { found: true }
-          : { missing: `there are firewalls of ${found.join(", ")}` };
+        return found.join() === names.join() || notYet(`there are firewalls of ${found.join(", ")}`);
       },
     );
   }
@@ -69,9 +67,7 @@ describe.skipIf(!trial.ok)(`with lease firewalls${whyNot}`, () => {
     });
     await primary.endAgent();
     await until("its agent's silence", { deadlineMs: DEADLINE_MS, everyMs: 250 }, async () =>
-      (await cluster.status()).datasources.some(({ manager }) => manager.state !== "online")
-        ? { found: true }
-        : { missing: "it counts as heard" },
+      (await cluster.status()).datasources.some(({ manager }) => manager.state !== "online"),
     );
     const again = await cluster.rex(["set", "policy", "maintenance"]);
     expect([again.status, again.stdout]).toEqual([0, expect.stringContaining(`NOT CONFIRMED BY ${primary.name}.`)]);

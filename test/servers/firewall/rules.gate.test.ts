@@ -14,10 +14,10 @@ import { nft, SpareNft } from "../../../agent/member/firewall/nft.ts";
 import { NftSession } from "../../../agent/member/firewall/nft-session.ts";
 import { orphansOf } from "../../../agent/member/firewall/listeners.ts";
 import { claimScript, firewallTable, makeScript, refreshScript } from "../../../agent/member/firewall/ruleset.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
 const DEADLINE_MS = 10_000;
-const LOOK = { deadlineMs: DEADLINE_MS, everyMs: 5 };
+const POLL_LIMITS = { deadlineMs: DEADLINE_MS, everyMs: 5 };
 const LEASE_MS = 3_000;
 /** The wall clock's bound is a whole second. */
 const SECOND_MS = 1_000;
@@ -43,7 +43,7 @@ function childrenCalled(title: string): number[] {
 }
 
 function untilGone(pid: number): Promise<boolean> {
-  return until("its end", LOOK, () => (parentOf(pid) === null ? { found: true } : { missing: "it is there" }));
+  return until("its end", POLL_LIMITS, () => parentOf(pid) === null);
 }
 
 /** The next data that the client gets, or the code of its error. */
@@ -204,9 +204,9 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     const how = { deadlineMs: DEADLINE_MS, spare };
     const prepared = () => {
       spare.prepare();
-      return until("a waiting nft", LOOK, () => {
+      return until("a waiting nft", POLL_LIMITS, () => {
         const [found] = waiting();
-        return found === undefined ? { missing: "there is none" } : { found };
+        return found === undefined ? notYet("there is none") : found;
       });
     };
     const used = await prepared();
@@ -228,10 +228,10 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     };
     /** Only a process that was started for a script has output to return. */
     const untilItStays = () =>
-      until("an nft that stays", LOOK, async () => {
+      until("an nft that stays", POLL_LIMITS, async () => {
         const outcome = await extend(60_000);
         if (!outcome.ok) throw new Error(outcome.detail);
-        return "value" in outcome ? { missing: "one was started" } : { found: childrenCalled("nft -i")[0]! };
+        return "value" in outcome ? notYet("one was started") : childrenCalled("nft -i")[0]!;
       });
 
     beforeEach(async () => {
@@ -256,9 +256,9 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     test("is not opened again after its end, and keeps all its rules when the kernel refuses that", async () => {
       await untilItStays();
       expect(await extend(1)).toEqual({ ok: true });
-      const closed = await until("the end", LOOK, async () => {
+      const closed = await until("the end", POLL_LIMITS, async () => {
         const rules = await listed();
-        return rules.includes("elements") ? { missing: rules } : { found: rules };
+        return rules.includes("elements") ? notYet(rules) : rules;
       });
       expect(await extend(60_000)).toMatchObject({ ok: false, code: "nft-refused" });
       expect(await listed()).toBe(closed);

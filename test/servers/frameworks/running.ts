@@ -3,7 +3,7 @@ import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Server } from "node:net";
 import { createInterface } from "node:readline";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import type { Site } from "./sites.ts";
 import { ORDERS_PER_ROUND, type Stack } from "./stacks.ts";
 
@@ -81,8 +81,10 @@ export class Running {
     const sql = `BEGIN; ${inserts} COMMIT; SELECT ${dialect.facts}, count(*) FROM orders WHERE item = '${item}';`;
     const before = this.answers.length;
     if (!this.#hasEnded) this.#child?.stdin.write(`${this.#stack.isConsole ? sql : item}\n`);
-    await until(`an answer of ${this.#stack.name}`, WAIT, () =>
-      this.answers.length > before || this.#hasEnded ? { found: true } : { missing: this.errors.join("\n") },
+    await until(
+      `an answer of ${this.#stack.name}`,
+      WAIT,
+      () => this.answers.length > before || this.#hasEnded || notYet(this.errors.join("\n")),
     );
   }
 

@@ -15,10 +15,10 @@ import { type Ack, byServer, dualWrites, errorsOpened, lostNumbers } from "../..
 import { Probe } from "../../support/harness/probe.ts";
 import { DirectWriters } from "../../support/harness/scenarios/direct-writers.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { ask, crashWithOwnCommit } from "../../support/servers/own-commit.ts";
 
-const LOOK = { deadlineMs: 120_000, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 100 };
 const ANSWER_MS = 5_000;
 const WRITE_EVERY_MS = 100;
 const WRITES = 20;
@@ -94,9 +94,9 @@ async function killCoordinator(): Promise<void> {
   await cluster.coordinator.start();
   expect(await cluster.untilOnline()).toMatchObject({ primary, epoch });
   // Until then a failover would wait for their end.
-  await until("the return of the long promises", LOOK, () => {
+  await until("the return of the long promises", POLL_LIMITS, () => {
     const bound = cluster.servers.map(({ member }) => member).filter(keepsLongPromise);
-    return bound.length === 0 ? { found: true } : { missing: `those of ${bound.join(", ")} still run` };
+    return bound.length === 0 || notYet(`those of ${bound.join(", ")} still run`);
   });
   await untilWritten();
   expect(errorsOpened(clients.perWrite.errors, { sinceMs })).toEqual([]);
@@ -195,16 +195,16 @@ const stateOf = ({ datasources }: Status, name: string) => datasources.find(({ m
 
 /** Waits for acknowledgements of writes that are sent after `sinceMs`. */
 async function untilWritten(sinceMs = performance.now()): Promise<void> {
-  await until("writes", LOOK, () => {
+  await until("writes", POLL_LIMITS, () => {
     const count = acks().filter(({ sentAtMs }) => sentAtMs > sinceMs).length;
-    return count >= WRITES ? { found: true } : { missing: `${count} of ${WRITES} are acknowledged` };
+    return count >= WRITES || notYet(`${count} of ${WRITES} are acknowledged`);
   });
 }
 
 async function untilShown(what: string, isSo: (status: Status) => boolean): Promise<void> {
-  await until(what, LOOK, async () => {
+  await until(what, POLL_LIMITS, async () => {
     const status = await cluster.status();
-    return isSo(status) ? { found: true } : { missing: JSON.stringify([status.coordinator, status.problems]) };
+    return isSo(status) || notYet(JSON.stringify([status.coordinator, status.problems]));
   });
 }
 

@@ -7,8 +7,8 @@ import { POSTGRES, withClient } from "../../support/harness/database.ts";
 import { CLIENT, MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
-import { LOOK, STEP_MS } from "../binlog/watched.ts";
+import { notYet, until } from "../../support/harness/until.ts";
+import { POLL_LIMITS, STEP_MS } from "../binlog/watched.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
 
 /** With a quote, common words, and a second line that looks like one of the log. */
@@ -55,16 +55,16 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$engine", (database) => {
     const columns = "name VARCHAR(100), card BIGINT, PRIMARY KEY (card, name)";
     await runAsAgent(cluster.member("db1"), `CREATE TABLE ${table} (${columns})`);
     const opening = database === MYSQL ? ["SET GLOBAL super_read_only = 0"] : [];
-    await until("the table on db2", LOOK, () =>
+    await until("the table on db2", POLL_LIMITS, () =>
       runAsAgent(cluster.member("db2"), ...opening, "SET sql_log_bin = 0", insert).then(
-        () => ({ found: true }),
-        (error: unknown) => ({ missing: String(error) }),
+        () => true,
+        (error: unknown) => notYet(String(error)),
       ),
     );
     await runAsAgent(cluster.member("db1"), insert);
-    await until("the replica's error", LOOK, async () => {
+    await until("the replica's error", POLL_LIMITS, async () => {
       const problems = JSON.stringify((await cluster.status()).problems);
-      return problems.includes("1062") ? { found: true } : { missing: problems };
+      return problems.includes("1062") || notYet(problems);
     });
     const file = String(database.settings(cluster.member("db2"))["config_file"]);
     appendFileSync(file, `\n[mysqld]\nloose-vault-login = ${PASSWORD}\nreport_password = ${PASSWORD}\nback_log = 77\n`);

@@ -9,7 +9,7 @@ import { generateApi } from "swagger-typescript-api";
 import { expect } from "vitest";
 import type { OperationStatus, Status } from "#shared/protocol/api.ts";
 import { DATASERVICE } from "../../support/harness/cluster.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 const TSC = fileURLToPath(new URL("../../../node_modules/typescript/bin/tsc", import.meta.url));
@@ -60,7 +60,7 @@ test("a generated client moves the primary, and a request that is sent twice doe
   expect(again).toEqual(first);
   const ended = await until("the end of the switch", WAIT, async () => {
     const { data } = await v1.showOperation(DATASERVICE, first.operation.op);
-    return data.state === "running" ? { missing: data.transcript.at(-1) ?? "its first step" } : { found: data };
+    return data.state === "running" ? notYet(data.transcript.at(-1) ?? "its first step") : data;
   });
   expect(ended).toMatchObject({ kind: "switch", state: "succeeded", code: "" });
   expect((await v1.showDataservice(DATASERVICE)).data).toMatchObject({ primary: to, epoch: before.epoch + 1 });

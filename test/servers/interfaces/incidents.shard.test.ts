@@ -9,7 +9,7 @@ import { runScenario } from "../../support/harness/scenarios/scenario.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { administer } from "../../support/harness/workload/servers.ts";
 import { rexAt } from "../../support/servers/coordinators.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 
 async function start(database: Database) {
   const stage = await Stage.open(() => {}, database);
@@ -45,7 +45,7 @@ test("a crash names its signal, and not the statement", async () => {
   const crash = "COPY (SELECT 'a secret') TO PROGRAM 'kill -SEGV $PPID'";
   await expect(administer(POSTGRES, cluster.member("db1"), crash)).rejects.toThrow(/./);
   await cluster.untilPrimary({ afterEpoch: 1 });
-  await eventually("the signal", async () => (await printed()).includes("ended by SIGSEGV"));
+  await until("the signal", async () => (await printed()).includes("ended by SIGSEGV"));
   expect(await printed()).toContain("The server of db1 stopped (SIGSEGV).");
   expect(await printed()).not.toContain("secret");
 });
@@ -59,7 +59,7 @@ test("a write that is lost with its host lies in the window", async () => {
   await cluster.host("db1").crash();
   await cluster.untilPrimary({ afterEpoch: 1 });
   await cluster.host("db1").start();
-  await eventually("the correction", async () => (await last()).loss.verdict === "certain");
+  await until("the correction", async () => (await last()).loss.verdict === "certain");
   const { window } = (await last()).loss;
   expect(window?.fromWallMs).toBeLessThan(wallMs);
   expect(window?.toWallMs).toBeGreaterThan(wallMs);
@@ -72,7 +72,7 @@ test("replicas that receive nothing do not prove that asynchronous writes have s
   const { cluster, last } = await start(POSTGRES);
   const clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: 30_000, everyMs: 100 });
   onTestFinished(() => clients.abandon());
-  const untilWritten = (count: number) => eventually("writes", () => clients.kept.acks.length >= count);
+  const untilWritten = (count: number) => until("writes", () => clients.kept.acks.length >= count);
   await clients.start();
   await untilWritten(50);
   // The agent's own session is one of them.
@@ -95,6 +95,6 @@ test("the report is corrected when the host returns with nothing of its own", as
   expect(await printed()).toMatch(/db1 fell silent[^]*are in\s+doubt/);
   await cluster.host("db1").start();
   await rexAt(cluster.coordinator, "datasource", "db1", "recover");
-  await eventually("the correction", async () => (await last()).loss.verdict === "none");
+  await until("the correction", async () => (await last()).loss.verdict === "none");
   expect(await printed()).toContain("its agent was started again");
 });

@@ -6,13 +6,13 @@ import { OwnedChild } from "../../support/harness/child.ts";
 import type { RealCluster } from "../../support/harness/cluster.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 const HAPROXY = "/usr/sbin/haproxy";
 const EXAMPLE = new URL("../../../monitoring/haproxy.cfg", import.meta.url);
 const ASK_MS = 10_000;
-const LOOK = { deadlineMs: 30_000, everyMs: 50 };
+const POLL_LIMITS = { deadlineMs: 30_000, everyMs: 50 };
 
 /** The example, with this cluster's ports in place of its addresses. */
 function exampleFor(cluster: RealCluster, { writers, readers }: { writers: number; readers: number }): string {
@@ -52,9 +52,9 @@ describe.skipIf(!existsSync(HAPROXY))("HAProxy (skipped where it is not installe
     const write = () => memberAt(writers, true);
     const read = () => memberAt(readers, false);
     const untilLedTo = (ask: () => Promise<string>, isRight: (member: string) => boolean) =>
-      until("clients are led to the right server", LOOK, async () => {
+      until("clients are led to the right server", POLL_LIMITS, async () => {
         const member = await ask().catch((error: Error) => error.message);
-        return isRight(member) ? { found: member } : { missing: member };
+        return isRight(member) ? member : notYet(member);
       });
 
     await untilLedTo(write, (member) => member === first);

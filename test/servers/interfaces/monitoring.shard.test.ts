@@ -13,12 +13,12 @@ import { POSTGRES } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
 const PROMETHEUS = "/usr/bin/prometheus";
 const ROOT = new URL("../../../", import.meta.url);
 const ASK_MS = 5_000;
-const LOOK = { deadlineMs: 30_000, everyMs: 200 };
+const POLL_LIMITS = { deadlineMs: 30_000, everyMs: 200 };
 
 interface Answered {
   status: string;
@@ -90,11 +90,11 @@ describe.skipIf(!existsSync(PROMETHEUS))("Prometheus (skipped where it is not in
         return (await ask<{ result: unknown[] }>("query", { query: asked })).result;
       };
       const untilSome = (expr: string) =>
-        until(`an answer to ${expr}`, LOOK, async () => {
+        until(`an answer to ${expr}`, POLL_LIMITS, async () => {
           const found = await query(expr).catch((error: Error) => error.message);
           return typeof found === "string" || found.length === 0
-            ? { missing: `${JSON.stringify(found)}\n${prometheus.logTail()}` }
-            : { found };
+            ? notYet(`${JSON.stringify(found)}\n${prometheus.logTail()}`)
+            : found;
         });
 
       const { primary, epoch } = await cluster.untilOnline();
@@ -115,12 +115,12 @@ describe.skipIf(!existsSync(PROMETHEUS))("Prometheus (skipped where it is not in
       for (const expr of questions) await untilSome(expr);
       expect(await ask("label/dataservice/values", { "match[]": "interrex_epoch" })).toEqual(["alpha"]);
 
-      const rules = await until("every rule is evaluated", LOOK, async () => {
+      const rules = await until("every rule is evaluated", POLL_LIMITS, async () => {
         const { groups } = await ask<{ groups: { rules: { name: string; health: string; lastError?: string }[] }[] }>(
           "rules",
         );
         const found = groups.flatMap((group) => group.rules);
-        return found.some(({ health }) => health === "unknown") ? { missing: JSON.stringify(found) } : { found };
+        return found.some(({ health }) => health === "unknown") ? notYet(JSON.stringify(found)) : found;
       });
       expect(rules.length).toBeGreaterThan(10);
       expect(rules.filter(({ health }) => health !== "ok")).toEqual([]);

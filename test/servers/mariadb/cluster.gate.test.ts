@@ -25,14 +25,14 @@ import { withClient } from "../../support/harness/database.ts";
 import { AGENT, CLIENT, MARIADB, optionFileOf, REPLICATOR } from "../../support/harness/mariadb.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { wordsForEmpty } from "../check-remedies/printed.ts";
 import { OUTLASTED_MS, slowTransaction } from "./slow-transaction.ts";
 import { statementsIn } from "../binlog/watched.ts";
 
 const WRITES_MS = 60_000;
 const POLL_EVERY_MS = 20;
-const LOOK = { deadlineMs: WRITES_MS, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: WRITES_MS, everyMs: 100 };
 /** A server that can answer does so sooner. */
 const SILENCE_MS = 1_500;
 
@@ -92,8 +92,10 @@ function sequenceOf(gtid: unknown): number {
 
 async function untilWritten(): Promise<void> {
   const before = clients.ackCount;
-  await until("writes", { deadlineMs: WRITES_MS, everyMs: POLL_EVERY_MS }, () =>
-    clients.ackCount > before + 50 ? { found: true } : { missing: `${clients.ackCount - before} of 50` },
+  await until(
+    "writes",
+    { deadlineMs: WRITES_MS, everyMs: POLL_EVERY_MS },
+    () => clients.ackCount > before + 50 || notYet(`${clients.ackCount - before} of 50`),
   );
 }
 
@@ -106,10 +108,10 @@ async function expectNothingLost(): Promise<void> {
 
 /** Waits until a statement straight to the member's port gets neither an answer nor a refusal. */
 async function untilUnanswered({ port }: RealMember, sql: string): Promise<void> {
-  await until(`no answer to ${sql}`, LOOK, async () => {
+  await until(`no answer to ${sql}`, POLL_LIMITS, async () => {
     const asked = withClient(MARIADB, { port, deadlineMs: 2 * SILENCE_MS }, (client) => client.query(sql));
     const answer = await Promise.race([asked.then(() => "it is answered", String), pause(SILENCE_MS, null)]);
-    return answer === null ? { found: true } : { missing: answer };
+    return answer === null || notYet(answer);
   });
 }
 
@@ -144,9 +146,9 @@ test("a switch makes it the primary again", async () => {
 });
 
 test("`validate` finds it ready for a failover", async () => {
-  const said = await until("nothing in the way", LOOK, async () => {
+  const said = await until("nothing in the way", POLL_LIMITS, async () => {
     const { status, stdout } = await cluster.rex(["validate"]);
-    return status === 0 ? { found: stdout } : { missing: stdout };
+    return status === 0 ? stdout : notYet(stdout);
   });
   expect(said).toContain("alpha is ready for a failover");
 });
@@ -155,11 +157,9 @@ test("the metrics of coordinator and agent count the log in transactions", async
   const headers = { authorization: `Bearer ${await cluster.createToken("viewer")}` };
   const agent = `http://127.0.0.1:${cluster.host("db2").plan.monitoringPort}`;
   for (const [whose, url] of Object.entries({ member: cluster.coordinator.url, agent })) {
-    const page = await until(`the lag at ${url}`, LOOK, async () => {
+    const page = await until(`the lag at ${url}`, POLL_LIMITS, async () => {
       const text = await (await fetch(`${url}/metrics`, { headers })).text();
-      return new RegExp(`^interrex_${whose}_lag_transactions\\{.*"db2"`, "m").test(text)
-        ? { found: text }
-        : { missing: text };
+      return new RegExp(`^interrex_${whose}_lag_transactions\\{.*"db2"`, "m").test(text) ? text : notYet(text);
     });
     expect(page).toMatch(new RegExp(`^interrex_${whose}_log_position_transactions\\{.*"db2".*\\} [1-9]`, "m"));
     expect(page).not.toMatch(/^interrex_\w+_(?:lag|log_position)_bytes/m);
@@ -173,7 +173,7 @@ test("a new member with an empty data directory is filled by a copy of another",
   await until("its problem", { deadlineMs: WRITES_MS, everyMs: POLL_EVERY_MS }, async () => {
     const { problems = [] } = await cluster.status();
     const codes = problems.flatMap(({ code, member }) => (member === "db4" ? [code] : []));
-    return codes.includes("needs-provision") ? { found: true } : { missing: codes.join() };
+    return codes.includes("needs-provision") || notYet(codes.join());
   });
   const words = await wordsForEmpty(cluster.member("db4"), await stage.pristine());
   expect(await cluster.rex(words)).toMatchObject({ status: 0 });
@@ -186,10 +186,10 @@ test("a replica whose data differs, though its log does not, stops at an error, 
   const insert = `INSERT INTO ${CLIENT}.old VALUES (3)`;
   await run(cluster.member("db4"), `SET STATEMENT sql_log_bin = 0 FOR ${insert}`);
   await run(cluster.member(primary), insert);
-  const remedy = await until("its problem", LOOK, async () => {
+  const remedy = await until("its problem", POLL_LIMITS, async () => {
     const { problems = [] } = await cluster.status();
     const problem = problems.find(({ code, member }) => code === "replay-failed" && member === "db4");
-    return problem ? { found: problem.remedy } : { missing: JSON.stringify(problems) };
+    return problem ? problem.remedy : notYet(JSON.stringify(problems));
   });
   const [command = ""] = statementsIn(remedy);
   expect(await cluster.rex(command.split(" "))).toMatchObject({ status: 0 });
@@ -200,10 +200,10 @@ test("a replica whose data differs, though its log does not, stops at an error, 
 // Spec: RESTART-1, RESTART-2
 test("all servers are restarted for a changed setting, one after the other", async () => {
   const untilPending = (count: number) =>
-    until(`${count} pending restarts`, LOOK, async () => {
+    until(`${count} pending restarts`, POLL_LIMITS, async () => {
       const { problems = [] } = await cluster.status();
       const found = problems.filter(({ code }) => code === "restart-pending");
-      return found.length === count ? { found } : { missing: JSON.stringify(problems) };
+      return found.length === count ? found : notYet(JSON.stringify(problems));
     });
   const members = cluster.servers.map(({ member }) => cluster.member(member));
   for (const member of members) appendFileSync(optionFileOf(member), "back-log = 70\n");
@@ -225,7 +225,7 @@ test("a replica that somebody has written on is named, and rebuilt when an opera
   await until(`${replica} is out`, { deadlineMs: WRITES_MS, everyMs: POLL_EVERY_MS }, async () => {
     const { datasources } = await cluster.client.status(DATASERVICE);
     const state = datasources.find((each) => each.member === replica)?.state;
-    return state === "failed" ? { found: true } : { missing: `it is ${state}` };
+    return state === "failed" || notYet(`it is ${state}`);
   });
   expect(await cluster.rex(["validate"])).toMatchObject({ status: 1, stdout: expect.stringContaining(replica) });
   expect(await cluster.rex(["datasource", replica, "recover"])).toMatchObject({ status: 0 });
@@ -243,10 +243,10 @@ test("it is killed while its replicas still apply a transaction that takes longe
   for (const statement of slowTransaction(2 * OUTLASTED_MS)) await run(member, statement);
   const [written] = await rowsOf(member, "SELECT @@gtid_binlog_pos AS gtid");
   for (const replica of replicas) {
-    await until(`${replica.name} has received it`, LOOK, async () => {
+    await until(`${replica.name} has received it`, POLL_LIMITS, async () => {
       const [status] = await rowsOf(replica, "SHOW SLAVE STATUS");
       const isThere = sequenceOf(status?.["Gtid_IO_Pos"]) >= sequenceOf(written?.["gtid"]);
-      return isThere ? { found: true } : { missing: String(status?.["Gtid_IO_Pos"]) };
+      return isThere || notYet(String(status?.["Gtid_IO_Pos"]));
     });
   }
   // What is acknowledged from here on is sent to nobody.
@@ -295,9 +295,9 @@ test("a synchronous primary whose log has stopped stays the primary, and writes 
   await run(member, "FLUSH LOCAL BINARY LOGS").catch(() => {});
   chmodSync(member.dataDirectory, 0o700);
   await untilUnanswered(member, "REPLACE INTO old VALUES (3)");
-  const status = await until("its problem", LOOK, async () => {
+  const status = await until("its problem", POLL_LIMITS, async () => {
     const found = await cluster.status();
-    return found.problems?.some(({ code }) => code === "log-stopped") ? { found } : { missing: "it is not named" };
+    return found.problems?.some(({ code }) => code === "log-stopped") ? found : notYet("it is not named");
   });
   expect(status).toMatchObject({ epoch, primary });
   await expectNothingLost();

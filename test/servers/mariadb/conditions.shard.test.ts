@@ -7,9 +7,9 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { AGENT, CLIENT, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
-import { LOOK, statementsIn, STEP_MS, watched, type Watched, type WatchedServer } from "../binlog/watched.ts";
+import { POLL_LIMITS, statementsIn, STEP_MS, watched, type Watched, type WatchedServer } from "../binlog/watched.ts";
 
 /** Longer than a commit takes that waits for nobody. */
 const WAIT_MS = 500;
@@ -34,9 +34,9 @@ async function valueOn(member: RealMember, sql: string): Promise<string> {
 }
 
 function untilValue(member: RealMember, sql: string, wanted: string): Promise<unknown> {
-  return until(`${sql}: ${wanted}`, LOOK, async () => {
+  return until(`${sql}: ${wanted}`, POLL_LIMITS, async () => {
     const value = await valueOn(member, sql);
-    return value === wanted ? { found: true } : { missing: value };
+    return value === wanted || notYet(value);
   });
 }
 

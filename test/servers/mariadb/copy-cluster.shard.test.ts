@@ -11,8 +11,8 @@ import { backupProgram } from "../../../agent/engine/mariadb/copy-source.ts";
 import { FIRST_PRIMARY, type RealCluster } from "../../support/harness/cluster.ts";
 import { AGENT, MARIADB, mariadbDirectory, REPLICATOR } from "../../support/harness/mariadb.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
-import { LOOK } from "../binlog/watched.ts";
+import { notYet, until } from "../../support/harness/until.ts";
+import { POLL_LIMITS } from "../binlog/watched.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
 
 const stage = await Stage.open(() => {}, {
@@ -44,10 +44,10 @@ test("`provision` needs a password for replicas and nothing else, and the primar
 });
 
 function untilProblem(code: string, text: RegExp) {
-  return until(`${code} of db3`, LOOK, async () => {
+  return until(`${code} of db3`, POLL_LIMITS, async () => {
     const { problems = [] } = await cluster.status();
     const found = problems.find((each) => each.member === "db3" && each.code === code);
-    return found && text.test(`${found.detail} ${found.remedy}`) ? { found } : { missing: JSON.stringify(problems) };
+    return found && text.test(`${found.detail} ${found.remedy}`) ? found : notYet(JSON.stringify(problems));
   });
 }
 

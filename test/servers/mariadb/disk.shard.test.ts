@@ -18,16 +18,15 @@ import {
 } from "../../support/harness/mariadb.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { limitWrites } from "../../support/servers/control-groups.ts";
 import { moveToDisk, run } from "../../support/servers/disks.ts";
-import { eventually } from "../../support/servers/eventually.ts";
 import { printedRemedy } from "../check-remedies/printed.ts";
 import { statementsIn } from "../binlog/watched.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
 const STEP_MS = 30_000;
-const LOOK = { deadlineMs: STEP_MS, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: STEP_MS, everyMs: 100 };
 /** Longer than any one look takes. */
 const STALL_MS = 2_500;
 /** What is left free on a full disk. */
@@ -77,14 +76,14 @@ async function waitMs(): Promise<number> {
 }
 
 const untilStalled = () =>
-  until("a commit that waits", LOOK, async () => {
+  until("a commit that waits", POLL_LIMITS, async () => {
     const ms = await waitMs();
-    return ms > STALL_MS ? { found: true } : { missing: `it waits for ${ms} ms` };
+    return ms > STALL_MS || notYet(`it waits for ${ms} ms`);
   });
 const untilWell = () =>
-  until("no commit that waits", LOOK, async () => {
+  until("no commit that waits", POLL_LIMITS, async () => {
     const { report, health } = await engine.observe();
-    return report.state === "running" && health.commitWaitMs === null ? { found: true } : { missing: report.state };
+    return (report.state === "running" && health.commitWaitMs === null) || notYet(report.state);
   });
 
 test.runIf(isRoot)("a disk that hangs is seen by commits that do not come back", async () => {
@@ -95,7 +94,7 @@ test.runIf(isRoot)("a disk that hangs is seen by commits that do not come back",
   try {
     written = client.query(`INSERT INTO ${CLIENT}.kept VALUES (1)`);
     await untilStalled();
-    const report = await eventually("an answer", async () => {
+    const report = await until("an answer", async () => {
       const seen = await engine.observe();
       return seen.report.state === "unresponsive" ? null : seen.report;
     });
@@ -123,7 +122,7 @@ test.runIf(isRoot)("the long flush of a large commit is no disk that hangs", asy
   let longestMs = 0;
   await until("the commit", { deadlineMs: 2 * STEP_MS, everyMs: 100 }, async () => {
     longestMs = Math.max(longestMs, await waitMs());
-    return tookMs > 0 ? { found: true } : { missing: "it still waits" };
+    return tookMs > 0;
   });
   await committed;
   expect(tookMs).toBeGreaterThan(3 * STALL_MS);
@@ -140,7 +139,7 @@ test("commits that a backup's lock holds up are no fault of the disk", async () 
   const endMs = performance.now() + STALL_MS;
   while (performance.now() < endMs) await waitMs();
   // A look that is late counts for a moment. A wait for the lock would only grow.
-  await eventually("no commit that waits for the disk", async () => (await waitMs()) < 1_000);
+  await until("no commit that waits for the disk", async () => (await waitMs()) < 1_000);
   await backup.query("UNLOCK TABLES");
   await expect(written).resolves.toBeDefined();
   await Promise.all([backup.end(), client.end()]);
@@ -160,12 +159,12 @@ test("a server that says nothing lets its commits wait for as long", async () =>
 
 test.runIf(isRoot)("a disk that is full of binary logs is named, and the remedy ends that", async () => {
   const untilFull = (isFull: boolean, first: () => Promise<unknown> = async () => {}) =>
-    until(isFull ? "a full disk" : "room", LOOK, async () => {
+    until(isFull ? "a full disk" : "room", POLL_LIMITS, async () => {
       await first();
       const seen = await engine.observe();
       const codes = seen.health.troubles.map(({ code }) => code);
       const isSo = seen.report.state === "running" && codes.includes("disk-full") === isFull;
-      return isSo ? { found: seen } : { missing: JSON.stringify(seen.health.troubles) };
+      return isSo ? seen : notYet(JSON.stringify(seen.health.troubles));
     });
   const client = await connect();
   await client.query(`CREATE TABLE ${CLIENT}.wide AS SELECT 0 AS n, REPEAT('x', 1 << 20) AS filler`);

@@ -32,7 +32,7 @@ import {
 } from "../../support/harness/mariadb.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { printedRemedy } from "../check-remedies/printed.ts";
 import { OUTLASTED_MS, slowTransaction } from "./slow-transaction.ts";
 import { statementsIn } from "../binlog/watched.ts";
@@ -103,7 +103,7 @@ async function positionOf(index: number): Promise<Position> {
 /** Has the other member follow, until both have the same. */
 async function follow(index: number): Promise<void> {
   expect(await engineOf(index).follow(engineOf(1 - index).endpoint, STEP_MS)).toEqual({ ok: true });
-  await eventually("the replica has all", async () => {
+  await until("the replica has all", async () => {
     const { latencyMs, receiver, position } = await engineOf(index).observe();
     const isLevel = position?.lsn === (await positionOf(1 - index)).lsn;
     return isLevel && receiver.streaming && latencyMs === 0;
@@ -130,7 +130,7 @@ async function countOn(index: number): Promise<number> {
 
 async function untilReceived(index: number): Promise<void> {
   const { lsn } = await positionOf(1 - index);
-  await eventually("all is received", async () => (await positionOf(index)).lsn === lsn);
+  await until("all is received", async () => (await positionOf(index)).lsn === lsn);
 }
 
 /** The primary dies, the replica takes over, and the dead one comes back as its replica. */
@@ -173,7 +173,7 @@ test("the stop of a switch first sends the replica the rest of the log", async (
   const stopping = engineOf(0).fence({ fastMs: 300_000, killMs: 300_000, deadlineMs: 300_000 });
   signalReplica("SIGCONT");
   expect(await stopping).toEqual({ ok: true });
-  await eventually("the stream has ended", async () => !(await engineOf(1).observe()).receiver.streaming);
+  await until("the stream has ended", async () => !(await engineOf(1).observe()).receiver.streaming);
   const received = (await positionOf(1)).lsn;
   await engineOf(0).start(STEP_MS);
   await promote(0);
@@ -187,9 +187,7 @@ test("a statement ends when its connection is given up, and leaves the next conn
   const connection = new ServerConnection({ at, user: AGENT, password: () => "" });
   await connection.connect();
   const asleep = connection.ask("SELECT SLEEP(2)", STEP_MS);
-  await eventually("it sleeps", async () =>
-    (await sql(0, "SHOW PROCESSLIST")).some(({ State }) => State === "User sleep"),
-  );
+  await until("it sleeps", async () => (await sql(0, "SHOW PROCESSLIST")).some(({ State }) => State === "User sleep"));
   connection.discard();
   const next = connection.ask("SELECT 1 AS one", STEP_MS);
   await expect(asleep).rejects.toThrow("given up");
@@ -260,7 +258,7 @@ test("the last transaction is a statement that changes no row, of which the repl
   for (const step of ["STOP SLAVE", "START SLAVE"]) await sql(1, step);
   await changeNothing(0);
   await untilReceived(1);
-  await eventually("it has nothing left to apply", async () => (await engineOf(1).observe()).latencyMs === 0);
+  await until("it has nothing left to apply", async () => (await engineOf(1).observe()).latencyMs === 0);
   const { timeline: last, lsn } = await positionOf(0);
   await failOver(0);
   expect((await positionOf(1)).history.at(-1)).toEqual({ timeline: last, endLsn: lsn });
@@ -297,9 +295,7 @@ test("a reader holds up the DDL that is still to be applied", async () => {
     () => "read on",
     () => "was ended",
   );
-  await eventually("it reads", async () =>
-    (await sql(0, "SHOW PROCESSLIST")).some(({ State }) => State === "User sleep"),
-  );
+  await until("it reads", async () => (await sql(0, "SHOW PROCESSLIST")).some(({ State }) => State === "User sleep"));
   await sql(1, `ALTER TABLE ${CLIENT}.kept ADD COLUMN more INT`);
   await untilReceived(0);
   await failOver(1);
@@ -398,7 +394,7 @@ test("an administrator's event runs on the primary alone, and is named where it 
   await untilReceived(1);
   await failOver(0);
   // The former primary's engine had no orders, and so has recorded nothing.
-  const seen = await eventually("the event is named", async () => {
+  const seen = await until("the event is named", async () => {
     const observation = await engineOf(1).observe();
     return observation.health.troubles.length > 0 ? observation : null;
   });
@@ -411,7 +407,7 @@ test("an administrator's event runs on the primary alone, and is named where it 
   await sql(1, enable.replace("ACCOUNT", "root@localhost").replace("NAME", `${CLIENT}.e`));
   const events = await sql(1, "SELECT definer, status FROM information_schema.events");
   expect(events).toEqual([{ definer: "root@localhost", status: "ENABLED" }]);
-  await eventually("no trouble", async () => {
+  await until("no trouble", async () => {
     const { report, health } = await engineOf(1).observe();
     return report.state === "running" && health.troubles.length === 0;
   });
@@ -427,7 +423,7 @@ test("a promotion starts the scheduler that the option files ask for, and their 
   await untilReceived(0);
   await failOver(1);
   const seen = new Set<number>();
-  await eventually("the scheduler runs", async () => {
+  await until("the scheduler runs", async () => {
     for (const pid of serverProcesses(member.dataDirectory)) seen.add(pid);
     return (await scheduler()) === "ON";
   });
@@ -545,7 +541,7 @@ test("a switch ends a long transaction, a global lock, and writers who may write
       if (done) acknowledged += 1;
     }
   })();
-  await eventually("writes", async () => acknowledged > 5);
+  await until("writes", async () => acknowledged > 5);
   const backup = await connect(0);
   const locked = backup.query("FLUSH TABLES WITH READ LOCK").catch(() => {});
   // It also names the transactions that are a second old by now.
@@ -575,12 +571,12 @@ test("a replica learns that the log it needs was removed", async () => {
   }
   const [newest] = await sql(1, "SHOW MASTER STATUS");
   // A file stays until the storage engine has flushed what is in it, and its last reader has gone.
-  await eventually("the log that it needs is removed", async () => {
+  await until("the log that it needs is removed", async () => {
     await sql(1, `PURGE BINARY LOGS TO '${String(newest?.["File"])}'`);
     return lsnBytes((await engineOf(1).observe()).health.logStart ?? "0/0") > held;
   });
   expect(await engineOf(0).follow(engineOf(1).endpoint, STEP_MS)).toEqual({ ok: true });
-  await eventually("it says why it receives nothing", async () => {
+  await until("it says why it receives nothing", async () => {
     const { troubles } = (await engineOf(0).observe()).health;
     return troubles.some(({ code, detail }) => code === "not-streaming" && detail.includes("purged"));
   });
@@ -659,7 +655,7 @@ test("a replica whose relay log is in a folder of its data directory follows aga
   }
   expect(readdirSync(folder)).toContain("relay.index");
   await write(1, 3);
-  await eventually("it has them", async () => (await countOn(0)) === (await countOn(1)));
+  await until("it has them", async () => (await countOn(0)) === (await countOn(1)));
 });
 
 test("a server that does not start says why, also where it has a log of its own", async () => {
@@ -688,7 +684,7 @@ test("a former primary that was restarted and opened by hand is named, and promo
   // Before it has written anything.
   expect((await engineOf(1).observe()).health.troubles).toMatchObject([{ code: "server-id-reset" }]);
   await write(1, 3);
-  await eventually("its replica has them", async () => (await countOn(0)) === (await countOn(1)));
+  await until("its replica has them", async () => (await countOn(0)) === (await countOn(1)));
   expect((await positionOf(0)).own).toBe((await positionOf(1)).own);
   await sql(1, "SET GLOBAL read_only = 1");
   await promote(1);
@@ -716,7 +712,7 @@ test("a replica whose log had stopped does not claim what it applied meanwhile",
   await stopLog(replica);
   await sql(primary, `UPDATE ${CLIENT}.kept SET said = 'after' WHERE id = -1`);
   const applied = () => sql(replica, `SELECT 1 FROM ${CLIENT}.kept WHERE said = 'after'`);
-  await eventually("it has applied the row", async () => (await applied()).length === 1);
+  await until("it has applied the row", async () => (await applied()).length === 1);
   expect((await engineOf(replica).observe()).health.troubles).toMatchObject([{ code: "log-stopped" }]);
   await sql(replica, "STOP SLAVE");
   await sql(replica, "RESET SLAVE");

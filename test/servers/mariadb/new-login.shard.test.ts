@@ -14,12 +14,12 @@ import {
 } from "../../support/harness/mariadb.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { demoAccount, demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
 /** Also the probe timeout, so that a slow machine changes nothing. */
 const STEP_MS = 30_000;
-const LOOK = { deadlineMs: 60_000, everyMs: 5 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 5 };
 
 /** A way to a server on which a login takes this long, as on a link with many slow round trips. */
 async function linkTo({ host, port }: Endpoint, loginMs: number): Promise<Endpoint> {
@@ -62,15 +62,15 @@ test.each([0, 1_200])(
     expect(await primary.promote(2, STEP_MS)).toEqual({ ok: true });
     expect(await replica.follow(await linkTo(primary.endpoint, ms), STEP_MS)).toEqual({ ok: true });
     const streams = async () => (await replica.observe()).receiver.streaming;
-    await until("the first stream", LOOK, async () => ((await streams()) ? { found: true } : { missing: "it" }));
+    await until("the first stream", POLL_LIMITS, async () => await streams());
 
     expect(await replica.sync({ version: 1, k: 1, members: ["db1"] }, STEP_MS)).toEqual({ ok: true });
     const counted = primary.sync({ version: 2, k: 1, members: ["db2"] }, STEP_MS);
     const seen = new Set<boolean>();
-    await until("the stream with its own account", LOOK, async () => {
+    await until("the stream with its own account", POLL_LIMITS, async () => {
       seen.add(await streams());
       const { Master_User: user, Slave_IO_Running: state } = await session.askOne("SHOW SLAVE STATUS");
-      return user === `${REPLICATOR}.db2` && state === "Yes" ? { found: true } : { missing: `${String(user)} streams` };
+      return (user === `${REPLICATOR}.db2` && state === "Yes") || notYet(`${String(user)} streams`);
     });
     expect(await counted).toEqual({ ok: true });
     expect([...seen]).toEqual([true]);

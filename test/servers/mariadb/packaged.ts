@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { createConnection } from "mysql2/promise";
 import { processSeen } from "../../../agent/os/processes.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
 const run = promisify(execFile);
 
@@ -101,8 +101,8 @@ export class PackagedMariadb {
     closeSync(log);
     await until(`the server at ${this.port}`, START, () =>
       this.sql("SELECT 1").then(
-        () => ({ found: true }),
-        (error: unknown) => ({ missing: String(error) }),
+        () => true,
+        (error: unknown) => notYet(String(error)),
       ),
     );
   }
@@ -111,7 +111,7 @@ export class PackagedMariadb {
     await until(`the end of the server at ${this.port}`, START, () => {
       const { pid } = this;
       if (pid !== null) process.kill(pid, "SIGTERM");
-      return pid === null ? { found: true } : { missing: `process ${pid}` };
+      return pid === null || notYet(`process ${pid}`);
     });
   }
 

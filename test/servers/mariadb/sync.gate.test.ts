@@ -23,14 +23,13 @@ import {
 } from "../../support/harness/mariadb.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
-import { eventually } from "../../support/servers/eventually.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
 const STEP_MS = 30_000;
 const FENCE = { fastMs: 5_000, killMs: 10_000, deadlineMs: 20_000 };
-const LOOK = { deadlineMs: STEP_MS, everyMs: 20 };
+const POLL_LIMITS = { deadlineMs: STEP_MS, everyMs: 20 };
 /** Longer than a commit takes that waits for nobody. */
 const WAIT_MS = 700;
 
@@ -118,9 +117,7 @@ async function write(index = 0, user = CLIENT): Promise<{ id: number; state: () 
 }
 
 async function untilThere(index: number, id: number): Promise<void> {
-  await until(`row ${id}`, LOOK, async () =>
-    (await rowsOn(index)).includes(id) ? { found: true } : { missing: "it" },
-  );
+  await until(`row ${id}`, POLL_LIMITS, async () => (await rowsOn(index)).includes(id));
 }
 
 test("a commit waits for the members of the set, whoever else has it", async () => {
@@ -163,9 +160,9 @@ test("a dump thread that hangs is freed, and that acknowledges no commit", async
   const ending = () =>
     primary.ask("SELECT id FROM information_schema.processlist WHERE state = 'Waiting to finalize termination'");
   const untilNoStream = () =>
-    until("the end of the streams that acknowledge", LOOK, async () => {
+    until("the end of the streams that acknowledge", POLL_LIMITS, async () => {
       const { Value: clients } = await primary.askOne("SHOW STATUS LIKE 'Rpl_semi_sync_master_clients'");
-      return Number(clients) + (await ending()).length === 0 ? { found: true } : { missing: "it" };
+      return Number(clients) + (await ending()).length === 0;
     });
   expect(await engines[2].freeze(STEP_MS)).toEqual({ ok: true });
   await untilNoStream();
@@ -175,7 +172,7 @@ test("a dump thread that hangs is freed, and that acknowledges no commit", async
   const processor = /Cpus_allowed_list:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1] ?? "0";
   execFileSync("taskset", ["--all-tasks", "--cpu-list", "--pid", processor, pid]);
   execFileSync("chrt", ["--all-tasks", "--batch", "--pid", "0", pid]);
-  await until("a dump thread that hangs", LOOK, async () => {
+  await until("a dump thread that hangs", POLL_LIMITS, async () => {
     const replica = new ServerConnection({ at: engines[0].endpoint, user: REPLICATOR, password: () => "" });
     await replica.ask(
       "SET @rpl_semi_sync_slave = 1, @mariadb_slave_capability = 4, @master_binlog_checksum = @@global.binlog_checksum",
@@ -183,7 +180,7 @@ test("a dump thread that hangs is freed, and that acknowledges no commit", async
     await replica.requestLog({ file: "", position: 4, serverId }, STEP_MS);
     replica.discard();
     await pause(100);
-    return (await ending()).length > 0 ? { found: true } : { missing: "it" };
+    return (await ending()).length > 0;
   });
   await untilNoStream();
   primary.discard();
@@ -249,14 +246,12 @@ test("accounts with READ ONLY ADMIN or SUPER write into a fence, and a replica h
   const fenced = new AbortController();
   const writing = writers.map(async ({ user, acknowledged }) => {
     while (!fenced.signal.aborted) {
-      const written = await write(0, user).catch(() => pause(LOOK.everyMs, null));
+      const written = await write(0, user).catch(() => pause(POLL_LIMITS.everyMs, null));
       if (written && (await written.end) === "acknowledged") acknowledged.push(written.id);
     }
   });
   try {
-    await until("writes of both", LOOK, () =>
-      writers.every(({ acknowledged }) => acknowledged.length > 5) ? { found: true } : { missing: "some" },
-    );
+    await until("writes of both", POLL_LIMITS, () => writers.every(({ acknowledged }) => acknowledged.length > 5));
     expect(await engines[0].fence(FENCE)).toEqual({ ok: true });
     for (const { user } of writers) await expect(connect(0, user)).rejects.toThrow("ECONNREFUSED");
   } finally {
@@ -285,7 +280,7 @@ test.for([
     expect(await engine.blockSessions(block)).toMatchObject({ ok: true });
     expect(await engine.fence({ ...FENCE, fastMs: 15_000 }, true)).toEqual({ ok: true, value: DEMOTED });
     const [written, agent] = [await write(0, "exempt"), sessionOn(0)];
-    await eventually("its wait", async () =>
+    await until("its wait", async () =>
       (await agent.ask("SHOW PROCESSLIST")).some(({ State }) => State === "Waiting for backup lock"),
     );
     agent.discard();
@@ -310,10 +305,10 @@ async function stopLog(): ReturnType<typeof write> {
   await runAsAgent(member, "FLUSH LOCAL BINARY LOGS").catch(() => {});
   chmodSync(member.dataDirectory, 0o700);
   await cut;
-  return until("a write that waits", LOOK, async () => {
+  return until("a write that waits", POLL_LIMITS, async () => {
     const written = await write(0, "exempt");
     await pause(WAIT_MS);
-    return written.state() === "waits" ? { found: written } : { missing: written.state() };
+    return written.state() === "waits" ? written : notYet(written.state());
   });
 }
 

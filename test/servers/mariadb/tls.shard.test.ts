@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { PROBE_TIMEOUT_MS } from "../../support/harness/server.ts";
 import { clearDirectory, makeTempdir } from "../../support/harness/tempdir.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { AUTHORITY, ELSEWHERE, GOOD } from "../../unit/agent/certificates.ts";
 import { ACCOUNT, hasMariadb, PackagedMariadb } from "./packaged.ts";
 import { mariadbEngine } from "../../../agent/engine/mariadb/engine.ts";
@@ -97,7 +97,7 @@ describe.skipIf(!hasMariadb)("MariaDB servers that replicate with TLS (skipped w
   const untilStreaming = (at: number) =>
     until("the stream", PATIENCE, async () => {
       const { receiver, health } = await engine(at).observe();
-      return receiver.streaming ? { found: true } : { missing: JSON.stringify(health.troubles) };
+      return receiver.streaming || notYet(JSON.stringify(health.troubles));
     });
 
   test("a replica whose words the agent does not know is named, with the lines to write", async () => {
@@ -133,7 +133,7 @@ describe.skipIf(!hasMariadb)("MariaDB servers that replicate with TLS (skipped w
     const { troubles } = await until("the refusal", PATIENCE, async () => {
       const { receiver, health } = await engine(0).observe();
       const isRefused = health.troubles.some(({ detail }) => /SSL|TLS|certificate/i.test(detail));
-      return !receiver.streaming && isRefused ? { found: health } : { missing: JSON.stringify(health.troubles) };
+      return !receiver.streaming && isRefused ? health : notYet(JSON.stringify(health.troubles));
     });
     expect(troubles).toMatchObject([{ code: "not-streaming" }]);
   });

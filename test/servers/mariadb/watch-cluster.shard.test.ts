@@ -7,9 +7,9 @@ import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts"
 import { withClient } from "../../support/harness/database.ts";
 import { AGENT, CLIENT, MARIADB } from "../../support/harness/mariadb.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
-import { LOOK, statementsIn, STEP_MS } from "../binlog/watched.ts";
+import { POLL_LIMITS, statementsIn, STEP_MS } from "../binlog/watched.ts";
 
 /** More than the connector needs to reach each of two replicas. */
 const READERS = 6;
@@ -32,25 +32,25 @@ afterAll(async () => {
 });
 
 function untilValue(name: string, expression: string, wanted: number): Promise<unknown> {
-  return until(`${expression} on ${name}`, LOOK, async () => {
+  return until(`${expression} on ${name}`, POLL_LIMITS, async () => {
     const connection = await createConnection({ socketPath: socketPathOf(cluster.member(name)), user: AGENT });
     const [[row]] = await connection.query<RowDataPacket[]>(`SELECT ${expression} AS value`);
     await connection.end();
-    return Number(row?.["value"]) === wanted ? { found: true } : { missing: String(row?.["value"]) };
+    return Number(row?.["value"]) === wanted || notYet(String(row?.["value"]));
   });
 }
 
 function untilProblems(...wanted: string[]): Promise<Status> {
-  return until(wanted.join(", ") || "no problem", LOOK, async () => {
+  return until(wanted.join(", ") || "no problem", POLL_LIMITS, async () => {
     const status = await cluster.status();
     const found = (status.problems ?? []).map(({ member, code }) => `${member} ${code}`);
-    return found.join() === wanted.join() ? { found: status } : { missing: JSON.stringify(status.problems) };
+    return found.join() === wanted.join() ? status : notYet(JSON.stringify(status.problems));
   });
 }
 
 function untilReadFrom(...names: string[]): Promise<unknown> {
   const where = { port: cluster.readOnlyPort, deadlineMs: STEP_MS };
-  return until(`readers on ${names.join(", ")}`, LOOK, async () => {
+  return until(`readers on ${names.join(", ")}`, POLL_LIMITS, async () => {
     const reads = Array.from({ length: READERS }, () =>
       withClient(
         MARIADB,
@@ -60,7 +60,7 @@ function untilReadFrom(...names: string[]): Promise<unknown> {
     );
     const ports = (await Promise.all(reads)).map((row) => Number(row?.["port"]));
     const reached = ["db1", "db2", "db3"].filter((name) => ports.includes(cluster.member(name).port));
-    return reached.join() === names.join() && !ports.includes(Number.NaN) ? { found: true } : { missing: ports.join() };
+    return (reached.join() === names.join() && !ports.includes(Number.NaN)) || notYet(ports.join());
   });
 }
 
@@ -69,10 +69,10 @@ test("semi-synchronous replication that is switched off on the primary is switch
   expect((await untilProblems()).durability).toMatchObject({ mode: "sync", k: 1 });
   await runAsAgent(cluster.member("db1"), "SET GLOBAL rpl_semi_sync_master_enabled = 0");
   await untilValue("db1", "@@rpl_semi_sync_master_enabled", 1);
-  const repairs = await until("the event", LOOK, async () => {
+  const repairs = await until("the event", POLL_LIMITS, async () => {
     const { events } = await cluster.client.events(DATASERVICE, 0);
     const found = events.filter(({ kind }) => kind === "condition-restored");
-    return found.length > 0 ? { found } : { missing: "it" };
+    return found.length > 0 ? found : null;
   });
   // The bootstrap and the change to synchronous durability have needed no repair.
   expect(repairs).toMatchObject([{ data: { member: "db1", code: "semi-sync-changed" } }]);

@@ -4,7 +4,7 @@ import { WritingClients } from "../../support/harness/clients.ts";
 import { HOLD_TIMEOUT_MS, type RealCluster } from "../../support/harness/cluster.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
 const WRITES_MS = 60_000;
 const POLL_EVERY_MS = 20;
@@ -32,8 +32,10 @@ afterAll(async () => {
 
 async function untilWritten(): Promise<void> {
   const before = clients.ackCount;
-  await until("writes", { deadlineMs: WRITES_MS, everyMs: POLL_EVERY_MS }, () =>
-    clients.ackCount > before + 50 ? { found: true } : { missing: `${clients.ackCount - before} of 50` },
+  await until(
+    "writes",
+    { deadlineMs: WRITES_MS, everyMs: POLL_EVERY_MS },
+    () => clients.ackCount > before + 50 || notYet(`${clients.ackCount - before} of 50`),
   );
 }
 

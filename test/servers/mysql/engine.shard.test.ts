@@ -8,7 +8,7 @@ import { AGENT, optionFileOf } from "../../support/harness/mariadb.ts";
 import { MYSQL, mysqlDirectory, mysqlEngineOf } from "../../support/harness/mysql.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { STOP_TIMEOUT_MS } from "../../../shared/core/cluster/failover/handover.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
@@ -57,8 +57,10 @@ test("is stopped in good order for a switch, also while administrators connect w
     }
   };
   const clients = Array.from({ length: CLIENTS }, stay);
-  await until("sessions", { deadlineMs: STEP_MS, everyMs: 10 }, () =>
-    sessions >= CLIENTS ? { found: true } : { missing: `${sessions} of ${CLIENTS}` },
+  await until(
+    "sessions",
+    { deadlineMs: STEP_MS, everyMs: 10 },
+    () => sessions >= CLIENTS || notYet(`${sessions} of ${CLIENTS}`),
   );
   const limits = fenceLimits({ patienceMs: STOP_TIMEOUT_MS, deadlineMs: STOP_TIMEOUT_MS });
   expect(await engine.fence(limits)).toEqual({ ok: true });

@@ -6,7 +6,7 @@ import { promisify } from "node:util";
 import { createConnection } from "mysql2/promise";
 import { processSeen } from "../../../agent/os/processes.ts";
 import { mysqlDirectory } from "../../support/harness/binaries.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { ACCOUNT } from "../mariadb/packaged.ts";
 
 const run = promisify(execFile);
@@ -92,8 +92,8 @@ export class PackagedMysql {
     closeSync(log);
     await until(`the server at ${this.port}`, START, () =>
       this.sql("SELECT 1").then(
-        () => ({ found: true }),
-        (error: unknown) => ({ missing: String(error) }),
+        () => true,
+        (error: unknown) => notYet(String(error)),
       ),
     );
   }

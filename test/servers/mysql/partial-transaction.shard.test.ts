@@ -7,8 +7,8 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { AGENT, CLIENT } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
-import { until } from "../../support/harness/until.ts";
-import { KILL, LOOK, STEP_MS, watched, type Watched, type WatchedServer } from "../binlog/watched.ts";
+import { notYet, until } from "../../support/harness/until.ts";
+import { KILL, POLL_LIMITS, STEP_MS, watched, type Watched, type WatchedServer } from "../binlog/watched.ts";
 import { stallingLinkTo } from "../engine-contract/stalling-link.ts";
 
 const OK = { ok: true };
@@ -38,9 +38,9 @@ async function valueOn({ member }: WatchedServer, sql: string): Promise<number> 
 }
 
 function untilValue(server: WatchedServer, sql: string, wanted: number): Promise<unknown> {
-  return until(`${sql}: ${wanted}`, LOOK, async () => {
+  return until(`${sql}: ${wanted}`, POLL_LIMITS, async () => {
     const value = await valueOn(server, sql);
-    return value === wanted ? { found: true } : { missing: String(value) };
+    return value === wanted || notYet(String(value));
   });
 }
 
@@ -72,9 +72,9 @@ test("when it follows again, and then gets all of it", async () => {
 test("when it is stopped, which needs no SIGKILL", async () => {
   await receiveHalf(replica, primary);
   expect(await replica.engine.fence({ fastMs: SOON_MS, killMs: SOON_MS, deadlineMs: STEP_MS })).toEqual(OK);
-  const stopped = await until("the end of its log", LOOK, async () => {
+  const stopped = await until("the end of its log", POLL_LIMITS, async () => {
     const seen = await replica.engine.observe();
-    return seen.isWhole ? { found: seen } : { missing: "its position" };
+    return seen.isWhole ? seen : notYet("its position");
   });
   // Only an orderly stop closes the log.
   expect(stopped.shutdownLsn).not.toBeNull();
@@ -87,9 +87,9 @@ test("when it takes the end of a dead primary's log, which has all of it", async
   await receiveHalf(replica, primary);
   expect(await primary.engine.fence(KILL)).toEqual(OK);
   expect(await replica.engine.freeze(STEP_MS)).toEqual(OK);
-  const tail = await until("the end of its log", LOOK, async () => {
+  const tail = await until("the end of its log", POLL_LIMITS, async () => {
     const { tail: found } = await primary.engine.observe();
-    return found ? { found } : { missing: "it" };
+    return found ? found : null;
   });
   await replica.engine.observe();
   expect(await replica.engine.takeTail(tail, (range) => primary.engine.readTail(range), SOON_MS)).toMatchObject(OK);

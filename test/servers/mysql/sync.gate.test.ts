@@ -13,8 +13,8 @@ import { AGENT, CLIENT, optionFileOf, REPLICATOR } from "../../support/harness/m
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { demoAccount, demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
-import { until } from "../../support/harness/until.ts";
-import { LOOK, statementsIn, STEP_MS, WatchedServer } from "../binlog/watched.ts";
+import { notYet, until } from "../../support/harness/until.ts";
+import { POLL_LIMITS, statementsIn, STEP_MS, WatchedServer } from "../binlog/watched.ts";
 
 const OK = { ok: true };
 /** Longer than a commit takes that waits for nobody. */
@@ -59,9 +59,9 @@ async function valueOn({ member }: WatchedServer, sql: string): Promise<string> 
 }
 
 function untilValue(server: WatchedServer, sql: string, wanted: string): Promise<unknown> {
-  return until(`${sql}: ${wanted}`, LOOK, async () => {
+  return until(`${sql}: ${wanted}`, POLL_LIMITS, async () => {
     const value = await valueOn(server, sql);
-    return value === wanted ? { found: true } : { missing: value };
+    return value === wanted || notYet(value);
   });
 }
 
@@ -121,10 +121,10 @@ test("a commit waits for the members of the set, whoever else has it, and nobody
   expect(await valueOn(db1, rowsWith(written.id))).toBe("0");
   await untilValue(db3, rowsWith(behind.id), "1");
   // Its position has them, so that a new sync set is not taken for covered without them. Its disk is not suspected.
-  const health = await until("both in its position", LOOK, async () => {
+  const health = await until("both in its position", POLL_LIMITS, async () => {
     const { report, position, applied, health: found } = await db1.engine.observe();
     const hasBoth = report.state === "running" && positionNumber(position!) >= Number(applied) + 2;
-    return hasBoth ? { found } : { missing: JSON.stringify({ report, position, applied }) };
+    return hasBoth ? found : notYet(JSON.stringify({ report, position, applied }));
   });
   expect(health.commitWaitMs).toBeNull();
   // Nor are they errant on the replica that has them.
@@ -210,10 +210,10 @@ test("a change of accounts that waits for a replica does not keep that replica o
     () => "failed",
   );
   // The wait itself can be missed: it is ended as soon as it blocks any login, also the agent's own.
-  await until("it is in the log", LOOK, async () => {
+  await until("it is in the log", POLL_LIMITS, async () => {
     const { report, position } = await db1.engine.observe();
     const isLogged = report.state === "running" && positionNumber(position!) > before;
-    return isLogged ? { found: true } : { missing: JSON.stringify({ report, position, before }) };
+    return isLogged || notYet(JSON.stringify({ report, position, before }));
   });
   // A client's login is blocked as well.
   const written = await write();

@@ -9,6 +9,7 @@ import { drainSpool, spooled } from "../../../agent/engine/postgres/archive/spoo
 import { isReady } from "../../../agent/engine/postgres/archive/status.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server as newest, newestOnly } from "../../support/servers/servers.ts";
+import { until } from "../../support/harness/until.ts";
 
 /** With little in them the successor has little to write, and its first checkpoint is over at once. */
 const SEGMENTS = 12;
@@ -50,7 +51,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     }
     await cluster.untilSame(primary, successor);
     await cluster.kill(primary);
-    await cluster.eventually("the end of the stream", async () => {
+    await until("the end of the stream", async () => {
       return (await cluster.sql(successor, "SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'")).length === 0;
     });
     const wal = join(successor.member.dataDirectory, "pg_wal");
@@ -62,9 +63,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     await cluster.sql(successor, "SELECT pg_reload_conf()");
     mustBeOk(await successor.engine.promote(3, STEP_MS));
     const missing = () => written.filter((file) => !existsSync(join(archive, file)));
-    await cluster.eventually("each segment is archived or gone", () =>
-      missing().every((file) => !existsSync(join(wal, file))),
-    );
+    await until("each segment is archived or gone", () => missing().every((file) => !existsSync(join(wal, file))));
     expect(missing()).toEqual([]);
   });
 });
@@ -78,7 +77,7 @@ describe("an archive that has the older segments", () => {
 
   const inArchive = (file: string) => join(cluster.directory, "archive", file);
   const inLog = ({ member }: Node, file: string) => join(member.dataDirectory, "pg_wal", file);
-  const untilArchived = (file: string) => cluster.eventually(`${file} is archived`, () => existsSync(inArchive(file)));
+  const untilArchived = (file: string) => until(`${file} is archived`, () => existsSync(inArchive(file)));
 
   async function endSegment(node: Node): Promise<string> {
     await cluster.sql(node, "INSERT INTO kept VALUES (1)");
@@ -171,7 +170,7 @@ describe("an archive that has the older segments", () => {
     const stateDirectory = join(cluster.directory, "state");
     mkdirSync(stateDirectory);
     archiveWhatIsLeft({ options: { ...options, log, stateDirectory }, signal });
-    await cluster.eventually("archiving waits", () => warnings.some((line) => line.includes("archiving waits")));
+    await until("archiving waits", () => warnings.some((line) => line.includes("archiving waits")));
     leaveArchiving(options.dataDirectory);
     expect(files.filter((file) => isReady(options.dataDirectory, file))).toEqual(files.slice(3));
     expect(readdirSync(stateDirectory).toSorted()).toEqual(
@@ -196,7 +195,7 @@ describe("an archive that has the older segments", () => {
     writeFileSync(inArchive(`${replaceable}.replaceable`), "");
     writeFileSync(inArchive(`${hidden}.hidden`), "");
     await failOver();
-    await cluster.eventually("the search has ended", () => isReady(successor.member.dataDirectory, hidden));
+    await until("the search has ended", () => isReady(successor.member.dataDirectory, hidden));
     rmSync(inArchive(`${hidden}.hidden`));
     await untilArchived(await endSegment(successor));
     expect(existsSync(inArchive(older))).toBe(true);
@@ -209,7 +208,7 @@ describe("an archive that has the older segments", () => {
     const { options, signal } = cluster.controlOf(primary);
     const log = pino({ level: "warn" }, { write: (line) => warnings.push(line) });
     archiveWhatIsLeft({ options: { ...options, log }, signal });
-    await cluster.eventually("the last is archived", () => !isReady(options.dataDirectory, hidden));
+    await until("the last is archived", () => !isReady(options.dataDirectory, hidden));
     expect(warnings).toEqual([expect.stringContaining(`with ${copyOf(primary, piece)}`)]);
   });
 });

@@ -6,6 +6,7 @@ import { isArchiveShut } from "../../../agent/engine/postgres/archive/restore-co
 import { launchServer } from "../../support/harness/server.ts";
 import { server } from "../../support/servers/servers.ts";
 import { mustBeOk, type Node, Replicated, STEP_MS } from "./replicated.ts";
+import { until } from "../../support/harness/until.ts";
 
 let cluster: Replicated;
 let archive: string;
@@ -46,12 +47,12 @@ test.each(server.major < 14 ? ["its agent"] : ["its agent", "hand"])(
   async (startedBy) => {
     const [successor, other] = await cutOffPrimary(startedBy);
     mustBeOk(await other.engine.follow(successor.engine.endpoint, STEP_MS));
-    await cluster.eventually("the stream", async () => (await other.engine.observe()).receiver.streaming);
+    await until("the stream", async () => (await other.engine.observe()).receiver.streaming);
     mustBeOk(await successor.engine.promote(3, STEP_MS));
     await cluster.sql(successor, "INSERT INTO kept VALUES (2), (3)");
     await cluster.untilSame(successor, other);
     expect(await cluster.sql(other, "SELECT n FROM kept ORDER BY n")).toEqual([{ n: 2 }, { n: 3 }]);
-    await cluster.eventually("the archive opens", async () => {
+    await until("the archive opens", async () => {
       const [row] = await cluster.sql(other, "SHOW restore_command");
       return String(row?.["restore_command"]).includes(archive) && !isArchiveShut(other.member.dataDirectory);
     });

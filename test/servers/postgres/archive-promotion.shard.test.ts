@@ -15,6 +15,7 @@ import { openArchive } from "../../../agent/engine/postgres/archive/restore-comm
 import { engineOf, launchServer } from "../../support/harness/server.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { servers } from "../../support/servers/servers.ts";
+import { until } from "../../support/harness/until.ts";
 
 /** Says "not there" after a minute, as an archive on a host that has just died may. */
 const HANGING = "sleep 60; false";
@@ -89,7 +90,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     // From nowhere else: it is told to stream from a server that is down.
     mustBeOk(await other.engine.start(STEP_MS));
     mustBeOk(await other.engine.follow(cluster.node(0).engine.endpoint, STEP_MS));
-    await cluster.eventually("the rows of the archive", async () => (await cluster.count(other)) === 2000);
+    await until("the rows of the archive", async () => (await cluster.count(other)) === 2000);
     expect(await other.engine.follow(successor.engine.endpoint, STEP_MS)).toEqual({ ok: true });
     await cluster.untilSame(successor, other);
   });
@@ -100,7 +101,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     cluster.configure(successor, [`restore_command = '${HANGING}'`]);
     expect(await successor.engine.start(STEP_MS)).toEqual({ ok: true });
     await lose(primary, [successor]);
-    await cluster.eventually("the command hangs", () => restoringOf(successor).length > 0);
+    await until("the command hangs", () => restoringOf(successor).length > 0);
     expect(await successor.engine.promote(4, STEP_MS)).toEqual({ ok: true });
     expect(await cluster.count(successor)).toBe(2000);
     expect(restoringOf(successor)).toEqual([]);
@@ -116,9 +117,9 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     mustBeOk(await node.engine.start(STEP_MS));
     // The archive is shut while a server starts. An agent that is busy, or starts later, misses the pauses of that time.
     await node.engine.close();
-    await cluster.eventually("the command runs", () => restoringOf(node).length > 0);
+    await until("the command runs", () => restoringOf(node).length > 0);
     node.engine = engineOf(node.member, cluster);
-    await cluster.eventually("its position", async () => (await node.engine.observe()).isWhole);
+    await until("its position", async () => (await node.engine.observe()).isWhole);
     const [row] = await cluster.sql(node, "SELECT pg_last_wal_replay_lsn()::text AS lsn");
     expect((await node.engine.observe()).position?.lsn).toBe(row?.["lsn"]);
     mustBeOk(await cluster.fence(node));

@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, chownSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { lsnBytes } from "#shared/domain/position.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import {
   configure,
   query,
@@ -53,7 +53,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     );
     const file = join(archive, String(row?.["file"]));
     await until("the archived segment", { deadlineMs: STEP_MS, everyMs: 1 }, () =>
-      existsSync(file) ? { found: file } : { missing: file },
+      existsSync(file) ? file : notYet(file),
     );
     killServer(primary.member.dataDirectory);
     const final = await untilSeen(replica.engine, "a final position", ({ receiver }) => !receiver.streaming);

@@ -8,6 +8,7 @@ import { UNWATCHED } from "../../../agent/engine/engine.ts";
 import { rebuild } from "../../../agent/engine/postgres/rebuild/rebuild.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
+import { until } from "../../support/harness/until.ts";
 
 const SEGMENT_BYTES = 16 * 1_024 * 1_024;
 
@@ -66,16 +67,16 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   test("a segment that has waited for the archiver for a minute is reported, until it is copied", async () => {
     const isReported = async () =>
       (await primary.engine.observe()).health.troubles.some(({ code }) => code === "archive-failing");
-    await cluster.eventually("an idle archiver", () => ready(primary).length === 0);
+    await until("an idle archiver", () => ready(primary).length === 0);
     blockArchiving();
     await cluster.sql(primary, "INSERT INTO kept VALUES (1)");
     await cluster.sql(primary, "SELECT pg_switch_wal()");
     const longAgo = new Date(Date.now() - 61_000);
     for (const name of ready(primary))
       utimesSync(join(primary.member.dataDirectory, "pg_wal", "archive_status", name), longAgo, longAgo);
-    await cluster.eventually("the report", isReported);
+    await until("the report", isReported);
     finishArchiving();
-    await cluster.eventually("its end", async () => !(await isReported()));
+    await until("its end", async () => !(await isReported()));
     expect(ready(primary)).toEqual([]);
   });
 
@@ -86,7 +87,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     mustBeOk(await primary.engine.promote(6, STEP_MS));
     const histories = [2, 3, 4, 5, 6].map((timeline) => `0000000${timeline}.history`);
     await cluster.sql(primary, "SELECT pg_switch_wal()");
-    await cluster.eventually("the histories", () => histories.every((name) => archived().includes(name)));
+    await until("the histories", () => histories.every((name) => archived().includes(name)));
     expect(archived()).toEqual(expect.arrayContaining(histories));
   });
 
@@ -115,7 +116,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     finishArchiving();
     expect(await start).toEqual({ ok: true });
     mustBeOk(await primary.engine.follow(replica.engine.endpoint, STEP_MS));
-    await cluster.eventually("all is archived", () => ready(primary).length === 0);
+    await until("all is archived", () => ready(primary).length === 0);
     const segments = archived().filter((name) => /^00000006[0-9A-F]{16}$/.test(name));
     const numbers = segments.map((name) => Number.parseInt(name.slice(16), 16)).toSorted((a, b) => a - b);
     expect(numbers).toEqual(numbers.map((_, index) => (numbers[0] ?? 0) + index));
@@ -137,7 +138,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     const { stream } = (consumer as unknown as { connection: { stream: { pause: () => void; destroy: () => void } } })
       .connection;
     stream.pause();
-    await cluster.eventually("the consumer is behind", async () => {
+    await until("the consumer is behind", async () => {
       const [row] = await cluster.sql(
         reigning,
         "SELECT wait_event FROM pg_stat_activity WHERE query LIKE 'START%LOGICAL%'",

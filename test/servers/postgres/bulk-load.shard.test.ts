@@ -9,6 +9,7 @@ import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { beginLoad } from "./savepoints.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
+import { until } from "../../support/harness/until.ts";
 
 // Spec: OPEN-12
 describe.each(newestOnly)("on PostgreSQL $major", (server) => {
@@ -79,7 +80,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     await cluster.sql(successor, "INSERT INTO kept SELECT generate_series(1, 1000)");
     mustBeOk(await primary.engine.start(STEP_MS));
     expect(await primary.engine.follow(successor.engine.endpoint, STEP_MS)).toEqual({ ok: true });
-    await cluster.eventually("it streams", async () => (await primary.engine.observe()).receiver.streaming);
+    await until("it streams", async () => (await primary.engine.observe()).receiver.streaming);
     await cluster.untilSame(successor, primary);
     expect(await cluster.count(primary)).toBe(2_000);
   });

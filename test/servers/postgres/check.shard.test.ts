@@ -9,6 +9,7 @@ import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
 import { type CheckJson, checkToJson } from "../../../agent/engine/requirements.ts";
+import { until } from "../../support/harness/until.ts";
 
 /** What a test of its own needs, whatever else it forbids. */
 const BACKDOOR = "host postgres postgres 127.0.0.1/32 trust";
@@ -48,7 +49,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     const loaded = async () => (await stage.sql(node, "SELECT pg_conf_load_time()::text AS at"))[0]?.["at"];
     const before = await loaded();
     reload(node.member);
-    await stage.eventually("the files are read", async () => (await loaded()) !== before);
+    await until("the files are read", async () => (await loaded()) !== before);
   }
 
   /** What `look` sees while the file is root's; tests that are run by somebody else cannot make it so. */
@@ -106,7 +107,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
 
   test("an archive that takes nothing, and what a restore needs", async () => {
     await stage.sql(primary, "SELECT pg_switch_wal()");
-    await stage.eventually("the archiver fails", async () => {
+    await until("the archiver fails", async () => {
       const [row] = await stage.sql(primary, "SELECT failed_count::int AS failed FROM pg_stat_archiver");
       return Number(row?.["failed"]) > 0;
     });
@@ -120,7 +121,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     const status = join(primary.member.dataDirectory, "pg_wal", "archive_status");
     const first = readdirSync(status).find((file) => file.endsWith(".ready")) ?? "none";
     utimesSync(join(status, first), 1_700_000_000, 1_700_000_000);
-    await stage.eventually("the command that is not there is told", async () => {
+    await until("the command that is not there is told", async () => {
       await stage.sql(primary, "SELECT pg_stat_reset_shared('archiver')");
       const check = (await found(primary, null)).get("archiving");
       return check?.detail.startsWith("nothing was copied since 2023-11-14") === true;

@@ -6,7 +6,7 @@ import type { ServerHealth } from "#shared/domain/messages.ts";
 import { type Orders, UNFOUNDED } from "../../../agent/engine/conditions.ts";
 import { configuredConninfo, configuredSetting } from "../../../agent/engine/postgres/files/configuration.ts";
 import { engineOf, launchServer, stopServer } from "../../support/harness/server.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import {
   configure,
   connect,
@@ -46,7 +46,7 @@ afterAll(() => stage.close());
 function untilHealth({ engine }: Node, orders: Orders, isSo: (health: ServerHealth) => boolean): Promise<ServerHealth> {
   return until("the agent's report", { deadlineMs: STEP_MS, everyMs: 20 }, async () => {
     const { health } = await engine.observe({ mayRestart: false, orders: () => orders });
-    return isSo(health) ? { found: health } : { missing: JSON.stringify(health) };
+    return isSo(health) ? health : notYet(JSON.stringify(health));
   });
 }
 
@@ -193,7 +193,7 @@ test("a subscription with the defaults is named; after the remedy its publisher 
     await source.query("INSERT INTO fed VALUES (1)");
     await until("the worker waits for the replica", { deadlineMs: STEP_MS, everyMs: 20 }, async () => {
       const sql = "SELECT FROM pg_stat_activity WHERE backend_type ~ '^logical replication' AND wait_event = 'SyncRep'";
-      return (await query(primary.member, sql)).length > 0 ? { found: true } : { missing: "no such worker" };
+      return (await query(primary.member, sql)).length > 0;
     });
   } finally {
     process.kill(Number(receiver?.["pid"]), "SIGCONT");
@@ -223,7 +223,7 @@ test("a member's own sender that hangs is not outnumbered for long", async () =>
     const sql =
       "SELECT pid FROM pg_stat_replication JOIN pg_replication_slots ON active_pid = pid WHERE state = 'streaming' AND flush_lsn IS NOT NULL";
     const [row] = await query(primary.member, sql);
-    return row ? { found: Number(row["pid"]) } : { missing: "none" };
+    return row ? Number(row["pid"]) : null;
   });
   process.kill(pid, "SIGSTOP");
   onTestFinished(() => void process.kill(pid, "SIGCONT"));
@@ -233,7 +233,7 @@ test("a member's own sender that hangs is not outnumbered for long", async () =>
       const { receiver, position } = await replica.engine.observe();
       primary.engine.keepLog([{ member: "db2", from: receiver.streaming ? (position?.lsn ?? null) : null }]);
       const { health } = await primary.engine.observe({ mayRestart: false, orders: () => PRIMARY });
-      return isSo(health) ? { found: true } : { missing: JSON.stringify(health) };
+      return isSo(health) || notYet(JSON.stringify(health));
     });
   await poll(({ troubles }) => troubles.some(({ code }) => code === "stranger-streams"));
   const commit = query(primary.member, "CREATE TABLE kept (n int)");

@@ -9,9 +9,8 @@ import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { coversPosition } from "#shared/domain/position.ts";
 import { readSettings } from "../../../agent/engine/postgres/files/configuration.ts";
 import { launchServer, PROBE_TIMEOUT_MS } from "../../support/harness/server.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { AUTHORITY, GOOD } from "../../unit/agent/certificates.ts";
-import { eventually } from "../../support/servers/eventually.ts";
 import { mustSucceed, query, setLogins, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
@@ -91,7 +90,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     return until("both stream", { deadlineMs: STEP_MS, everyMs: 20 }, async () => {
       const sql = "SELECT application_name AS name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1";
       const names = (await query(member, sql)).map(({ name }) => String(name));
-      return names.length === 2 ? { found: names } : { missing: names.join() };
+      return names.length === 2 ? names : notYet(names.join());
     });
   }
 
@@ -144,7 +143,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
 
   test("the agents' own connections to the primary come with TLS", async () => {
     const [, second] = nodes;
-    const watches = await eventually("both watch", async () => {
+    const watches = await until("both watch", async () => {
       const rows = await query(
         second.member,
         `SELECT application_name AS name, ssl FROM pg_stat_activity JOIN pg_stat_ssl USING (pid)

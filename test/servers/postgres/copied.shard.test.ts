@@ -7,6 +7,7 @@ import { emptyDirectory } from "../../support/harness/pristine.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { UNWATCHED } from "../../../agent/engine/engine.ts";
 import { server } from "../../support/servers/servers.ts";
+import { until } from "../../support/harness/until.ts";
 
 const COPY_MS = 60_000;
 
@@ -71,7 +72,7 @@ describe("a data directory", () => {
       const { health } = await replica.engine.observe();
       return health.troubles.flatMap(({ code, detail }) => (code === "restart-pending" ? [detail] : []));
     };
-    await cluster.eventually("what waits", async () => (await pending()).join() === "max_worker_processes");
+    await until("what waits", async () => (await pending()).join() === "max_worker_processes");
     mustBeOk(await replica.engine.restart(COPY_MS));
     expect(await pending()).toEqual([]);
     await cluster.sql(primary, "INSERT INTO kept VALUES (0)");

@@ -26,7 +26,7 @@ import {
 } from "../../support/harness/postgres.ts";
 import { launchServer } from "../../support/harness/server.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { servers } from "../../support/servers/servers.ts";
 import { killServer } from "./kill-server.ts";
 
@@ -55,16 +55,20 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
     marks = await writeALot();
     memory.push(sharedMemoryOf(member.dataDirectory));
     killServer(member.dataDirectory);
-    await until("the end", { deadlineMs: STEP_MS, everyMs: 5 }, () =>
-      serverProcesses(member.dataDirectory).length === 0 ? { found: true } : { missing: "it lives" },
+    await until(
+      "the end",
+      { deadlineMs: STEP_MS, everyMs: 5 },
+      () => serverProcesses(member.dataDirectory).length === 0,
     );
   });
 
   afterAll(async () => {
     killServer(member.dataDirectory);
     for (const left of memory) await removeLeftovers(left);
-    await until("the end", { deadlineMs: STEP_MS, everyMs: 5 }, () =>
-      serverProcesses(member.dataDirectory).length === 0 ? { found: true } : { missing: "it lives" },
+    await until(
+      "the end",
+      { deadlineMs: STEP_MS, everyMs: 5 },
+      () => serverProcesses(member.dataDirectory).length === 0,
     );
     await removeDirectory(directory);
   });
@@ -164,9 +168,7 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
     await until("the replay", { deadlineMs: STEP_MS, everyMs: 10 }, () =>
       withSession({ port: member.port, deadlineMs: STEP_MS }, async (client) => {
         const { rows } = await client.query<{ at: string }>("SELECT pg_last_wal_replay_lsn()::text AS at");
-        return plainLsn(rows[0]?.at ?? "0/0") === end
-          ? { found: true }
-          : { missing: `it is at ${rows[0]?.at}, not ${end}` };
+        return plainLsn(rows[0]?.at ?? "0/0") === end || notYet(`it is at ${rows[0]?.at}, not ${end}`);
       }),
     );
     memory.push(sharedMemoryOf(member.dataDirectory));

@@ -29,7 +29,6 @@ import { engineOf } from "../../support/harness/server.ts";
 import { until } from "../../support/harness/until.ts";
 import { server } from "../../support/servers/servers.ts";
 import { killServer } from "./kill-server.ts";
-import { eventually } from "../../support/servers/eventually.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
 const STEP_MS = 30_000;
@@ -92,7 +91,7 @@ async function reopened(): Promise<void> {
   await primary.engine.fence(FENCE);
   expect(await primary.engine.start(STEP_MS)).toEqual({ ok: true });
   await open(primary);
-  await eventually("the replica streams", async () => (await replica.engine.observe()).receiver.streaming);
+  await until("the replica streams", async () => (await replica.engine.observe()).receiver.streaming);
 }
 
 async function connect({ member }: Node): Promise<Client> {
@@ -151,7 +150,7 @@ describe("a cluster of two", () => {
     for (const { engine } of [primary, replica]) expect(await engine.start(STEP_MS)).toEqual({ ok: true });
     await open(primary);
     expect(await replica.engine.follow(primary.engine.endpoint, STEP_MS)).toEqual({ ok: true });
-    await eventually("the replica streams", async () => (await replica.engine.observe()).receiver.streaming);
+    await until("the replica streams", async () => (await replica.engine.observe()).receiver.streaming);
   });
 });
 
@@ -204,7 +203,7 @@ describe("the session block", () => {
     // The block continues for new sessions.
     const sentHome = async () => {
       const client = await connect(primary).catch(() => null);
-      if (client) await eventually("the newcomer is disconnected", async () => !(await isOpenTo(client)));
+      if (client) await until("the newcomer is disconnected", async () => !(await isOpenTo(client)));
     };
     await Promise.all(Array.from({ length: 5 }, sentHome));
     expect(await timed("reopen", () => primary.engine.unblockSessions(STEP_MS))).toEqual({ ok: true });
@@ -260,7 +259,7 @@ describe("the session block", () => {
     await admin.query("ALTER SYSTEM SET synchronous_standby_names = 'nobody'");
     await admin.query("SELECT pg_reload_conf()");
     const client = await connect(primary);
-    await eventually("it is in force", async () => {
+    await until("it is in force", async () => {
       const { rows } = await client.query<{ names: string }>(
         "SELECT current_setting('synchronous_standby_names') AS names",
       );
@@ -272,7 +271,7 @@ describe("the session block", () => {
       () => "acknowledged",
       () => "cut off",
     );
-    await eventually("it waits", async () => {
+    await until("it waits", async () => {
       const { rowCount } = await admin.query("SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
       return rowCount === 1;
     });
@@ -301,7 +300,7 @@ describe("the session block", () => {
         await client.end().catch(() => {});
       }
     });
-    await eventually("all are in", () => came >= 4);
+    await until("all are in", () => came >= 4);
     const outcome = await timed("shut under a storm", () =>
       primary.engine.blockSessions({ drainMs: 500, successor: "nobody", deadlineMs: STEP_MS }),
     );
@@ -318,7 +317,7 @@ describe("the session block", () => {
     });
     await pause(deadlineMs);
     // Who comes while it is shut is disconnected a moment later.
-    await eventually("somebody may stay", async () => {
+    await until("somebody may stay", async () => {
       const client = await connect(primary).catch(() => null);
       await pause(200);
       const mayStay = client !== null && (await isOpenTo(client));
@@ -401,9 +400,7 @@ describe("the session block", () => {
     const newcomer = await connect(primary).catch(() => null);
     // Well before the block ends by itself.
     const limits = { deadlineMs: DRAIN.deadlineMs / 2, everyMs: 5, isExact: true };
-    await until("the newcomer is disconnected", limits, async () =>
-      newcomer !== null && (await isOpenTo(newcomer)) ? { missing: "it stays" } : { found: true },
-    );
+    await until("the newcomer is disconnected", limits, async () => !(newcomer !== null && (await isOpenTo(newcomer))));
     expect(await primary.engine.unblockSessions(STEP_MS)).toEqual({ ok: true });
   });
 });
@@ -442,7 +439,7 @@ describe("an upstream is asked", () => {
 // Spec: SWITCH-4
 describe("the shutdown checkpoint of a stopped server", () => {
   test("is its shutdown checkpoint, which the replica has", async () => {
-    await eventually("the primary answers", async () => (await primary.engine.observe()).report.state === "running");
+    await until("the primary answers", async () => (await primary.engine.observe()).report.state === "running");
     expect((await primary.engine.observe()).shutdownLsn).toBeNull();
     expect(await timed("prepare the stop", () => primary.engine.prepareStop(STEP_MS))).toEqual({ ok: true });
     expect(await primary.engine.blockSessions(DRAIN)).toMatchObject({ ok: true });
@@ -454,7 +451,7 @@ describe("the shutdown checkpoint of a stopped server", () => {
     expect(stopped.shutdownLsn).toMatch(/^[0-9A-F]+\/[0-9A-F]+$/);
     expect(stopped.position).toMatchObject({ timeline, lsn: stopped.shutdownLsn, history: before.position?.history });
     expect(lsnBytes(stopped.shutdownLsn ?? "0/0")).toBeGreaterThanOrEqual(lsnBytes(before.position?.lsn ?? "F/0"));
-    const successor = await eventually("the replica's stream has ended", async () => {
+    const successor = await until("the replica's stream has ended", async () => {
       const seen = await replica.engine.observe();
       return seen.receiver.streaming ? null : seen;
     });
@@ -477,7 +474,7 @@ describe("the shutdown checkpoint of a stopped server", () => {
   });
 
   test("is not claimed of a standby that was stopped, nor of a crash", async () => {
-    await eventually("its position", async () => (await primary.engine.observe()).position);
+    await until("its position", async () => (await primary.engine.observe()).position);
     const before = await primary.engine.observe();
     expect(await primary.engine.fence(fenceLimits({ patienceMs: STEP_MS, deadlineMs: STEP_MS }))).toEqual({ ok: true });
     const stopped = await primary.engine.observe();
@@ -486,7 +483,7 @@ describe("the shutdown checkpoint of a stopped server", () => {
     await reopened();
     leftovers.push(sharedMemoryOf(primary.member.dataDirectory));
     killServer(primary.member.dataDirectory);
-    await eventually("it is dead", () => serverProcesses(primary.member.dataDirectory).length === 0);
+    await until("it is dead", () => serverProcesses(primary.member.dataDirectory).length === 0);
     expect(await primary.engine.observe()).toMatchObject({ report: { state: "stopped" }, shutdownLsn: null });
     await reopened();
   });
@@ -511,7 +508,7 @@ describe("the gentle end", () => {
       () => "cut off",
     );
     const other = await connect(primary);
-    await eventually("a busy backend", async () => {
+    await until("a busy backend", async () => {
       const { rowCount } = await other.query(
         "SELECT FROM pg_stat_activity WHERE state = 'active' AND query LIKE '%AS busy%' AND pid <> pg_backend_pid()",
       );
@@ -519,7 +516,7 @@ describe("the gentle end", () => {
     });
     leftovers.push(sharedMemoryOf(member.dataDirectory));
     process.kill(postmasterOf(primary), "SIGKILL");
-    await eventually("the postmaster is dead", () => livingPostmaster(member.dataDirectory) === null);
+    await until("the postmaster is dead", () => livingPostmaster(member.dataDirectory) === null);
     expect(serverProcesses(member.dataDirectory).length).toBeGreaterThan(0);
     expect(await timed("settle, orphans", () => engine.awaitOldProcesses(STEP_MS))).toEqual({ ok: true });
     expect(serverProcesses(member.dataDirectory)).toEqual([]);
@@ -531,7 +528,7 @@ describe("the gentle end", () => {
     // As an operator's restart leaves no time between.
     const byHand = startByHand(primary);
     expect(await timed("settle, restarted", () => engine.awaitOldProcesses(STEP_MS))).toEqual({ ok: true });
-    await eventually("it runs", async () => (await engine.observe()).report.state === "running");
+    await until("it runs", async () => (await engine.observe()).report.state === "running");
     const before = serverProcesses(member.dataDirectory);
     expect(await timed("settle, running", () => engine.awaitOldProcesses(STEP_MS))).toEqual({ ok: true });
     const { postmaster, orphans, strangers } = remainsOf(member.dataDirectory) as Remains;
@@ -547,7 +544,7 @@ describe("the gentle end", () => {
     const { member, engine } = primary;
     rmSync(join(member.dataDirectory, "standby.signal"), { force: true });
     const byHand = startByHand(primary);
-    await eventually("it writes", async () => {
+    await until("it writes", async () => {
       const { report } = await engine.observe();
       return report.state === "running" && !report.inRecovery;
     });

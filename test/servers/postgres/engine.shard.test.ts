@@ -25,7 +25,7 @@ import {
 import { engineOf } from "../../support/harness/server.ts";
 import { server } from "../../support/servers/servers.ts";
 import { killServer } from "./kill-server.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 
 const SHORT_PROBE_MS = 1_000;
 const STEP_MS = 30_000;
@@ -134,11 +134,11 @@ async function timed<T>(name: string, work: () => Promise<T>): Promise<T> {
 }
 
 async function positionOf({ engine }: Node): Promise<Position> {
-  return eventually("its position", async () => (await engine.observe()).position);
+  return until("its position", async () => (await engine.observe()).position);
 }
 
 async function untilCaughtUp(replica: Node, primary: Node): Promise<Observation> {
-  return eventually(`${replica.member.name} has all of ${primary.member.name}`, async () => {
+  return until(`${replica.member.name} has all of ${primary.member.name}`, async () => {
     const goal = await positionOf(primary);
     const seen = await replica.engine.observe();
     return seen.receiver.streaming && seen.position && comparePositions(seen.position, goal) === "equal" ? seen : null;
@@ -192,7 +192,7 @@ describe("a cluster of three", () => {
     const { engine, member } = node(0);
     const client = await connect(node(0));
     const beganMs = performance.now();
-    const opened = eventually("a write is accepted", () =>
+    const opened = until("a write is accepted", () =>
       client.query("CREATE TABLE kept (id serial PRIMARY KEY)").then(
         () => performance.now() - beganMs,
         () => null,
@@ -228,7 +228,7 @@ describe("a cluster of three", () => {
       const seen = await untilCaughtUp(replica, primary);
       expect(seen.receiver).toEqual({ streaming: true, configured: primary.engine.endpoint });
       expect(seen.position?.timeline).toBe(FIRST_TIMELINE);
-      await eventually("all is applied", async () => (await replica.engine.observe()).latencyMs === 0);
+      await until("all is applied", async () => (await replica.engine.observe()).latencyMs === 0);
       expect((await count(replica)).size).toBe(100);
     }
   });
@@ -287,7 +287,7 @@ describe("a cluster of three", () => {
     const { member } = node(0);
     const engine = engineOf(member, { binDirectory, account }, SHORT_PROBE_MS);
     onTestFinished(() => engine.close());
-    await eventually("it answers", async () => (await engine.observe()).report.state === "running");
+    await until("it answers", async () => (await engine.observe()).report.state === "running");
     const pids = serverProcesses(member.dataDirectory);
     for (const pid of pids) signal(pid, "SIGSTOP");
     try {
@@ -300,7 +300,7 @@ describe("a cluster of three", () => {
     } finally {
       for (const pid of pids) signal(pid, "SIGCONT");
     }
-    await eventually("the thawed server answers", async () => (await engine.observe()).report.state === "running");
+    await until("the thawed server answers", async () => (await engine.observe()).report.state === "running");
   });
   test("a replica that starts names no position before it has read its own log to the end", async () => {
     const [primary, replica] = [node(0), node(1)];
@@ -315,7 +315,7 @@ describe("a cluster of three", () => {
     const before = await positionOf(replica);
     leftovers.push(sharedMemoryOf(member.dataDirectory));
     killServer(member.dataDirectory);
-    await eventually("it is dead", () => serverProcesses(member.dataDirectory).length === 0);
+    await until("it is dead", () => serverProcesses(member.dataDirectory).length === 0);
     const start = engine.start(STEP_MS);
     const named: Position[] = [];
     const unnamed: Observation[] = [];
@@ -341,22 +341,22 @@ describe("a killed primary", () => {
     const [primary, ...replicas] = nodes as [Node, Node, Node];
     for (const replica of replicas) await untilCaughtUp(replica, primary);
     // The watches on the upstream are back since the freeze and the hang: they are what is measured.
-    await eventually("both replicas watch", () =>
+    await until("both replicas watch", () =>
       withClient(primary, async (client) => {
         const { rows } = await client.query("SELECT FROM pg_stat_replication WHERE application_name LIKE '%-watch'");
         return rows.length === 2;
       }),
     );
     const writing = load(primary);
-    await eventually("some rows", () => writing.acknowledged.length > 50);
+    await until("some rows", () => writing.acknowledged.length > 50);
     leftovers.push(sharedMemoryOf(primary.member.dataDirectory));
     const killedMs = performance.now();
     killServer(primary.member.dataDirectory);
     // Tens of milliseconds at rest; what a failover takes as a whole the benchmark measures.
-    const lostMs = await eventually("server-lost", () => hintAfter(primary, "server-lost", killedMs));
+    const lostMs = await until("server-lost", () => hintAfter(primary, "server-lost", killedMs));
     figures["server-lost after SIGKILL"] = lostMs - killedMs;
     for (const replica of replicas) {
-      const upstreamMs = await eventually("upstream-lost", () => hintAfter(replica, "upstream-lost", killedMs));
+      const upstreamMs = await until("upstream-lost", () => hintAfter(replica, "upstream-lost", killedMs));
       figures["upstream-lost after SIGKILL"] = upstreamMs - killedMs;
       const final = await replica.engine.observe();
       expect(final.receiver.streaming).toBe(false);
@@ -384,7 +384,7 @@ describe("a killed primary", () => {
         () => "cut off",
       );
     await withClient(node(0), (other) =>
-      eventually("a busy backend", async () => {
+      until("a busy backend", async () => {
         const { rows } = await other.query(
           "SELECT FROM pg_stat_activity WHERE state = 'active' AND query LIKE '%AS busy%' AND pid <> pg_backend_pid()",
         );
@@ -393,7 +393,7 @@ describe("a killed primary", () => {
     );
     leftovers.push(sharedMemoryOf(member.dataDirectory));
     process.kill(postmasterOf(member), "SIGKILL");
-    await eventually("the server counts as stopped", async () => (await engine.observe()).report.state === "stopped");
+    await until("the server counts as stopped", async () => (await engine.observe()).report.state === "stopped");
     expect(serverProcesses(member.dataDirectory).length).toBeGreaterThan(0);
     expect(await timed("start after orphans", () => engine.start(STEP_MS))).toEqual({ ok: true });
     expect(["answered", "cut off"]).toContain(await busy);
@@ -407,7 +407,7 @@ describe("a fence", () => {
     const { engine, member } = node(0);
     expect(await engine.promote(FIRST_TIMELINE + 1, STEP_MS)).toEqual({ ok: true });
     const writers = Array.from({ length: 4 }, () => load(node(0)));
-    await eventually("all of them write", () => writers.every(({ acknowledged }) => acknowledged.length > 10));
+    await until("all of them write", () => writers.every(({ acknowledged }) => acknowledged.length > 10));
     const standby = join(member.dataDirectory, "standby.signal");
     rmSync(standby);
     expect(await timed("fence of a loaded primary", () => engine.fence(FENCE))).toEqual({ ok: true });
@@ -462,7 +462,7 @@ describe("a primary that somebody else has started", () => {
       cwd: member.dataDirectory,
     });
     const gone = once(child, "exit");
-    await eventually("it serves", async () => (await engine.observe()).report.state === "running");
+    await until("it serves", async () => (await engine.observe()).report.state === "running");
     const session = await connect(node(0));
     await session.query("CREATE TEMPORARY TABLE mine AS SELECT 7 AS n");
     expect(await timed("adopt", () => engine.adopt(STEP_MS))).toEqual({ ok: true });

@@ -4,7 +4,7 @@ import { lsnBytes } from "#shared/domain/position.ts";
 import { readControlFile } from "../../../agent/engine/postgres/files/control-file.ts";
 import { isAlive, isGone, signal } from "../../../agent/os/processes.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { connect, postmasterOf, query, STEP_MS } from "./members.ts";
 
 const PAGE_BYTES = 8_192;
@@ -26,7 +26,7 @@ export async function sendPartialRecord(primary: RealMember, replicas: RealMembe
     await until("the record's full pages", { deadlineMs: STEP_MS, everyMs: 10 }, async () => {
       const [row] = await query(replica, "SELECT pg_last_wal_receive_lsn()::text AS lsn");
       const missing = end - Number(lsnBytes(String(row?.["lsn"])));
-      return missing < PAGE_BYTES ? { found: true } : { missing: `${missing} bytes` };
+      return missing < PAGE_BYTES || notYet(`${missing} bytes`);
     });
   }
 }

@@ -11,9 +11,9 @@ export async function killRewindAtWork(dataDirectory: string): Promise<void> {
     for (const pid of rewindersOf(dataDirectory)) {
       if (titleOf(pid).includes("--dry-run") || writtenBy(pid) < 1_000_000) continue;
       process.kill(pid, "SIGKILL");
-      return { found: pid };
+      return pid;
     }
-    return { missing: "not seen" };
+    return null;
   });
 }
 

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { mustBeOk, Replicated, STEP_MS } from "./replicated.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
+import { until } from "../../support/harness/until.ts";
 
 describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   let cluster: Replicated;
@@ -57,7 +58,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     await cluster.sql(primary, "INSERT INTO kept SELECT generate_series(1, 1000)");
     const rows = await cluster.count(primary);
     const [end] = await cluster.sql(primary, "SELECT pg_current_wal_lsn()::text AS lsn");
-    await cluster.eventually("it has all", async () => {
+    await until("it has all", async () => {
       const [row] = await cluster.sql(
         replica,
         `SELECT pg_last_wal_receive_lsn() >= '${String(end?.["lsn"])}' AS has_all`,
@@ -71,6 +72,6 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     // It is run all the same.
     const { dataDirectory } = replica.member;
     writeFileSync(join(dataDirectory, "may-end"), "");
-    await cluster.eventually("its end", () => existsSync(join(dataDirectory, "ended")));
+    await until("its end", () => existsSync(join(dataDirectory, "ended")));
   });
 });

@@ -5,6 +5,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { serverProcesses, titleOf } from "../../../agent/os/processes.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server } from "../../support/servers/servers.ts";
+import { until } from "../../support/harness/until.ts";
 
 /** Less than the held recovery takes, and more than a busy host hangs by itself. */
 const START_MS = 6_000;
@@ -63,7 +64,7 @@ test("a start waits for a server that reads on, and tells of one that hangs", as
   mustBeOk(await node.engine.promote(4, 30_000));
   await crash();
   const again = node.engine.start(START_MS);
-  await cluster.eventually("the log is read", () => reader() !== undefined);
+  await until("the log is read", () => reader() !== undefined);
   const pid = reader()?.pid ?? 0;
   process.kill(pid, "SIGSTOP");
   const told = expect.stringMatching(/hangs: postgres: startup recovering [0-9A-F]{24}$/) as string;

@@ -18,7 +18,7 @@ import {
   type RealMember,
 } from "../../support/harness/postgres.ts";
 import { engineOf, PROBE_TIMEOUT_MS } from "../../support/harness/server.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { STRANGER } from "../../unit/agent/certificates.ts";
 import type { TestedServer } from "../../support/servers/servers.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
@@ -110,7 +110,7 @@ export async function mustSucceed(outcome: Promise<{ ok: boolean }>): Promise<vo
 export function untilSeen(engine: Engine, what: string, isSo: (seen: Observation) => boolean): Promise<Observation> {
   return until(what, { deadlineMs: STEP_MS, everyMs: POLL_EVERY_MS }, async () => {
     const seen = await engine.observe();
-    return isSo(seen) ? { found: seen } : { missing: JSON.stringify(seen) };
+    return isSo(seen) ? seen : notYet(JSON.stringify(seen));
   });
 }
 

@@ -10,7 +10,7 @@ import { type Database, POSTGRES, withClient } from "../../support/harness/datab
 import { Probe } from "../../support/harness/probe.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import { openSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import {
   configure,
@@ -121,7 +121,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
       await engine.observe();
       await until("its watch", { deadlineMs: STEP_MS, everyMs: 10 }, async () => {
         const [row] = await query(primary.member, WATCH_SQL);
-        return row?.["ssl"] === true ? { found: row } : { missing: JSON.stringify(row) };
+        return row?.["ssl"] === true ? row : notYet(JSON.stringify(row));
       });
       killServer(primary.member.dataDirectory);
       expect(await lost).toBe("upstream-lost");
@@ -162,9 +162,7 @@ test("where only TLS is let in, nobody succeeds a server that writes without its
   const writers = () => [...new Set(probe.acks.map(({ member }) => member))];
   const untilWrites = (name: string | null) => {
     const before = probe.acks.length;
-    return until(`a write on ${name}`, SOON, () =>
-      probe.acks.slice(before).some(({ member }) => member === name) ? { found: true } : { missing: "there is none" },
-    );
+    return until(`a write on ${name}`, SOON, () => probe.acks.slice(before).some(({ member }) => member === name));
   };
   await probe.start("db1");
   try {
@@ -172,7 +170,7 @@ test("where only TLS is let in, nobody succeeds a server that writes without its
     const stopped = await until("the end of the failover", SOON, async () => {
       const status = await cluster.status();
       const isOver = status.epoch > epoch || status.problems?.some(({ code }) => code === "upstream-writable");
-      return isOver ? { found: status } : { missing: JSON.stringify(status.problems) };
+      return isOver ? status : notYet(JSON.stringify(status.problems));
     });
     expect(stopped).toMatchObject({ primary: null, epoch });
     const unforced = await cluster.rex(["failover", "--yes"]);
@@ -191,7 +189,7 @@ test("where only TLS is let in, nobody succeeds a server that writes without its
     await ask(cluster.connectorPort, "CREATE TABLE newest ()");
     await until("the newest table on db1", SOON, async () => {
       const rows = await ask(port, "SELECT FROM pg_class WHERE relname = 'newest'");
-      return rows.length === 1 ? { found: true } : { missing: "it is not there" };
+      return rows.length === 1;
     });
     expect(writers()).toEqual(["db1", primary]);
     expect(probe.dualWrites()).toEqual([]);

@@ -38,7 +38,7 @@ test("they are said, and the dataservice's own take their place", async () => {
   const commit = client.query("CREATE TABLE kept (n int)");
   await until("a commit that waits", { deadlineMs: STEP_MS, everyMs: 10 }, async () => {
     const waiting = await query(primary.member, "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
-    return waiting.length > 0 ? { found: true } : { missing: "none" };
+    return waiting.length > 0;
   });
   const set = { version: 1, k: 1, members: ["db2"] };
   await mustSucceed(primary.engine.sync(set, STEP_MS));

@@ -7,9 +7,9 @@ import type { Engine } from "../../../agent/engine/engine.ts";
 import { killRewindAtWork } from "./kill-rewind.ts";
 import { hasPackages, PackagedServer, STEP_MS } from "./packaged.ts";
 import { mustBeOk } from "./replicated.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
-const LOOK = { deadlineMs: STEP_MS, everyMs: 10 };
+const POLL_LIMITS = { deadlineMs: STEP_MS, everyMs: 10 };
 const FENCE = { fastMs: 5_000, killMs: 10_000, deadlineMs: 20_000 };
 const REBUILD_MS = 60_000;
 const PASSWORD = "let:me in";
@@ -28,9 +28,9 @@ describe.skipIf(!hasPackages)("a former primary of Debian's packages (skipped wi
   }
 
   async function untilCount(server: PackagedServer, count: number): Promise<void> {
-    await until(`${count} rows`, LOOK, () => {
+    await until(`${count} rows`, POLL_LIMITS, () => {
       const found = server.tryToAsk("SELECT count(*) FROM kept");
-      return found === String(count) ? { found: true } : { missing: found };
+      return found === String(count) || notYet(found);
     });
   }
 

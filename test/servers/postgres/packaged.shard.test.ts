@@ -6,7 +6,7 @@ import { commandOf } from "../../../agent/engine/postgres/host/programs.ts";
 import { serverProcesses, titleOf } from "../../../agent/os/processes.ts";
 import { STRANGER } from "../../unit/agent/certificates.ts";
 import { run } from "../../support/servers/disks.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { environmentOf, hasPackages, makeShared, PackagedServer } from "./packaged.ts";
 
 describe.skipIf(!hasPackages)("a server of Debian's package (skipped without it, and without root)", () => {
@@ -38,7 +38,7 @@ describe.skipIf(!hasPackages)("a server of Debian's package (skipped without it,
     const [, words = ""] = /^pg_ctlcluster (.*), or /.exec((await line())?.remedy ?? "") ?? [];
     expect(words).toMatch(/ start$/);
     run("pg_ctlcluster", "--skip-systemctl-redirect", ...words.split(" "));
-    await eventually("the server answers", async () => (await line())?.ok === true);
+    await until("the server answers", async () => (await line())?.ok === true);
   });
 
   test("has its account's groups, home and environment, and nothing of the agent's", async () => {

@@ -4,6 +4,7 @@ import { comparePositions, type Position } from "#shared/domain/position.ts";
 import { Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server } from "../../support/servers/servers.ts";
 import { OUTLASTED_MS, withSlowReplay } from "./slow-replay.ts";
+import { until } from "../../support/harness/until.ts";
 
 const ROWS = 500_000;
 
@@ -30,7 +31,7 @@ test("a standby whose replay is paused is not promoted, and once it continues it
   await cluster.sql(standby, "SELECT pg_wal_replay_pause()");
   await cluster.sql(primary, `INSERT INTO kept SELECT generate_series(1, ${ROWS})`);
   const end = await positionOf(primary);
-  await cluster.eventually("all of the log", async () => comparePositions(await positionOf(standby), end) !== "behind");
+  await until("all of the log", async () => comparePositions(await positionOf(standby), end) !== "behind");
   await cluster.kill(primary);
   expect(await cluster.count(standby)).toBe(0);
 

@@ -3,7 +3,7 @@ import { statfsSync } from "node:fs";
 import { join } from "node:path";
 import { Client } from "pg";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { moveToDisk, run } from "../../support/servers/disks.ts";
 import { mustSucceed, query, setOptions, setStage, STEP_MS, type Node, type Stage } from "./members.ts";
 import { printedRemedy } from "../check-remedies/printed.ts";
@@ -13,7 +13,7 @@ import { statementsIn } from "../binlog/watched.ts";
 const DISK_MIB = 512;
 /** What is left free: half of the log that the slot holds back. */
 const LEFT_BYTES = 64 * 1_048_576;
-const LOOK = { deadlineMs: 30_000, everyMs: 50 };
+const POLL_LIMITS = { deadlineMs: 30_000, everyMs: 50 };
 const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: STEP_MS };
 const CONSUME_SQL = "SELECT FROM pg_logical_slot_get_changes('cdc', NULL, NULL)";
 
@@ -49,13 +49,13 @@ test.runIf(isPossible)("a copied slot that fills the disk of the next primary is
   // The server begins to copy slots when it starts, or else some time later.
   await mustSucceed(second.engine.fence(FENCE));
   await mustSucceed(second.engine.start(STEP_MS));
-  await until("the copy", LOOK, async () => {
+  await until("the copy", POLL_LIMITS, async () => {
     // The copy begins where the consumer has come to, and so needs one that continues, from snapshot to snapshot.
     await query(first.member, "INSERT INTO kept VALUES (1)");
     await query(first.member, "SELECT pg_log_standby_snapshot()");
     await query(first.member, CONSUME_SQL);
     const rows = await query(second.member, "SELECT FROM pg_replication_slots WHERE synced AND NOT temporary");
-    return rows.length === 1 ? { found: true } : { missing: "none yet" };
+    return rows.length === 1;
   });
   expect((await second.engine.observe()).health.logicalSlots).toEqual(["cdc"]);
   await mustSucceed(first.engine.fence(FENCE));
@@ -67,12 +67,12 @@ test.runIf(isPossible)("a copied slot that fills the disk of the next primary is
   const { bavail, bsize } = statfsSync(dataDirectory);
   run("fallocate", "-l", String(bavail * bsize - LEFT_BYTES), join(dataDirectory, "filler"));
   const untilHeld = (isHeld: boolean, wanted = "slot-holds-log") =>
-    until(isHeld ? "a trouble" : "its end", LOOK, async () => {
+    until(isHeld ? "a trouble" : "its end", POLL_LIMITS, async () => {
       await second.engine.observe();
       second.engine.keepLog([{ member: "db1", from: null }]);
       const seen = await second.engine.observe();
       const isSo = seen.health.troubles.some(({ code }) => code === wanted) === isHeld;
-      return isSo ? { found: seen } : { missing: JSON.stringify(seen.health.troubles) };
+      return isSo ? seen : notYet(JSON.stringify(seen.health.troubles));
     });
   // A consumer that is connected, and confirms nothing.
   const { host, port } = second.member;

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { signal } from "../../../agent/os/processes.ts";
 import { isReceiver } from "../../../agent/engine/postgres/host/postmaster.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { mustSucceed, postmasterOf, query, replicate, setStage, STEP_MS, type Node } from "./members.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 
@@ -17,7 +17,7 @@ test.each(newestOnly)("PostgreSQL $major opens without waiting for its next atte
   await replicate(stage);
   const [primary, { member, engine }] = stage.nodes as [Node, Node];
   await query(primary.member, "CREATE TABLE kept (id int)");
-  await eventually("the replica has replayed the new timeline", async () => {
+  await until("the replica has replayed the new timeline", async () => {
     const [row] = await query(member, "SELECT to_regclass('kept') AS name");
     return row?.["name"] === "kept";
   });
@@ -32,9 +32,9 @@ test.each(newestOnly)("PostgreSQL $major opens without waiting for its next atte
   signal(postmaster, "SIGSTOP");
   onTestFinished(() => signal(postmaster, "SIGCONT"));
   signal(startup, "SIGHUP");
-  await eventually("the receiver has ended for the new setting", async () => !isReceiver(receiver));
+  await until("the receiver has ended for the new setting", async () => !isReceiver(receiver));
   const promoted = engine.promote(3, STEP_MS);
-  await eventually("the promotion is requested", async () => existsSync(join(member.dataDirectory, "promote")));
+  await until("the promotion is requested", async () => existsSync(join(member.dataDirectory, "promote")));
   signal(postmaster, "SIGCONT");
 
   await mustSucceed(promoted);

@@ -54,7 +54,7 @@ import {
 } from "../../support/harness/postgres.ts";
 import { PROBE_TIMEOUT_MS } from "../../support/harness/server.ts";
 import { withSession } from "../../support/harness/session.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { giveCertificate, setLogins, untilSeen } from "./members.ts";
 import { killRewindAtWork } from "./kill-rewind.ts";
 import { killServer } from "./kill-server.ts";
@@ -65,7 +65,7 @@ import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
 const BASEBACKUP = `"$INTERREX_BIN_DIRECTORY/pg_basebackup" -h "$INTERREX_SOURCE_HOST" -p "$INTERREX_SOURCE_PORT" -U "$INTERREX_SOURCE_USER" -D "$INTERREX_TARGET_DIRECTORY" -X stream -c fast`;
 const STEP_MS = 30_000;
 const REBUILD_MS = 60_000;
-const LOOK = { deadlineMs: STEP_MS, everyMs: 5 };
+const POLL_LIMITS = { deadlineMs: STEP_MS, everyMs: 5 };
 const FENCE = { fastMs: 30_000, killMs: 35_000, deadlineMs: 45_000 };
 
 let account: Account;
@@ -161,9 +161,9 @@ async function bringDown(how: "crashed" | "stopped" | "read-only"): Promise<void
   const engine = engines[0] as Engine;
   if (how === "crashed") {
     killServer(old.dataDirectory);
-    await until("its end", LOOK, () => {
+    await until("its end", POLL_LIMITS, () => {
       const left = serverProcesses(old.dataDirectory);
-      return left.length === 0 ? { found: true } : { missing: left.join(", ") };
+      return left.length === 0 || notYet(left.join(", "));
     });
   } else {
     mustBeOk(await engine.fence(FENCE));
@@ -189,9 +189,9 @@ function rowsOf({ port }: RealMember): Promise<number[]> {
 }
 
 async function untilCount(member: RealMember, count: number): Promise<void> {
-  await until(`${count} rows on ${member.name}`, LOOK, async () => {
+  await until(`${count} rows on ${member.name}`, POLL_LIMITS, async () => {
     const rows = await rowsOf(member).catch(() => []);
-    return rows.length === count ? { found: true } : { missing: `${rows.length}` };
+    return rows.length === count || notYet(`${rows.length}`);
   });
 }
 
@@ -229,9 +229,9 @@ async function expectJoined(engine: Engine): Promise<void> {
   expect(seen.position).toMatchObject({ timeline: 3 });
   await run(reigning, "INSERT INTO kept VALUES (300)");
   mustBeOk(await engine.follow({ host: reigning.host, port: reigning.port }, STEP_MS));
-  await until("the stream", LOOK, async () => {
+  await until("the stream", POLL_LIMITS, async () => {
     const { receiver } = await engine.observe();
-    return receiver.streaming ? { found: true } : { missing: "none" };
+    return receiver.streaming;
   });
   await untilCount(old, 5);
   expect(await rowsOf(old)).toEqual([1, 2, 200, 201, 300]);

@@ -7,6 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { promote } from "../../../agent/engine/postgres/replication/promote.ts";
 import { mustBeOk, Replicated, type Node } from "./replicated.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
+import { until } from "../../support/harness/until.ts";
 
 const SETTINGS = ["archive_mode = on", "archive_command = 'true'", "max_standby_streaming_delay = -1"];
 const PROMOTE_MS = 4_000;
@@ -26,7 +27,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     replica = cluster.node(1);
     await cluster.sql(cluster.node(0), "INSERT INTO kept SELECT generate_series(1, 1000)");
     await holdReplay(cluster.node(0));
-    await cluster.eventually("a look", async () => (await replica.engine.observe()).report.state === "running");
+    await until("a look", async () => (await replica.engine.observe()).report.state === "running");
     // Over its own socket nobody comes in, as where a rule asks for another account than the agent's.
     const rules = join(replica.member.dataDirectory, "pg_hba.conf");
     writeFileSync(rules, `local all all reject\nlocal replication all reject\n${readFileSync(rules, "utf8")}`);
@@ -51,7 +52,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
       holds.push({ reader, segment: String(row?.["file"]) });
     }
     await cluster.sql(primary, "CREATE TABLE newest ()");
-    await cluster.eventually("all are received", () => holds.every(({ segment }) => existsSync(markOf(segment))));
+    await until("all are received", () => holds.every(({ segment }) => existsSync(markOf(segment))));
   }
 
   function markOf(segment: string): string {

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { writeDurably } from "../../../agent/os/files.ts";
 import { launchServer, stopServer } from "../../support/harness/server.ts";
 import { takeBaseBackup } from "./base-backup.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { killServer } from "./kill-server.ts";
 import { configure, connect, mustSucceed, query, setOptions, setStage, STEP_MS, untilSeen } from "./members.ts";
 import type { Node, Stage } from "./members.ts";
@@ -145,7 +145,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (tested) => {
     // The remedy for a restored backup. This one has no end, and the server reads its label.
     rmSync(file("postmaster.pid"));
     void node.engine.start(STEP_MS);
-    await eventually("the server has read the label", () => existsSync(file("backup_label.old")));
+    await until("the server has read the label", () => existsSync(file("backup_label.old")));
     expect(existsSync(file("backup_label.interrupted"))).toBe(false);
     await mustSucceed(node.engine.fence(FENCE));
 

@@ -4,6 +4,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 import type { Transaction } from "#shared/domain/transactions.ts";
+import { until } from "../../support/harness/until.ts";
 
 describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   let cluster: Replicated;
@@ -38,7 +39,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     );
 
   async function untilItWaits(): Promise<void> {
-    await cluster.eventually("the replay waits", async () => {
+    await until("the replay waits", async () => {
       const sql =
         "SELECT wait_event_type AS type, wait_event AS event FROM pg_stat_activity WHERE backend_type = 'startup'";
       const [startup] = await cluster.sql(replica, sql);

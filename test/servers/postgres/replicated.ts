@@ -27,7 +27,6 @@ import { killServer } from "./kill-server.ts";
 
 export const STEP_MS = 30_000;
 export const FENCE = { fastMs: 10_000, killMs: 15_000, deadlineMs: 20_000 };
-const LOOK = { deadlineMs: STEP_MS, everyMs: 5 };
 
 export interface Node {
   member: RealMember;
@@ -121,7 +120,7 @@ export class Replicated {
     const { dataDirectory } = node.member;
     this.remember(node);
     killServer(dataDirectory);
-    await this.eventually("its end", () => serverProcesses(dataDirectory).length === 0);
+    await until("its end", () => serverProcesses(dataDirectory).length === 0);
   }
 
   /** The sender hangs, so that what `statements` write is sent to nobody; then every process is killed. */
@@ -136,7 +135,7 @@ export class Replicated {
     process.kill(Number(sender["pid"]), "SIGSTOP");
     for (const statement of statements) await this.sql(primary, statement);
     await this.kill(primary);
-    await this.eventually("the end of the stream", async () => !(await replica.engine.observe()).receiver.streaming);
+    await until("the end of the stream", async () => !(await replica.engine.observe()).receiver.streaming);
   }
 
   async fence(node: Node, limits = FENCE): Promise<EngineOutcome> {
@@ -171,14 +170,10 @@ export class Replicated {
   /** Waits until the replica has replayed all that the primary has written so far. */
   async untilSame(primary: Node, replica: Node): Promise<void> {
     const [end] = await this.sql(primary, "SELECT pg_current_wal_lsn()::text AS lsn");
-    await this.eventually("the replica has all", async () => {
+    await until("the replica has all", async () => {
       const [row] = await this.sql(replica, `SELECT pg_last_wal_replay_lsn() >= '${String(end?.["lsn"])}' AS has_all`);
       return row?.["has_all"] === true;
     });
-  }
-
-  async eventually(awaited: string, look: () => Promise<boolean> | boolean): Promise<void> {
-    await until(awaited, LOOK, async () => ((await look()) ? { found: true } : { missing: "not yet" }));
   }
 
   /** Ends whatever was begun, and removes it. */

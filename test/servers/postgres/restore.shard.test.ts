@@ -8,6 +8,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { launchServer } from "../../support/harness/server.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
+import { until } from "../../support/harness/until.ts";
 
 describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   let cluster: Replicated;
@@ -74,7 +75,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     await write(third);
 
     // A kill between a copy and its mark leaves a file at which this `archive_command` fails for ever.
-    await cluster.eventually("the archiver is idle", () => {
+    await until("the archiver is idle", () => {
       const marks = readdirSync(join(third.member.dataDirectory, "pg_wal", "archive_status"));
       return isWithoutHoles(readdirSync(archive)) && !marks.some((name) => name.endsWith(".ready"));
     });
@@ -84,17 +85,17 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     mustBeOk(await third.engine.promote(9, STEP_MS));
     await write(third);
     const [last] = await cluster.sql(third, "SELECT pg_walfile_name(pg_switch_wal()) AS file");
-    await cluster.eventually("the archive has the last", () => readdirSync(archive).includes(String(last?.["file"])));
-    await cluster.eventually("the archive has what was behind", () => isWithoutHoles(readdirSync(archive)));
+    await until("the archive has the last", () => readdirSync(archive).includes(String(last?.["file"])));
+    await until("the archive has what was behind", () => isWithoutHoles(readdirSync(archive)));
     const histories = () => readdirSync(archive).filter((name) => name.endsWith(".history"));
-    await cluster.eventually("the archive has the histories from 2 to 9", () => histories().length === 8);
+    await until("the archive has the histories from 2 to 9", () => histories().length === 8);
 
     const { dataDirectory } = backup.member;
     cluster.configure(backup, ["archive_mode = off"]);
     rmSync(join(dataDirectory, "standby.signal"), { force: true });
     writeFileSync(join(dataDirectory, "recovery.signal"), "");
     await launchServer(backup.member, cluster);
-    await cluster.eventually("it is restored", async () => {
+    await until("it is restored", async () => {
       const [row] = await cluster.sql(backup, "SELECT pg_is_in_recovery() AS value");
       return row?.["value"] === false;
     });

@@ -1,7 +1,7 @@
 /** Each member keeps the log that the others need, and no disk is filled for one that is gone. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { stopServer } from "../../support/harness/server.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import {
   configure,
   mustSucceed,
@@ -17,7 +17,7 @@ import {
 import { newestOnly } from "../../support/servers/servers.ts";
 
 const FENCE = { fastMs: 30_000, killMs: 35_000, deadlineMs: 45_000 };
-const LOOK = { deadlineMs: STEP_MS, everyMs: 50 };
+const POLL_LIMITS = { deadlineMs: STEP_MS, everyMs: 50 };
 
 const CONSUME_SQL =
   "SELECT FROM pg_logical_slot_get_binary_changes('cdc', NULL, NULL, 'proto_version', '1', 'publication_names', 'changes')";
@@ -55,10 +55,10 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   }
 
   function untilSlots(node: Node, names: string[]): Promise<string[]> {
-    return until(`the slots of ${node.member.name}`, LOOK, async () => {
+    return until(`the slots of ${node.member.name}`, POLL_LIMITS, async () => {
       for (const { engine } of nodes) await engine.observe();
       const found = await slotsOf(node);
-      return found.join() === names.join() ? { found } : { missing: found.join() };
+      return found.join() === names.join() ? found : notYet(found.join());
     });
   }
 
@@ -83,7 +83,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     const [first, second, third] = nodes;
     await query(first.member, "SELECT pg_create_physical_replication_slot('backup', true)");
     await keep(third);
-    await until("the backup's slot is noted", LOOK, async () => ({ found: await slotsOf(first) }));
+    await until("the backup's slot is noted", POLL_LIMITS, async () => await slotsOf(first));
     await stopServer(third.member, "fast");
     await write(first, 6);
     await query(second.member, "CHECKPOINT");
@@ -95,10 +95,10 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await mustSucceed(third.engine.start(STEP_MS));
     await mustSucceed(third.engine.follow(second.engine.endpoint, STEP_MS));
     // A replica that was told of another upstream streams from the former one for a moment.
-    const active = await until("both stream from the next primary by their slots", LOOK, async () => {
+    const active = await until("both stream from the next primary by their slots", POLL_LIMITS, async () => {
       const sql = "SELECT slot_name AS name FROM pg_replication_slots WHERE active ORDER BY 1";
       const names = (await query(second.member, sql)).map(({ name }) => name);
-      return names.length === 2 ? { found: names } : { missing: `in use: ${names.join()}` };
+      return names.length === 2 ? names : notYet(`in use: ${names.join()}`);
     });
     expect(active).toEqual(["interrex_db1", "interrex_db3"]);
   });
@@ -113,12 +113,12 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await query(second.member, "SELECT pg_create_physical_replication_slot('replica1', true)");
     await query(first.member, "ALTER SYSTEM SET primary_slot_name = 'replica1'");
     await query(first.member, "SELECT pg_reload_conf()");
-    await until("it is used", LOOK, async () => {
+    await until("it is used", POLL_LIMITS, async () => {
       const rows = await query(
         second.member,
         "SELECT FROM pg_replication_slots WHERE active AND slot_name = 'replica1'",
       );
-      return rows.length === 1 ? { found: true } : { missing: "not yet" };
+      return rows.length === 1;
     });
     await first.engine.observe();
     await mustSucceed(first.engine.follow(second.engine.endpoint, STEP_MS));
@@ -137,10 +137,10 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await mustSucceed(first.engine.promote(4, STEP_MS));
     await mustSucceed(third.engine.follow(first.engine.endpoint, STEP_MS));
     await untilSeen(third.engine, "it streams", ({ receiver }) => receiver.streaming);
-    const seen = await until("the trouble", LOOK, async () => {
+    const seen = await until("the trouble", POLL_LIMITS, async () => {
       await keep(second);
       const { health } = await first.engine.observe();
-      return health.troubles.length > 0 ? { found: health.troubles } : { missing: "none" };
+      return health.troubles.length > 0 ? health.troubles : null;
     });
     expect(seen[0]).toMatchObject({ code: "slot-refused" });
   });
@@ -169,7 +169,7 @@ test.runIf(newestOnly.some(({ major }) => major >= 17))("a logical slot continue
       }
     };
     const untilCopied = (node: Node, source: Node) =>
-      until("the copy", LOOK, async () => {
+      until("the copy", POLL_LIMITS, async () => {
         await keep();
         await query(source.member, "INSERT INTO kept VALUES (1)");
         // It needs a record of the running transactions, which the server writes by itself only every 15 s.
@@ -177,7 +177,7 @@ test.runIf(newestOnly.some(({ major }) => major >= 17))("a logical slot continue
         // The copy begins where the consumer has come to, and so needs one that continues.
         await query(source.member, CONSUME_SQL);
         const rows = await query(node.member, "SELECT FROM pg_replication_slots WHERE synced AND NOT temporary");
-        return rows.length === 1 ? { found: true } : { missing: "none yet" };
+        return rows.length === 1;
       });
     await untilCopied(second, first);
     await mustSucceed(first.engine.fence(FENCE));

@@ -8,6 +8,7 @@ import { cloneVariables } from "../../../agent/engine/postgres/rebuild/clone-com
 import { serverProcesses, signal, titleOf } from "../../../agent/os/processes.ts";
 import { mustBeOk, Replicated, STEP_MS } from "./replicated.ts";
 import { server } from "../../support/servers/servers.ts";
+import { until } from "../../support/harness/until.ts";
 
 let cluster: Replicated;
 
@@ -28,7 +29,7 @@ test("a replica whose receiver hangs loses its stream, though the server's own s
   expect(await streams()).toBe(1);
   signal(receiver, "SIGSTOP");
   try {
-    await cluster.eventually("the end of the stream", async () => (await streams()) === 0);
+    await until("the end of the stream", async () => (await streams()) === 0);
   } finally {
     signal(receiver, "SIGCONT");
   }

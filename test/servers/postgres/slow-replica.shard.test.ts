@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { lsnDistance } from "#shared/domain/position.ts";
 import { serverProcesses, signal, titleOf } from "../../../agent/os/processes.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { moveToDisk, run } from "../../support/servers/disks.ts";
 import { query, replicate, setOptions, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
@@ -12,7 +12,7 @@ import { newestOnly } from "../../support/servers/servers.ts";
 const DISK_MIB = 512;
 /** What is left free: half of the log that the slots hold back. */
 const LEFT_BYTES = 64 * 1_048_576;
-const LOOK = { deadlineMs: 10_000, everyMs: 50 };
+const POLL_LIMITS = { deadlineMs: 10_000, everyMs: 50 };
 const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: STEP_MS };
 
 // Only root may mount a small disk.
@@ -60,9 +60,9 @@ describe.runIf(process.getuid?.() === 0).each(newestOnly)("PostgreSQL $major", (
     const { member } = primary;
     // db3 streams from elsewhere, so its slot here is not in use.
     const members = ["db2", "db3"];
-    await until("the slots", LOOK, async () => {
+    await until("the slots", POLL_LIMITS, async () => {
       await troublesWith(members, null);
-      return (await slots()).length === 2 ? { found: true } : { missing: "not both" };
+      return (await slots()).length === 2;
     });
     const start = await end();
     signal(receiver, "SIGSTOP");
@@ -72,9 +72,9 @@ describe.runIf(process.getuid?.() === 0).each(newestOnly)("PostgreSQL $major", (
     }
     const { bavail, bsize } = statfsSync(member.dataDirectory);
     run("fallocate", "-l", String(bavail * bsize - LEFT_BYTES), join(member.dataDirectory, "filler"));
-    const troubles = await until("both are reported", LOOK, async () => {
+    const troubles = await until("both are reported", POLL_LIMITS, async () => {
       const found = await troublesWith(members, start);
-      return found.length === 2 ? { found } : { missing: JSON.stringify(found) };
+      return found.length === 2 ? found : notYet(JSON.stringify(found));
     });
     const said = (name: string) =>
       expect.stringMatching(`slot-let-go: the slot of ${name} held back \\d+ MiB`) as string;
@@ -91,12 +91,12 @@ describe.runIf(process.getuid?.() === 0).each(newestOnly)("PostgreSQL $major", (
       return streaming && position !== null && lsnDistance(position.lsn, last) >= 0n;
     });
     let members = ["db2", "db3"];
-    await until("no trouble", LOOK, async () => {
+    await until("no trouble", POLL_LIMITS, async () => {
       // In another order than before, so that the slots are looked at without a pause.
       members = members.toReversed();
       const { position } = await replica.engine.observe();
       const found = await troublesWith(members, position?.lsn ?? null);
-      return found.length === 0 ? { found: true } : { missing: found.join() };
+      return found.length === 0 || notYet(found.join());
     });
     expect(await slots()).toEqual(["interrex_db2", "interrex_db3"]);
   });
@@ -110,7 +110,7 @@ describe.runIf(process.getuid?.() === 0).each(newestOnly)("PostgreSQL $major", (
       await replica.engine.observe({ mayRestart: false, orders });
       const sql =
         "SELECT FROM pg_replication_slots JOIN pg_stat_replication ON active_pid = pid WHERE application_name = 'db2'";
-      return (await query(primary.member, sql)).length > 0 ? { found: true } : { missing: "it has none" };
+      return (await query(primary.member, sql)).length > 0;
     });
     expect(await query(replica.member, "SHOW primary_slot_name")).toEqual([{ primary_slot_name: "interrex_db2" }]);
   });

@@ -12,6 +12,7 @@ import { readControlFile } from "../../../agent/engine/postgres/files/control-fi
 import { stopInOrder } from "../../../agent/engine/postgres/server/stop.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server } from "../../support/servers/servers.ts";
+import { until } from "../../support/harness/until.ts";
 
 const MBIT = 1_000 / 8;
 
@@ -51,7 +52,7 @@ async function followSlowly(replica: Node, primary: Node, bytesPerMs: number): P
   const sql = `SELECT pid FROM pg_stat_replication WHERE application_name = '${replica.member.name}' AND state = 'streaming'`;
   const [before] = await cluster.sql(primary, sql);
   mustBeOk(await replica.engine.follow(await slowLink(primary.engine.endpoint, bytesPerMs), STEP_MS));
-  await cluster.eventually("the new stream", async () => {
+  await until("the new stream", async () => {
     return (await cluster.sql(primary, sql)).some(({ pid }) => pid !== before?.["pid"]);
   });
 }

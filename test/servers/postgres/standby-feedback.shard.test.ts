@@ -2,12 +2,12 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test, vi } from "vitest";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { stopServer } from "../../support/harness/server.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { mustSucceed, query, replicate, setOptions, setStage, STEP_MS, type Node, type Stage } from "./members.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 
 const FENCE = { fastMs: 30_000, killMs: 35_000, deadlineMs: 45_000 };
-const LOOK = { deadlineMs: 10_000, everyMs: 50 };
+const POLL_LIMITS = { deadlineMs: 10_000, everyMs: 50 };
 const HOUR_MS = 3_600_000;
 
 describe.each(newestOnly)("PostgreSQL $major", (tested) => {
@@ -31,9 +31,9 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   }
 
   function untilXmin(node: Node): Promise<unknown> {
-    return until("the replica's feedback", LOOK, async () => {
+    return until("the replica's feedback", POLL_LIMITS, async () => {
       const xmin = (await slotOf(node))?.["xmin"] ?? null;
-      return xmin === null ? { missing: "none yet" } : { found: xmin };
+      return xmin === null ? null : xmin;
     });
   }
 
@@ -54,9 +54,9 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   test("a replica streams by its slot although the primary was slow to answer", async () => {
     const { pid } = livingPostmaster(first.member.dataDirectory)!;
     await mustSucceed(second.engine.freeze(STEP_MS));
-    await until("the end of the stream", LOOK, async () => {
+    await until("the end of the stream", POLL_LIMITS, async () => {
       const drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active";
-      return (await query(first.member, drop)).length === 1 ? { found: true } : { missing: "its slot is in use" };
+      return (await query(first.member, drop)).length === 1;
     });
     process.kill(pid, "SIGSTOP");
     try {
@@ -78,10 +78,10 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await mustSucceed(first.engine.follow(second.engine.endpoint, STEP_MS));
     await untilXmin(second);
     await leaveDeadRows(second);
-    await until("no dead rows", LOOK, async () => {
+    await until("no dead rows", POLL_LIMITS, async () => {
       await first.engine.observe();
       first.engine.keepLog([{ member: "db2", from: null }]);
-      return (await isVacuumed(second)) ? { found: true } : { missing: JSON.stringify(await slotOf(second)) };
+      return (await isVacuumed(second)) || notYet(JSON.stringify(await slotOf(second)));
     });
     // The log that the other member may still need stays.
     expect(await slotOf(first)).toEqual({ ...before, xmin: null });
@@ -102,11 +102,11 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     const nowMs = performance.now.bind(performance);
     let skippedMs = 0;
     vi.spyOn(performance, "now").mockImplementation(() => nowMs() + skippedMs);
-    await until("no dead rows", LOOK, async () => {
+    await until("no dead rows", POLL_LIMITS, async () => {
       // The time counts from the round that first sees the slot unused, and `keepLog` waits for no round.
       skippedMs += HOUR_MS;
       await keep();
-      return (await isVacuumed(second)) ? { found: true } : { missing: JSON.stringify(await slotOf(second)) };
+      return (await isVacuumed(second)) || notYet(JSON.stringify(await slotOf(second)));
     });
     expect(await slotOf(second)).toEqual({ ...before, xmin: null });
   });

@@ -4,6 +4,7 @@ import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster
 import { serverProcesses } from "../../../agent/os/processes.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
+import { until } from "../../support/harness/until.ts";
 
 const LARGER = {
   max_connections: 120,
@@ -46,7 +47,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     mustBeOk(await primary.engine.start(STEP_MS));
     mustBeOk(await primary.engine.promote(3, STEP_MS));
     await cluster.sql(primary, "INSERT INTO kept SELECT generate_series(1, 1000)");
-    for (const node of [first, second]) await cluster.eventually("its replay stops", () => hasStopped(node));
+    for (const node of [first, second]) await until("its replay stops", () => hasStopped(node));
 
     await makeRoomFor(first);
     await cluster.untilSame(primary, first);
@@ -56,7 +57,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
 
     // Somebody's pause is no reason for a restart.
     await cluster.sql(first, "SELECT pg_wal_replay_pause()");
-    await cluster.eventually("the pause is seen", async () => {
+    await until("the pause is seen", async () => {
       const { health } = await first.engine.observe({ mayRestart: true });
       return health.troubles.some(({ code }) => code === "replay-paused");
     });

@@ -3,6 +3,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { Replicated } from "./replicated.ts";
 import { server } from "../../support/servers/servers.ts";
+import { until } from "../../support/harness/until.ts";
 
 let cluster: Replicated;
 
@@ -22,13 +23,13 @@ test("is reported as being stopped", async () => {
   process.kill(checkpointer, "SIGSTOP");
   try {
     process.kill(pid, "SIGINT");
-    await cluster.eventually("the server is being stopped", async () => {
+    await until("the server is being stopped", async () => {
       const { health } = await node.engine.observe();
       return health.troubles.some(({ code }) => code === "server-stopping");
     });
   } finally {
     process.kill(checkpointer, "SIGCONT");
   }
-  await cluster.eventually("it has stopped", async () => (await node.engine.observe()).report.state === "stopped");
+  await until("it has stopped", async () => (await node.engine.observe()).report.state === "stopped");
   expect((await node.engine.observe()).health.troubles).toEqual([]);
 });

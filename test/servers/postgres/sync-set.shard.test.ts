@@ -1,7 +1,7 @@
 /** Who must acknowledge a commit, changed while others stream, and while every connection waits for a replica that is gone. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { stopServer } from "../../support/harness/server.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import {
   connect,
   mustSucceed,
@@ -59,10 +59,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     } finally {
       process.kill(sender, "SIGCONT");
     }
-    await eventually(
-      "a new stream",
-      async () => ![sender, undefined].includes(pidOf(await streams(), "db2") as number),
-    );
+    await until("a new stream", async () => ![sender, undefined].includes(pidOf(await streams(), "db2") as number));
     const sql = "SELECT sync_priority AS priority FROM pg_stat_replication WHERE application_name = 'db2'";
     expect(await query(primary.member, sql)).toEqual([{ priority: 0 }]);
   });

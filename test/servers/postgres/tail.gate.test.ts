@@ -6,7 +6,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { comparePositions, lsnDistance, type Position } from "#shared/domain/position.ts";
 import type { TailRange } from "../../../agent/engine/engine.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 import { OUTLASTED_MS, withSlowReplay } from "./slow-replay.ts";
@@ -30,7 +30,7 @@ describe.each(newestOnly)("the tail of a killed primary of version $major", (ser
 
   async function untilStreaming(): Promise<void> {
     const { primary, replica } = pair;
-    await cluster.eventually("the stream", async () => {
+    await until("the stream", async () => {
       const [ahead, behind] = await Promise.all([primary.engine.observe(), replica.engine.observe()]);
       if (!behind.position || !ahead.position) return false;
       const isLevel = comparePositions(behind.position, ahead.position) === "equal";
@@ -108,7 +108,7 @@ describe.each(newestOnly)("the tail of a killed primary of version $major", (ser
     expect(await replica.engine.takeTail(tail, cut, 300)).toMatchObject({ code: "not-in-time" });
     await cluster.kill(replica);
     mustBeOk(await replica.engine.start(STEP_MS));
-    const position = await eventually("its position", async () => (await replica.engine.observe()).position);
+    const position = await until("its position", async () => (await replica.engine.observe()).position);
     expect(comparePositions(position, (await primary.engine.observe()).position as Position)).toBe("behind");
     mustBeOk(await replica.engine.takeTail(tail, fetch, STEP_MS));
     mustBeOk(await replica.engine.promote(4, STEP_MS));
@@ -140,7 +140,7 @@ describe.each(newestOnly)("the tail of a killed primary of version $major", (ser
       "SELECT pg_logical_emit_message(true, '', repeat('x', 17000000))",
       "INSERT INTO kept VALUES (0)",
     );
-    const tail = await eventually("the end of its log", async () => (await primary.engine.observe()).tail);
+    const tail = await until("the end of its log", async () => (await primary.engine.observe()).tail);
     // It has five pieces.
     const slowly = (range: TailRange) => pause(OUTLASTED_MS / 4).then(() => fetch(range));
     mustBeOk(await replica.engine.takeTail(tail, slowly, OUTLASTED_MS));

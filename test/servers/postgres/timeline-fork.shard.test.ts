@@ -14,6 +14,7 @@ import type { TailRange } from "../../../agent/engine/engine.ts";
 import { repairFork } from "../../../agent/engine/postgres/wal/timeline-fork.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
+import { until } from "../../support/harness/until.ts";
 
 /** All of it is in the log's first segment, with room for the fork. */
 const ROWS = 60_000;
@@ -81,7 +82,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a fo
   }
 
   async function untilLevel(behind: Node, ahead: Node): Promise<void> {
-    await cluster.eventually("the stream", async () => {
+    await until("the stream", async () => {
       const [a, b] = await Promise.all([ahead.engine.observe(), behind.engine.observe()]);
       return a.position !== null && b.position !== null && comparePositions(b.position, a.position) === "equal";
     });
@@ -93,7 +94,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a fo
     await untilLevel(second, first);
     mustBeOk(await cluster.fence(first));
     const { shutdownLsn } = await first.engine.observe();
-    await cluster.eventually("all of the log", async () => {
+    await until("all of the log", async () => {
       const { position } = await second.engine.observe();
       return lsnBytes(position?.lsn ?? "0/0") >= lsnBytes(shutdownLsn ?? "F/0");
     });
@@ -106,10 +107,10 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a fo
   async function followAndLose(standby: Node, primary: Node, of: { timeline: number; bytes: number }): Promise<void> {
     line = new ThinLine(primary.member.port, of.bytes);
     mustBeOk(await standby.engine.follow(await line.open(), STEP_MS));
-    await cluster.eventually("the history", () => newestTimeline(standby.member.dataDirectory) >= 3);
+    await until("the history", () => newestTimeline(standby.member.dataDirectory) >= 3);
     const received = `SELECT pg_wal_lsn_diff(written_lsn, '0/1000000') AS count FROM pg_stat_wal_receiver
       WHERE receive_start_tli = ${of.timeline}`;
-    await cluster.eventually("a part of the log", async () => (await countOf(standby, received)) > PART_BYTES / 4);
+    await until("a part of the log", async () => (await countOf(standby, received)) > PART_BYTES / 4);
     line.cut();
     await cluster.kill(primary);
   }
@@ -177,7 +178,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a fo
     process.kill(await countOf(first, senders), "SIGSTOP");
     await cluster.sql(first, "SELECT pg_logical_emit_message(true, 'long', repeat('x', 100000))");
     await cluster.kill(first);
-    await cluster.eventually("the end of the stream", async () => !(await second.engine.observe()).receiver.streaming);
+    await until("the end of the stream", async () => !(await second.engine.observe()).receiver.streaming);
     const { tail } = await first.engine.observe();
     if (!tail) throw new Error(`no tail of ${member.name}`);
     const cutOff = async (range: TailRange) => {

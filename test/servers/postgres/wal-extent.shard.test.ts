@@ -4,7 +4,7 @@ import { lsnBytes, lsnOf } from "#shared/domain/position.ts";
 import type { Observation } from "../../../agent/engine/engine.ts";
 import { segmentFile } from "../../../agent/engine/postgres/wal/pages.ts";
 import { stopServer } from "../../support/harness/server.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import {
   mustSucceed,
   query,
@@ -94,7 +94,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
       await query(primary.member, "CHECKPOINT");
       const found = await primary.engine.observe();
       const hasMoved = lsnBytes(found.health.logStart ?? "0/0") > lsnBytes(before.health.logStart ?? "0/0");
-      return hasMoved ? { found } : { missing: "it begins where it did" };
+      return hasMoved ? found : notYet("it begins where it did");
     });
     const [oldest] = await query(
       primary.member,

@@ -14,7 +14,7 @@ import { test } from "../../support/servers/fixtures.ts";
 
 const CLONE_COMMAND =
   'pg_basebackup -h "$INTERREX_SOURCE_HOST" -p "$INTERREX_SOURCE_PORT" -U "$INTERREX_SOURCE_USER" -D "$INTERREX_TARGET_DIRECTORY" -X stream -c fast';
-const LOOK = { deadlineMs: 30_000, everyMs: 20 };
+const POLL_LIMITS = { deadlineMs: 30_000, everyMs: 20 };
 const ANSWER_MS = 20_000;
 
 let cluster: RealCluster;
@@ -56,10 +56,10 @@ async function failOverAndBack(): Promise<(string | null)[]> {
 async function upgrade(name: string): Promise<void> {
   const { last } = await cluster.client.events(DATASERVICE, Number.MAX_SAFE_INTEGER);
   await cluster.host(name).upgradeAgent();
-  await until(`the upgraded agent of ${name}`, LOOK, async () => {
+  await until(`the upgraded agent of ${name}`, POLL_LIMITS, async () => {
     const { events } = await cluster.client.events(DATASERVICE, last);
     const isHeard = events.some(({ kind, data }) => kind === "agent-started" && data["host"] === name);
-    return isHeard ? { found: true } : { missing: "it has not polled" };
+    return isHeard;
   });
 }
 

@@ -4,7 +4,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { withMariadbOfDebian13 } from "../../support/harness/versions.ts";
 import { OK, type Pair, sharePair, STEP_MS, untilLevel } from "../binlog/pair.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 
 Object.assign(process.env, withMariadbOfDebian13());
 
@@ -32,7 +32,7 @@ test(
     expect(silenced).toMatchObject({ status: 0, stderr: "" });
     const connectInVain = async (): Promise<void> => {
       expect(await db2.engine.follow({ host: "127.0.0.1", port }, STEP_MS)).toEqual(OK);
-      await eventually(
+      await until(
         "its attempt",
         async () => (await db2.sql("SHOW SLAVE STATUS"))[0]?.["Slave_IO_State"] === "Connecting to master",
       );

@@ -12,7 +12,7 @@ import { Stage } from "../../support/harness/stage.ts";
 import { until } from "../../support/harness/until.ts";
 import { withMariadbOfDebian13 } from "../../support/harness/versions.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
-import { clientsOf, expectWritesKept, LOOK } from "./serving.ts";
+import { clientsOf, expectWritesKept, POLL_LIMITS } from "./serving.ts";
 
 Object.assign(process.env, withMariadbOfDebian13());
 
@@ -84,10 +84,10 @@ test("a replica, which nobody follows, purges binary logs that have expired", as
   const oldest = async () => String((await rowsOn(replica, "SHOW BINARY LOGS"))[0]?.["Log_name"]);
   const before = await oldest();
   await rowsOn(replica, "SET GLOBAL binlog_expire_logs_seconds = 1");
-  await until(`the end of ${before}`, { ...LOOK, everyMs: 1_000 }, async () => {
+  await until(`the end of ${before}`, { ...POLL_LIMITS, everyMs: 1_000 }, async () => {
     // The server purges when it begins a new file.
     await rowsOn(replica, "FLUSH LOCAL BINARY LOGS");
-    return (await oldest()) === before ? { missing: "it is still there" } : { found: true };
+    return (await oldest()) !== before;
   });
   expect((await oldest()) > before).toBe(true);
 });

@@ -11,10 +11,10 @@ import { MEMBERS } from "../../support/harness/pristine.ts";
 import { runRex } from "../../support/harness/rex.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { mysqlOfVersion } from "../../support/harness/versions.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
-import { clientsOf, expectWritesKept, LOOK } from "./serving.ts";
+import { clientsOf, expectWritesKept, POLL_LIMITS } from "./serving.ts";
 
 const [OLD, NEW] = [mysqlOfVersion("8.0"), mysqlDirectory()];
 
@@ -72,17 +72,17 @@ async function upgrade(name: string): Promise<void> {
   await expectWritesKept(clients);
   // It has missed all that was written meanwhile.
   const written = clients.ackCount;
-  await until(`${written} rows on ${name}`, LOOK, async () => {
-    const where = { port: cluster.member(name).port, deadlineMs: LOOK.deadlineMs };
+  await until(`${written} rows on ${name}`, POLL_LIMITS, async () => {
+    const where = { port: cluster.member(name).port, deadlineMs: POLL_LIMITS.deadlineMs };
     const { rows } = await withClient(MYSQL, where, (client) => client.query("SELECT n FROM writes"));
-    return rows.length >= written ? { found: true } : { missing: `it has ${rows.length}` };
+    return rows.length >= written || notYet(`it has ${rows.length}`);
   });
 }
 
 function untilVersions(...wanted: string[]): Promise<unknown> {
-  return until(`versions ${wanted.join()}`, LOOK, async () => {
+  return until(`versions ${wanted.join()}`, POLL_LIMITS, async () => {
     const found = (await cluster.status()).datasources.map(({ dataserver }) => dataserver.version.slice(0, 3));
-    return found.join() === wanted.join() ? { found } : { missing: found.join() };
+    return found.join() === wanted.join() ? found : notYet(found.join());
   });
 }
 

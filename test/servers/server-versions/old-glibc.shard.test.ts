@@ -9,7 +9,7 @@ import { runToEnd } from "../../support/harness/rex.ts";
 import { runScenario } from "../../support/harness/scenarios/scenario.ts";
 import { openSession } from "../../support/harness/session.ts";
 import { ROOT } from "../../support/runner/suites.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 const GLIBC = "/opt/interrex-glibc-2.28/x86_64-conda-linux-gnu/sysroot/lib64";
@@ -108,7 +108,7 @@ describe.skipIf(!CAN_RUN)("on glibc 2.28", () => {
     const session = openSession(cluster.connectorPort);
     onTestFinished(() => session.cut("the test is over"));
     await session.client.connect();
-    await eventually("the carrier's thread", async () => {
+    await until("the carrier's thread", async () => {
       for (let each = 0; each < 500; each += 1) await session.client.query("");
       return readFileSync(join(cluster.host(ROUTER).plan.directory, "agent.log"), "utf8").includes("thread takes");
     });

@@ -2,9 +2,9 @@
 import { expect } from "vitest";
 import { WritingClients } from "../../support/harness/clients.ts";
 import { HOLD_TIMEOUT_MS, type RealCluster } from "../../support/harness/cluster.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
-export const LOOK = { deadlineMs: 60_000, everyMs: 100 };
+export const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 100 };
 /** On a busy machine a replica applies fewer than 100 transactions a second, and no switch goes to one that stays behind. */
 const WRITE_EVERY_MS = 200;
 const WRITES = 10;
@@ -16,8 +16,10 @@ export function clientsOf({ connectorPort, database }: RealCluster): WritingClie
 /** Writes are acknowledged, and the primary has all that ever were. */
 export async function expectWritesKept(clients: WritingClients): Promise<void> {
   const before = clients.ackCount;
-  await until("writes", LOOK, () =>
-    clients.ackCount > before + WRITES ? { found: true } : { missing: `${clients.ackCount - before} of ${WRITES}` },
+  await until(
+    "writes",
+    POLL_LIMITS,
+    () => clients.ackCount > before + WRITES || notYet(`${clients.ackCount - before} of ${WRITES}`),
   );
   const acks = [...clients.perWrite.acks, ...clients.kept.acks];
   const present = await clients.present();

@@ -15,7 +15,7 @@ import { findPostgres } from "../../support/harness/binaries.ts";
 import { clientFor, RealCoordinator } from "../../support/harness/coordinator.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { clearDirectory, makeTempdir } from "../../support/harness/tempdir.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { ACCOUNT } from "../mariadb/packaged.ts";
 import { AgentByHand } from "./agent-by-hand.ts";
 import { PlainPostgres } from "./plain-postgres.ts";
@@ -120,8 +120,10 @@ describe.skipIf(process.getuid?.() !== 0)(
       const file = join(db1.host.configuration, "agent.toml");
       writeFileSync(file, readFileSync(file, "utf8").replace(/^\[server]$/m, '$&\nkernel_door = "off"'));
       await agent.start(text);
-      await until("the report of db1", { deadlineMs: 60_000, everyMs: 100 }, async () =>
-        (await viewOf("db2")).members.some((each) => each.agent !== null) ? { found: true } : { missing: agent.log },
+      await until(
+        "the report of db1",
+        { deadlineMs: 60_000, everyMs: 100 },
+        async () => (await viewOf("db2")).members.some((each) => each.agent !== null) || notYet(agent.log),
       );
     }, 240_000);
 

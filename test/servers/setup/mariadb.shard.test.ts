@@ -13,7 +13,7 @@ import { clientFor, RealCoordinator } from "../../support/harness/coordinator.ts
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { REX } from "../../support/harness/rex.ts";
 import { clearDirectory, makeTempdir } from "../../support/harness/tempdir.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { hasMariadb, PackagedMariadb } from "../mariadb/packaged.ts";
 import { AgentByHand } from "./agent-by-hand.ts";
 
@@ -121,7 +121,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     return until(what, PATIENCE, async () => {
       const status = await client.status("shop");
       const lacking = missing(status);
-      return lacking === null ? { found: status } : { missing: lacking };
+      return lacking === null ? status : notYet(lacking);
     });
   }
 
@@ -209,8 +209,10 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
       expect({ status, text }).toMatchObject({ status: 0 });
       await site.agent.start(text);
       // All these hosts are one machine: the next one must not choose the same port for its peer channel.
-      await until(`the agent of ${site.name} listens`, PATIENCE, () =>
-        site.agent.log.includes("agent started") ? { found: true } : { missing: site.agent.log },
+      await until(
+        `the agent of ${site.name} listens`,
+        PATIENCE,
+        () => site.agent.log.includes("agent started") || notYet(site.agent.log),
       );
       await write();
     }
@@ -302,7 +304,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
       const { host, server } = site;
       await until("the agent to hear of it", PATIENCE, () => {
         const { policy } = JSON.parse(readFileSync(join(host.state, "state.json"), "utf8")) as { policy: string };
-        return policy === "maintenance" ? { found: true } : { missing: policy };
+        return policy === "maintenance" || notYet(policy);
       });
       const { pid } = server;
       const { status, text } = await saying(site, () => removeMain({ ...APPLY, isPurged: true }, host));

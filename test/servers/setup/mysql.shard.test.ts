@@ -16,7 +16,7 @@ import { clientFor, RealCoordinator } from "../../support/harness/coordinator.ts
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { REX } from "../../support/harness/rex.ts";
 import { clearDirectory, makeTempdir } from "../../support/harness/tempdir.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { type Layout, PackagedMysql } from "../mysql/packaged.ts";
 import { AgentByHand } from "./agent-by-hand.ts";
 
@@ -162,7 +162,7 @@ describe.skipIf(process.getuid?.() !== 0)(
     function untilHas({ name, server }: Site): Promise<unknown> {
       return until(`all rows on ${name}`, PATIENCE, async () => {
         const [row] = await server.sql("SELECT COUNT(*) AS count FROM shop.orders").catch(() => []);
-        return row?.["count"] === written ? { found: true } : { missing: JSON.stringify(row) };
+        return row?.["count"] === written || notYet(JSON.stringify(row));
       });
     }
 
@@ -172,8 +172,10 @@ describe.skipIf(process.getuid?.() !== 0)(
       writeFileSync(file, readFileSync(file, "utf8").replace(/^\[server]$/m, '$&\nkernel_door = "off"'));
       await site.agent.start(said);
       // All these hosts are one machine: the next one must not choose the same port for its peer channel.
-      await until(`the agent of ${site.name} listens`, PATIENCE, () =>
-        site.agent.log.includes("agent started") ? { found: true } : { missing: site.agent.log },
+      await until(
+        `the agent of ${site.name} listens`,
+        PATIENCE,
+        () => site.agent.log.includes("agent started") || notYet(site.agent.log),
       );
     }
 
@@ -181,7 +183,7 @@ describe.skipIf(process.getuid?.() !== 0)(
       return until(what, PATIENCE, async () => {
         const status = await client.status("shop");
         const states = status.datasources.map(({ member, state, replicator }) => [member, state, replicator.state]);
-        return isSo(status) ? { found: status } : { missing: JSON.stringify([states, status.problems]) };
+        return isSo(status) ? status : notYet(JSON.stringify([states, status.problems]));
       });
     }
 
@@ -253,7 +255,7 @@ describe.skipIf(process.getuid?.() !== 0)(
         // A replica may still be connecting, and its agent persisting the variables of its next start.
         await until(`the check of ${name}`, { ...PATIENCE, everyMs: 500 }, async () => {
           const failed = (await host.check(join(host.configuration, "agent.toml"))).filter(({ ok }) => !ok);
-          return failed.length === 0 ? { found: true } : { missing: JSON.stringify(failed) };
+          return failed.length === 0 || notYet(JSON.stringify(failed));
         });
       }
       await write();
@@ -287,12 +289,10 @@ describe.skipIf(process.getuid?.() !== 0)(
         const { name, host, server } = site;
         await until("the agent to hear of it", PATIENCE, () => {
           const { policy } = JSON.parse(readFileSync(join(host.state, "state.json"), "utf8")) as { policy: string };
-          return policy === "maintenance" ? { found: true } : { missing: policy };
+          return policy === "maintenance" || notYet(policy);
         });
         const persisted = () => comparePersisted(server.dataDirectory).missing;
-        await until("the persisted variables", PATIENCE, () =>
-          persisted().length === 0 ? { found: true } : { missing: persisted().join() },
-        );
+        await until("the persisted variables", PATIENCE, () => persisted().length === 0 || notYet(persisted().join()));
         const { pid } = server;
         const said = await saying(site, 0, () => removeMain(APPLY, host));
         expect(server.pid).toBe(pid);

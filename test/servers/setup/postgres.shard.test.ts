@@ -14,7 +14,7 @@ import type { Client } from "../../../cli/client.ts";
 import { clientFor, RealCoordinator } from "../../support/harness/coordinator.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { REX } from "../../support/harness/rex.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { AgentByHand } from "./agent-by-hand.ts";
 
 const BIN = "/usr/lib/postgresql/15/bin";
@@ -72,7 +72,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       for (const out of [bench.stdout, bench.stderr]) out?.on("data", (text: Buffer) => (benchSaid += String(text)));
       backends = await until("pgbench writes", PATIENCE, async () => {
         const found = await benchBackends();
-        return found.length === 2 ? { found } : { missing: `${found.length} of 2 sessions` };
+        return found.length === 2 ? found : notYet(`${found.length} of 2 sessions`);
       });
     });
 
@@ -109,9 +109,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
     async function expectWrites(): Promise<void> {
       const count = async () => Number(await sql("SELECT count(*) FROM pgbench_history"));
       const earlier = await count();
-      await until("more writes", PATIENCE, async () =>
-        (await count()) > earlier ? { found: true } : { missing: "none" },
-      );
+      await until("more writes", PATIENCE, async () => (await count()) > earlier);
       expect(await benchBackends()).toEqual(backends);
       expect(bench.exitCode).toBeNull();
     }
@@ -126,7 +124,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       return { status, text: said };
     }
 
-    const LOOK = { apply: false, json: false };
+    const POLL_LIMITS = { apply: false, json: false };
     const APPLY = { apply: true, json: false };
 
     test("is found, and nothing is changed by looking", async () => {
@@ -137,7 +135,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
         routers: [],
       });
       writeFileSync(join(directory, "token"), `${created.tokens[0]?.token}\n`, { mode: 0o600 });
-      const { status, text } = await saying(() => setupMain(words(), LOOK, host));
+      const { status, text } = await saying(() => setupMain(words(), POLL_LIMITS, host));
       expect(text).toContain(`PostgreSQL 15/${NAME} runs and accepts writes.`);
       expect(text).toContain("Nothing was changed.");
       expect(status).toBe(0);
@@ -159,9 +157,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       const { status, text } = await saying(() => setupMain(words(), APPLY, host));
       expect({ status, text }).toMatchObject({ status: 0 });
       await agent.start(text);
-      await until("the bootstrap", PATIENCE, async () =>
-        (await client.status("alpha")).primary === "db1" ? { found: true } : { missing: "no primary" },
-      );
+      await until("the bootstrap", PATIENCE, async () => (await client.status("alpha")).primary === "db1");
       await expectWrites();
       expect(readFileSync(startFile, "utf8")).toBe(before.start);
     });
@@ -178,9 +174,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
     test("continues while its agent is restarted, and so does the guardian", async () => {
       const lives = [postmaster(), guardian()];
       await agent.start();
-      await until("the next agent", PATIENCE, () =>
-        agentPid(host.state) === agent.pid ? { found: true } : { missing: "nobody has its state" },
-      );
+      await until("the next agent", PATIENCE, () => agentPid(host.state) === agent.pid);
       expect([postmaster(), guardian()]).toEqual(lives);
       await expectWrites();
     });
@@ -212,8 +206,8 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       process.kill(postmaster(), "SIGHUP");
       await until("the refusal", PATIENCE, () =>
         sql("SELECT 1").then(
-          () => ({ missing: "it lets in" }),
-          () => ({ found: true }),
+          () => notYet("it lets in"),
+          () => true,
         ),
       );
       const { text } = await saying(() => removeMain(APPLY, host));
@@ -221,8 +215,8 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       process.kill(postmaster(), "SIGHUP");
       await until("a way in", PATIENCE, () =>
         sql("SELECT 1").then(
-          () => ({ found: true }),
-          () => ({ missing: "it does not let in" }),
+          () => true,
+          () => notYet("it does not let in"),
         ),
       );
       expect(text).toContain("db1 is the primary of alpha");
@@ -233,7 +227,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       await client.command("alpha", { command: "set-policy", policy: "maintenance" });
       await until("the agent to hear of it", PATIENCE, () => {
         const { policy } = JSON.parse(readFileSync(join(host.state, "state.json"), "utf8")) as { policy: string };
-        return policy === "maintenance" ? { found: true } : { missing: policy };
+        return policy === "maintenance" || notYet(policy);
       });
       const last = guardian();
       await sql(

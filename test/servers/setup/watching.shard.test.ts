@@ -11,7 +11,7 @@ import { RealCoordinator } from "../../support/harness/coordinator.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { REX, runRex } from "../../support/harness/rex.ts";
 import { clearDirectory, makeTempdir } from "../../support/harness/tempdir.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { PackagedMariadb } from "../mariadb/packaged.ts";
 import { PackagedMysql } from "../mysql/packaged.ts";
 import { AgentByHand } from "./agent-by-hand.ts";
@@ -91,8 +91,10 @@ class Site {
     const starts = () => this.agent.log.split("agent started").length;
     const before = starts();
     await this.agent.start(this.#said);
-    await until(`the agent of ${this.name}`, PATIENCE, () =>
-      starts() > before ? { found: true } : { missing: `${this.#said}\n${this.agent.log}` },
+    await until(
+      `the agent of ${this.name}`,
+      PATIENCE,
+      () => starts() > before || notYet(`${this.#said}\n${this.agent.log}`),
     );
   }
 
@@ -124,14 +126,12 @@ async function story(engine: keyof typeof ENGINES): Promise<void> {
       const isSo = datasources.every(
         ({ member, role, state }) => state === "online" && (role === "primary") === (member === primary.name),
       );
-      return isSo
-        ? { found: problems.map(({ code }) => code) }
-        : { missing: JSON.stringify({ datasources, problems }) };
+      return isSo ? problems.map(({ code }) => code) : notYet(JSON.stringify({ datasources, problems }));
     });
   const hasRows = ({ server }: Site, count: number) =>
     until(`${count} rows`, PATIENCE, async () => {
       const rows = await server.sql("SELECT id FROM shop.orders").catch(() => []);
-      return rows.length === count ? { found: true } : { missing: `${rows.length}` };
+      return rows.length === count || notYet(`${rows.length}`);
     });
 
   await Promise.all(sites.map(({ server }) => server.start()));
@@ -162,7 +162,7 @@ async function story(engine: keyof typeof ENGINES): Promise<void> {
   process.kill(db1.server.pid ?? Number.NaN, "SIGKILL");
   await until("the loss", PATIENCE, async () => {
     const { stdout } = await rex("events --kind watch");
-    return /db1[^]*db2/.test(stdout) ? { found: true } : { missing: stdout };
+    return /db1[^]*db2/.test(stdout) || notYet(stdout);
   });
   expect(await db2.server.sql("SELECT @@read_only + 0 AS value")).toMatchObject([
     { value: expect.toBeOneOf([1, "1"]) },

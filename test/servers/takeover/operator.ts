@@ -7,7 +7,7 @@ import type { SetupOptions } from "../../../agent/tools/setup/server.ts";
 import type { RealCoordinator } from "../../support/harness/coordinator.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { runRex } from "../../support/harness/rex.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { AgentByHand } from "../setup/agent-by-hand.ts";
 import type { Case } from "./cases.ts";
 import type { Server } from "./servers.ts";
@@ -89,7 +89,7 @@ export class Operator {
     return until(what, WAIT, async () => {
       const status = await this.status();
       const { problems, founding, watch } = status;
-      return isSo(status) ? { found: status } : { missing: JSON.stringify({ problems, founding, watch }) };
+      return isSo(status) ? status : notYet(JSON.stringify({ problems, founding, watch }));
     });
   }
 
@@ -103,6 +103,6 @@ export class Operator {
 export function untilRows(server: Server, sql: string, wanted: string[]): Promise<true> {
   return until(`${sql} on ${server.name}`, WAIT, async () => {
     const rows = await server.sql(sql).catch((error: unknown) => [String(error)]);
-    return rows.join() === wanted.join() ? { found: true } : { missing: rows.join() };
+    return rows.join() === wanted.join() || notYet(rows.join());
   });
 }

@@ -13,7 +13,7 @@ import { fixedPorts } from "../../support/harness/ports.ts";
 import { clearDirectory, makeTempdir } from "../../support/harness/tempdir.ts";
 import { ACCOUNT } from "../mariadb/packaged.ts";
 import { PlainPostgres } from "../setup/plain-postgres.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { NAMES } from "./cases.ts";
 import { Operator, untilRows, WAIT } from "./operator.ts";
 import { postgresServer, put, type Server } from "./servers.ts";
@@ -99,7 +99,7 @@ class Application {
 
   async untilWriting(): Promise<void> {
     const before = this.acknowledged.length;
-    await eventually("more commits", () => this.acknowledged.length > before + 3, WAIT.deadlineMs);
+    await until("more commits", { deadlineMs: WAIT.deadlineMs }, () => this.acknowledged.length > before + 3);
   }
 
   stop(): Promise<void> {
@@ -167,7 +167,7 @@ async function trial(): Promise<void> {
   expect(events).toMatch(
     /db1 was found stopped.* was seen as the new primary after .*Interrex would have chosen db[23]/,
   );
-  await eventually("the exit of db1", () => serverProcesses(db1.dataDirectory).length === 0);
+  await until("the exit of db1", () => serverProcesses(db1.dataDirectory).length === 0);
   // repmgr rewinds only a server that was stopped in good order.
   const recovery = spawnSync(join(BIN, "postgres"), ["--single", "-D", node1.data, "postgres"], {
     ...ACCOUNT,
@@ -188,7 +188,7 @@ async function trial(): Promise<void> {
     const { pid } = daemons[servers.indexOf(server)] as OwnedChild;
     expect(text).toContain(`\`kill ${pid}\``);
     signal(pid, "SIGTERM");
-    await eventually("the exit of repmgrd", () => !isAlive(pid));
+    await until("the exit of repmgrd", () => !isAlive(pid));
   }
   for (const server of [successor, other, db1]) await operator.setUp(server, { isTakenOver: true });
   await operator.until("hosts that are ready", ({ watch }) => watch?.lacks.length === 0);

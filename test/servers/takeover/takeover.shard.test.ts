@@ -13,7 +13,7 @@ import { pause } from "../../../agent/os/wait.ts";
 import type { SetupOptions } from "../../../agent/tools/setup/server.ts";
 import { RealCoordinator } from "../../support/harness/coordinator.ts";
 import { clearDirectory, makeTempdir } from "../../support/harness/tempdir.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import type { AgentByHand } from "../setup/agent-by-hand.ts";
 import { type Case, drawCase } from "./cases.ts";
 import { Operator, untilRows, WAIT } from "./operator.ts";
@@ -142,8 +142,8 @@ async function secondDomain(operator: Operator, servers: Server[]): Promise<void
     // As the remedy says: the server purges a file only after a checkpoint.
     await until("the end of the domain", WAIT, () =>
       sql(`PURGE BINARY LOGS TO '${newest}'`, "FLUSH BINARY LOGS DELETE_DOMAIN_ID = (7)").then(
-        () => ({ found: true }),
-        (error: unknown) => ({ missing: String(error) }),
+        () => true,
+        (error: unknown) => notYet(String(error)),
       ),
     );
   }

@@ -5,7 +5,7 @@ import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
 import { query } from "../postgres/members.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { clientAt, clusterOf, eventsOf, SYNC_1 } from "./cluster.ts";
 
 const DELAY = {
@@ -24,14 +24,14 @@ test.each([
     (await withClient(database, { port, deadlineMs: 60_000 }, (client) => client.query(sql))).rows;
   await run("CREATE TABLE orders (n int PRIMARY KEY)");
   const reader = await clientAt(database, delayed.port);
-  await eventually("the table", () => reader.query("SELECT n FROM orders").catch(() => null));
+  await until("the table", () => reader.query("SELECT n FROM orders").catch(() => null));
   expect(await cluster.rex(["member", "set", "db2", "never-primary", "on"])).toMatchObject({ status: 0 });
   if (database === POSTGRES) for (const sql of DELAY.postgres) await query(delayed, sql);
   else await runAsAgent(delayed, ...DELAY[database.engine]);
   await cluster.untilSettled();
   await run("INSERT INTO orders VALUES (1)");
   // It reconnects when it leaves the synchronous set, and lags meanwhile too.
-  await eventually("its lag, with the row received", async () => {
+  await until("its lag, with the row received", async () => {
     const { datasources } = await cluster.status();
     const hasAll = new Set(datasources.map(({ position }) => position?.lsn)).size === 1;
     return hasAll && datasources.some(({ member, latencyMs }) => member === "db2" && (latencyMs ?? 0) > 2_000);
@@ -44,7 +44,7 @@ test.each([
   await run("INSERT INTO orders VALUES (2)");
   expect(await run("SELECT n FROM orders")).toHaveLength(2);
   expect(await run("SELECT n FROM orders", delayed.port)).toEqual([]);
-  await eventually(
+  await until(
     "the reason",
     async () =>
       (await cluster.status()).problems?.some(

@@ -6,7 +6,7 @@ import { DATASERVICE } from "../../support/harness/cluster.ts";
 import { MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { clientAt, clusterOf, SYNC_1 } from "./cluster.ts";
 import { hammer, run, switchTo, TABLE, TIMEOUT, untilItHas } from "./switching.ts";
 
@@ -29,7 +29,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     for (const [index, from] of names.entries()) {
       const to = names[(index + 1) % names.length]!;
       const { port } = cluster.member(from);
-      await eventually(
+      await until(
         "the event",
         async () => (await run(cluster, from, `SELECT n FROM app.ticks WHERE port = ${port}`)).length > 0,
       );
@@ -71,12 +71,12 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     await run(cluster, "db2", "CREATE TABLE app.big (n int PRIMARY KEY, body longblob)", ...fill);
     // The agent dies in the flush. The next one restores the limits.
     const { op } = await cluster.client.command(DATASERVICE, { command: "switch", to: "db1" });
-    await eventually("the flush", () => readMetadata(db2.dataDirectory).dirtyLimits ?? false);
+    await until("the flush", () => readMetadata(db2.dataDirectory).dirtyLimits ?? false);
     cluster.host("db2").killAgent();
     await cluster.client.command(DATASERVICE, { command: "cancel" });
     await cluster.host("db2").upgradeAgent();
     await expect(untilSwitched(cluster, op)).rejects.toThrow("cancelled");
-    await eventually("its end", () => !readMetadata(db2.dataDirectory).dirtyLimits);
+    await until("its end", () => !readMetadata(db2.dataDirectory).dirtyLimits);
     const limits = "SELECT @@innodb_max_dirty_pages_pct AS most, @@innodb_max_dirty_pages_pct_lwm AS least";
     expect(await run(cluster, "db2", limits)).toEqual([{ most: 88, least: 80 }]);
     expect(await switchTo(cluster, "db1")).toBe("a restart was pending");

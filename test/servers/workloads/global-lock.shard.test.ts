@@ -4,7 +4,7 @@ import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { statementsIn } from "../binlog/watched.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { clientAt, clusterOf } from "./cluster.ts";
 
 test.each([MARIADB, MYSQL])(
@@ -17,7 +17,7 @@ test.each([MARIADB, MYSQL])(
     await runAsAgent(primary, "GRANT PROCESS ON *.* TO app");
     const watcher = await clientAt(database, primary.port);
     const untilState = (like: string) =>
-      eventually(like, async () => {
+      until(like, async () => {
         const { rows } = await watcher.query(
           `SELECT id AS id FROM information_schema.processlist WHERE command = 'Query' AND state LIKE '${like}'`,
         );
@@ -32,10 +32,10 @@ test.each([MARIADB, MYSQL])(
     await untilState("Waiting for%");
     const written = writer.query("INSERT INTO orders VALUES (2)");
 
-    const { detail, remedy } = await eventually("the problem", problem);
+    const { detail, remedy } = await until("the problem", problem);
     expect(detail).toContain(`that of session ${String(id)} (app@`);
     await runAsAgent(primary, ...statementsIn(remedy));
     await Promise.all([dump, written]);
-    await eventually("its end", async () => (await problem()) === null);
+    await until("its end", async () => (await problem()) === null);
   },
 );

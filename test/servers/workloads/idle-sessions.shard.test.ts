@@ -10,7 +10,7 @@ import { Stage } from "../../support/harness/stage.ts";
 import { Crowd, Writer } from "../../support/harness/workload/clients.ts";
 import { TENANTS } from "../../support/harness/workload/schema.ts";
 import { administer, clusterForWork } from "../../support/harness/workload/servers.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { clientAt, eventsOf } from "./cluster.ts";
 
 const SESSIONS = 300;
@@ -39,17 +39,17 @@ test.each([POSTGRES, MARIADB, MYSQL])(
         .length;
 
     const cancelled = await begin();
-    await eventually("saved sessions", async () => (await onServer()) < SESSIONS);
+    await until("saved sessions", async () => (await onServer()) < SESSIONS);
     await cluster.client.command(DATASERVICE, { command: "cancel" });
     await expect(untilSwitched(cluster, cancelled)).rejects.toThrow("cancelled");
     expect((await eventsOf(cluster)).find(({ kind }) => kind === "switch-rolled-back")?.data).toMatchObject({
       step: "preparing",
     });
-    await eventually("their return", async () => (await onServer()) > SESSIONS);
+    await until("their return", async () => (await onServer()) > SESSIONS);
 
     if (database !== POSTGRES) await ask("SET GLOBAL log_output = 'TABLE', GLOBAL general_log = 1");
     const op = await begin();
-    await eventually("saved sessions", async () => (await onServer()) < SESSIONS);
+    await until("saved sessions", async () => (await onServer()) < SESSIONS);
     // Each is used, saved or not.
     expect(await crowd.replenish()).toBe(0);
     expect((await untilSwitched(cluster, op)).transcript.join("\n")).toMatch(/MOVED 30[12] SESSIONS/);
@@ -69,7 +69,7 @@ test.each([1, 2])("writers continue while %i reports have their time", { timeout
   const cluster = await clusterForWork(stage, { hasData: false, count: 2, create });
   const reader = await clientAt(MARIADB, cluster.readOnlyPort);
   const reports = [reader.query("SELECT SLEEP(200)").catch(() => "cut")];
-  await eventually("its session", async () => (await cluster.status()).routers.some(({ active }) => active > 0));
+  await until("its session", async () => (await cluster.status()).routers.some(({ active }) => active > 0));
   const { op } = await cluster.client.command(DATASERVICE, { command: "switch" });
   if (count === 2) {
     // Another one begins in the middle of that time, and has had its own when the primary's long statement ends.

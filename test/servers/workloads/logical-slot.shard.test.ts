@@ -5,7 +5,7 @@ import { parseScript } from "../../../cli/script.ts";
 import { freshState, type Screen } from "../../../cli/session.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { query } from "../postgres/members.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { clusterOf } from "./cluster.ts";
 
 test("each command that switches asks first on a terminal, and names the slot before and after", async () => {
@@ -20,7 +20,7 @@ test("each command that switches asks first on a terminal, and names the slot be
   }
   async function createSlot(member: string, slot: string): Promise<void> {
     await query(cluster.member(member), `SELECT pg_create_logical_replication_slot('${slot}', 'pgoutput')`);
-    await eventually("its report", async () =>
+    await until("its report", async () =>
       (await cluster.status()).datasources.some((each) => each.member === member && each.logicalSlots?.includes(slot)),
     );
   }

@@ -12,7 +12,7 @@ import {
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { demoAccount, demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
 import { administer } from "../../support/harness/workload/servers.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 
 const STEP_MS = 30_000;
 
@@ -41,7 +41,7 @@ test("a slow probe that began before a promotion does not call the new primary r
   });
   onTestFinished(() => look.mockRestore());
   void engine.observe();
-  await eventually("the probe", () => resume !== undefined);
+  await until("the probe", () => resume !== undefined);
   const joined = engine.observe();
   expect(await engine.promote(2, STEP_MS)).toEqual({ ok: true });
   const afterwards = engine.observe();
@@ -55,7 +55,7 @@ test("a promotion spares replicas the search through a long binary log", async (
   await ask("CREATE TABLE app.big SELECT REPEAT('x', 10000000) AS body");
   const { length } = await ask("SHOW BINARY LOGS");
   expect(await engine.promote(2, STEP_MS)).toEqual({ ok: true });
-  await eventually("a new file", async () => (await ask("SHOW BINARY LOGS")).length === length + 1);
+  await until("a new file", async () => (await ask("SHOW BINARY LOGS")).length === length + 1);
 });
 
 test("a bulk load has few events for a replica to flush, unless the option file wants small ones", async () => {

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import type { CreateOptions } from "../../support/harness/cluster.ts";
 import { POSTGRES, withClient } from "../../support/harness/database.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { clientAt, clusterOf, eventsOf, SYNC_1 } from "./cluster.ts";
 
 async function blockReplay(create: CreateOptions) {
@@ -11,7 +11,7 @@ async function blockReplay(create: CreateOptions) {
     withClient(POSTGRES, { port: cluster.connectorPort, deadlineMs: 60_000 }, (client) => client.query(sql));
   const { port } = cluster.member("db3");
   const [report, other] = [await clientAt(POSTGRES, port), await clientAt(POSTGRES, port)];
-  const untilRow = (sql: string) => eventually(sql, async () => (await other.query(sql)).rows.length > 0);
+  const untilRow = (sql: string) => until(sql, async () => (await other.query(sql)).rows.length > 0);
   await write("CREATE TABLE orders (n int); CREATE TABLE others (n int)");
   await untilRow("SELECT FROM pg_class WHERE relname = 'orders'");
   await report.query("BEGIN; SELECT FROM orders");
@@ -35,7 +35,7 @@ test("the report is terminated if commits need its replica, and an event says so
   const { cluster, report, other } = await failOverDuringReport(SYNC_1);
   await expect(report.query("SELECT 1")).rejects.toThrow(/connection/);
   await other.query("COMMIT");
-  await eventually("the event", async () =>
+  await until("the event", async () =>
     (await eventsOf(cluster)).some(
       ({ kind, data }) => kind === "condition-restored" && data["code"] === "reader-blocks-stream",
     ),
@@ -44,7 +44,7 @@ test("the report is terminated if commits need its replica, and an event says so
 
 test("with asynchronous commits it runs to its end, and the replica follows then", async () => {
   const { cluster, report } = await failOverDuringReport({ durability: "async" });
-  await eventually("db3 is out", async () => {
+  await until("db3 is out", async () => {
     const { datasources } = await cluster.status();
     return datasources.some(({ member, state }) => member === "db3" && state !== "online");
   });

@@ -5,7 +5,7 @@ import { DATASERVICE } from "../../support/harness/cluster.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { clusterOf } from "./cluster.ts";
 import { hammer, run, switchTo, TABLE, TIMEOUT, untilItHas } from "./switching.ts";
 
@@ -47,7 +47,7 @@ test("MariaDB keeps running for callers of root's routine, and a dump on the tar
   })().catch(() => {});
   await dump.query("START TRANSACTION WITH CONSISTENT SNAPSHOT");
   const shown = "SELECT 1 FROM information_schema.processlist WHERE user = 'root' AND host LIKE '%:%'";
-  await eventually("the definer in the process list", async () => (await run(cluster, "db1", shown)).length > 0);
+  await until("the definer in the process list", async () => (await run(cluster, "db1", shown)).length > 0);
   const { op } = await cluster.client.command(DATASERVICE, { command: "switch", to: "db2" });
   const transcript = (await untilSwitched(cluster, op)).transcript.join("\n");
   await calling;

@@ -4,7 +4,7 @@ import { expect, onTestFinished } from "vitest";
 import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
 import { administer } from "../../support/harness/workload/servers.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 
 export const TIMEOUT = { timeout: 300_000 };
 const INSERT = "INSERT INTO app.t VALUES (?)";
@@ -50,12 +50,12 @@ export async function hammer(port: number, user: string, afterCut = INSERT): Pro
     while (!ended.signal.aborted) await session().catch(() => new Promise((resolve) => void setTimeout(resolve, 5)));
   })();
   onTestFinished(() => ended.abort());
-  await eventually("a write", () => acknowledged.length > 0);
+  await until("a write", () => acknowledged.length > 0);
   return () => (ended.abort(), loop.then(() => acknowledged));
 }
 
 export async function untilItHas(cluster: RealCluster, name: string, numbers: number[]): Promise<void> {
-  await eventually(`all rows on ${name}`, async () => {
+  await until(`all rows on ${name}`, async () => {
     const present = new Set((await run(cluster, name, "SELECT n FROM app.t")).map(({ n }) => n));
     return numbers.every((n) => present.has(n));
   });

@@ -15,7 +15,7 @@ import { runRex, type Ended } from "./rex.ts";
 import type { Database } from "./database.ts";
 import { startReadOnly } from "./server.ts";
 import { createToken } from "./tokens.ts";
-import { until, type Look } from "./until.ts";
+import { notYet, until, type Found, NotYet } from "./until.ts";
 import { clearDirectory, joinSharedMemory } from "./tempdir.ts";
 
 export const DATASERVICE = "alpha";
@@ -260,9 +260,9 @@ export class RealCluster {
   /** Waits until a primary lives in an epoch after `afterEpoch`. */
   untilPrimary({ afterEpoch, deadlineMs = ONLINE_MS }: { afterEpoch: number; deadlineMs?: number }): Promise<Status> {
     return this.#untilStatus("a primary", deadlineMs, (status) => {
-      if (status.primary === null) return { missing: `there is none: ${pictureOf(status)}` };
-      if (status.epoch <= afterEpoch) return { missing: `it is still '${status.primary}' of epoch ${status.epoch}` };
-      return { found: status };
+      if (status.primary === null) return notYet(`there is none: ${pictureOf(status)}`);
+      if (status.epoch <= afterEpoch) return notYet(`it is still '${status.primary}' of epoch ${status.epoch}`);
+      return status;
     });
   }
 
@@ -274,7 +274,7 @@ export class RealCluster {
     return this.#untilStatus("a settled sync set", deadlineMs, (status) => {
       const { durability, datasources } = status;
       const away = datasources.filter(({ member, state }) => state !== "online" && durability.members.includes(member));
-      return durability.settled && away.length === 0 ? { found: status } : { missing: JSON.stringify(durability) };
+      return durability.settled && away.length === 0 ? status : notYet(JSON.stringify(durability));
     });
   }
 
@@ -282,7 +282,7 @@ export class RealCluster {
   untilOnline(excused: (status: Status) => readonly string[] = () => [], deadlineMs = ONLINE_MS): Promise<Status> {
     return this.#untilStatus("the whole dataservice ONLINE", deadlineMs, (status) => {
       const missing = missingOf(status, excused(status));
-      return missing.length === 0 ? { found: status } : { missing: missing.join("; ") };
+      return missing.length === 0 ? status : notYet(missing.join("; "));
     });
   }
 
@@ -302,12 +302,12 @@ export class RealCluster {
     return clearDirectory(this.directory, hosts.map((host) => host.sharedMemory).reduce(joinSharedMemory, none));
   }
 
-  #untilStatus<T>(what: string, deadlineMs: number, judge: (status: Status) => Look<T>): Promise<T> {
+  #untilStatus<T>(what: string, deadlineMs: number, check: (status: Status) => T | NotYet): Promise<Found<T>> {
     return until(what, { deadlineMs, everyMs: POLL_EVERY_MS }, async () => {
       const seen = await this.status()
-        .then(judge)
-        .catch((error: Error) => ({ missing: error.message }));
-      return "found" in seen ? seen : { missing: [seen.missing, ...(await this.#endedAgents())].join("; ") };
+        .then(check)
+        .catch((error: Error) => notYet(error.message));
+      return seen instanceof NotYet ? notYet([seen.state, ...(await this.#endedAgents())].join("; ")) : seen;
     });
   }
 

@@ -7,7 +7,7 @@ import { OwnedChild } from "./child.ts";
 import { median } from "./figures.ts";
 import { fixedPorts } from "./ports.ts";
 import { QUICK_REX } from "./rex.ts";
-import { type Look, until } from "./until.ts";
+import { notYet, type CheckResult, until } from "./until.ts";
 
 const START_DEADLINE_MS = 30_000;
 const POLL_EVERY_MS = 20;
@@ -135,12 +135,12 @@ export function clientFor(url: string, token: string, signal: AbortSignal): Clie
 }
 
 /** Whether the coordinator that `child` runs answers. If not, says why, with the end of its log. */
-export async function lookAtHealth(url: string, child: OwnedChild): Promise<Look<true>> {
-  const missing = (why: unknown) => ({ missing: `${url}/healthz: ${String(why)}\n${child.logTail()}` });
+export async function lookAtHealth(url: string, child: OwnedChild): Promise<CheckResult<true>> {
+  const missing = (why: unknown) => notYet(`${url}/healthz: ${String(why)}\n${child.logTail()}`);
   try {
     const response = await fetch(`${url}/healthz`, { signal: AbortSignal.timeout(HEALTH_MS) });
     await response.body?.cancel();
-    return response.ok ? { found: true } : missing(`status ${response.status}`);
+    return response.ok ? true : missing(`status ${response.status}`);
   } catch (error) {
     return missing((error as Error).cause ?? error);
   }

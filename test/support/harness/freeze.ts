@@ -1,7 +1,7 @@
 /** Freezes processes and lets them continue. To others this looks like a paused virtual machine. */
 import { randomInt } from "node:crypto";
 import { processState, signal } from "../../../agent/os/processes.ts";
-import { until } from "./until.ts";
+import { notYet, until } from "./until.ts";
 
 const FREEZE_MS = 5_000;
 const POLL_EVERY_MS = 1;
@@ -12,7 +12,7 @@ export function freezeAll(what: string, find: () => number[]): Promise<number[]>
     const pids = find();
     const moving = pids.filter((pid) => processState(pid) !== "T");
     for (const pid of moving) signal(pid, "SIGSTOP");
-    return moving.length === 0 ? { found: pids } : { missing: `processes ${moving.join(", ")} still move` };
+    return moving.length === 0 ? pids : notYet(`processes ${moving.join(", ")} still move`);
   });
 }
 

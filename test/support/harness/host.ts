@@ -9,7 +9,7 @@ import { sharedMemoryOf, type SharedMemory } from "./postgres.ts";
 import { REX } from "./rex.ts";
 import { POSTGRES } from "./database.ts";
 import type { StopMode } from "./server.ts";
-import { until } from "./until.ts";
+import { notYet, until } from "./until.ts";
 import { guardianIn, joinSharedMemory, processesIn } from "./tempdir.ts";
 
 const END_GRACE_MS = 3_000;
@@ -127,7 +127,7 @@ export class RealHost {
         signal(pid, "SIGKILL");
         killed.add(pid);
       }
-      return pids.length === 0 ? { found: true } : { missing: `processes ${pids.join(", ")} are still there` };
+      return pids.length === 0 || notYet(`processes ${pids.join(", ")} are still there`);
     });
     return killed.size;
   }
@@ -192,7 +192,7 @@ export class RealHost {
     await until(`the server of ${this.name}`, { deadlineMs: SERVER_START_MS, everyMs: SERVER_POLL_MS }, async () => {
       const failure = await this.agentFailure();
       if (failure !== null) throw new Error(failure);
-      return this.servers.length > 0 ? { found: true } : { missing: "its agent has not started it" };
+      return this.servers.length > 0;
     });
   }
 

@@ -16,7 +16,7 @@ import { mariadbDirectory } from "./binaries.ts";
 import type { Database, SqlSession } from "./database.ts";
 import type { ClusterPlan, RealMember } from "./postgres.ts";
 import { PROBE_TIMEOUT_MS, type ServerSoftware, type StopMode } from "./server.ts";
-import { until } from "./until.ts";
+import { notYet, until } from "./until.ts";
 import { mariadbEngine } from "../../../agent/engine/mariadb/engine.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
@@ -193,9 +193,9 @@ export async function launchMariadb(
     });
     try {
       await connection.connect();
-      return { found: true };
+      return true;
     } catch (error) {
-      return { missing: String(error) };
+      return notYet(String(error));
     } finally {
       connection.discard();
     }
@@ -207,7 +207,7 @@ export async function stopMariadb({ name, dataDirectory }: RealMember, mode: Sto
   for (const pid of serverProcesses(dataDirectory)) signal(pid, mode === "immediate" ? "SIGKILL" : "SIGTERM");
   await until(`the end of the server of ${name}`, { deadlineMs: START_MS, everyMs: POLL_EVERY_MS }, () => {
     const pids = serverProcesses(dataDirectory);
-    return pids.length === 0 ? { found: true } : { missing: `process ${pids.join()} is still there` };
+    return pids.length === 0 || notYet(`process ${pids.join()} is still there`);
   });
 }
 

@@ -7,7 +7,7 @@ import { livingPostmaster, readLockFile } from "../../../agent/engine/postgres/h
 import { processState, serverProcesses } from "../../../agent/os/processes.ts";
 import type { Database } from "./database.ts";
 import type { Account, RealMember } from "./postgres.ts";
-import { until } from "./until.ts";
+import { notYet, until } from "./until.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
@@ -88,7 +88,7 @@ export async function launchServer(member: RealMember, software: ServerSoftware)
     if (failure !== null)
       throw new Error(`the server of ${member.name} does not start (${failure}): ${lastOutput(member.logFile)}`);
     const status = livingPostmaster(member.dataDirectory)?.status;
-    return status === "ready" ? { found: true } : { missing: `its lock file says '${status ?? ""}'` };
+    return status === "ready" || notYet(`its lock file says '${status ?? ""}'`);
   });
 }
 
@@ -100,7 +100,7 @@ function lastOutput(path: string): string {
 function untilReaped({ name, dataDirectory }: RealMember): Promise<true> {
   return until(`the end of the server of ${name}`, { deadlineMs: STOP_MS, everyMs: POLL_EVERY_MS }, () => {
     const lock = readLockFile(dataDirectory);
-    return lock === null || processState(lock.pid) !== "Z" ? { found: true } : { missing: `${lock.pid} is not reaped` };
+    return lock === null || processState(lock.pid) !== "Z" || notYet(`${lock.pid} is not reaped`);
   });
 }
 
@@ -110,6 +110,6 @@ export async function stopServer({ name, dataDirectory }: RealMember, mode: Stop
   if (postmaster) process.kill(postmaster.pid, STOP_SIGNALS[mode]);
   await until(`the end of the server of ${name}`, { deadlineMs: STOP_MS, everyMs: POLL_EVERY_MS }, () => {
     const pids = serverProcesses(dataDirectory);
-    return pids.length === 0 ? { found: true } : { missing: `processes ${pids.join(", ")} are still there` };
+    return pids.length === 0 || notYet(`processes ${pids.join(", ")} are still there`);
   });
 }

@@ -21,7 +21,7 @@ import { watchLogsIn } from "./evidence.ts";
 import { isTraversable } from "./fetch/cache.mjs";
 import { firewallTablesOf, removeFirewalls } from "./firewalls.ts";
 import { hasSegment, removeLeftovers, sharedMemoryOf, type SharedMemory } from "./postgres.ts";
-import { until } from "./until.ts";
+import { notYet, until } from "./until.ts";
 
 const NAME = /^interrex-demo-(\d+)-(\d+)-[A-Za-z0-9]+$/;
 const KILL_DEADLINE_MS = 20_000;
@@ -61,7 +61,7 @@ export async function clearDirectory(directory: string, known: SharedMemory): Pr
   await until(`ending what works in ${directory}`, { deadlineMs: KILL_DEADLINE_MS, everyMs: POLL_EVERY_MS }, () => {
     const pids = inhabitants();
     for (const pid of pids) signal(pid, "SIGKILL");
-    return pids.length === 0 ? { found: true } : { missing: `processes ${pids.join(", ")} are still there` };
+    return pids.length === 0 || notYet(`processes ${pids.join(", ")} are still there`);
   });
   for (const memory of memories) await removeLeftovers(memory);
   const left = inhabitants();

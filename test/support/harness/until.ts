@@ -1,38 +1,68 @@
-/** Waits for something that can only be seen by looking: always with a deadline, and reporting what was missing. */
+/** The one way in which tests wait: poll a condition until it holds, and fail with an explanation at a deadline. */
 import { setTimeout as pause } from "node:timers/promises";
 import { gatherEvidence } from "./evidence.ts";
 
-/** A wait that runs out is a failure and is never repeated, so a busy machine alone must not make it run out. */
-const SHORTEST_DEADLINE_MS = 60_000;
+/** A wait that times out fails its test and is never repeated, so a busy machine alone must not cause a timeout. */
+const MIN_DEADLINE_MS = 60_000;
+const DEFAULT_EVERY_MS = 5;
 
-/** Bound now, because some tests put the clock forward. */
+/** This is bound at once, because some tests replace the clock. */
 const nowMs = performance.now.bind(performance);
 
-/** What one look found: the thing itself, or in words what is still missing. */
-export type Look<T> = { found: T } | { missing: string };
-
 export interface Limits {
-  /** Raised to a minute, unless `isExact`. */
-  deadlineMs: number;
-  everyMs: number;
-  /** The deadline is what is tested. */
+  /** The timeout. It is raised to a minute, unless `isExact` is set. */
+  deadlineMs?: number;
+  /** The pause between two checks. */
+  everyMs?: number;
+  /** Set this if the timeout itself is what the test is about. */
   isExact?: boolean;
 }
 
-/** Its first line says what was missing; events and logs follow. */
-class WaitRanOut extends Error {
-  override name = "WaitRanOut";
+/** The result of a check whose condition does not hold yet. */
+export class NotYet {
+  // A private field keeps other objects from passing for this class in the type checker.
+  readonly #state: string;
+
+  constructor(state: string) {
+    this.#state = state;
+  }
+
+  get state(): string {
+    return this.#state;
+  }
 }
 
-/** Looks until it is there. Throws WaitRanOut when the deadline has passed. */
-export async function until<T>(what: string, limits: Limits, look: () => Promise<Look<T>> | Look<T>): Promise<T> {
-  const deadlineMs = limits.isExact ? limits.deadlineMs : Math.max(limits.deadlineMs, SHORTEST_DEADLINE_MS);
-  const end = nowMs() + deadlineMs;
+/** A check returns this instead of `false` to describe the current state. A timeout's error shows the last one. */
+export function notYet(state: string): NotYet {
+  return new NotYet(state);
+}
+
+/** `false`, `null`, `undefined` and `notYet()` continue the wait. Any other value ends it, even 0 or an empty string. */
+export type CheckResult<T> = T | NotYet | false | null | undefined;
+type Check<T> = () => T | Promise<T>;
+export type Found<T> = Exclude<T, NotYet | false | null | undefined>;
+
+/** The first line of the message says what was waited for. Events and logs follow. */
+class WaitTimeout extends Error {
+  override name = "WaitTimeout";
+}
+
+/** Calls `check` until it returns a value, and returns that. An error of `check` ends the wait. */
+export function until<T>(what: string, check: Check<T>): Promise<Found<T>>;
+export function until<T>(what: string, limits: Limits, check: Check<T>): Promise<Found<T>>;
+export async function until<T>(what: string, ...args: [Check<T>] | [Limits, Check<T>]): Promise<Found<T>> {
+  const [limits, check]: [Limits, Check<T>] = args.length === 1 ? [{}, args[0]] : args;
+  const { deadlineMs = 0, everyMs = DEFAULT_EVERY_MS, isExact = false } = limits;
+  const timeoutMs = isExact ? deadlineMs : Math.max(deadlineMs, MIN_DEADLINE_MS);
+  const end = nowMs() + timeoutMs;
   for (;;) {
-    const seen = await look();
-    if ("found" in seen) return seen.found;
-    if (nowMs() >= end)
-      throw new WaitRanOut(`${what}: not within ${deadlineMs / 1_000} s: ${seen.missing}${await gatherEvidence()}`);
-    await pause(limits.everyMs);
+    const result = await check();
+    const isPending = result instanceof NotYet || result === false || result === null || result === undefined;
+    if (!isPending) return result as Found<T>;
+    if (nowMs() >= end) {
+      const state = result instanceof NotYet ? `: ${result.state}` : "";
+      throw new WaitTimeout(`${what}: not within ${timeoutMs / 1_000} s${state}${await gatherEvidence()}`);
+    }
+    await pause(everyMs);
   }
 }

@@ -7,14 +7,14 @@ import { execFileSync } from "node:child_process";
 import { chmodSync, chownSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { runToEnd } from "../harness/rex.ts";
-import { until } from "../harness/until.ts";
+import { notYet, until } from "../harness/until.ts";
 import { STRANGER } from "../../unit/agent/certificates.ts";
 import { BIN, PackagedServer } from "../../servers/postgres/packaged.ts";
 
 export const PASSWORD = "Wasser & Brot, 'täglich'";
 const QUOTED = `'${PASSWORD.replaceAll("'", "''")}'`;
 const COMMAND_MS = 60_000;
-const LOOK = { deadlineMs: 60_000, everyMs: 50 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 50 };
 
 export interface Company {
   directory: string;
@@ -56,9 +56,9 @@ export async function foundCompany(directory: string, size: number): Promise<Com
   primary.ask("CREATE DATABASE shop OWNER app");
   for (const replica of replicas) await copy(primary, replica);
   for (const replica of replicas) replica.startAsPackaged();
-  await until("the replicas stream", LOOK, () => {
+  await until("the replicas stream", POLL_LIMITS, () => {
     const count = primary.ask("SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'");
-    return Number(count) === replicas.length ? { found: true } : { missing: `${count} do` };
+    return Number(count) === replicas.length || notYet(`${count} do`);
   });
   return { directory, archive, backup, passwords, members, subscriber };
 }

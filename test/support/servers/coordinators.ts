@@ -10,7 +10,7 @@ import { DATASERVICE } from "../harness/cluster.ts";
 import { lookAtHealth } from "../harness/coordinator.ts";
 import { fixedPorts } from "../harness/ports.ts";
 import { runRex } from "../harness/rex.ts";
-import { until } from "../harness/until.ts";
+import { notYet, until } from "../harness/until.ts";
 import { ROOT } from "../runner/suites.ts";
 
 export interface Reached {
@@ -28,7 +28,7 @@ export function clientAt({ url, adminToken }: Reached) {
 export function untilShown(coordinator: Reached, what: string, holds: (status: Status) => boolean): Promise<Status> {
   return until(what, LOOKING, async () => {
     const status = await clientAt(coordinator).status(DATASERVICE);
-    return holds(status) ? { found: status } : { missing: JSON.stringify([status.coordinator, status.problems]) };
+    return holds(status) ? status : notYet(JSON.stringify([status.coordinator, status.problems]));
   });
 }
 

@@ -19,9 +19,7 @@ export async function insertHanging(cluster: RealCluster, n: number): Promise<{ 
     cluster.database === POSTGRES
       ? `select 1 from pg_stat_activity where query = '${sql}' and wait_event = 'SyncRep'`
       : `select 1 from information_schema.processlist where info = '${sql}' and state regexp 'semi-sync ACK|handler commit'`;
-  await until(`the commit of ${n} waits`, SOON, async () =>
-    (await ask(cluster, waiting)).length > 0 ? { found: true } : { missing: "it is not listed" },
-  );
+  await until(`the commit of ${n} waits`, SOON, async () => (await ask(cluster, waiting)).length > 0);
   return { outcome };
 }
 

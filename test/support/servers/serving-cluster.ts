@@ -5,7 +5,7 @@ import type { RealMember } from "../harness/postgres.ts";
 import type { Pristine } from "../harness/pristine.ts";
 import { launchServer } from "../harness/server.ts";
 import { openSession, withSession, type Session } from "../harness/session.ts";
-import { until } from "../harness/until.ts";
+import { notYet, until } from "../harness/until.ts";
 
 const EVERY_MS = 5;
 const READY_MS = 30_000;
@@ -24,7 +24,7 @@ export async function startServing(members: readonly RealMember[], pristine: Pri
   await Promise.all(members.map((member) => launchServer(member, pristine)));
   await until("the replicas stream", { deadlineMs: READY_MS, everyMs: POLL_EVERY_MS }, async () => {
     const streaming = await countStreams(primary.port).catch(() => 0);
-    return streaming === replicas.length ? { found: true } : { missing: `${streaming} of ${replicas.length} do` };
+    return streaming === replicas.length || notYet(`${streaming} of ${replicas.length} do`);
   });
 }
 

@@ -4,7 +4,7 @@ import { gatherEvidence } from "../harness/evidence.ts";
 
 afterEach(async ({ task }) => {
   const errors = task.result?.errors ?? [];
-  if (errors.length === 0 || errors.some(({ name }) => name === "WaitRanOut")) return;
+  if (errors.length === 0 || errors.some(({ name }) => name === "WaitTimeout")) return;
   const evidence = await gatherEvidence();
   if (evidence !== "") console.error(`events and logs after "${task.name}":${evidence}`);
 });

@@ -2,7 +2,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { HOLD_TIMEOUT_MS } from "../harness/cluster.ts";
 import { openSession, withSession, type Login, type Session } from "../harness/session.ts";
-import { until } from "../harness/until.ts";
+import { notYet, until } from "../harness/until.ts";
 
 export const WRITERS = 8;
 const DEADLINE_MS = HOLD_TIMEOUT_MS + 5_000;
@@ -44,8 +44,10 @@ export class Writers {
   /** Waits until so many more writes were acknowledged than now. */
   async more(count: number): Promise<void> {
     const goal = this.acked.size + count;
-    await until(`${goal} writes`, { deadlineMs: 60_000, everyMs: 10 }, () =>
-      this.acked.size >= goal ? { found: true } : { missing: `${this.acked.size} so far` },
+    await until(
+      `${goal} writes`,
+      { deadlineMs: 60_000, everyMs: 10 },
+      () => this.acked.size >= goal || notYet(`${this.acked.size} so far`),
     );
   }
 

@@ -5,8 +5,8 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { Podman } from "../../support/harness/containers/podman.ts";
 import { addWitness } from "../../support/harness/evidence.ts";
-import { until } from "../../support/harness/until.ts";
-import { BASES, blocksBelow, commandsBelow, LOOK, Observer, prepare, Project, Writer } from "./project.ts";
+import { notYet, until } from "../../support/harness/until.ts";
+import { BASES, blocksBelow, commandsBelow, POLL_LIMITS, Observer, prepare, Project, Writer } from "./project.ts";
 
 const MEMBERS = ["db1", "db2", "db3"];
 const READ_IDS = {
@@ -35,9 +35,9 @@ const inspect = (service: string, format: string) =>
 const addressOf = (service: string) => inspect(service, "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}");
 
 function untilAnswers(project: Project, line: string, wanted: RegExp): Promise<string> {
-  return until(line, { ...LOOK, everyMs: 2_000 }, async () => {
+  return until(line, { ...POLL_LIMITS, everyMs: 2_000 }, async () => {
     const output = await project.type(line, { mayFail: true });
-    return wanted.test(output) ? { found: output } : { missing: output };
+    return wanted.test(output) ? output : notYet(output);
   });
 }
 
@@ -138,9 +138,9 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
       const pid = await inspect(service, "{{.State.Pid}}");
       // After `podman kill` the restart policy does not apply.
       await podman.type(`kill -9 ${pid}`);
-      await until("its restart", LOOK, async () => {
+      await until("its restart", POLL_LIMITS, async () => {
         const now = await inspect(service, "{{.State.Pid}}");
-        return [pid, "0"].includes(now) ? { missing: `its process is ${now}` } : { found: true };
+        return ![pid, "0"].includes(now) || notYet(`its process is ${now}`);
       });
       await expectWhole(`crash of the ${role}`, [service]);
     });

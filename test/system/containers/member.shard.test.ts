@@ -8,9 +8,9 @@ import { baseImage } from "../../support/harness/containers/bases.ts";
 import { Podman } from "../../support/harness/containers/podman.ts";
 import { addWitness } from "../../support/harness/evidence.ts";
 import { ROOT } from "../../support/harness/hosts/page.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
-const LOOK = { deadlineMs: 180_000, everyMs: 500 };
+const POLL_LIMITS = { deadlineMs: 180_000, everyMs: 500 };
 const COORDINATOR = "10.99.0.1";
 const BASE_VARIABLES = "-e POSTGRES_USER=app -e POSTGRES_PASSWORD=secret";
 const STATE = "/var/lib/interrex/agent-state";
@@ -22,9 +22,9 @@ const rex = (words: string) =>
 const sql = (name: string, text: string) => type(`podman exec ${name} psql -U app -Atc "${text}"`);
 
 function untilSays(line: string, wanted: string): Promise<string> {
-  return until(line, LOOK, async () => {
+  return until(line, POLL_LIMITS, async () => {
     const { output } = await podman.attempt(line);
-    return output.includes(wanted) ? { found: output } : { missing: output.slice(-2_000) };
+    return output.includes(wanted) ? output : notYet(output.slice(-2_000));
   });
 }
 const untilHealthy = (name: string) =>

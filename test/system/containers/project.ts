@@ -8,10 +8,10 @@ import { type Status, zStatus } from "#shared/protocol/api.ts";
 import { baseImage } from "../../support/harness/containers/bases.ts";
 import type { Podman } from "../../support/harness/containers/podman.ts";
 import { blocksOf, ROOT } from "../../support/harness/hosts/page.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
 export const BASES = { debian: "debian:13-slim", postgres: "postgres:17", mariadb: "mariadb:11.8" };
-export const LOOK = { deadlineMs: 180_000, everyMs: 500 };
+export const POLL_LIMITS = { deadlineMs: 180_000, everyMs: 500 };
 
 export const blocksBelow = (heading: string) => blocksOf("install/containers.md", heading);
 export const commandsBelow = (heading: string): string[] => blocksBelow(heading).flatMap(({ commands }) => commands);
@@ -75,9 +75,9 @@ export class Observer {
   /** Waits until every member has reported, later than this call, that it is the primary or replicates. */
   async settled(): Promise<Status> {
     const sinceMs = Date.now();
-    return until("three members ONLINE", LOOK, async () => {
+    return until("three members ONLINE", POLL_LIMITS, async () => {
       const text = await this.get("/v1/dataservices/alpha");
-      if (text === "") return { missing: "no answer" };
+      if (text === "") return null;
       const status = zStatus.parse(JSON.parse(text));
       const { datasources, primary, operation, durability, coordinator } = status;
       const isWell = datasources.every(
@@ -87,9 +87,7 @@ export class Observer {
           (member === primary ? writable : replicator.state === "online"),
       );
       const isCalm = primary !== null && operation === null && durability.settled && !coordinator.standing;
-      return isWell && isCalm
-        ? { found: status }
-        : { missing: datasources.map(({ member, state }) => `${member} ${state}`).join() };
+      return isWell && isCalm ? status : notYet(datasources.map(({ member, state }) => `${member} ${state}`).join());
     });
   }
 }
@@ -117,9 +115,7 @@ export class Writer {
   /** Waits for further rows. Returns the longest pause since the last call. */
   async writes(): Promise<number> {
     const wanted = this.acknowledged.length + 10;
-    await until("writes", { ...LOOK, everyMs: 100 }, () =>
-      this.acknowledged.length >= wanted ? { found: true } : { missing: "none is acknowledged" },
-    );
+    await until("writes", { ...POLL_LIMITS, everyMs: 100 }, () => this.acknowledged.length >= wanted);
     const pauseMs = this.#longestPauseMs;
     this.#longestPauseMs = 0;
     return pauseMs;
@@ -128,12 +124,10 @@ export class Writer {
   /** `read` prints the ids that a server has, one a line. */
   async untilAllIn(read: () => Promise<string>): Promise<void> {
     const wanted = [...this.acknowledged];
-    await until("every acknowledged row", LOOK, async () => {
+    await until("every acknowledged row", POLL_LIMITS, async () => {
       const present = new Set((await read()).split("\n").map(Number));
       const lacking = wanted.filter((id) => !present.has(id));
-      return lacking.length === 0
-        ? { found: true }
-        : { missing: `${lacking.length} of ${wanted.length}, from ${lacking[0]} on` };
+      return lacking.length === 0 || notYet(`${lacking.length} of ${wanted.length}, from ${lacking[0]} on`);
     });
   }
 

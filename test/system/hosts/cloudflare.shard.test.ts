@@ -4,12 +4,12 @@ import { MAX_EXTRA_MS } from "#shared/core/member/long-promises.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { whyNoHosts } from "../../support/harness/hosts/hosts.ts";
 import { blocksOf } from "../../support/harness/hosts/page.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { Company } from "./company.ts";
 import { Desk, DESK_ADDRESS } from "./desk.ts";
 
 const PAGE = "install/cloudflare.md";
-const LOOK = { deadlineMs: 120_000, everyMs: 300 };
+const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 300 };
 const INSERT = `PGPASSWORD=secret psql -h 127.0.0.1 -p 6432 -U app app -c 'CREATE TABLE IF NOT EXISTS u (); INSERT INTO u DEFAULT VALUES'`;
 
 /** All that is typed otherwise than the page has it, because it needs an account. */
@@ -64,9 +64,9 @@ class TwoMembers extends Company {
   }
 
   async untilPrimary(name: string): Promise<void> {
-    await until(`${name} is the primary`, LOOK, async () => {
+    await until(`${name} is the primary`, POLL_LIMITS, async () => {
       const { primary, operation } = await this.status();
-      return primary === name && !operation ? { found: true } : { missing: `it is ${primary}` };
+      return (primary === name && !operation) || notYet(`it is ${primary}`);
     });
   }
 
@@ -127,9 +127,9 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
       await two.untilPrimary("db2");
     });
     await two.at.db1.powerOn();
-    await until("db1 reports", LOOK, async () => {
+    await until("db1 reports", POLL_LIMITS, async () => {
       const members = await two.rex("members");
-      return members.includes("db1(ONLINE") ? { found: true } : { missing: members };
+      return members.includes("db1(ONLINE") || notYet(members);
     });
     await two.losesNothing("two members, recover and switch", () => two.restore());
     expect((await two.settled()).primary.name).toBe("db1");
@@ -160,7 +160,7 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
     expect(await db1.type("pgrep -ox postgres")).toBe(pid);
 
     const repair = two.hosts.network.drop([db2], [db1]);
-    await two.shows(db1, `! kill -0 ${pid}`, /No such process/, MAX_EXTRA_MS + LOOK.deadlineMs);
+    await two.shows(db1, `! kill -0 ${pid}`, /No such process/, MAX_EXTRA_MS + POLL_LIMITS.deadlineMs);
     repair();
     await two.startCoordinator();
     await two.losesNothing("two members, coordinator back", () => two.untilPrimary("db1"));

@@ -7,11 +7,11 @@ import { Hosts, type HostName, type HostOptions } from "../../support/harness/ho
 import { Installation } from "../../support/harness/hosts/installation.ts";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
 import { outlastsRepair } from "../../support/harness/problems.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { ROOT } from "../../support/harness/hosts/page.ts";
 
 export type Engine = "postgres" | "mariadb" | "mysql";
-const LOOK = { deadlineMs: 120_000, everyMs: 300 };
+const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 300 };
 const PORTS = { postgres: "6432", mariadb: "3306", mysql: "3306" };
 
 export class Company extends Installation {
@@ -30,7 +30,7 @@ export class Company extends Installation {
 
   /** Waits until all members are ONLINE and nothing is under way. */
   async settled(): Promise<{ primary: Machine; replica: Machine }> {
-    return until("all members ONLINE", LOOK, async () => {
+    return until("all members ONLINE", POLL_LIMITS, async () => {
       const { datasources, problems, operation } = await this.status();
       const hostOf = (role: string) => this.at[datasources.find((each) => each.role === role)?.member as HostName];
       // An asynchronous failover may have lost writes, which stands until somebody acknowledges it.
@@ -40,16 +40,16 @@ export class Company extends Installation {
       const isWell = datasources.every(({ state }) => state === "online") && isClear && !operation;
       this.isInstalled ||= isWell;
       return isWell
-        ? { found: { primary: hostOf("primary"), replica: hostOf("replica") } }
-        : { missing: JSON.stringify({ states: datasources.map(({ state }) => state), problems, operation }) };
+        ? { primary: hostOf("primary"), replica: hostOf("replica") }
+        : notYet(JSON.stringify({ states: datasources.map(({ state }) => state), problems, operation }));
     });
   }
 
   /** Waits until a command succeeds, and its output matches. */
-  async shows(host: Machine, line: string, pattern: RegExp, deadlineMs = LOOK.deadlineMs): Promise<void> {
-    await until(`${host.name}: ${line}: ${pattern}`, { ...LOOK, deadlineMs }, async () => {
+  async shows(host: Machine, line: string, pattern: RegExp, deadlineMs = POLL_LIMITS.deadlineMs): Promise<void> {
+    await until(`${host.name}: ${line}: ${pattern}`, { ...POLL_LIMITS, deadlineMs }, async () => {
       const { status, output } = await host.run(line);
-      return status === 0 && pattern.test(output) ? { found: true } : { missing: output };
+      return (status === 0 && pattern.test(output)) || notYet(output);
     });
   }
 
@@ -106,7 +106,7 @@ export class Company extends Installation {
   }
 
   async stopWriting(): Promise<void> {
-    const ended = this.#writer && once(this.#writer, "exit", { signal: AbortSignal.timeout(LOOK.deadlineMs) });
+    const ended = this.#writer && once(this.#writer, "exit", { signal: AbortSignal.timeout(POLL_LIMITS.deadlineMs) });
     this.#writer?.stdin?.end();
     await ended;
   }
@@ -118,8 +118,10 @@ export class Company extends Installation {
 
   async #untilWrites(): Promise<void> {
     const wanted = this.#rows.length + 20;
-    await until("the application's writes", { ...LOOK, everyMs: 50 }, () =>
-      this.#rows.length >= wanted ? { found: true } : { missing: `${this.#rows.length} rows` },
+    await until(
+      "the application's writes",
+      { ...POLL_LIMITS, everyMs: 50 },
+      () => this.#rows.length >= wanted || notYet(`${this.#rows.length} rows`),
     );
   }
 

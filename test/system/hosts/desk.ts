@@ -10,7 +10,7 @@ import { OwnedChild } from "../../support/harness/child.ts";
 import type { Hosts } from "../../support/harness/hosts/hosts.ts";
 import { ip } from "../../support/harness/hosts/machine.ts";
 import { ROOT } from "../../support/harness/hosts/page.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
 export const DESK_ADDRESS = "10.77.0.1";
 const COMMAND_MS = 600_000;
@@ -88,7 +88,7 @@ export class Desk {
     await until("wrangler dev is ready", { deadlineMs: 180_000, everyMs: 200 }, () => {
       const log = server.logTail();
       if (!server.isRunning) throw new Error(log);
-      return /Ready on|\/v1\//.test(log) ? { found: true } : { missing: log };
+      return /Ready on|\/v1\//.test(log) || notYet(log);
     });
   }
 

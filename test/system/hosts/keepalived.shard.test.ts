@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
 import { blocksOf } from "../../support/harness/hosts/page.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import type { Company } from "./company.ts";
 import { onHosts } from "./story.ts";
 
@@ -18,7 +18,7 @@ function holderIn({ at }: Company): Promise<Machine> {
   return until("one holder of the address", { deadlineMs: 60_000, everyMs: 300 }, async () => {
     const holders = [];
     for (const host of [at.db2, at.db3]) if ((await host.type("ip address")).includes(ADDRESS)) holders.push(host);
-    return holders[0] && holders.length === 1 ? { found: holders[0] } : { missing: `${holders.length} holders` };
+    return holders[0] && holders.length === 1 ? holders[0] : notYet(`${holders.length} holders`);
   });
 }
 

@@ -32,9 +32,7 @@ const STEP_MS = 900_000;
 async function holdHosts({ hosts }: Company, file: string): Promise<void> {
   const ways = hosts.all.map((host) => `${host.name}() { nsenter -a -t ${host.pathOf("").split("/")[2]} "$@"; }\n`);
   writeFileSync(file, `share=${hosts.share}\n${ways.join("")}`);
-  await until(`the deletion of ${file}`, { deadlineMs: STEP_MS, everyMs: 500 }, () =>
-    existsSync(file) ? { missing: "it is there" } : { found: true },
-  );
+  await until(`the deletion of ${file}`, { deadlineMs: STEP_MS, everyMs: 500 }, () => !existsSync(file));
 }
 
 onHosts(`the life of a dataservice of ${engine}`, engine as Engine, (get) => {

@@ -6,7 +6,7 @@ import { createInterface } from "node:readline";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
 import { ROOT } from "../../support/harness/hosts/page.ts";
 import { ETCD, patroniInstallation, patroniPackages } from "../../support/harness/hosts/patroni.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { Company } from "./company.ts";
 
 export const PATRONICTL = "patronictl -c /etc/patroni/17-main.yml";
@@ -79,7 +79,7 @@ export class PatroniCompany extends Company {
   session(): Promise<string> {
     const wanted = this.rows.length + 10;
     return until("the application's writes", { deadlineMs: 120_000, everyMs: 50 }, () =>
-      this.rows.length >= wanted ? { found: this.rows.at(-1)?.session ?? "" } : { missing: `${this.rows.length} rows` },
+      this.rows.length >= wanted ? (this.rows.at(-1)?.session ?? "") : notYet(`${this.rows.length} rows`),
     );
   }
 

@@ -25,14 +25,14 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } fr
 import type { Created, Status } from "#shared/protocol/api.ts";
 import { LAYOUT } from "../../../agent/connector/carrier/slots.ts";
 import { findConda, fromConda } from "../../support/harness/fetch/conda.mjs";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 
 const ROOT = join(import.meta.dirname, "../../..");
 const MAJORS = [20, 22, 24];
 const INSTALL_MS = 600_000;
 /** These tests give way to those of servers, and can be left without a core for a long time. */
 const COMMAND_MS = 60_000;
-const LOOK = { deadlineMs: 20_000, everyMs: 50 };
+const POLL_LIMITS = { deadlineMs: 20_000, everyMs: 50 };
 /** Whoever runs the tests as root runs the installed package as nobody. */
 const NOBODY = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : {};
 
@@ -249,10 +249,10 @@ log_file = "${home}/server/log"
     );
     own(config);
     start("agent", "--config", config);
-    await until("the agent's report", LOOK, async () => {
+    await until("the agent's report", POLL_LIMITS, async () => {
       const { datasources } = JSON.parse(await rex("ls", ...ask)) as Status;
       const isHeard = datasources[0]?.manager.state === "online";
-      return isHeard ? { found: true } : { missing: readFileSync(join(home, "log"), "utf8") };
+      return isHeard || notYet(readFileSync(join(home, "log"), "utf8"));
     });
     expect(guardianPid()).not.toBeNull();
   });

@@ -15,13 +15,13 @@ import { LAYOUT } from "../../../agent/connector/carrier/slots.ts";
 import { commandsIn } from "../../../cli/commands/table.ts";
 import { cacheDirectory, isInstalled } from "../../support/harness/fetch/cache.mjs";
 import { findConda, fromConda } from "../../support/harness/fetch/conda.mjs";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { endOfLife } from "../../../packaging/node.ts";
 import { PINNED_VERSION } from "../../../packaging/pinned-node.ts";
 import { ROOT } from "../../support/runner/suites.ts";
 
 const LONG_MS = 300_000;
-const LOOK = { deadlineMs: 60_000, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 100 };
 const NOBODY = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : {};
 const CAN_PACK = ["dpkg-deb", "rpmbuild", "cpio", "readelf"].every(isInstalled) && findConda() !== undefined;
 
@@ -232,13 +232,13 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
             .map((pid) => process.kill(pid, "SIGKILL")),
       );
       const guardian = (count: number) =>
-        until("a guardian", LOOK, async () =>
-          guardians().length >= count ? { found: guardians()[count - 1]! } : { missing: log() },
+        until("a guardian", POLL_LIMITS, async () =>
+          guardians().length >= count ? guardians()[count - 1]! : notYet(log()),
         );
       const heard = () =>
-        until("the agent's report", LOOK, async () => {
+        until("the agent's report", POLL_LIMITS, async () => {
           const manager = (await rex<Status>("ls")).datasources[0]?.manager;
-          return manager?.state === "online" ? { found: manager.version } : { missing: log() };
+          return manager?.state === "online" ? manager.version : notYet(log());
         });
       expect(await heard()).toBe(RELEASE);
       const first = await guardian(1);

@@ -13,7 +13,7 @@ import { FIRST_PRIMARY, ROUTER, type RealCluster } from "../../support/harness/c
 import { median } from "../../support/harness/figures.ts";
 import type { RealHost } from "../../support/harness/host.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
 import { endedChildrenSeconds, TICKS_PER_SECOND } from "./load/processes.ts";
 import { REX } from "../../support/harness/rex.ts";
@@ -129,7 +129,7 @@ async function restartGuardian(host: RealHost): Promise<number> {
   host.killGuardian();
   const pid = await until("another guardian", { deadlineMs: GUARDIAN_MS, everyMs: 10 }, () => {
     const { guardianPid } = host;
-    return guardianPid !== null && guardianPid !== before ? { found: guardianPid } : { missing: "there is none" };
+    return guardianPid !== null && guardianPid !== before ? guardianPid : notYet("there is none");
   });
   await pause(BETWEEN_MS);
   return processorMs(pid);

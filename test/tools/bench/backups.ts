@@ -27,12 +27,12 @@ import { demoAccount, type RealMember } from "../../support/harness/postgres.ts"
 import { runRex } from "../../support/harness/rex.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { BARE, SYNC_COPY } from "./backups/bare.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
 
 const STEP_MS = 4 * 3_600_000;
-const LOOK = { deadlineMs: STEP_MS, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: STEP_MS, everyMs: 100 };
 /** Of a kilobyte each. */
 const ROWS_AT_ONCE = 10_000;
 const MYSQL_CLIENTS = "/opt/interrex-mysql-client/bin";
@@ -76,10 +76,10 @@ try {
     await timed("bare backup", () => shell(bare.backup, member));
     await timed("backup", async () => {
       const { id } = await cluster.client.beginBackup(DATASERVICE, {});
-      await until("the backup", LOOK, async () => {
+      await until("the backup", POLL_LIMITS, async () => {
         const made = (await cluster.client.backups(DATASERVICE)).find((each) => each.id === id);
         if (made?.state === "failed") throw new Error(made.detail);
-        return made?.state === "done" ? { found: true } : { missing: "it runs" };
+        return made?.state === "done";
       });
     });
     await inScratch(() => timed("bare restore", () => shell(`${bare.restore}\n${SYNC_COPY}`, member)));
@@ -184,7 +184,7 @@ async function inScratch(work: () => Promise<void>): Promise<void> {
 }
 
 async function endCopy(): Promise<void> {
-  await until("the end of the restored server", LOOK, () => {
+  await until("the end of the restored server", POLL_LIMITS, () => {
     const pids = existsSync(at("into/data")) ? serverProcesses(at("into/data")) : [];
     // PostgreSQL removes its shared memory only if it may end by itself.
     try {
@@ -192,7 +192,7 @@ async function endCopy(): Promise<void> {
     } catch {
       // One has ended meanwhile. The others get their signal the next time.
     }
-    return pids.length === 0 ? { found: true } : { missing: `processes ${pids.join(", ")}` };
+    return pids.length === 0 || notYet(`processes ${pids.join(", ")}`);
   });
   rmSync(at("into"), { recursive: true, force: true });
 }

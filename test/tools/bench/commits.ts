@@ -88,9 +88,7 @@ async function commitsPerSecond(
   const newest = "SELECT max(id) AS value FROM loaded";
   const last = await ask(primary, newest);
   for (const replica of replicas)
-    await until(replica.name, PATIENCE, async () =>
-      (await ask(replica, newest)) === last ? { found: true } : { missing: "it lags" },
-    );
+    await until(replica.name, PATIENCE, async () => (await ask(replica, newest)) === last);
   return rate;
 }
 

@@ -55,7 +55,7 @@ async function measure(cluster: RealCluster, strike: (typeof FAULTS)[string]): P
     const beganMs = await strike(cluster, primary.member);
     const first = await until("a write on the successor", { deadlineMs: 30_000, everyMs: 50 }, () => {
       const found = writer.acks.find(({ server }) => server !== primary.port);
-      return found ? { found } : { missing: "none yet" };
+      return found ? found : null;
     });
     const { events } = await cluster.client.events(DATASERVICE, since);
     // In a switch new connections wait from the savepoint on, while some sessions still write.

@@ -27,7 +27,7 @@ import { MEMBERS } from "../../support/harness/pristine.ts";
 import { Probe } from "../../support/harness/probe.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { clearDirectory } from "../../support/harness/tempdir.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
 import { type Bar, chartOf } from "./failover/chart.ts";
 import { startBare } from "./failover/bare.ts";
@@ -151,8 +151,10 @@ async function measure(system: System, name: string, scenario: Scenario): Promis
     await pause(randomInt(WARM_UP_MS.least, WARM_UP_MS.most) - (isBrief ? BRIEF_MS : 0));
     const beganMs = await strike(scenario, system, primary);
     const struckMs = performance.now();
-    await until("the next acknowledged write", { deadlineMs: RECOVERY_MS, everyMs: POLL_EVERY_MS }, () =>
-      (writer.acks.at(-1)?.sentAtMs ?? 0) > struckMs ? { found: true } : { missing: "none yet" },
+    await until(
+      "the next acknowledged write",
+      { deadlineMs: RECOVERY_MS, everyMs: POLL_EVERY_MS },
+      () => (writer.acks.at(-1)?.sentAtMs ?? 0) > struckMs,
     );
     await pause(isBrief ? BRIEF_MS : AFTER_MS);
     if (scenario === "host-frozen") {
@@ -200,7 +202,7 @@ async function killAll(found: readonly number[], findAgain: () => number[]): Pro
   await until("the end of all processes", { deadlineMs: RECOVERY_MS, everyMs: POLL_EVERY_MS }, () => {
     const pids = findAgain();
     for (const pid of pids) signal(pid, "SIGKILL");
-    return pids.length === 0 ? { found: undefined } : { missing: pids.join() };
+    return pids.length === 0 || notYet(pids.join());
   });
 }
 

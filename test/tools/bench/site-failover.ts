@@ -3,13 +3,13 @@ import { parseArgs } from "node:util";
 import { DATASERVICE, MANY_FAILOVERS, type RealCluster } from "../../support/harness/cluster.ts";
 import { median } from "../../support/harness/figures.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
 import { Writer } from "./failover/writer.ts";
 import { databaseNamed, wholeNumber } from "../../support/harness/options.ts";
 
 const SITES = { east: ["db1", "db2"], west: ["db3", "db4"] } as const;
-const LOOK = { deadlineMs: 120_000, everyMs: 50 };
+const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 50 };
 
 const HELP = `Usage: node scripts/run.mjs test/tools/bench/site-failover.ts [OPTIONS]
 
@@ -27,10 +27,10 @@ async function rex(cluster: RealCluster, line: string): Promise<void> {
 }
 
 function untilAcknowledgedBy(cluster: RealCluster, members: readonly string[]): Promise<string> {
-  return until("the sync set", LOOK, async () => {
+  return until("the sync set", POLL_LIMITS, async () => {
     const { durability, operation, primary } = await cluster.status();
     const isSo = !operation && durability.settled && durability.members.join() === members.join();
-    return isSo && primary !== null ? { found: primary } : { missing: JSON.stringify(durability) };
+    return isSo && primary !== null ? primary : notYet(JSON.stringify(durability));
   });
 }
 
@@ -43,25 +43,25 @@ async function measure(cluster: RealCluster, lost: keyof typeof SITES, next: key
   let tookMs: number;
   try {
     await Promise.all(hosts.map((host) => host.crash()));
-    await until("the lost site", LOOK, async () => {
+    await until("the lost site", POLL_LIMITS, async () => {
       const { problems = [] } = await cluster.status();
-      return problems.some(({ code }) => code === "no-candidate-in-site") ? { found: true } : { missing: "no problem" };
+      return problems.some(({ code }) => code === "no-candidate-in-site");
     });
     const beganMs = performance.now();
     await rex(cluster, `failover to site ${next}`);
-    tookMs = await until("a write", LOOK, () => {
+    tookMs = await until("a write", POLL_LIMITS, () => {
       const first = writer.acks.find(({ ackedAtMs }) => ackedAtMs > beganMs);
-      return first ? { found: first.ackedAtMs - beganMs } : { missing: "none yet" };
+      return first ? first.ackedAtMs - beganMs : null;
     });
   } finally {
     await writer.stop();
   }
   const backWallMs = Date.now();
   await Promise.all(hosts.map((host) => host.startAgent()));
-  await until("all agents", LOOK, async () => {
+  await until("all agents", POLL_LIMITS, async () => {
     const { datasources } = await cluster.status();
     const areBack = datasources.every(({ observedAfterWallMs }) => (observedAfterWallMs ?? 0) > backWallMs);
-    return areBack ? { found: true } : { missing: "some are silent" };
+    return areBack;
   });
   await rex(cluster, "recover");
   await cluster.untilOnline();

@@ -6,7 +6,7 @@ import { DATASERVICE, MANY_FAILOVERS, type RealCluster } from "../../support/har
 import { median } from "../../support/harness/figures.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { Crowd, Writer } from "../../support/harness/workload/clients.ts";
 import { Work } from "../../support/harness/workload/jobs.ts";
 import { clusterForWork } from "../../support/harness/workload/servers.ts";
@@ -101,7 +101,7 @@ function untilCaughtUp(cluster: RealCluster): Promise<true> {
   return until("replicas without lag", { deadlineMs: RECOVERY_MS, everyMs: 100 }, async () => {
     const { datasources, operation } = await cluster.untilSettled();
     const isLate = datasources.some(({ latencyMs }) => (latencyMs ?? 0) > 100);
-    return isLate || operation ? { missing: JSON.stringify(datasources) } : { found: true };
+    return !(isLate || operation) || notYet(JSON.stringify(datasources));
   });
 }
 

@@ -17,7 +17,7 @@ import { withClient } from "../../support/harness/database.ts";
 import { lostNumbers, median } from "../../support/harness/figures.ts";
 import { runScenario } from "../../support/harness/scenarios/scenario.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
 import { atDistance } from "./timing/distance.ts";
 
@@ -62,9 +62,11 @@ async function start(timing: TimingName): Promise<RealCluster> {
     // The status cannot tell whether it rests on a poll from before the restart.
     await pause(3 * TIMINGS.distant.pollMs);
     await until("the connector", { deadlineMs: 60_000, everyMs: 200 }, () =>
-      withClient(cluster.database, { port: cluster.connectorPort, deadlineMs: HOLD_TIMEOUT_MS }, async () => ({
-        found: true,
-      })).catch((error: unknown) => ({ missing: String(error) })),
+      withClient(
+        cluster.database,
+        { port: cluster.connectorPort, deadlineMs: HOLD_TIMEOUT_MS },
+        async () => true,
+      ).catch((error: unknown) => notYet(String(error))),
     );
   }
   return cluster;

@@ -2,7 +2,7 @@
 import type { HostName } from "../../support/harness/hosts/hosts.ts";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
 import { startMysql } from "../../support/harness/hosts/mysql.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { backupLines } from "./backups.ts";
 import type { Dataservice } from "./dataservice.ts";
 import { OWN_RULE, SETTINGS } from "./settings.ts";
@@ -16,9 +16,9 @@ async function insist(host: Machine, line: string, input = ""): Promise<{ output
   let failure: string | undefined;
   return until(`${host.name}: ${line}`, AGAIN, async () => {
     const { status, output } = await host.run(line, input);
-    if (status === 0) return { found: { output, ...(failure && { failure }) } };
+    if (status === 0) return { output, ...(failure && { failure }) };
     failure ??= `${host.name}: ${line}: ${output.trim()}`;
-    return { missing: output };
+    return notYet(output);
   });
 }
 

@@ -56,7 +56,7 @@ export class Auditor {
         const rows = await on(host, (query) => query(`SELECT 1 FROM keyless WHERE id = ${this.#lastId}`)).catch(
           () => [],
         );
-        return rows.length > 0 ? { found: true } : { missing: "it has not applied it" };
+        return rows.length > 0;
       });
       await administer(host, "FLUSH LOCAL TABLES");
       await host.type("sync -f /");
@@ -82,7 +82,7 @@ export class Auditor {
     await until("the archive", { deadlineMs: ARCHIVE_LAG_MS, everyMs: 2_000 }, async () => {
       const { archive } = JSON.parse(await this.#service.rex("--json backups")) as { archive?: { windows: Span[] } };
       shown = archive?.windows ?? [];
-      return shown.some(({ toWallMs }) => toWallMs >= wanted.toWallMs) ? { found: true } : { missing: "it lags" };
+      return shown.some(({ toWallMs }) => toWallMs >= wanted.toWallMs);
     }).catch(() => {});
     note({ kind: "windows", atMs: now(), shown, wanted });
     // MariaDB's log has whole seconds.

@@ -12,7 +12,7 @@ import { Installation } from "../../support/harness/hosts/installation.ts";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
 import { administer, installMysql } from "../../support/harness/hosts/mysql.ts";
 import { outlastsRepair } from "../../support/harness/problems.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { ALLOW_RECEIVER, makeFit } from "../../support/harness/hosts/production.ts";
 import { backupLines, METRICS_PORT, preparation } from "./backups.ts";
 import { APPLICATION, TUNING } from "./settings.ts";
@@ -187,7 +187,7 @@ export class Dataservice extends Installation {
     await until(`${name} ONLINE`, PATIENCE, async () => {
       const { status, wrong } = await this.look();
       const isOnline = status?.datasources.some(({ member, state }) => member === name && state === "online");
-      return isOnline ? { found: true } : { missing: wrong.join(", ") };
+      return isOnline || notYet(wrong.join(", "));
     });
   }
 
@@ -275,7 +275,7 @@ export class Dataservice extends Installation {
   async #untilWell(): Promise<void> {
     await until("all members ONLINE", PATIENCE, async () => {
       const { wrong } = await this.look();
-      return wrong.length === 0 ? { found: true } : { missing: wrong.join(", ") };
+      return wrong.length === 0 || notYet(wrong.join(", "));
     });
   }
 }

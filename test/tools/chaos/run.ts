@@ -120,7 +120,7 @@ export class Run {
 
   async complete(): Promise<void> {
     await until("the receiver of webhooks", { deadlineMs: 60_000, everyMs: 100 }, () =>
-      this.history.some(({ kind }) => kind === "listening") ? { found: true } : { missing: "it does not listen" },
+      this.history.some(({ kind }) => kind === "listening"),
     );
     const url = `http://${RECEIVER.host}:${RECEIVER.port}/`;
     await this.#service.rex(`webhook create ${url} --events problem-raised,problem-resolved`);

@@ -16,7 +16,7 @@ import { optionFileOf } from "../../support/harness/mariadb.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { demoAccount, type RealMember } from "../../support/harness/postgres.ts";
 import type { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import {
   type ConnectorIdentity,
   operatorFiles,
@@ -152,7 +152,7 @@ export class Rig {
   async untilEmpty(): Promise<void> {
     await until("the connector's sessions have ended", { deadlineMs: DEADLINE_MS, everyMs: 1 }, () => {
       const { active } = this.connector.report();
-      return active === 0 ? { found: true } : { missing: `${active} are open` };
+      return active === 0 || notYet(`${active} are open`);
     });
   }
 

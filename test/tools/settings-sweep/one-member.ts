@@ -5,7 +5,7 @@ import type { Readiness } from "#shared/protocol/readiness.ts";
 import { codeOf } from "../../../agent/engine/binlog/connection/connection.ts";
 import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../support/harness/cluster.ts";
 import type { Stage } from "../../support/harness/stage.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { bisect } from "./bisect.ts";
 import { openClient } from "./client.ts";
 import { LEFT_OUT } from "./left-out.ts";
@@ -96,7 +96,7 @@ export async function sweepOneMember(
   await until(`the profile of ${REPLICA}`, WAIT, async () => {
     const { differences = null, unread = "" } = (await cluster.client.differences(DATASERVICE)).members[1] ?? {};
     const isNew = differences?.some(({ name }) => filed.some((change) => change.name === name)) === true;
-    return unread === "" && isNew ? { found: true } : { missing: unread || "it is as before" };
+    return (unread === "" && isNew) || notYet(unread || "it is as before");
   });
   await judge(filed, "set in its file");
   return outcomes;

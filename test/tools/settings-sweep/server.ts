@@ -128,11 +128,10 @@ async function launch(member: RealMember, { database, binDirectory, account }: P
   child.once("error", ({ message }) => (end = message));
   child.once("exit", (status, signal) => (end = signal ?? `exit status ${status}`));
   const hasStarted = async () => (isPostgres ? livingPostmaster(dataDirectory)?.status === "ready" : greets(member));
-  const how = await until<string | null>("the start", START, async () => {
-    if (end !== null) return { found: end };
-    return (await hasStarted()) ? { found: null } : { missing: "the server does not answer" };
-  }).catch((error: Error) => error.message);
-  if (how === null) return null;
+  const how = await until("the server's start", START, async () => end ?? (await hasStarted())).catch(
+    (error: Error) => error.message,
+  );
+  if (how === true) return null;
   const lines = readFileSync(logFile, "utf8").trimEnd().split("\n");
   const errors = lines.filter((line) => /ERROR|FATAL|invalid/.test(line));
   return `${how}: ${(errors.length > 0 ? errors.slice(0, QUOTED_LINES) : lines.slice(-QUOTED_LINES)).join(" | ")}`;

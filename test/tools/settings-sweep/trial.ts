@@ -7,7 +7,7 @@ import { runRex } from "../../support/harness/rex.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import type { Stage } from "../../support/harness/stage.ts";
 import { clearDirectory } from "../../support/harness/tempdir.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { openClient } from "./client.ts";
 import { type Change, shown } from "./plan.ts";
 import { configure } from "./server.ts";
@@ -139,8 +139,10 @@ class Writer {
 
   async untilWritten(): Promise<void> {
     const wanted = this.#acknowledged.length + WRITES;
-    await until("writes", WAIT, () =>
-      this.#acknowledged.length >= wanted ? { found: true } : { missing: `the last error is ${this.#lastError}` },
+    await until(
+      "writes",
+      WAIT,
+      () => this.#acknowledged.length >= wanted || notYet(`the last error is ${this.#lastError}`),
     );
   }
 
@@ -149,9 +151,7 @@ class Writer {
     await until(`every acknowledged row on ${member}`, WAIT, async () => {
       const present = new Set((await ask(`SELECT n FROM ${this.#table}`)).map((row) => Number(row["n"])));
       const lost = this.#acknowledged.filter((n) => !present.has(n));
-      return lost.length === 0
-        ? { found: true }
-        : { missing: `${lost.length} of ${this.#acknowledged.length} are missing` };
+      return lost.length === 0 || notYet(`${lost.length} of ${this.#acknowledged.length} are missing`);
     }).finally(close);
   }
 

@@ -23,7 +23,7 @@ import { BackupDirectory } from "../../../agent/backup/directory.ts";
 import { jobOf } from "../../../agent/os/job.ts";
 import { readConfig } from "../../../agent/config/config.ts";
 import { Deadline } from "../../../agent/os/deadline.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 
 // Many short programs run, at a low priority beside the live tests.
 vi.setConfig({ testTimeout: 180_000 });
@@ -166,13 +166,13 @@ test("a backup that a restore holds is deleted only afterwards", async () => {
   const isLocked = () => spawnSync("flock", ["-n", at(`backups/${held}/files`), "true"]).status !== 0;
   directory.hold(job, (await directory.list(job))[0]!);
   try {
-    await eventually("the lock", isLocked);
+    await until("the lock", isLocked);
     await backUp({ backup_retention_ms: "7d" });
     expect(names()).toContain(held);
   } finally {
     ending.abort();
   }
-  await eventually("the end of the lock", () => !isLocked());
+  await until("the end of the lock", () => !isLocked());
   await backUp({ backup_retention_ms: "7d" });
   expect(names()).not.toContain(held);
 });

@@ -26,7 +26,7 @@ import { JobRunner } from "../../../agent/member/jobs/runner.ts";
 import { Deadline } from "../../../agent/os/deadline.ts";
 import { isAlive } from "../../../agent/os/processes.ts";
 import { run } from "../../support/servers/disks.ts";
-import { eventually } from "../../support/servers/eventually.ts";
+import { until } from "../../support/harness/until.ts";
 import { processesIn } from "../../support/harness/tempdir.ts";
 
 // Many short programs run, at a low priority beside the live tests.
@@ -38,7 +38,7 @@ let home: string;
 
 const at = (name: string) => join(home, name);
 const hangs = () => `sleep 300 & echo $! >${at("pid")}; wait`;
-const untilHanging = () => eventually("the command", () => Number(readIfExists(at("pid"))) || null);
+const untilHanging = () => until("the command", () => Number(readIfExists(at("pid"))) || null);
 
 beforeEach(() => {
   home = mkdtempSync(join(tmpdir(), "interrex-backup-"));
@@ -74,7 +74,7 @@ function runnerOf(command: string, more: Record<string, string> = {}): Promise<R
 
 async function resultOf(runner: JobRunner, id: string) {
   runner.obey({ backup: id });
-  await eventually("the end of the backup", () => runner.report?.backup?.state !== "running");
+  await until("the end of the backup", () => runner.report?.backup?.state !== "running");
   return runner.report?.backup;
 }
 
@@ -154,7 +154,7 @@ test.each(["fence", "promote", "freeze", "shut", "restart", "provision"] as cons
     void runner.giveWayTo(task, async () => (hasBegun = true));
     expect(hasBegun).toBe(true);
     expect(await resultOf(runner, "1")).toMatchObject({ code: "gave-way", detail: expect.stringContaining(task) });
-    await eventually("the end of the command", () => !isAlive(pid));
+    await until("the end of the command", () => !isAlive(pid));
   },
 );
 
@@ -171,7 +171,7 @@ test("a restore is cancelled", async () => {
   const pid = await untilHanging();
   cancel.abort();
   await expect(restored).rejects.toThrow("aborted");
-  await eventually("the end of the command", () => !isAlive(pid));
+  await until("the end of the command", () => !isAlive(pid));
 });
 
 // Spec: PROC-5
@@ -199,7 +199,7 @@ test("a tool dies with its agent", async () => {
   onTestFinished(() => void agent.kill("SIGKILL"));
   const pid = await untilHanging();
   agent.kill("SIGKILL");
-  expect(await eventually("the end of the command", () => !isAlive(pid))).toBe(true);
+  expect(await until("the end of the command", () => !isAlive(pid))).toBe(true);
 });
 
 test("the timer's request is reported for some hours", async () => {

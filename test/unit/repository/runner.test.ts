@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { addWitness } from "../../support/harness/evidence.ts";
 import { makeTempdir } from "../../support/harness/tempdir.ts";
-import { until } from "../../support/harness/until.ts";
+import { notYet, until } from "../../support/harness/until.ts";
 import { type Job, JOB_PATTERNS, queueOf } from "../../support/runner/jobs.ts";
 import { Journal } from "../../support/runner/journal.ts";
 import { runInLanes } from "../../support/runner/lanes.ts";
@@ -130,7 +130,7 @@ test("a wait that runs out fails with events and logs", async () => {
   writeFileSync(join(directory, "db1", "agent.log"), "lease lost\n");
   onTestFinished(addWitness("events", () => Promise.resolve("primary-lost")));
   onTestFinished(addWitness("other events", () => Promise.reject(new Error("no answer"))));
-  const wait = until("a primary", { deadlineMs: 1, everyMs: 1, isExact: true }, () => ({ missing: "there is none" }));
+  const wait = until("a primary", { deadlineMs: 1, everyMs: 1, isExact: true }, () => notYet("there is none"));
   await expect(wait).rejects.toThrow(
     [
       "a primary: not within 0.001 s: there is none",

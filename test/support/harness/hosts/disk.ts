@@ -3,7 +3,7 @@ import { execFile, execFileSync, spawnSync, type ChildProcess } from "node:child
 import { existsSync, mkdtempSync, rmSync, statfsSync } from "node:fs";
 import { freemem } from "node:os";
 import { promisify } from "node:util";
-import { until } from "../until.ts";
+import { notYet, until } from "../until.ts";
 
 const SIZE = "4G";
 const LIMIT = { timeout: 120_000 };
@@ -42,7 +42,7 @@ export class Disk {
     this.#holder = null;
     await until(`the release of ${this.file}`, { deadlineMs: 60_000, everyMs: 100 }, async () => {
       const { stdout } = await run("losetup", ["--associated", this.file], LIMIT);
-      return stdout === "" ? { found: true } : { missing: stdout };
+      return stdout === "" || notYet(stdout);
     });
   }
 

@@ -13,7 +13,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { dirname, join } from "node:path";
-import { until } from "../until.ts";
+import { notYet, until } from "../until.ts";
 import { Disk } from "./disk.ts";
 import { ENVIRONMENT } from "./image.ts";
 import { STORAGE, type Storage } from "./storage.ts";
@@ -143,10 +143,10 @@ export class Machine {
     const [before, init] = [this.#boots, this.#init()];
     if (init === null) throw new Error(`${this.name} is off`);
     process.kill(Number(init), REBOOT_SIGNAL);
-    await until(`the shutdown of ${this.name}`, { deadlineMs: 180_000, everyMs: 50 }, () =>
-      this.#boots > before
-        ? { found: true }
-        : { missing: readFileSync(join(this.#directory, "console.log"), "utf8").slice(-2_000) },
+    await until(
+      `the shutdown of ${this.name}`,
+      { deadlineMs: 180_000, everyMs: 50 },
+      () => this.#boots > before || notYet(readFileSync(join(this.#directory, "console.log"), "utf8").slice(-2_000)),
     );
     await this.#untilBooted();
   }
@@ -181,7 +181,7 @@ export class Machine {
   async #untilBooted(): Promise<void> {
     await until(`the boot of ${this.name}`, { deadlineMs: 180_000, everyMs: 250 }, async () => {
       const { output } = await this.run("systemctl is-system-running");
-      return /^(running|degraded)$/m.test(output) ? { found: true } : { missing: output };
+      return /^(running|degraded)$/m.test(output) || notYet(output);
     });
   }
 
@@ -231,9 +231,7 @@ export class Machine {
       [status] = (await once(child, "exit")) as unknown[];
       this.#unplug();
       ip("netns", "del", this.namespace);
-      await until(`the end of ${this.name}`, { deadlineMs: 60_000, everyMs: 20 }, () =>
-        removeGroup(this.#group) ? { found: true } : { missing: "processes are left" },
-      );
+      await until(`the end of ${this.name}`, { deadlineMs: 60_000, everyMs: 20 }, () => removeGroup(this.#group));
       await this.disk?.untilUnmounted();
     }
   }

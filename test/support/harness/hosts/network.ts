@@ -3,7 +3,7 @@ import { execFileSync, spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdtempSync } from "node:fs";
 import { join } from "node:path";
-import { until } from "../until.ts";
+import { notYet, until } from "../until.ts";
 import { ip, type Machine, type Site } from "./machine.ts";
 
 const setOf = (hosts: Machine[]) => `{ ${hosts.map(({ address }) => address).join()} }`;
@@ -51,11 +51,11 @@ export class Network {
     }
     const look = { deadlineMs: 60_000, everyMs: 50 };
     this.#start("vde_switch", "--hub", "--tap", "near", "--sock", socket);
-    await until("vde_switch", look, () => (existsSync(join(socket, "ctl")) ? { found: true } : { missing: socket }));
+    await until("vde_switch", look, () => existsSync(join(socket, "ctl")) || notYet(socket));
     this.#start("wirefilter", "-v", `${socket}:tap://far`, "-d", `${ms}+${jitterMs}`);
     await until("wirefilter", look, () => {
       const link = at("link show far");
-      return link.includes("LOWER_UP") ? { found: true } : { missing: link };
+      return link.includes("LOWER_UP") || notYet(link);
     });
     const plug = (bridge: string): void => {
       for (const host of hosts) {

@@ -1,6 +1,6 @@
 /** Types what `rex validate --production` prints, until it is content. */
 import { spawn } from "node:child_process";
-import { until } from "../until.ts";
+import { notYet, until } from "../until.ts";
 import type { HostName } from "./hosts.ts";
 import type { Installation } from "./installation.ts";
 import { STORAGE } from "./storage.ts";
@@ -51,7 +51,7 @@ export async function makeFit({ at }: Installation, { standby, url = "", except 
   }
   await until("a dataservice that lacks nothing", { deadlineMs: 600_000, everyMs: 5_000 }, async () => {
     const answer = await at.mon1.run(validate);
-    return answer.status === 0 ? { found: true } : { missing: answer.output };
+    return answer.status === 0 || notYet(answer.output);
   });
   return lines;
 }

@@ -5,7 +5,7 @@ import { DATASERVICE, type RealCluster } from "../cluster.ts";
 import { byServer, dualWrites, errorsOpened, lostNumbers, outageMs, tenths, type Ack } from "../figures.ts";
 import type { Probe } from "../probe.ts";
 import type { TimelineEntry } from "./timeline.ts";
-import { until } from "../until.ts";
+import { notYet, until } from "../until.ts";
 
 export interface Actors {
   cluster: RealCluster;
@@ -94,7 +94,7 @@ function untilAcks(
 ): Promise<number> {
   return until(what, { deadlineMs, everyMs: POLL_EVERY_MS }, () => {
     const seen = look();
-    return seen >= count ? { found: seen } : { missing: `${seen} of ${count} are acknowledged` };
+    return seen >= count ? seen : notYet(`${seen} of ${count} are acknowledged`);
   });
 }
 

@@ -13,7 +13,7 @@ import {
 import { DATASERVICE, type RealCluster } from "../cluster.ts";
 import { cutsSince, errorsOpened, outageMs, tenths } from "../figures.ts";
 import { timelineOf } from "./timeline.ts";
-import { until } from "../until.ts";
+import { notYet, until } from "../until.ts";
 
 export interface SwitchExtras {
   /** How long new connections waited: from the hold, while the primary still serves, to the successor. */
@@ -62,6 +62,6 @@ export function untilSwitched(cluster: RealCluster, op: number): Promise<Operati
     const operation = await cluster.client.operation(DATASERVICE, op, WAIT_MS);
     if (operation.state === "failed")
       throw new Error(`the switch failed (${operation.code}):\n${operation.transcript.join("\n")}`);
-    return operation.state === "succeeded" ? { found: operation } : { missing: operation.transcript.join("; ") };
+    return operation.state === "succeeded" ? operation : notYet(operation.transcript.join("; "));
   });
 }

@@ -2,7 +2,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import type { RealCluster } from "../cluster.ts";
 import { POSTGRES, type SqlSession } from "../database.ts";
-import { until } from "../until.ts";
+import { notYet, until } from "../until.ts";
 import { TENANTS } from "./schema.ts";
 
 const WRITE_EVERY_MS = 10;
@@ -38,8 +38,10 @@ export class Writer {
   /** From a first attempt to its success: since the last call, and until the next success. */
   async longestWaitMs(): Promise<number> {
     const before = this.acknowledged.length;
-    await until("a write", { deadlineMs: WRITE_MS, everyMs: WRITE_EVERY_MS }, () =>
-      this.acknowledged.length > before ? { found: true } : { missing: this.errors.at(-1) ?? "it has no answer" },
+    await until(
+      "a write",
+      { deadlineMs: WRITE_MS, everyMs: WRITE_EVERY_MS },
+      () => this.acknowledged.length > before || notYet(this.errors.at(-1) ?? "it has no answer"),
     );
     const longestMs = this.#longestMs;
     this.#longestMs = 0;

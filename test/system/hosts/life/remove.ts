@@ -3,7 +3,7 @@ import { createConnection } from "mysql2/promise";
 import { expect } from "vitest";
 import type { Machine } from "../../../support/harness/hosts/machine.ts";
 import { blocksOf } from "../../../support/harness/hosts/page.ts";
-import { until } from "../../../support/harness/until.ts";
+import { notYet, until } from "../../../support/harness/until.ts";
 import type { Company } from "../company.ts";
 
 const [PREPARE = [], ON_HOSTS = [], ON_COORDINATOR = []] = blocksOf("operate/removing.md", "From a whole").map(
@@ -23,7 +23,7 @@ async function ask({ engine }: Company, host: Machine, sql: string): Promise<str
 async function shows(company: Company, host: Machine, sql: string, wanted: string): Promise<void> {
   await until(`${host.name}: ${sql}`, { deadlineMs: 120_000, everyMs: 500 }, async () => {
     const found = await ask(company, host, sql).catch(String);
-    return found === wanted ? { found: true } : { missing: found };
+    return found === wanted || notYet(found);
   });
 }
 

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { findPostgres } from "../../../support/harness/binaries.ts";
 import { OwnedChild } from "../../../support/harness/child.ts";
-import { until } from "../../../support/harness/until.ts";
+import { notYet, until } from "../../../support/harness/until.ts";
 
 /** Short, so that all ways meet the same machine. */
 const TURN_MS = 200;
@@ -33,8 +33,10 @@ export async function startSelects(words: string[], directory: string): Promise<
     if (!child.isRunning) throw new Error(`pgbench has ended:\n${child.logTail()}`);
     process.kill(child.pid, name);
   };
-  await until("pgbench's first transactions", { deadlineMs: 30_000, everyMs: 50 }, () =>
-    statSync(log, { throwIfNoEntry: false })?.size ? { found: true } : { missing: child.logTail() },
+  await until(
+    "pgbench's first transactions",
+    { deadlineMs: 30_000, everyMs: 50 },
+    () => statSync(log, { throwIfNoEntry: false })?.size || notYet(child.logTail()),
   );
   await pause(WARM_UP_MS);
   signal("SIGSTOP");
@@ -51,8 +53,10 @@ export async function startSelects(words: string[], directory: string): Promise<
       // Its time is over.
       signal("SIGALRM");
       signal("SIGCONT");
-      await until("pgbench's end", { deadlineMs: 30_000, everyMs: 20 }, () =>
-        child.isRunning ? { missing: child.logTail() } : { found: true },
+      await until(
+        "pgbench's end",
+        { deadlineMs: 30_000, everyMs: 20 },
+        () => !child.isRunning || notYet(child.logTail()),
       );
       const lines = readFileSync(log, "ascii").matchAll(/ (\d+) (\d+)\n/g);
       const endsMs = Array.from(lines, ([, seconds, us]) => Number(seconds) * 1_000 + Number(us) / 1_000);

@@ -9,7 +9,7 @@ import { fixedPorts } from "../../../support/harness/ports.ts";
 import { withSession } from "../../../support/harness/session.ts";
 import type { Stage } from "../../../support/harness/stage.ts";
 import { createToken } from "../../../support/harness/tokens.ts";
-import { until } from "../../../support/harness/until.ts";
+import { notYet, until } from "../../../support/harness/until.ts";
 import { AUTHORITY, GOOD } from "../../../unit/agent/certificates.ts";
 
 export type WayName =
@@ -168,8 +168,8 @@ async function startConnector(
   await host.startAgent();
   return until(`the connector of ${name} listens`, LISTENING, async () =>
     (await isListening(port))
-      ? { found: { port, pid: host.childPids("connector")[0] ?? host.agentPid } }
-      : { missing: `no connection at port ${port}` },
+      ? { port, pid: host.childPids("connector")[0] ?? host.agentPid }
+      : notYet(`no connection at port ${port}`),
   );
 }
 
@@ -235,7 +235,7 @@ async function startProxy(proxy: {
   });
   return until(`${name} listens`, LISTENING, async () => {
     if (!child.isRunning) throw new Error(`${name} ended (${await child.ended}):\n${child.logTail()}`);
-    return (await isListening(port)) ? { found: child.pid } : { missing: `no connection at port ${port}` };
+    return (await isListening(port)) ? child.pid : notYet(`no connection at port ${port}`);
   });
 }
 

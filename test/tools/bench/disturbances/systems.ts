@@ -5,7 +5,7 @@ import type { Hosts } from "../../../support/harness/hosts/hosts.ts";
 import { Installation } from "../../../support/harness/hosts/installation.ts";
 import type { Machine } from "../../../support/harness/hosts/machine.ts";
 import { ETCD, patroniInstallation, patroniPackages } from "../../../support/harness/hosts/patroni.ts";
-import { until } from "../../../support/harness/until.ts";
+import { notYet, until } from "../../../support/harness/until.ts";
 import { PATRONI_TIMES } from "../failover/patroni.ts";
 
 export interface System {
@@ -27,8 +27,8 @@ export const membersOf = ({ at }: Hosts): Machine[] => [at.db1, at.db2, at.db3];
 /** Returns the primary. */
 export function untilReplicating(hosts: Hosts): Promise<Machine> {
   return until("a primary with two replicas", { deadlineMs: 300_000, everyMs: 3_000 }, async () => {
-    for (const host of membersOf(hosts)) if ((await host.run(PSQL, STREAMS)).output === "2\n") return { found: host };
-    return { missing: "no server has both" };
+    for (const host of membersOf(hosts)) if ((await host.run(PSQL, STREAMS)).output === "2\n") return host;
+    return notYet("no server has both");
   });
 }
 
@@ -46,7 +46,7 @@ export async function installInterrex(hosts: Hosts, isSync: boolean, sources?: s
   await join(hosts.at.app1, "");
   await until("the bootstrap", { deadlineMs: 300_000, everyMs: 3_000 }, async () => {
     const { founded, datasources } = await installation.status();
-    return founded && datasources.every(({ state }) => state === "online") ? { found: true } : { missing: "not yet" };
+    return founded && datasources.every(({ state }) => state === "online");
   });
   await (await untilReplicating(hosts)).type(PSQL, APPLICATION);
   await installation.rex("set auto_rejoin true");

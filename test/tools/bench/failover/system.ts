@@ -5,7 +5,7 @@ import { promisify } from "node:util";
 import { type Database, POSTGRES, withClient } from "../../../support/harness/database.ts";
 import { processesIn } from "../../../support/harness/tempdir.ts";
 import type { Account } from "../../../support/harness/postgres.ts";
-import { until } from "../../../support/harness/until.ts";
+import { notYet, until } from "../../../support/harness/until.ts";
 
 const ANSWER_MS = 2_000;
 const READY_MS = 120_000;
@@ -47,9 +47,8 @@ export function processesOf(system: System, member: string, { serverOnly }: { se
 /** Waits for one server that accepts writes and has two replicas that stream from it. Returns its member. */
 export function untilReady({ servers }: Pick<System, "servers">, database = POSTGRES): Promise<string> {
   return until("a primary with two replicas", { deadlineMs: READY_MS, everyMs: POLL_EVERY_MS }, async () => {
-    for (const { member, port } of servers)
-      if (await isReady(port, database).catch(() => false)) return { found: member };
-    return { missing: "no server has both" };
+    for (const { member, port } of servers) if (await isReady(port, database).catch(() => false)) return member;
+    return notYet("no server has both");
   });
 }
 

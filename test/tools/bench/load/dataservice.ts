@@ -6,7 +6,7 @@ import { Agent, request } from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Poll } from "#shared/domain/messages.ts";
 import type { Client } from "../../../../cli/client.ts";
-import { until } from "../../../support/harness/until.ts";
+import { notYet, until } from "../../../support/harness/until.ts";
 import { endStream, ScriptedMember } from "../../../unit/worker/members.ts";
 
 const MEMBERS = ["db1", "db2", "db3"];
@@ -72,10 +72,10 @@ export class LoadedDataservice {
   /** Waits until it has a primary, and every member is ONLINE at the pace of rest. */
   async untilAtRest(): Promise<void> {
     await until(`${this.name} at rest`, { deadlineMs: DEADLINE_MS, everyMs: 200 }, async () => {
-      if (this.#agents.some(({ pollMs }) => pollMs < 500)) return { missing: "its agents still poll fast" };
+      if (this.#agents.some(({ pollMs }) => pollMs < 500)) return notYet("its agents still poll fast");
       const { primary, datasources } = await this.#line.client.status(this.name);
       const isWhole = primary !== null && datasources.every(({ state }) => state === "online");
-      return isWhole ? { found: true } : { missing: JSON.stringify(datasources.map(({ state }) => state)) };
+      return isWhole || notYet(JSON.stringify(datasources.map(({ state }) => state)));
     });
   }
 
@@ -90,7 +90,7 @@ export class LoadedDataservice {
     for (const agent of this.#agents) agent.hurry.abort();
     await until(`another primary of ${this.name}`, { deadlineMs: DEADLINE_MS, everyMs: POLL_EVERY_MS }, () => {
       const isReplaced = this.#agents.some(({ member }) => member.isOpen() && member.leaseLeftMs() !== null);
-      return isReplaced ? { found: true } : { missing: "nobody has a lease" };
+      return isReplaced;
     });
     const tookMs = performance.now() - startedMs;
     await this.#recover(dead.member.name);
@@ -102,9 +102,9 @@ export class LoadedDataservice {
     await until(`the recovery of ${member}`, { deadlineMs: DEADLINE_MS, everyMs: 50 }, async () => {
       try {
         await this.#line.client.command(this.name, { command: "datasource-recover", member });
-        return { found: true };
+        return true;
       } catch (error) {
-        return { missing: (error as Error).message };
+        return notYet((error as Error).message);
       }
     });
   }

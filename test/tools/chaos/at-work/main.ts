@@ -7,7 +7,7 @@ import { DATASERVICE, MANY_FAILOVERS, type RealCluster } from "../../../support/
 import { withClient } from "../../../support/harness/database.ts";
 import { runRex } from "../../../support/harness/rex.ts";
 import { Stage } from "../../../support/harness/stage.ts";
-import { until } from "../../../support/harness/until.ts";
+import { notYet, until } from "../../../support/harness/until.ts";
 import { Crowd, Writer } from "../../../support/harness/workload/clients.ts";
 import { Work } from "../../../support/harness/workload/jobs.ts";
 import { administer, clusterForWork } from "../../../support/harness/workload/servers.ts";
@@ -57,7 +57,7 @@ async function rex(cluster: RealCluster, line: string): Promise<void> {
 function untilWell(cluster: RealCluster) {
   return until("the end of all operations", PATIENCE, async () => {
     const status = await cluster.untilOnline(() => [], PATIENCE.deadlineMs);
-    return status.operation ? { missing: JSON.stringify(status.operation) } : { found: status };
+    return status.operation ? notYet(JSON.stringify(status.operation)) : status;
   });
 }
 
@@ -101,7 +101,7 @@ async function checkRows(cluster: RealCluster, acknowledged: number[]): Promise<
       );
       const present = new Set(rows.map(({ n }) => Number(n)));
       const lost = acknowledged.filter((n) => !present.has(n));
-      return lost.length === 0 ? { found: true } : { missing: `it lacks ${lost.length}` };
+      return lost.length === 0 || notYet(`it lacks ${lost.length}`);
     });
   console.log(`every member has all ${acknowledged.length} acknowledged rows`);
 }

@@ -145,7 +145,7 @@ class MysqlRun implements Run<Step> {
     if (/\bxa\b/i.test(text))
       await until("the end of the XA transaction", { deadlineMs: 60_000, everyMs: 1 }, async () => {
         await admin.query("xa rollback 'x'");
-        return (await admin.must("xa recover")).length === 0 ? { found: true } : { missing: "it is prepared" };
+        return (await admin.must("xa recover")).length === 0;
       });
     for (const sql of this.#undo) await admin.must(sql);
     if (/lib_\w+\.g/.test(text)) await admin.must(`delete from ${/lib_\w+\.g/.exec(text)?.[0]}`);

@@ -19,7 +19,7 @@ import { Probe } from "../../../../agent/engine/postgres/probe/probe.ts";
 import { CannotSeeProcesses, isAlive, isServerOf, serverProcesses } from "../../../../agent/os/processes.ts";
 import { livingPostmaster, postmasterSeen, readLockFile } from "../../../../agent/engine/postgres/host/postmaster.ts";
 import { killAll } from "../../../../agent/guardian/kill.ts";
-import { until } from "../../../support/harness/until.ts";
+import { notYet, until } from "../../../support/harness/until.ts";
 
 const FENCE = { fastMs: 100, killMs: 200, deadlineMs: 20_000 };
 
@@ -141,7 +141,7 @@ test.each([
         if (existsSync(`/proc/${id}/cwd`)) seen.add(verdict);
       }
       await once(child, "exit");
-      return seen.size > 0 ? { found: [...seen] } : { missing: "it has exited unseen" };
+      return seen.size > 0 ? [...seen] : notYet("it has exited unseen");
     },
   );
   expect(verdicts).toEqual([isServer]);
