@@ -1,4 +1,6 @@
-/** What the server's account may read, and the names of accounts. */
+/**
+ * Checks that the server's operating system account can read its files, such as the TLS files, and find its programs.
+ */
 import { X509Certificate } from "node:crypto";
 import { readFileSync, statSync } from "node:fs";
 import { resolve } from "node:path";
@@ -10,7 +12,10 @@ import { outputOf } from "../../../os/programs.ts";
 
 const LOOK_MS = 2_000;
 
-/** Those of `paths` that the server cannot read. This considers its groups and every directory on the way. */
+/**
+ * Returns the `paths` that the server cannot read. The test runs as the server's account, so its groups and the
+ * permissions of all parent directories count.
+ */
 export async function unreadable(owner: Owner, paths: readonly string[]): Promise<string[]> {
   const script = String.raw`for path do test -r "$path" || printf '%s\n' "$path"; done`;
   const command = commandOf(owner, "/bin/sh", ["-c", script, "sh", ...paths]);
@@ -18,13 +23,13 @@ export async function unreadable(owner: Owner, paths: readonly string[]): Promis
   return stdout.split("\n").filter((line) => line !== "");
 }
 
-/** Whether the server would find the program with which a command of its configuration begins. */
+/** Whether the server's account finds `program`, the first word of a setting such as `archive_command`. */
 export async function findsProgram(owner: Owner, program: string): Promise<boolean> {
   const command = commandOf(owner, "/bin/sh", ["-c", 'command -v "$1" || true', "sh", program]);
   return (await outputOf(command, { timeoutMs: LOOK_MS, cwd: "/" })) !== "";
 }
 
-/** The file that such a setting names, if the server uses TLS. */
+/** Returns the path in the setting `name` as a list of one, or an empty list if the setting is empty or TLS is off. */
 function tlsFile({ settings, options }: Server, name: string): string[] {
   return settings["ssl"] === "on" && settings[name] ? [resolve(options.dataDirectory, settings[name])] : [];
 }
@@ -44,7 +49,7 @@ export const TLS: Requirement<Server>[] = [
       }
       for (const key of tlsFile(server, "ssl_key_file")) {
         const { uid, mode } = statSync(key);
-        // Its group may read it if the file belongs to root.
+        // PostgreSQL allows the key to be group-readable only if root owns it.
         const isRoots = uid === 0 && (server.options.runAs?.uid ?? process.getuid?.()) !== 0;
         const found = `${key} has mode ${(mode & 0o777).toString(8)}: the server would not start again`;
         if ((mode & (isRoots ? 0o037 : 0o077)) !== 0) return failing(found, `chmod 600 ${key}`);

@@ -1,4 +1,4 @@
-/** Whether the log is archived as it should be, and what a restore of a backup needs. */
+/** Checks that WAL archiving works, and warns about what the restore of a backup needs. */
 import { existsSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { about, failing, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
@@ -14,11 +14,14 @@ const TOOLS: { name: string; pattern: RegExp; files: string[] }[] = [
   { name: "WAL-E", pattern: /wal-e/, files: [] },
 ];
 
-/** Usually a gibibyte of log. */
+/** With the default segment size of 16 MiB, this is 1 GiB of WAL. */
 const MANY_WAITING = 64;
 const LONG_MS = 60_000;
 
-/** As `pg_settings` would show them. Another row reports files that cannot be read. */
+/**
+ * Reads the archive settings from the configuration files, in the format of `pg_settings`. Returns none if the files
+ * cannot be read, which another requirement reports.
+ */
 export function archiveSettingsInFiles(options: PostgresOptions): Server["settings"] {
   try {
     const written = operatorValues(options, ["archive_mode", "archive_timeout"]);
@@ -70,7 +73,7 @@ export const ARCHIVE: Requirement<Server>[] = [
     async judge({ settings, options }) {
       const names = [...(settings["archive_mode"] === "off" ? [] : ["archive_command"]), "restore_command"];
       const judged = names.map(async (name) => {
-        // Only a command that is a program with its arguments, as most are.
+        // This checks only commands that start with a program name, as most do. Other shell syntax is skipped.
         const program = /^\s*([\w./-]+)(?=\s|$)/.exec(settings[name] ?? "")?.[1];
         if (program === undefined || (await findsProgram(options, program))) return [];
         return about(
@@ -108,7 +111,7 @@ function judgeArchiver({ settings, isInRecovery, unarchived, archivedMs, options
     const found = `archive_mode is ${mode}, and there is no archive_command: pg_wal grows until its disk is full`;
     return failing(found, settingAtStart("archive_mode", "off"));
   }
-  // The agent archives what is left over on a standby.
+  // A standby runs no archiver in this mode. The agent archives any segments that are left over there.
   if (isInRecovery && mode !== "always") return well(`archive_mode is ${mode}, for when it is the primary`);
   const { count, sinceMs } = waitingSegments(options.dataDirectory);
   const remedy = "see the server's error log for what the command says, and run it by hand as the server's account";
@@ -117,7 +120,7 @@ function judgeArchiver({ settings, isInRecovery, unarchived, archivedMs, options
     const { segment, failures, since } = unarchived;
     return warning(`${segment} is not copied, the last of ${failures} failures was at ${since}: ${cost}`, remedy);
   }
-  // If the command does not exist, the archiver ends without counting a failure.
+  // If the command does not exist, the archiver exits without counting a failure in `pg_stat_archiver`.
   if (Date.now() - sinceMs > LONG_MS && (archivedMs ?? 0) < sinceMs)
     return warning(`nothing was copied since ${new Date(sinceMs).toISOString()}, and ${count} wait: ${cost}`, remedy);
   if (count < MANY_WAITING) return well(`archive_mode is ${mode}, and no copy has failed`);
@@ -125,7 +128,7 @@ function judgeArchiver({ settings, isInRecovery, unarchived, archivedMs, options
   return warning(found, "make archive_command faster, with several copies at a time");
 }
 
-/** How many segments wait, and since when the first of them does. */
+/** Returns how many segments wait to be archived, and when the oldest became ready (Infinity if none waits). */
 function waitingSegments(dataDirectory: string): { count: number; sinceMs: number } {
   const directory = join(dataDirectory, "pg_wal", "archive_status");
   const ready = readdirSync(directory).filter((file) => file.endsWith(".ready"));

@@ -37,7 +37,10 @@ const OF_SERVER = [
 ];
 const OF_MEMBERS = [...MEMBERS, ...REWIND_SOURCES, ...SLOT_COPIES];
 
-/** By the facts that they need. The conditions belong to it, too. */
+/**
+ * The requirements, grouped by the source of the facts that they need. The conditions in `../conditions.ts` are checked
+ * as well.
+ */
 export const POSTGRES_REQUIREMENTS = {
   "The host and the server's files": OF_HOST,
   "The running server, or else its files": ARCHIVE_SETTINGS,
@@ -45,7 +48,10 @@ export const POSTGRES_REQUIREMENTS = {
   "The other members' servers": OF_MEMBERS,
 };
 
-/** `among`: the rest of the dataservice, once that is known; null where it is not. Spec: FOUND-5 */
+/**
+ * Checks the host and, unless the data directory is empty, the running server. `among` resolves to the rest of the
+ * dataservice, or to null if that is unknown. Spec: FOUND-5
+ */
 export async function checkServer(
   options: PostgresOptions,
   target: ConnectionTarget,
@@ -77,7 +83,10 @@ async function checkRunning(
   ];
 }
 
-/** What the agent has ordered is unknown here: it reports those conditions itself. */
+/**
+ * Checks the conditions of the guarantees. The running agent's orders are unknown here, so the agent itself reports the
+ * conditions that depend on them.
+ */
 async function checkConditions(server: Server, target: ConnectionTarget): Promise<EngineCheck[]> {
   const { dataDirectory, applicationName: member } = server.options;
   const members = server.among?.others.map(({ name }) => name) ?? [];
@@ -90,7 +99,7 @@ async function checkConditions(server: Server, target: ConnectionTarget): Promis
   const probed = [...everyProbe, ...periodic].filter((row) => !OF_SETTINGS.some(({ code }) => code === row.code));
   return [
     ...checksOf(OF_SETTINGS, { dataDirectory, isInRecovery: server.isInRecovery, loaded: server }, orders),
-    // Other lines say why the server does not answer a probe.
+    // If the server did not answer the probe, other checks report why.
     ...(probe.facts ? checksOf(probed, { ...probe.facts, member }, orders) : []),
   ];
 }

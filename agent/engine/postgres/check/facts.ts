@@ -1,4 +1,4 @@
-/** What the running server says about itself, asked once for all checks. */
+/** Queries the running server once for the facts that all checks use. */
 import type { OtherMember, Surroundings } from "../../engine.ts";
 import type { Verdict } from "../../requirements.ts";
 import type { PostgresOptions } from "../options.ts";
@@ -8,9 +8,9 @@ import { FUNCTIONS } from "../rebuild/source.ts";
 import type { HbaRule } from "./hba.ts";
 import { LACKING_FUNCTIONS_SQL } from "./version.ts";
 
-/** For another member's answer. */
+/** The timeout for a connection or query to another member's server. */
 export const ASK_MS = 2_000;
-/** A new backend on a busy host can need seconds. */
+/** The timeout for all queries together. Starting a backend on a busy host can take seconds. */
 const ALL_MS = 8_000;
 const SIZE_TIMEOUT_MS = 1_000;
 
@@ -18,11 +18,11 @@ export interface Slot {
   name: string;
   isLogical: boolean;
   isActive: boolean;
-  /** Bytes of log that the slot keeps; null when it keeps none yet. */
+  /** How many bytes of WAL the slot retains, or null if it has not reserved any yet. */
   heldBytes: number | null;
-  /** `lost` where the log that the slot needs is already deleted. */
+  /** The slot's `wal_status`. It is `lost` if WAL that the slot needs was already removed. */
   walStatus: string | null;
-  /** Whether the server's replicas keep a copy of it; null on versions that cannot. */
+  /** Whether this is a failover slot, which the standbys synchronize. Null on versions without failover slots. */
   survivesFailover: boolean | null;
 }
 
@@ -31,55 +31,60 @@ export interface ServerFacts {
   lackingFunctions: string[];
   /** In the base units of `pg_settings`. */
   settings: Readonly<Record<string, string>>;
-  /** The file and line of each setting that comes from a file. */
+  /** The `file:line` of each setting that comes from a file. */
   sources: Readonly<Record<string, string>>;
   /** Settings that were changed in the files, and take effect at the server's next start. */
   pendingRestart: string[];
-  /** Lines of the configuration files that the server does not accept; null when the role may not see them. */
+  /** Invalid lines of the configuration files, or null if the agent's role may not read `pg_file_settings`. */
   badLines: { location: string; name: string; error: string }[] | null;
   isSuperuser: boolean;
-  /** Whether each role that may replicate may also read files, as pg_rewind does. */
+  /** For each role that may replicate, whether it may also call the functions with which pg_rewind reads files. */
   readers: Readonly<Record<string, boolean>>;
   isInRecovery: boolean;
   systemId: string;
-  /** In the database of the agent's connection. */
+  /** The number of unlogged tables in the database that the agent connects to. */
   unloggedTables: number;
-  /** The segment whose copy failed last; null when one was copied since. */
+  /** The segment that last failed to be archived, or null if one was archived since. */
   unarchived: { segment: string; failures: number; since: string } | null;
-  /** When the last segment was archived, by the wall clock; null when none was. */
+  /** The wall-clock time at which the last segment was archived, or null if none was. */
   archivedMs: number | null;
   slots: Slot[];
-  /** The address of each client that streams from here over the network, by its name. */
+  /** The address of each replication client that is connected over TCP, by `application_name`. */
   streams: Record<string, string>;
-  /** The size of all databases; null where counting takes too long. */
+  /** The size of all databases, or null if the query timed out or failed. */
   databaseBytes: number | null;
-  /** The rules in the file, which apply from the server's next reload on; null when the role may not see them. */
+  /**
+   * The rules now in `pg_hba.conf`, which apply from the next reload on. Null if the agent's role may not read them.
+   */
   rules: HbaRule[] | null;
 }
 
-/** Another member's server that would let this one stream. */
+/** Another member's server that accepted a replication connection from this host. */
 export interface Met extends Pick<OtherMember, "name" | "role">, Pick<ServerFacts, "systemId" | "settings"> {
-  /** With a database, as pg_rewind and the worker that copies slots connect. */
+  /** The target for an ordinary connection to a database, as pg_rewind and the slot synchronization worker make. */
   target: ConnectionTarget;
-  /** The outcome of such a login; null where no rewind is wanted. */
+  /** The result of logging in at `target`. Null if rebuilds use a clone, so that no login was tried. */
   entry: Pick<ServerFacts, "readers"> | { error: unknown } | null;
 }
 
 export interface Others {
   others: readonly OtherMember[];
   replicationUser: string;
-  /** `unmet`: why the remaining ones did not answer. */
+  /** `reached` lists the servers that responded, and `unreached` says why each of the others did not. */
   answers: Promise<{ met: Met[]; unmet: Verdict[] }>;
 }
 
-/** All that the requirements of a running server are judged by. */
+/** Everything that the requirements of a running server are evaluated against. */
 export type Server = ServerFacts & Others & { options: PostgresOptions; among: Surroundings | null };
 
 export const MAY_READ = FUNCTIONS.map((f) => `has_function_privilege(oid, 'pg_catalog.${f}', 'execute')`).join(" AND ");
-/** The roles that could be a member's, and whether each may call them. */
+/** Lists the roles that a member could replicate as, and whether each may call the functions that pg_rewind needs. */
 export const READERS_SQL = `SELECT json_object_agg(rolname, ${MAY_READ}) AS readers FROM pg_roles WHERE rolcanlogin AND (rolreplication OR rolsuper)`;
 
-/** A setting on the command line overrides the files at the next start, too, although the view calls it pending. */
+/**
+ * `pg_settings` shows `pending_restart` even for a setting on the command line. These are left out, because the command
+ * line overrides the files at the next start too.
+ */
 const SETTINGS_SQL = `
   SELECT json_object_agg(name, setting) AS settings,
     json_object_agg(name, sourcefile || ':' || sourceline) FILTER (WHERE sourcefile IS NOT NULL) AS sources,
@@ -106,7 +111,10 @@ const SLOTS_SQL = `
 
 const SIZE_SQL = "SELECT sum(pg_database_size(oid))::float8 AS bytes FROM pg_database WHERE datallowconn";
 
-/** Without values that wait for a restart, which the view lists like faults. One whose line was removed is named only in the error. */
+/**
+ * Lists the errors in the configuration files. `pg_file_settings` also shows changes that only need a restart as
+ * errors, so these are left out. If such a setting was removed from the files, its name appears only in the error text.
+ */
 const BAD_LINES_SQL = `
   SELECT sourcefile || ':' || sourceline AS location, coalesce(name, '') AS name, error FROM pg_file_settings f
   WHERE error IS NOT NULL AND NOT EXISTS (SELECT FROM pg_settings s WHERE s.name = f.name AND s.pending_restart
@@ -114,7 +122,7 @@ const BAD_LINES_SQL = `
 
 const RULES_SQL = "SELECT to_jsonb(r) AS rule FROM pg_hba_file_rules r";
 
-/** Rejects with the server's or the system's error when it does not answer. */
+/** Rejects with the PostgreSQL or socket error if the server does not answer. */
 export async function askFacts(connection: ServerConnection): Promise<ServerFacts> {
   const deadline = new Deadline(ALL_MS);
   const ask = (sql: string): Promise<Row[]> => connection.askWithin(sql, deadline.remainingMs);
@@ -123,7 +131,7 @@ export async function askFacts(connection: ServerConnection): Promise<ServerFact
   const slots = await ask(SLOTS_SQL);
   const rules = await unlessForbidden(ask(RULES_SQL).then((rows) => rows.map((row) => ruleOf(row))));
   const badLines = await unlessForbidden(ask(BAD_LINES_SQL) as Promise<NonNullable<ServerFacts["badLines"]>>);
-  // Last, because it may take long, and giving up on a query costs the connection.
+  // This query comes last because it can be slow, and a timeout closes the connection.
   const [size] = await connection.askWithin(SIZE_SQL, SIZE_TIMEOUT_MS).catch(() => []);
   return {
     major: Number(state["major"]),
@@ -174,7 +182,9 @@ function ruleOf({ rule }: Row): HbaRule {
   };
 }
 
-/** Null where only a superuser may see the answer. Another check reports a role that is none. */
+/**
+ * Returns null if the query fails with insufficient_privilege. Another check reports that the role is not a superuser.
+ */
 async function unlessForbidden<T>(asked: Promise<T>): Promise<T | null> {
   try {
     return await asked;

@@ -16,7 +16,7 @@ export interface HbaRule {
   netmask: string | null;
   method: string;
   options: string[];
-  /** Why the server does not accept the line; null when it does. */
+  /** Why the line is invalid, or null if it is valid. */
   error: string | null;
 }
 
@@ -30,8 +30,9 @@ export interface Caller {
 }
 
 /**
- * The rule that applies; null when none matches and the server refuses; `unsure` where that depends on what is not
- * known here.
+ * Returns the first matching rule, or null if none matches and the server would reject the connection. Returns `unsure`
+ * if the match depends on something that is not evaluated here, such as role membership, a regular expression or a host
+ * name.
  */
 export function ruleFor(rules: readonly HbaRule[], caller: Caller): HbaRule | "unsure" | null {
   for (const rule of rules) {
@@ -56,7 +57,7 @@ function fitsType({ type }: HbaRule, { address, hasTls }: Caller): boolean {
   return type === "hostssl" ? hasTls : type !== "hostnossl" || !hasTls;
 }
 
-/** `all` matches every database, but no replication stream. */
+/** The keyword `all` matches every database, but not a physical replication connection. */
 function fitsDatabase({ databases }: HbaRule, { database, user }: Caller): Fit {
   if (database === null) return databases.includes("replication");
   return anyOf(databases, (word) => {
@@ -79,7 +80,7 @@ function anyOf(words: string[], fits: (word: string) => Fit): Fit {
 function fitsAddress({ address, netmask }: HbaRule, caller: Caller): Fit {
   if (caller.address === null || address === null || address === "all") return true;
   const family = isIP(address);
-  // A host's name, or the server's own addresses and networks (`samehost`, `samenet`).
+  // The address is a host name, `samehost` or `samenet`, which are not resolved here.
   if (family === 0 || netmask === null) return "unsure";
   if (isIP(caller.address) !== family) return false;
   const kind = family === 4 ? "ipv4" : "ipv6";
@@ -88,20 +89,22 @@ function fitsAddress({ address, netmask }: HbaRule, caller: Caller): Fit {
   return network.check(caller.address, kind);
 }
 
-/** The number of bits that are set in a mask. */
+/** Counts the bits that are set in the netmask. */
 function prefixOf(netmask: string): number {
   const [separator, base] = isIP(netmask) === 4 ? [".", 10] : [":", 16];
   const groups = netmask.split(separator).map((group) => Number.parseInt(group || "0", base));
   return groups.reduce((sum, group) => sum + group.toString(2).replaceAll("0", "").length, 0);
 }
 
-/** The accounts that the agent connects as: its own, and if that is root, also the server's. */
+/** Returns the operating system accounts that the agent connects as: its own and, if it runs as root, the server's. */
 export function ownAccounts({ runAs }: Pick<PostgresOptions, "runAs">): Promise<string[]> {
   const own = process.geteuid?.() ?? 0;
   return Promise.all([...new Set([own, runAs?.uid ?? own])].map((uid) => accountName(uid)));
 }
 
-/** Which line belongs in which file. `hbaFile`: the server's `pg_hba.conf`. */
+/**
+ * Returns a remedy that tells the operator which lines to add to `pg_hba.conf` and `pg_ident.conf` to admit the agent.
+ */
 export async function ownRule(
   options: Pick<PostgresOptions, "user" | "database" | "runAs">,
   hbaFile: string,

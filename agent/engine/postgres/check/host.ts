@@ -1,4 +1,4 @@
-/** What the agent needs to start the server, which a failover may ask for. */
+/** Checks that the agent can start the server on this host, as it may have to during a failover. */
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { NO_DATA } from "#shared/domain/host-check.ts";
@@ -64,7 +64,8 @@ export const HOST: Requirement<PostgresOptions>[] = [
     code: "socket-directory",
     line: "socket directory",
     must: "`socket_directory` exists",
-    // That others may enter it is no fault by itself. The check of the lease firewall says what it costs.
+    // A directory that other accounts can enter is not an error. The check of the lease firewall reports the
+    // consequences.
     judge({ socketDirectory: path, dataDirectory }) {
       try {
         const { uid, mode } = statSync(path);
@@ -80,19 +81,19 @@ export const HOST: Requirement<PostgresOptions>[] = [
     line: "start by the agent",
     must: "the server accepts the configuration with which the agent would start it",
     async judge(options) {
-      // Another row says what is wrong with the directory itself.
+      // The `data-directory` requirement reports what is wrong with the directory.
       if (majorOfCluster(options.dataDirectory) === null) return [];
       const said = await runProgram({
         path: join(options.binDirectory, "postgres"),
         args: ["-D", options.dataDirectory, ...operatorArguments(options), "-C", "config_file"],
         owner: options,
-        // In the data directory it would be taken for the server.
+        // A `postgres` process that runs in the data directory would be mistaken for the server.
         workingDirectory: "/",
         deadline: new Deadline(START_MS),
       });
       if (said.ok) return well(`with ${said.output.trim()}`);
       if (said.how === NOT_IN_TIME) return warning("not known: `postgres -C` did not end in time", "check again");
-      // The first complaint names the cause. Each line begins with the prefix of the server's log.
+      // The first message names the cause. Each line starts with `log_line_prefix`.
       const cause = /^.*?\b(?:LOG|ERROR|FATAL): +(.+)$/m.exec(said.output)?.[1] ?? lastOutput(said);
       return failing(cause, "correct that, or name the right postgresql.conf in server.config_file");
     },

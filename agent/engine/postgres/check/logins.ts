@@ -1,6 +1,6 @@
 /**
- * Whether the agent can log in the next time, and whether the other members can stream from here. An open connection
- * proves neither, because rules apply to new ones only.
+ * Checks that `pg_hba.conf` admits the agent's next login and the other members' replication connections. An open
+ * connection proves neither, because the rules apply only to new connections.
  */
 import { lookup } from "node:dns/promises";
 import { isStreamOf } from "#shared/domain/successor.ts";
@@ -88,14 +88,14 @@ async function judgePeer(rule: HbaRule, options: PostgresOptions): Promise<Verdi
 
 async function judgeStream(server: Server, member: string, host: string): Promise<Verdict> {
   const { rules, settings, streams, replicationUser: user } = server;
-  // The address from which it streams now, because a host may have several.
-  // The name with a tag is the longer one, and the present host's.
+  // A host may have several addresses, so prefer the one that the member streams from now. If a stream name with a tag
+  // exists, it sorts last and belongs to the member's current host.
   const name = Object.keys(streams)
     .toSorted()
     .findLast((each) => isStreamOf(each, member));
   const address = streams[name ?? member] ?? (await within(lookup(host), LOOK_UP_MS, host).catch(() => null))?.address;
   if (!address) return warning(`not known: ${host} leads to no address on this host`, "check the name service");
-  // A replica tries with TLS first, then without, as libpq does by default.
+  // A replica tries TLS first and then a plain connection, which is libpq's default (`sslmode=prefer`).
   const attempts = settings["ssl"] === "on" ? [true, false] : [false];
   const found = attempts.map((hasTls) => ruleFor(rules ?? [], { address, hasTls, user, database: null }));
   if (found.includes("unsure")) return well(`a rule with a name or a group decides for ${address}`);

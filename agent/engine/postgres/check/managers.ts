@@ -1,4 +1,4 @@
-/** No other manager may look after a PostgreSQL server. */
+/** Checks that no other failover manager, such as Patroni or repmgr, controls the server. */
 import { hasLeftFiles, MANAGERS, presenceOf, remedyFor, type Manager, type Place } from "../../../os/managers.ts";
 import { failing, type Requirement, type Verdict, well } from "../../requirements.ts";
 
@@ -21,7 +21,10 @@ export const MANAGERS_LIBRARY: Requirement<{ settings: Readonly<Record<string, s
     judgeManager(({ library }) => library !== null && loaded.includes(library), { dataDirectory, units }),
 };
 
-/** A manager that has ended, and does not start with the host, leaves its files and its library behind. */
+/**
+ * A retired manager leaves its files and its library behind. So the check fails only if the manager still runs or
+ * starts at boot.
+ */
 function judgeManager(hasManaged: (manager: Manager) => boolean, place: Place): Verdict {
   const manager = MANAGERS.find(hasManaged);
   if (manager === undefined) return well("no trace of one");

@@ -1,6 +1,6 @@
 /**
- * Compares this server with those of the other members. It asks as a replica does, because after a failover one of them
- * may be its primary, or its replica.
+ * Compares this server with the other members' servers. It connects to them as a replica would, because after a
+ * failover any of them may be its primary or its replica.
  */
 import { once } from "node:events";
 import { connect, isIP } from "node:net";
@@ -55,7 +55,7 @@ export const MEMBERS: Requirement<Server>[] = [
             `${found}: listen_addresses is '${listens.join(", ")}'`,
             settingAtStart("listen_addresses", "*"),
           );
-        // In some networks a host cannot reach its own outer address.
+        // This is only a warning, because in some networks a host cannot reach its own external address.
         return warning(found, "see that server.host is where the others reach it, and that no firewall is between");
       } finally {
         socket.destroy();
@@ -113,7 +113,9 @@ function judgeKinship({ target, systemId, settings }: Met, own: ServerFacts): Ve
   return failing(found, "make one of them a copy of the other, with pg_basebackup");
 }
 
-/** Begins to ask the other members' servers. They stream with the same role as this one. */
+/**
+ * Starts querying the other members' servers, and returns without waiting. All members use the same replication role.
+ */
 export function meetOthers(facts: ServerFacts, options: PostgresOptions, among: Surroundings | null): Others {
   const { dataDirectory, runAs } = options;
   const conninfo = operatorsOptions(dataDirectory, facts.settings["primary_conninfo"] ?? "");
@@ -141,7 +143,10 @@ export function meetOthers(facts: ServerFacts, options: PostgresOptions, among: 
   return { others, answers, replicationUser: conninfo.get("user") ?? options.replicationUser };
 }
 
-/** Before the other agents were heard, a replica still knows its primary from its own configuration. */
+/**
+ * Lists the members to query. If no other agent has reported yet, a replica still knows its primary from
+ * `primary_conninfo`.
+ */
 function membersFor({ settings, isInRecovery }: ServerFacts, among: Surroundings | null): OtherMember[] {
   const others = among?.others ?? [];
   const server = isInRecovery ? endpointOfConninfo(settings["primary_conninfo"] ?? "") : null;
@@ -153,7 +158,7 @@ function membersFor({ settings, isInRecovery }: ServerFacts, among: Surroundings
 async function identify(stream: ConnectionTarget, names: string[]): Promise<Pick<Met, "systemId" | "settings">> {
   const [connection, deadline] = [new ServerConnection(stream), new Deadline(ASK_MS)];
   const ask = async (sql: string) => (await connection.askWithin(sql, deadline.remainingMs))[0] ?? {};
-  // The checks of all members may come at once, and take a server's last WAL senders for a moment.
+  // All members may run their checks at once, which can use up a server's WAL senders for a moment.
   const isFull = (error: unknown) => codeOf(error) === TOO_MANY_CONNECTIONS && deadline.remainingMs >= ASK_MS / 2;
   try {
     const system = await retry({ everyMs: RETRY_MS }, () => ask("IDENTIFY_SYSTEM"), isFull);

@@ -1,4 +1,4 @@
-/** Whether a rebuild would work as the configuration asks for it. Checked before it is needed. */
+/** Checks ahead of time that the configured rebuild method would work. */
 import { existsSync, realpathSync, statfsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { OTHER_DOWN } from "#shared/domain/host-check.ts";
@@ -14,7 +14,9 @@ import { refused, setting, settingAtStart } from "./remedies.ts";
 const MIB = 1_048_576;
 const SEARCH_TIMEOUT_MS = 3_000;
 
-/** What a rewind lacks is said also where `rebuild` is not set to "rewind" yet, as a warning. */
+/**
+ * An unmet prerequisite of pg_rewind is reported even if `rebuild` is not set to "rewind", but then only as a warning.
+ */
 function forRewind({ rebuild }: PostgresOptions, verdict: Verdict): Verdict {
   return rebuild?.kind === "rewind" ? verdict : { ...verdict, level: "warning" };
 }
@@ -115,7 +117,7 @@ export const REWIND_SOURCES: Requirement<Server>[] = [
     async judge({ answers, readers, replicationUser: user, options }) {
       if (options.rebuild?.kind === "clone") return [];
       const told = (await answers).met.flatMap(({ entry }) => (entry && "readers" in entry ? [entry.readers] : []));
-      // Rights are replicated, so this server knows them while the others refuse the login.
+      // Privileges are replicated, so this server's own catalog can be used if no other member accepted the login.
       const known = new Set((told.length > 0 ? told : [readers]).map((each) => each[user]));
       if (known.has(true)) return well(`role ${user} may read the primary's files`);
       if (!known.has(false)) return [];

@@ -1,4 +1,7 @@
-/** Commands that change a setting or admit a replica, to be pasted into psql. */
+/**
+ * Builds the remedies that the checks print: commands that change a setting or admit a replica, ready to paste into
+ * psql.
+ */
 import { join } from "node:path";
 import { failing, messageOf, type Verdict, warning } from "../../requirements.ts";
 import { codeOf } from "../connection/connection.ts";
@@ -12,7 +15,7 @@ interface Asked {
   host: string;
   port: number;
   user: string;
-  /** `replication` for a stream. */
+  /** `replication` for a replication connection. */
   database: string;
   /** The file that the password was looked up in. */
   passwordFile: string | null;
@@ -20,11 +23,15 @@ interface Asked {
 
 export const RELOAD = "SELECT pg_reload_conf();";
 
-/** A refusal fails. A server that is merely down does not show whether it would let this one in: that is a warning. */
+/**
+ * Turns a failed connection to another member into a finding with a remedy. A rejected login is a failure. An
+ * unreachable server is only a warning, because it does not show whether the login would work.
+ */
 export function refused(error: unknown, asked: Asked, options: PostgresOptions): Verdict {
   const { member, host, port, user, database } = asked;
   const home = homeOf(options.runAs) ?? "~";
-  // The agent's copy is not for the operator to edit: any file of theirs overrides it.
+  // The remedy must not name the agent's own copy of the password file. Operators should not edit it, and any file of
+  // theirs overrides it.
   const used = asked.passwordFile?.endsWith(PASSWORDS) === true ? null : asked.passwordFile;
   const passwordFile = options.passwordFile ?? used;
   const message = messageOf(error);
@@ -65,7 +72,10 @@ export function refused(error: unknown, asked: Asked, options: PostgresOptions):
   );
 }
 
-/** A first primary has no `primary_conninfo` that could name one. There libpq finds it, and so does the agent. */
+/**
+ * Tells the operator where to put a client certificate. The first primary has no `primary_conninfo` that could name
+ * one, so this suggests the default location, where both libpq and the agent look.
+ */
 function whereCertificate(user: string, home: string): string {
   const [certificate, key] = ["postgresql.crt", "postgresql.key"].map((file) => join(home, ".postgresql", file));
   return `put a client certificate for ${user} in ${certificate} and its key in ${key} (mode 600, the server's account), or name them by sslcert and sslkey in a replica's primary_conninfo`;
@@ -75,17 +85,20 @@ export function hbaLine(database: string, user: string, address: string): string
   return `host ${database} ${user} ${address}/${address.includes(":") ? 128 : 32} scram-sha-256`;
 }
 
-/** For a setting that takes effect with a reload. */
+/** Returns the commands for a setting that takes effect on reload. */
 export function setting(name: string, value: string): string {
   return `ALTER SYSTEM SET ${name} = '${value}'; ${RELOAD}`;
 }
 
-/** For a setting that takes effect at the server's next start. */
+/** Returns the command for a setting that takes effect only on restart. */
 export function settingAtStart(name: string, value: string): string {
   return `ALTER SYSTEM SET ${name} = '${value}'; then restart the server`;
 }
 
-/** `sources`: the file and line of each setting, if known. ALTER SYSTEM RESET only removes what ALTER SYSTEM has set. */
+/**
+ * Tells the operator how to remove a setting. `sources` has the `file:line` of each setting, if known. It matters
+ * because ALTER SYSTEM RESET removes only what ALTER SYSTEM has set.
+ */
 export function removal(name: string, sources: Readonly<Record<string, string>> | undefined): string {
   if (!sources) return `remove ${name} from the server's configuration files, also from postgresql.auto.conf`;
   const [, file, line] = /^(.*):(\d+)$/.exec(sources[name] ?? "") ?? [];

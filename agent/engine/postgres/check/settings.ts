@@ -6,12 +6,15 @@ import { CUT_WAL, cutsLastWal } from "../server/sender-shutdown.ts";
 import type { Server } from "./facts.ts";
 import { RELOAD, setting, settingAtStart } from "./remedies.ts";
 
-/** One stream and one watch for each of two replicas, and the agent's own probe. */
+/**
+ * Each of two replicas needs one WAL sender for its stream and one for its agent's watch. The local agent's probe needs
+ * another.
+ */
 const MIN_WAL_SENDERS = 5;
-/** For each of two replicas the slot that the agent makes, and a temporary one. */
+/** Each of two replicas needs the slot that the agent creates, and a temporary one. */
 const MIN_SLOTS = 4;
 const MIN_TEMP_FILE_KB = 1_024;
-/** The stream of `pg_basebackup` has the server's own timeout. */
+/** The WAL stream of `pg_basebackup` is subject to the server's own `wal_sender_timeout`. */
 const MIN_SENDER_TIMEOUT_MS = 1_000;
 const FIRST_TO_RELOAD_RESTORE_COMMAND = 14;
 
@@ -23,7 +26,7 @@ function atReload(name: string, wanted: string, isBroken: Limit["isBroken"], har
   return limitRow({ name, wanted, isBroken, harm }, setting);
 }
 
-/** A login is a transaction, whose timer starts before the session's own settings apply. */
+/** A login runs in a transaction, whose timer starts before the session's own settings apply. */
 export const TRANSACTION_TIMEOUT = atReload(
   "transaction_timeout",
   "0",
@@ -111,7 +114,7 @@ export const SETTINGS: Requirement<Server>[] = [
     code: "own-standby-names",
     line: "synchronous_standby_names",
     must: "`synchronous_standby_names` is empty in an asynchronous dataservice",
-    // Members stream under their own names. A commit that waits for other names waits for ever.
+    // Members stream under their own names, so a commit that waits for any other name would hang forever.
     judge({ settings: { synchronous_standby_names: value = "" }, among }) {
       if (value === "") return well("empty: the dataservice says who acknowledges a commit");
       if (among === null || among.durability === "sync") return well(value);
@@ -125,15 +128,16 @@ export const SETTINGS: Requirement<Server>[] = [
     code: "restore-command",
     line: "restore_command",
     must: "before version 14, which changes it only at a restart, there is no `restore_command` but the agent's",
-    // Otherwise only the failover of a dead server can be decided. Spec: FREEZE-2
+    // A replica whose `restore_command` cannot be turned off cannot be frozen. A failover could then be decided only if
+    // the primary's server is dead. Spec: FREEZE-2
     judge({ major, settings: { restore_command: command = "" } }) {
       if (major >= FIRST_TO_RELOAD_RESTORE_COMMAND) return [];
       if (command === "") return well("none");
-      // The agent's own wrapper around the operator's command gives up the archive without a restart.
+      // The agent's wrapper around the operator's command can stop restoring from the archive without a restart.
       if (isInterruptible(command)) return well("the agent can interrupt it without a restart");
       const remedy =
         "this version changes it only at a restart, so that the member cannot be frozen: take it out, restart";
-      // The command may hold a secret.
+      // The command is not printed, because it may contain a secret.
       return failing("there is one", remedy);
     },
   },

@@ -1,4 +1,7 @@
-/** Whether the replicas really have copies of the logical slots that are to survive a failover, and why not. */
+/**
+ * Checks that the replicas really have synchronized copies of the primary's logical failover slots, and explains why
+ * not.
+ */
 import { about, messageOf, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
 import { ServerConnection, type Row } from "../connection/connection.ts";
 import { parseConninfo } from "../connection/conninfo-params.ts";
@@ -8,14 +11,14 @@ import { ASK_MS, type Met, type Server, type ServerFacts } from "./facts.ts";
 import { refused, RELOAD, setting, settingAtStart } from "./remedies.ts";
 
 export const FIRST_TO_SYNCHRONISE_SLOTS = 17;
-/** From this version on, a logical slot on the primary raises the level of the WAL by itself. */
+/** From this version on, a logical slot on the primary raises the effective `wal_level` automatically. */
 const FIRST_TO_RAISE_WAL_LEVEL = 19;
-/** Without these a replica does not copy its primary's logical slots. */
+/** A replica synchronizes its primary's logical slots only if these settings are on. */
 export const FOR_SLOTS = ["sync_replication_slots", "hot_standby_feedback"];
-/** A copy is temporary until it has caught up, and a promotion drops it then. */
+/** A synchronized slot is temporary until it has caught up. A promotion before then drops it. */
 const COPIES_SQL = "SELECT slot_name, temporary FROM pg_replication_slots WHERE synced AND invalidation_reason IS NULL";
 
-/** The logical slots of this primary that its replicas are to copy. */
+/** Returns the names of the failover slots, or none if the server is a standby. */
 export function survivingSlots({ isInRecovery, slots }: ServerFacts): string[] {
   return isInRecovery ? [] : slots.filter((slot) => slot.survivesFailover === true).map(({ name }) => name);
 }
@@ -86,14 +89,20 @@ async function judgeCopies({ name: member, target, settings }: Met, server: Serv
   return warning(`its copy of ${behind.join(", ")} is not usable yet: ${loss}`, "let the slot's consumer catch up");
 }
 
-/** The agent names the slot only when it repoints its server, which it does not do while that streams. */
+/**
+ * Returns the remedy for an empty `primary_slot_name`. The operator must set it, because the agent does so only when it
+ * points the server at a new upstream, and leaves a streaming server alone.
+ */
 function useOwnSlot({ memberSlots, applicationName }: PostgresOptions): string {
   const statement = setting("primary_slot_name", slotOf(applicationName));
   if (memberSlots === true) return statement;
   return `set member_slots = "on" in [server] on every member; then restart the agents; then ${statement}`;
 }
 
-/** The server composes the new value, because the present one may hold a password. */
+/**
+ * Returns a psql command that adds `dbname` to `primary_conninfo`. The server builds the new value itself, because the
+ * current one may contain a password that must not be printed.
+ */
 function addDatabase({ database }: PostgresOptions): string {
   const word = ` dbname='${database.replaceAll(/['\\]/g, String.raw`\$&`)}'`.replaceAll("'", "''");
   const statement = `format('ALTER SYSTEM SET primary_conninfo = %L', setting || '${word}')`;

@@ -1,4 +1,7 @@
-/** Whether there is room for the members' replication slots and their WAL, and what becomes of all other slots. */
+/**
+ * Checks that there is room for the members' replication slots and their WAL, and warns about other slots that retain
+ * WAL or would not survive a failover.
+ */
 import { statfsSync } from "node:fs";
 import { join } from "node:path";
 import { about, failing, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
@@ -9,9 +12,9 @@ import { setting, settingAtStart } from "./remedies.ts";
 import { FIRST_TO_SYNCHRONISE_SLOTS } from "./slot-copies.ts";
 
 const MIB = 1_048_576;
-/** An unused slot is reported when it holds back at least this much. */
+/** An inactive slot is reported once it retains at least this much WAL. */
 const MUCH_MIB = 256;
-/** A few segments. The server stops when they are written. */
+/** This is room for only a few WAL segments. The server stops once it has filled them. */
 const MIN_FREE_MIB = 128;
 
 export const SLOTS: Requirement<Server>[] = [
@@ -72,7 +75,7 @@ export const SLOTS: Requirement<Server>[] = [
     code: "wal-kept",
     line: "WAL for a replica that was away",
     must: "slots or `wal_keep_size` keep the WAL that a replica needs after it was away",
-    // Where nothing limits its slot, the agent drops the slot before the disk is full.
+    // If `max_slot_wal_keep_size` sets no limit, the agent drops a member's slot before the disk fills up.
     judge({ settings: { max_slot_wal_keep_size: slotMib, wal_keep_size: keptMib }, options }) {
       if (options.memberSlots === true)
         return well(slotMib === "-1" ? "its slot keeps it while there is room" : `its slot keeps up to ${slotMib} MiB`);

@@ -1,4 +1,4 @@
-/** Why the server does not answer the agent, and the remedy. */
+/** Explains why the server does not answer the agent, and suggests a remedy. */
 import { dirname, join } from "node:path";
 import { UNANSWERED } from "#shared/domain/host-check.ts";
 import { OutOfTime } from "../../../os/deadline.ts";
@@ -55,7 +55,7 @@ export async function unanswered(error: unknown, options: PostgresOptions): Prom
     return say(`set port = ${real.port} and socket_directory = "${real.socketDirectory}" in [server]`);
   }
   if (error instanceof OutOfTime) return say(SERVER_TIMED_OUT.remedy, SERVER_TIMED_OUT.found);
-  // A missing password is an error of the driver, which has no code.
+  // A missing password is reported by the client library, so the error has no SQLSTATE.
   const isLogin = code.startsWith("28") || (code === "" && /password/i.test(message));
   if (!isLogin) return say(REMEDIES[code] ?? "see the server's error log, and check again");
   if (message.includes("does not exist")) return say(OTHER_USER);

@@ -1,4 +1,4 @@
-/** Whether anything else may start the server, or end it: only the agent may. */
+/** Checks that no systemd unit starts or stops the server. Only the agent may do so. */
 import { readOrEmpty } from "#shared/io/read-file.ts";
 import { failing, type Requirement, timedOut, type Verdict, warning, well } from "../../requirements.ts";
 import { unitOf } from "../../../os/processes.ts";
@@ -43,7 +43,7 @@ export const UNITS: Requirement<{ dataDirectory: string }>[] = [
   },
 ];
 
-/** `properties`: as `systemctl show` prints them; empty where it prints nothing. */
+/** Checks the unit that the postmaster runs in. `properties` is the output of `systemctl show`, and may be empty. */
 export function judgeUnit(unit: string, postmaster: number, properties: Record<string, string>): Verdict {
   const { Restart: restart = "", KillMode: killMode = "", MainPID: main = "" } = properties;
   if (restart === "")
@@ -58,12 +58,12 @@ export function judgeUnit(unit: string, postmaster: number, properties: Record<s
   return failing(`${unit} has KillMode=${killMode}: a restart of that unit ends the server`, edit("KillMode=process"));
 }
 
-/** As Debian's tools read it: a file without such a word means `auto`. */
+/** Reads `start.conf` as Debian's tools do: a file that names no mode means `auto`. */
 function startMode(path: string): string {
   return /^\s*(auto|manual|disabled)\b/m.exec(readOrEmpty(path))?.[1] ?? "auto";
 }
 
-/** Empty where there is no systemd. Null if it does not answer in time. */
+/** Returns no properties if systemd is not available, and null if `systemctl` times out. */
 async function propertiesOf(unit: string): Promise<Record<string, string> | null> {
   const words = ["show", "--property=Restart,KillMode,MainPID,LoadState,DropInPaths", unit];
   const { ok, how, stdout } = await askProgram({ file: "systemctl", args: words }, { timeoutMs: COMMAND_TIMEOUT_MS });

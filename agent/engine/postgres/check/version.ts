@@ -1,4 +1,7 @@
-/** Whether a PostgreSQL has what the agent uses. Spec: FOUND-7 */
+/**
+ * Checks that this PostgreSQL version has the settings, functions and file formats that the agent relies on.
+ * Spec: FOUND-7
+ */
 import { join } from "node:path";
 import { lsnDistance } from "#shared/domain/position.ts";
 import { outputOf } from "../../../os/programs.ts";
@@ -11,7 +14,7 @@ import { DeadLog } from "../wal/dead-log.ts";
 
 const PROGRAM_MS = 2_000;
 
-/** What the agent sets, or asks for in every probe. */
+/** The settings that the agent changes, or reads in every probe. */
 const SETTINGS = `archive_mode hba_file hot_standby max_connections max_locks_per_transaction max_prepared_transactions
   max_wal_senders max_worker_processes primary_conninfo primary_slot_name recovery_target_timeline restore_command ssl ssl_cert_file
   superuser_reserved_connections synchronous_commit synchronous_standby_names unix_socket_directories wal_level wal_log_hints
@@ -24,7 +27,7 @@ const FUNCTIONS =
   pg_promote pg_reload_conf pg_replication_slot_advance pg_switch_wal pg_terminate_backend pg_wal_lsn_diff pg_wal_replay_resume
   pg_walfile_name`.split(/\s+/);
 
-/** Answers with a JSON array, or null. */
+/** Returns the missing functions as a JSON array, or null if none is missing. */
 export const LACKING_FUNCTIONS_SQL = `SELECT json_agg(name) FROM unnest('{${FUNCTIONS.join()}}'::name[]) AS name
   WHERE NOT EXISTS (SELECT FROM pg_proc WHERE proname = name)`;
 
@@ -38,7 +41,10 @@ export const SERVER_FUNCTIONS: Requirement<{ major: number; lackingFunctions: st
   },
 };
 
-/** Asks the program and reads the files, so the server need not run. `found` names it. */
+/**
+ * Checks a version that the agent was not tested with. It runs `postgres --describe-config` and reads the data
+ * directory, so the server need not be running. `found` names the version in messages.
+ */
 export async function judgeUntried(
   { binDirectory, dataDirectory }: Pick<PostgresOptions, "binDirectory" | "dataDirectory">,
   found: string,
@@ -52,7 +58,10 @@ export async function judgeUntried(
   return unreadable === null ? untried("postgres", found) : unusable("postgres", `${found}: ${unreadable}`);
 }
 
-/** WAL of an unknown format would seem to end early, and a failover would leave a dead primary's last commits behind. */
+/**
+ * Returns why the agent cannot read the control file or the WAL, or null if it can. WAL in an unknown format would seem
+ * to end early, and a failover would then lose the last commits of a dead primary.
+ */
 function whyUnreadable(dataDirectory: string): string | null {
   const file = readControlFile(dataDirectory);
   if (file === null) return UNREADABLE;

@@ -1,9 +1,15 @@
-/** Finds the collations that indexes use, and whose version on this host is not known to be the one that built them. Spec: DEFECT-5 */
+/**
+ * Finds the collations that indexes use and whose version on this host may differ from the version that the indexes
+ * were built with. Spec: DEFECT-5
+ */
 import { type IndexCollation, MAX_PROFILE } from "#shared/domain/server-profile.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { Row } from "../connection/connection.ts";
 
-/** Each database costs a login. A reading visits those that it has not seen for longest, and remembers the others. */
+/**
+ * Each database needs its own connection. So one call queries only the least recently visited databases, and uses
+ * cached results for the others.
+ */
 const MAX_VISITS = 20;
 const VISITS_MS = 1_000;
 
@@ -20,27 +26,30 @@ const USED_SQL = `
 export interface DatabaseCollation {
   name: string;
   isTemplate: boolean;
-  /** Its default collation. */
+  /** The database's default collation. */
   standard: IndexCollation;
 }
 
 interface Visit {
   atMs: number;
-  /** Null if the database has never answered. */
+  /** The rows of USED_SQL, or null if that query has never succeeded in this database. */
   used: Row[] | null;
 }
 
 export class CollationWatch {
   #visits = new Map<string, Visit>();
 
-  /** Never rejects. `query` asks one database, within that time. */
+  /**
+   * Returns the used collations whose version differs or is unknown. `query` runs SQL in one database with a timeout.
+   * Never rejects.
+   */
   async read(
     all: readonly DatabaseCollation[],
     query: (database: string, sql: string, ms: number) => Promise<Row[]>,
     ms: number,
   ): Promise<IndexCollation[]> {
     const deadline = new Deadline(Math.min(ms, VISITS_MS));
-    // A session in a template would hold up CREATE DATABASE.
+    // A session in a template database would block CREATE DATABASE.
     const databases = all.filter(({ isTemplate }) => !isTemplate);
     const visits = new Map(databases.map(({ name }) => [name, this.#visits.get(name) ?? { atMs: 0, used: null }]));
     this.#visits = visits;
@@ -57,7 +66,7 @@ export class CollationWatch {
   }
 }
 
-/** A database into which the agent cannot look is taken to use its default collation. */
+/** If the agent cannot query a database, it assumes that the default collation is in use. */
 function inUse(standard: IndexCollation, used: Row[] | null): IndexCollation[] {
   if (used === null) return [standard];
   return used.map((row) =>

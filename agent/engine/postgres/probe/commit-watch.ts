@@ -1,10 +1,10 @@
 /**
- * Whether a primary still gets commits onto its disk. A primary whose disk hangs answers every query, and completes no
- * write.
+ * Detects a primary that can no longer flush commits. A primary whose disk hangs still answers queries, but completes
+ * no write.
  *
- * The agent tries a commit of its own only when log waits and none of it reaches the disk, or when the server says
- * nothing. An idle primary writes no log for the agent's sake. The commit's record is a logical message, which logical
- * replication sends only to consumers that have asked for messages.
+ * The agent tries a commit of its own only if WAL is waiting and the flush position does not advance, or if the server
+ * is silent. So it causes no WAL on an idle primary. The test commit writes a logical decoding message, which logical
+ * replication sends only to consumers that asked for messages.
  */
 import { connect } from "node:net";
 import { lsnBytes, type Lsn } from "#shared/domain/position.ts";
@@ -15,47 +15,53 @@ import { readLockFile } from "../host/postmaster.ts";
 import { awakeMs } from "../../../os/standstill.ts";
 
 const COMMIT_SQL = "SELECT pg_logical_emit_message(false, 'interrex', ''), pg_current_xact_id()";
-/** How long log may wait for the disk before that is suspicious. */
+/** How long the flush position may stand still, while WAL is waiting, before the agent tries a commit. */
 const SUSPICIOUS_MS = 1_000;
-/** After a full page, the insert position already is behind the next page's header, although no log waits. */
+/**
+ * When a WAL page is exactly full, the insert position already points past the next page's header, although no WAL is
+ * waiting.
+ */
 const LONGEST_HEADER_BYTES = 40;
 
-/** What a look at the server has shown. */
+/** The outcome of one probe, as far as it matters for commits. */
 export type Sign =
-  /** A primary answers: its insert position, and how far its log is on the disk. */
+  /** A primary answered with its WAL insert and flush positions. */
   | { inserted: Lsn; flushed: Lsn }
-  /** The server lives and refuses the agent. */
+  /** The server is running, but rejected the agent. */
   | "refused"
   | "silent"
-  /** No primary runs that could commit. */
+  /** No primary is running, so there are no commits to watch. */
   | "none";
 
 /** Spec: FENCE-2 */
 export class CommitWatch {
   readonly connection: ServerConnection;
-  /** Whether the server was a primary when it answered last. */
+  /** Whether the server was a primary when it last answered. */
   #isPrimary = false;
-  /** Since when log has been waiting while none of it reached the disk. */
+  /** The flush position that has not advanced although WAL is waiting, and since when. */
   #stuck: { flushed: Lsn; sinceMs: number } | null = null;
-  /** Since when a commit has been wanted and not answered. */
+  /** When a test commit first became due. Null again once the server has responded. */
   #wantedMs: number | null = null;
   #isTrying = false;
 
   readonly #mayCommit: boolean;
 
-  /** Without `mayCommit` only silence counts: log of a transaction that is still open may wait for the disk as well. */
+  /**
+   * If `mayCommit` is false, only a silent server counts as stuck. Unflushed WAL alone proves nothing, because it may
+   * belong to a transaction that is still open.
+   */
   constructor(target: ConnectionTarget, mayCommit = true) {
     this.#mayCommit = mayCommit;
     this.connection = new ServerConnection(target);
   }
 
-  /** Takes in a look, and returns how long a commit has been waiting by now; null while none does. */
+  /** Records the outcome of a probe. Returns how many milliseconds a commit has been waiting, or null if none is. */
   after(sign: Sign): number | null {
     if (sign === "none") this.#end();
     else if (sign === "silent") {
       if (this.#isPrimary) this.#want();
     } else if (sign === "refused") {
-      // A refusal is an answer, but not to the commit that is under way.
+      // A rejection shows that the server responds, but says nothing about a test commit that is still in flight.
       if (!this.#isTrying) this.#wantedMs = null;
     } else {
       this.#isPrimary = true;
@@ -95,7 +101,7 @@ export class CommitWatch {
       await this.connection.ask(COMMIT_SQL);
       this.#wantedMs = null;
     } catch (error) {
-      // A refusal is an answer. If the server was not reached, the next look tries again.
+      // An error from the server counts as a response. If the server was not reached, the next probe tries again.
       if (isServerRefusal(error)) this.#wantedMs = null;
     } finally {
       this.#isTrying = false;
@@ -104,10 +110,13 @@ export class CommitWatch {
   }
 }
 
-/** A server answers this with one byte, before any login. It logs no error if the client then leaves. */
+/**
+ * The SSLRequest packet. The server answers it with one byte before authentication, and logs no error if the client
+ * then disconnects.
+ */
 export const SSL_REQUEST = Buffer.from([0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f]);
 
-/** Spec: FENCE-8 */
+/** Detects a postmaster that no longer accepts connections, even though existing sessions still work. Spec: FENCE-8 */
 export function watchPostmaster(dataDirectory: string, socketPath: string): AcceptWatch {
   return new AcceptWatch({
     everyMs: 10_000,

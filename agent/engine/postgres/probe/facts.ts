@@ -1,30 +1,33 @@
-/** What the conditions of the guarantees are judged by (`../conditions.ts`). The probe reads it with its other facts. */
+/**
+ * The facts that the conditions in `../conditions.ts` are evaluated against. The probe reads them along with its other
+ * facts.
+ */
 import type { Row } from "../connection/connection.ts";
 import { operatorSetting } from "../files/operator-arguments.ts";
 import type { Subscription } from "./subscriptions.ts";
 import { textOrNull } from "./query.ts";
 import type { Contested } from "./foreign-standbys.ts";
 
-/** A default of `synchronous_commit` for a role, a database, or both; for all of them where it names neither. */
+/** A `synchronous_commit` default for a role, a database or both. If both are null, it applies to all sessions. */
 export interface CommitDefault {
-  /** Quoted as SQL needs it. */
+  /** The role and the database are quoted as SQL identifiers. */
   role: string | null;
   database: string | null;
   value: string;
 }
 
-/** Whether with this `synchronous_commit` a commit waits until a replica has flushed it. */
+/** Whether this value of `synchronous_commit` makes a commit wait until a standby has flushed it. */
 export function waitsForReplicas(value: string): boolean {
   return /^(?:on|true|yes|1|remote_apply)$/i.test(value);
 }
 
-/** What changes only when the server reads its files. */
+/** Facts that change only when the server reloads its configuration files. */
 export interface Loaded {
-  /** When it did. */
+  /** The time of the last reload, from `pg_conf_load_time()`. */
   at: string;
-  /** The settings that wait for a restart. */
+  /** The comma-separated names of the settings that need a restart to take effect. */
   pending: string;
-  /** Whether the server's own files make transactions read-only by default. */
+  /** Whether the configuration files turn on `default_transaction_read_only`. */
   isReadOnlyByDefault?: boolean;
   settings: Readonly<Record<string, string>>;
 }
@@ -42,9 +45,9 @@ export interface Facts {
   keptDefaults: readonly KeptDefault[];
   subscriptions: readonly Subscription[];
   contested: readonly Contested[];
-  /** The wait event of the startup process, on a standby without a stream. */
+  /** The wait event of the startup process on a standby that is not streaming. */
   replayWait: string | null;
-  /** The sessions that keep a synchronous replica from streaming. Only a survey asks for them. */
+  /** The sessions that keep a synchronous replica from streaming. Only the periodic survey queries them. */
   blockingReaders?: readonly number[];
 }
 
@@ -52,8 +55,8 @@ const TARGETS = ["", "_lsn", "_name", "_time", "_xid"].map((suffix) => `recovery
 const WATCHED = ["data_directory", "fsync", "restart_after_crash", "synchronous_commit", ...TARGETS];
 
 /**
- * A setting on the command line overrides the files at the next start, too, although the view calls it pending.
- * `is_masked`: the session has a `synchronous_commit` of its role or database, and does not see the server's.
+ * `pending` leaves out settings from the command line, which override the files at the next start too. `is_masked`
+ * means that a role or database default for `synchronous_commit` hides the server's value from this session.
  */
 export const LOADED_SQL = `
   SELECT string_agg(name, ', ' ORDER BY name) FILTER (WHERE pending_restart AND source <> 'command line') AS pending,
@@ -70,18 +73,21 @@ export function loadedOf(row: Row | undefined, at: string, dataDirectory: string
   return { at, pending: textOrNull(row?.["pending"]) ?? "", isReadOnlyByDefault, settings };
 }
 
-/** The recovery target that the server runs with, as its name and value. */
+/** Returns the name and value of the recovery target that the server runs with, if any. */
 export function recoveryTargetOf({ settings }: Pick<Loaded, "settings">): [string, string] | undefined {
   return Object.entries(settings).find(([name, value]) => TARGETS.includes(name) && value !== "");
 }
 
-/** The probe writes nothing, so its session can do without the options for writing, and sees the server's defaults. */
+/**
+ * Removes the connection options that only matter for writing. The probe writes nothing, and must see the server's own
+ * defaults.
+ */
 export function withServerDefaults(options: string): string {
   return options.replaceAll(/ ?-c (?:synchronous_commit=\S+|default_transaction_read_only=off)/g, "");
 }
 
-/** The sessions of one role in one database that may still use a former default. */
+/** The sessions of one role in one database that may still use a default that has since been reset. */
 export interface KeptDefault extends CommitDefault {
-  /** Selects them in `pg_stat_activity`. */
+  /** The SQL condition that selects these sessions in `pg_stat_activity`. */
   filter: string;
 }

@@ -1,15 +1,18 @@
 /**
- * Streams that have a member's name and are not the member's. A base backup of a replica holds its `primary_conninfo`,
- * so a standby that is made from it acknowledges commits under that name.
+ * Detects foreign standbys: servers that stream under a member's name without being that member. A base backup of a
+ * replica contains its `primary_conninfo`, so a standby made from it acknowledges commits under the replica's name.
  *
- * The primary cannot tell which of two such streams is the member, and need not: if each commit waits for one more
- * acknowledgement for each stranger, enough of them come from members.
+ * The primary cannot tell which of two such streams is the member, and does not need to. If each commit waits for one
+ * extra acknowledgement per foreign standby, enough acknowledgements come from members.
  */
 import type { LogNeed } from "#shared/domain/messages.ts";
 import { isStreamOf } from "#shared/domain/successor.ts";
 import type { Row } from "../connection/connection.ts";
 
-/** Oldest first. The server compares the names without their case. */
+/**
+ * Lists the streams, oldest first. Names are in lower case, because the server compares standby names
+ * case-insensitively.
+ */
 export const STREAMS_SQL = `
   SELECT lower(application_name) AS name, pid, coalesce(host(client_addr), 'this host') AS address,
     state = 'streaming' AS acknowledges, reply_time::text AS replied,
@@ -17,15 +20,21 @@ export const STREAMS_SQL = `
     EXISTS (SELECT FROM pg_replication_slots WHERE active_pid = pid) AS has_slot
   FROM pg_stat_replication WHERE state IN ('streaming', 'catchup') ORDER BY backend_start`;
 
-/** What the coordinator says of a member may be this old: a poll of that member's agent, and one of this one. */
+/**
+ * The coordinator's information about a member can be this old: one poll of that member's agent, plus one poll of this
+ * agent.
+ */
 const NEWS_MS = 2_000;
-/** A stream that is behind, and silent for longer than a replica waits for its sender, hangs: it acknowledges nothing. */
+/**
+ * A stream that is behind, and silent for longer than a replica waits for its WAL sender, is hung and acknowledges
+ * nothing.
+ */
 const SILENT_MS = 6_000;
 
-/** A member's name under which a stranger streams. */
+/** A member's name that a foreign standby may be using. */
 export interface Contested {
   member: string;
-  /** How many acknowledgements under that name may be a stranger's. */
+  /** How many of the acknowledgements under this name may come from foreign standbys. */
   surplus: number;
   streams: { pid: number; address: string }[];
 }
@@ -34,9 +43,15 @@ export interface Contested {
 export class Strangers {
   /** The other members, by their names in lower case. */
   readonly #members = new Map<string, string>();
-  /** Names that two streams have had, and since when there is at most one. That one may be the stranger's. */
+  /**
+   * Names that two streams have used at once. The value is the time since which at most one is left, or null while
+   * there are several. The name stays in doubt, because the remaining stream may be the foreign one.
+   */
   readonly #doubted = new Map<string, number | null>();
-  /** By the sender's pid: the time in its last reply, since when that is known, and whether it was seen to change. */
+  /**
+   * For each WAL sender's pid: the `reply_time` of its standby, when that value was first seen, and whether it has ever
+   * changed.
+   */
   #replies = new Map<unknown, { replied: unknown; sinceMs: number; isAlive: boolean }>();
   #contested: Contested[] = [];
 
@@ -44,12 +59,15 @@ export class Strangers {
     return this.#contested;
   }
 
-  /** Learns of members whose names count. */
+  /** Adds members whose names are to be watched. */
   know(members: readonly string[]): void {
     for (const member of members) this.#members.set(member.toLowerCase(), member);
   }
 
-  /** The one stream that is left is the member's if the member itself says that it streams. */
+  /**
+   * Takes the members' own reports into account. If a member reports that it streams, the one remaining stream under
+   * its name is its own.
+   */
   hear(needs: readonly LogNeed[]): void {
     this.know(needs.map(({ member }) => member));
     for (const [name, sinceMs] of this.#doubted) {
@@ -58,7 +76,10 @@ export class Strangers {
     }
   }
 
-  /** `senders`: the names of all WAL senders of a primary. `ask` is called only if something is in doubt. */
+  /**
+   * Updates the contested names. `senders` has the names of all WAL senders of the primary. `query` runs STREAMS_SQL,
+   * and is called only if a name is duplicated or in doubt.
+   */
   async look(senders: readonly string[], ask: () => Promise<Row[]>): Promise<void> {
     const isTwice = senders.some((name, at) => this.#members.has(name) && senders.indexOf(name) < at);
     const rows = isTwice || this.#doubted.size > 0 ? await ask() : [];
@@ -66,7 +87,7 @@ export class Strangers {
     this.#contested = rows.length + this.#doubted.size === 0 ? [] : this.#judge(rows);
   }
 
-  /** To be called for a server that is no primary. */
+  /** Call this when the server is not a primary. */
   forget(): void {
     this.#doubted.clear();
     this.#contested = [];
@@ -96,8 +117,8 @@ export class Strangers {
   }
 
   /**
-   * Without senders that hang, and those of a connection that broke. Such a one stays until its timeout, and a member
-   * without a slot is back before that.
+   * Leaves out WAL senders that hang or whose connection broke. Such a sender stays until `wal_sender_timeout`, and a
+   * member without a slot reconnects sooner, so it would appear twice.
    */
   #withoutLeftovers(streams: Row[]): Row[] {
     const newest = streams.at(-1);
@@ -110,7 +131,7 @@ export class Strangers {
   }
 }
 
-/** How many acknowledgements a commit needs, so that `k` of them come from `members` themselves. */
+/** Returns how many acknowledgements a commit must wait for, so that at least `k` come from `members` themselves. */
 export function neededOf(
   { k, members }: { k: number; members: readonly string[] },
   contested: readonly Contested[],

@@ -53,14 +53,14 @@ import {
 } from "./troubles.ts";
 import { ReplacedProgram } from "../../replaced-program.ts";
 
-/** How long after a refused replication connection the next one is tried. */
+/** How long to wait before trying a replication connection again after one was rejected. */
 const ASK_AGAIN_MS = 10_000;
 
 type Answer = { kind: "answered"; observation: Observation } | { kind: "failed"; error: unknown };
 
 export class Probe {
   readonly strangers = new Strangers();
-  /** That of the last switch, until the server answers as a standby. */
+  /** The shutdown checkpoint of the last switch. It is cleared once the server answers as a standby. */
   shutdownCheckpoint: ShutdownCheckpoint | null = null;
   readonly #dataDirectory: string;
   readonly #timeoutMs: number;
@@ -88,12 +88,12 @@ export class Probe {
   #isReplayDelayed = false;
   #isStreaming = false;
   #conninfo = "";
-  /** Both stay true while the connection lives, because not every look finds the startup process waiting. */
+  /** Both flags stay true until the connection is lost, because not every probe catches the startup process waiting. */
   #hasReadItsLog = false;
   #hasReachedTheEnd = false;
   /**
-   * The timeline of the log that was received last. The receiver's row disappears with its stream, and the control file
-   * lags.
+   * The timeline of the most recently streamed WAL. It is cached because the row in `pg_stat_wal_receiver` disappears
+   * with the stream, and the control file lags behind.
    */
   #streamedTimeline = 0;
   #refusedAtMs = 0;
@@ -107,7 +107,7 @@ export class Probe {
     target: ConnectionTarget;
     timeoutMs: number;
     onLost: () => void;
-    /** Whether it may try a commit of its own; by default it may. */
+    /** Whether the probe may run a test commit. The default is true. */
     mayCommit?: boolean;
   }) {
     this.#dataDirectory = options.dataDirectory;
@@ -142,42 +142,51 @@ export class Probe {
     return this.#withReplication.isUp || this.#plain.isUp;
   }
 
-  /** How far the log reached at the last look. */
+  /** The end of the WAL at the last successful probe. */
   get reached(): LogPoint | null {
     return this.#last?.position ?? null;
   }
 
-  /** Whether the replay was paused when the server last answered; null when it never has. */
+  /** Whether replay was paused when the server last answered, or null if it never has. */
   get isReplayPaused(): boolean | null {
     return this.#last && this.#last.health.troubles.some(({ code }) => code === "replay-paused");
   }
 
-  /** Whether the replay waited for `recovery_min_apply_delay` when the server last answered. */
+  /** Whether replay was waiting for `recovery_min_apply_delay` when the server last answered. */
   get isReplayDelayed(): boolean {
     return this.#isReplayDelayed;
   }
 
-  /** Whether the receiver streamed when the server last answered. An observation also counts what an archive may still bring. */
+  /**
+   * Whether the WAL receiver was streaming when the server last answered. In contrast, `receiver.streaming` of an
+   * observation is also true while the archive may still deliver WAL.
+   */
   get isStreaming(): boolean {
     return this.#isStreaming;
   }
 
-  /** Whether the server is a standby that was found behind a lock of its primary's, and has not answered since. */
+  /**
+   * Whether the server is a standby that was found blocked by a lock replayed from its primary, and has not answered
+   * since.
+   */
   get isBehindLock(): boolean {
     return this.#wasBehindLock && readControlFile(this.#dataDirectory)?.runsAs === "standby";
   }
 
-  /** The replication slot in the server's configuration; empty for none. */
+  /** The server's `primary_slot_name`, or an empty string if it has none. */
   get slot(): string {
     return this.#slot;
   }
 
-  /** The server's `primary_conninfo` when it last answered, from whichever of its files; empty for none. */
+  /**
+   * The `primary_conninfo` that was in effect when the server last answered, whichever file set it. Empty if there is
+   * none.
+   */
   get conninfo(): string {
     return this.#conninfo;
   }
 
-  /** What the last look has read for the conditions; null if the server did not answer it. */
+  /** The facts for the conditions from the last probe, or null if the server did not answer it. */
   get facts(): Omit<Facts, "member"> | null {
     return this.#facts;
   }
@@ -186,7 +195,7 @@ export class Probe {
     return [this.#withReplication, this.#plain, this.#commits.connection];
   }
 
-  /** To be called when the data directory was replaced: nothing that was seen of the old one is reported again. */
+  /** Call this after the data directory was replaced, so that nothing about the old one is reported again. */
   forget(): void {
     this.#last = null;
     this.#wasBehindLock = false;
@@ -195,17 +204,20 @@ export class Probe {
     this.#extent.forget();
   }
 
-  /** Answers within the probe timeout and never rejects. While an earlier query hangs, no second one is sent. */
+  /** Resolves within the probe timeout and never rejects. While an earlier query hangs, no second one is sent. */
   async observe(): Promise<Observation> {
     try {
       return this.#accepts.after(await this.#observe());
     } catch {
-      // A look that fails does not prove that the server has ended.
+      // A failed probe does not prove that the server has stopped.
       return this.#unseen({ state: "unresponsive" });
     }
   }
 
-  /** What is known without the server. While it is being stopped, each question would cost it a process. */
+  /**
+   * Returns what is known without querying the server. Use it during a shutdown, when each connection attempt would
+   * make the postmaster fork a process.
+   */
   glance({ wasAsked = false } = {}): Observation {
     const state = lockOf(this.#dataDirectory) === null ? "stopped" : "unresponsive";
     return this.#unseen({ state }, { wasAsked });
@@ -214,7 +226,7 @@ export class Probe {
   async #observe(): Promise<Observation> {
     const startMs = performance.now();
     try {
-      // The answer to a query that hung is older than this observation. It only shows that the server is back.
+      // The result of a query that hung is too old for this observation. It only shows that the server responds again.
       if (this.#pending) await within(this.#pending, this.#timeoutMs, "the server");
       const leftMs = this.#timeoutMs - (performance.now() - startMs);
       this.#pending ??= this.#question();
@@ -228,12 +240,13 @@ export class Probe {
       const end = endBehindLock(this.#dataDirectory, this.#deadLog, this.reached);
       this.#wasBehindLock ||= end !== null;
       if (end !== null) return this.#fromFiles(end);
-      // The socket of a stopped server can be silent for a while, too. The process table tells the two apart.
+      // A connection to a stopped server can also hang for a while. The process table shows whether the server is
+      // stopped or unresponsive.
       return this.glance({ wasAsked: true });
     }
   }
 
-  /** A smart shutdown waits for ordinary sessions, but not for one that speaks the replication protocol. */
+  /** A smart shutdown waits for ordinary sessions, but not for replication connections. */
   closeOrdinarySession(): void {
     if (this.#pending === null) this.#plain.discard();
   }
@@ -263,7 +276,8 @@ export class Probe {
     const connection = await this.#connected();
     const [row] = await connection.askOften(PROBE_SQL);
     if (!row) throw new Error("the probe returned no row");
-    // Asked after the facts that judge whether the log is complete: an end from before them may be too low.
+    // IDENTIFY_SYSTEM must run after the query that decides whether the WAL is complete. An end position read before
+    // that query could be too low.
     const mustIdentify = connection === this.#withReplication && !namesItsEnd(row);
     const identified = mustIdentify ? pointOf(await connection.ask("IDENTIFY_SYSTEM")) : null;
     const loaded = String(row["loaded"]);
@@ -297,7 +311,10 @@ export class Probe {
     };
   }
 
-  /** Falls back to a plain connection where no replication connection is free or permitted. */
+  /**
+   * Prefers a replication connection, and falls back to an ordinary one if no WAL sender is free or the login is
+   * rejected.
+   */
   async #connected(): Promise<ServerConnection> {
     if (this.#plain.isUp && performance.now() - this.#refusedAtMs < ASK_AGAIN_MS) return this.#plain;
     try {
@@ -321,7 +338,7 @@ export class Probe {
     this.#slot = textOrNull(row["slot"]) ?? "";
     this.#isReplayDelayed = facts.startupWaitsFor === "RecoveryApplyDelay";
     const streams = row["streams"] === true;
-    // An archive that a freeze has shut delivers nothing more.
+    // Once a freeze has shut the archive, `restore_command` delivers no more WAL.
     const asksArchive = facts.inRecovery && row["restore_command"] !== "" && !isArchiveShut(this.#dataDirectory);
     if (streams || !asksArchive) this.#rest.forget();
     const restMs = this.#rest.after(facts);
@@ -396,7 +413,7 @@ export class Probe {
     return { troubles, ...this.#extent.of(position) };
   }
 
-  /** What is still known of a server that does not answer. */
+  /** Builds the observation of a server that does not answer, from its last answer and its files. */
   #unseen(report: ServerReport, { error, wasAsked = true }: { error?: unknown; wasAsked?: boolean } = {}): Observation {
     const last = this.#last;
     this.#facts = null;
@@ -426,7 +443,10 @@ export class Probe {
     return { ...found, health, ...(isEmpty && { isEmpty }) };
   }
 
-  /** Such a standby can be elected, and can follow, though it answers nobody. Spec: OPEN-12 */
+  /**
+   * Builds the observation of a standby that answers no queries, from the end of its WAL on disk. Such a standby can
+   * still be elected, and can follow a new primary. Spec: OPEN-12
+   */
   #fromFiles(end: LogPoint): Observation {
     const systemId = readControlFile(this.#dataDirectory)?.systemId ?? "";
     const history = new TimelineHistories(this.#dataDirectory).before(end.timeline);
@@ -442,7 +462,7 @@ export class Probe {
     try {
       return this.#asLeft(readControlFile(this.#dataDirectory));
     } catch {
-      // The server has stopped all the same, but where its log ends is unknown until its files can be read.
+      // The server is stopped either way, but the end of its WAL is unknown until its files can be read.
       return { position: null };
     }
   }
@@ -460,33 +480,36 @@ export class Probe {
     }
   }
 
-  /** Everything that a server had acknowledged when it died is in its files. */
+  /** Every commit that the server acknowledged before it died is in its WAL files, so their end is its position. */
   #died({ systemId }: ControlFile): Partial<Observation> {
     const tail = this.#deadLog.end(this.#last?.position ?? null);
     if (!tail) return {};
     const history = new TimelineHistories(this.#dataDirectory).before(tail.timeline);
     const isOrderly = this.shutdownCheckpoint?.isNeedless === true && isInShutdownCheckpoint(this.#dataDirectory);
-    // A successor must be beyond this, which is inside the last record.
+    // This LSN lies inside the last record, so a successor that is beyond it has all of the WAL.
     const shutdownLsn = isOrderly ? lsnOf(lsnBytes(tail.lsn) - 1n) : null;
     return { systemId, position: { engine: "postgres", systemId, ...tail, history }, isWhole: true, tail, shutdownLsn };
   }
 
-  /** The log of a primary that was shut down cleanly ends with its shutdown checkpoint. */
+  /** The WAL of a primary that was shut down cleanly ends with its shutdown checkpoint. */
   #stoppedCleanly({ systemId, checkpoint }: ControlFile): Partial<Observation> {
-    // Read again, because the directory may have been rebuilt while the server was down.
+    // The history is read again, because the data directory may have been rebuilt while the server was down.
     const history = new TimelineHistories(this.#dataDirectory).before(checkpoint.timeline);
     return {
       systemId,
       position: { engine: "postgres", systemId, ...checkpoint, history },
       applied: Number(lsnBytes(checkpoint.lsn)),
       shutdownLsn: checkpoint.lsn,
-      // A replica that lagged may not have received all of it.
+      // The tail is offered even after a clean shutdown, because a lagging replica may not have received all of the
+      // WAL.
       tail: this.#deadLog.end(checkpoint),
     };
   }
 }
 
-/** The upstream in the server's configuration file. */
+/**
+ * Returns the upstream named in the server's configuration file, or null if there is none or the file cannot be read.
+ */
 export function configuredUpstream(dataDirectory: string): Endpoint | null {
   try {
     return endpointOfConninfo(configuredConninfo(dataDirectory) ?? "");
@@ -495,7 +518,10 @@ export function configuredUpstream(dataDirectory: string): Endpoint | null {
   }
 }
 
-/** What a failed query says about the server. What is left of a dead postmaster is no server: it counts as stopped. */
+/**
+ * Derives the server's state from a failed query. If the postmaster is dead, the server counts as stopped even if some
+ * of its processes remain.
+ */
 function reportOf(error: unknown, dataDirectory: string): ServerReport {
   const lock = lockOf(dataDirectory);
   if (lock === null) return { state: "stopped" };
@@ -504,7 +530,9 @@ function reportOf(error: unknown, dataDirectory: string): ServerReport {
   return { state: isOpening && isStarting ? "starting" : "unresponsive" };
 }
 
-/** The lock file of the living postmaster; null when none lives. A look that fails proves neither. */
+/**
+ * Returns the lock file of the running postmaster, null if none is running, or `unclear` if the check itself failed.
+ */
 function lockOf(dataDirectory: string): LockFile | "unclear" | null {
   try {
     return livingPostmaster(dataDirectory);

@@ -1,4 +1,4 @@
-/** What a PostgreSQL server says of its configuration, for the comparison of members. Spec: ALIKE-1 */
+/** Reads the server's configuration, so that the members can be compared with each other. Spec: ALIKE-1 */
 import { statSync } from "node:fs";
 import { NO_LOCALE } from "#shared/domain/differences.ts";
 import { isCommonSetting } from "#shared/domain/host-settings.ts";
@@ -15,8 +15,9 @@ import { CollationWatch, type DatabaseCollation } from "./collations.ts";
 type Ask = (sql: string) => Promise<Row[]>;
 
 /**
- * `reset_val` is the server's value whatever the session has SET. Where the connection's options or its role hide that, the files have it.
- * They also have the settings that no loaded library knows.
+ * Reads the server-wide value of each setting. `reset_val` is not affected by SET. If a connection option or a role or
+ * database default hides the server's value, it is taken from the files. The files also supply the settings of
+ * libraries that are not loaded.
  */
 const SETTINGS_SQL = `
   WITH filed AS (
@@ -31,10 +32,10 @@ const RULES_SQL = `
   SELECT type, database::text[] AS databases, user_name::text[] AS users, address, netmask, auth_method, options, error
   FROM pg_hba_file_rules`;
 
-/** These sort by code points, in every version. */
+/** These locales sort by code point, whatever the library version. */
 const PLAIN_LOCALE = /^(?:C|POSIX)\b/;
 
-/** What earlier readings of a server have found in its databases. */
+/** Caches, for each server, the collations that earlier calls found in its databases. */
 const COLLATIONS = new WeakMap<PostgresOptions, CollationWatch>();
 
 /** Throws if the server does not answer in time. */
@@ -65,7 +66,7 @@ export async function readProfile(
       version: all.get("server_version_num") ?? "",
       values: new Map([
         ...[...all].filter(([name]) => isCompared(name, all)),
-        // Without one, no client logs in by a certificate.
+        // Only the presence of a CA file is compared. Without one, no client can log in with a certificate.
         ...(all.get("ssl") === "on" ? [["ssl_ca_file", all.get("ssl_ca_file") && "(a file)"] as [string, string]] : []),
         ...extensions.map((row): [string, string] => [
           `extension:${String(row["name"])}`,
@@ -88,20 +89,24 @@ export async function readProfile(
   }
 }
 
-/** The server shows the rules in its files, and follows those that it has loaded last. Null if these are the same. */
+/**
+ * `pg_hba_file_rules` shows the rules in the file, while the server applies the rules that it loaded last. Returns why
+ * the two may differ, or null if they are the same.
+ */
 async function whyNotInForce(ask: Ask, rules: Row[], files: (string | undefined)[]): Promise<string | null> {
   if (rules.some((row) => row["error"] !== null)) return "the file has an error, and cannot be loaded";
   const changedMs = Math.max(...files.map((file = "") => statSync(file, { throwIfNoEntry: false })?.mtimeMs ?? 0));
   const [row] = await ask("SELECT extract(epoch FROM pg_conf_load_time())::float8 * 1000 AS ms");
-  // No reload would help a file from the future.
+  // A modification time in the future is ignored, because no reload would clear the warning.
   const isUnread = changedMs > Number(row?.["ms"]) && changedMs <= Date.now();
   return isUnread ? "changed, and not loaded yet: SELECT pg_reload_conf()" : null;
 }
 
 function isCompared(name: string, all: ReadonlyMap<string, string>): boolean {
-  // Setup turns it on where no restart disturbs anybody. The host's check says what follows if it is off.
+  // Setup turns this on only where a restart disturbs nobody, so members may differ. The host's check reports the
+  // consequences if it is off.
   if (name === "wal_log_hints") return false;
-  // The agent turns it on for a replica that copies slots.
+  // The agent turns this on for a replica that synchronizes slots.
   if (name === "hot_standby_feedback") return all.get("sync_replication_slots") !== "on";
   return isCommonSetting("postgres", name);
 }
@@ -111,7 +116,7 @@ const UNITS = [
   { ms: 1, s: 1_000, min: 60_000, h: 3_600_000 },
 ].map((units) => new Map(Object.entries(units)));
 
-/** As SHOW has it, and in one spelling where several mean the same. */
+/** Formats a value as SHOW does, and normalizes spellings that mean the same. */
 function valueOf(row: Row): string {
   const [name, unit, value] = [String(row["name"]), String(row["unit"]), (row["value"] ?? "") as string];
   if (name.endsWith("timezone")) return value.replace(/^(?:Etc\/)?(?:UTC|UCT|GMT|Universal|Zulu)$/i, "UTC");
@@ -142,7 +147,7 @@ function ruleOf(row: Row): LoginRule {
   };
 }
 
-/** A mask with a gap has none, and stays as it is. */
+/** Converts a netmask to its prefix length. A non-contiguous mask has none, and is returned unchanged. */
 function prefixOf(netmask: string): string {
   const isShort = netmask.includes(".");
   const bits = netmask
@@ -157,8 +162,9 @@ function prefixOf(netmask: string): string {
 }
 
 /**
- * Setup writes the rules for the agents' own logins as each host needs them, and the host's check tries these logins. A replica that
- * streams with its operator's role has the rules for setup's login too.
+ * Removes the agents' own logins from a rule, so that they are not compared. Setup writes those rules as each host
+ * needs them, and the host's check tests them. A replica that streams with the operator's role also has the rules for
+ * the role that setup creates.
  */
 function withoutOwn(rule: LoginRule, { user, replicationUser }: PostgresOptions): LoginRule[] {
   const isLocal = rule.type === "local";
@@ -170,7 +176,7 @@ function withoutOwn(rule: LoginRule, { user, replicationUser }: PostgresOptions)
   return users.length === 0 ? [] : [{ ...rule, users }];
 }
 
-/** The map `interrex` is the agent's own. */
+/** Returns the lines of `pg_ident.conf`, except those of the agent's own map, `interrex`. */
 async function identLines(ask: Ask, isOld: boolean): Promise<string[]> {
   const sql = isOld
     ? `SELECT regexp_split_to_table(coalesce(pg_read_file(current_setting('ident_file'), 0, 1000000, true), ''), E'\\n') AS line`
@@ -179,7 +185,10 @@ async function identLines(ask: Ask, isOld: boolean): Promise<string[]> {
   return lines.filter((line) => line !== "" && !line.startsWith("interrex "));
 }
 
-/** The versions that this host's libraries have: of ICU, and of the default collation of each database that has one. */
+/**
+ * Reads the collation versions that this host's libraries provide: that of ICU, and that of each database's default
+ * collation.
+ */
 async function readCollations(ask: Ask, isOld: boolean): Promise<{ icu: string; databases: DatabaseCollation[] }> {
   const versionBy = (sql: string): Promise<string> =>
     ask(sql).then(

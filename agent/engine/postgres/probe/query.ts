@@ -1,20 +1,22 @@
-/** One look at a running server: the query, and how to read its answer. */
+/** The probe's query, and the functions that parse its result. */
 import { MAX_TROUBLES } from "#shared/domain/messages.ts";
 import { type Lsn, plainLsn } from "#shared/domain/position.ts";
 import type { Row } from "../connection/connection.ts";
 import type { LogFacts, LogPoint } from "../wal/end-of-log.ts";
 
 /**
- * A receiver without a message counts as streaming after this time. Until then its upstream may still refuse it. A stream begins at
- * the start of a segment, so only an idle upstream whose WAL ends there sends nothing.
+ * A WAL receiver that has received no message counts as streaming only after this time, because until then its upstream
+ * may still reject it. A stream starts at a segment boundary, so only an idle upstream whose WAL ends exactly there
+ * sends nothing.
  */
 const SILENT_STREAM_MS = 2_000;
 
 /**
- * Every column works on every version, on a primary and on a standby, even if a promotion ends between two of them.
+ * Every column works on every supported version, on a primary and on a standby, even if a promotion completes in the
+ * middle of the query.
  *
- * A receiver reports `streaming` from its start on, even if it is refused a moment later. `last_msg_send_time` and
- * `last_msg_receipt_time` are equal until its first message has come.
+ * A WAL receiver reports `streaming` as soon as it starts, even if it is rejected a moment later. `last_msg_send_time`
+ * and `last_msg_receipt_time` are equal until its first message arrives.
  */
 export const PROBE_SQL = `
   SELECT pg_is_in_recovery() AS in_recovery,
@@ -82,18 +84,18 @@ export function factsOf(row: Row, identified: LogPoint | null): LogFacts {
   };
 }
 
-/** Whether the look alone says where the log ends, as that at a primary does. */
+/** Whether the probe's row already contains the end of the WAL, as it does on a primary. */
 export function namesItsEnd(row: Row): boolean {
   return row["in_recovery"] === false && lsnOrNull(row["current_lsn"]) !== null;
 }
 
-/** The answer to `IDENTIFY_SYSTEM`. */
+/** Parses the result of `IDENTIFY_SYSTEM`. */
 export function pointOf([row]: Row[]): LogPoint | null {
   const lsn = lsnOrNull(row?.["xlogpos"]);
   return lsn ? { timeline: Number(row?.["timeline"]), lsn } : null;
 }
 
-/** A primary's insert position, and how far its log is on the disk; null for a standby. */
+/** Returns a primary's WAL insert and flush positions, or null for a standby. */
 export function writtenOf(row: Row): { inserted: Lsn; flushed: Lsn } | null {
   const [inserted, flushed] = [lsnOrNull(row["inserted_lsn"]), lsnOrNull(row["current_lsn"])];
   return inserted !== null && flushed !== null ? { inserted, flushed } : null;

@@ -1,4 +1,4 @@
-/** The certificate that the server shows to clients and replicas. */
+/** Watches the expiry of the TLS certificate that the server presents to clients and replicas. */
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
@@ -13,7 +13,7 @@ import { SSL_REQUEST } from "./commit-watch.ts";
 
 const DAY_MS = 86_400_000;
 const NEAR_DAYS = 14;
-/** The certificate is read again after this time, and when the server has been reloaded: it may have been renewed. */
+/** The certificate may have been renewed, so it is read again after this time and after each reload of the server. */
 const READ_EVERY_MS = 600_000;
 const HANDSHAKE_MS = 5_000;
 const WILDCARDS: Record<string, string> = { "*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1" };
@@ -21,14 +21,17 @@ const WILDCARDS: Record<string, string> = { "*": "127.0.0.1", "0.0.0.0": "127.0.
 export class ServerCertificate {
   readonly #dataDirectory: string;
   #read: { path: string; loaded: unknown; atMs: number; validTo: string | null } | null = null;
-  /** A server that cannot load a renewed file keeps serving the old certificate. The file counts only if no handshake has worked. */
+  /**
+   * The expiry of the certificate in the last TLS handshake. A server that cannot load a renewed file keeps serving the
+   * old certificate, so the file is used only if no handshake has succeeded.
+   */
   #servedTo: string | null = null;
 
   constructor(dataDirectory: string) {
     this.#dataDirectory = dataDirectory;
   }
 
-  /** Reports a certificate that ends soon, or has ended. `row` is the server's answer. */
+  /** Reports a certificate that expires soon or has expired. `row` is the result of PROBE_SQL. */
   trouble(row: Row): ProblemReport | null {
     const { ssl, ssl_cert_file: file, loaded } = row;
     if (ssl !== "on" || typeof file !== "string" || file === "") return null;
@@ -54,7 +57,7 @@ export class ServerCertificate {
     ]);
   }
 
-  /** Never rejects. */
+  /** Makes a TLS handshake with the server to read the certificate that it serves. Never rejects. */
   async #readServed({ listen_addresses: addresses, port }: Row): Promise<void> {
     const read = this.#read;
     const address = typeof addresses === "string" ? addresses.split(",")[0]?.trim() : "";
@@ -64,20 +67,20 @@ export class ServerCertificate {
     try {
       socket.on("error", () => {}).write(SSL_REQUEST);
       if (String(await once(socket, "data", { signal })) !== "S") return;
-      // Nothing is sent over this connection, and an expired certificate must be readable.
+      // Verification is off because an expired certificate must be readable too. No data is sent over this connection.
       const secure = connectTls({ socket, rejectUnauthorized: false }).on("error", () => {});
       await once(secure, "secureConnect", { signal });
       if (this.#read === read) this.#servedTo = secure.getPeerX509Certificate()?.validTo ?? null;
       await once(secure.end().resume(), "close", { signal });
     } catch {
-      // What the last handshake has shown stays.
+      // The result of the last successful handshake is kept.
     } finally {
       socket.destroy();
     }
   }
 }
 
-/** Null if the file cannot be read: `rex agent --check` looks at that. */
+/** Returns null if the file cannot be read, which `rex agent --check` reports. */
 function readExpiry(path: string): string | null {
   try {
     return new X509Certificate(readFileSync(path)).validTo;

@@ -1,18 +1,19 @@
 /**
- * A session reads the defaults of its role and database once, when it starts. So a `synchronous_commit` that was reset
- * stays in force until the sessions from before the reset have ended. No view shows another session's settings.
+ * Tracks sessions that may still use an unsafe `synchronous_commit` default. A session reads the defaults of its role
+ * and database only when it starts, so a default that was reset stays in effect until all older sessions have ended. No
+ * view shows another session's settings.
  */
 import type { Row } from "../connection/connection.ts";
 import { type CommitDefault, waitsForReplicas, type KeptDefault } from "./facts.ts";
 
 /**
- * Clients, and jobs of pg_cron that run as background workers. The agent's own sessions set what they need. Other
- * workers must not be terminated: pg_cron's scheduler, for one, does not start again.
+ * Selects clients, and pg_cron jobs that run as background workers. The agent's own sessions are left out because they
+ * set what they need. Other workers must not be terminated: pg_cron's scheduler, for example, would not restart.
  */
 export const WRITING_SESSIONS =
   "backend_type IN ('client backend', 'pg_cron') AND application_name !~ '^interrex(-|$)'";
 
-/** One row at least, so that the server's time is in the answer. */
+/** The outer join returns at least one row, so the result always contains the server's time. */
 export const SESSIONS_SQL = `
   SELECT extract(epoch FROM clock_timestamp())::float8 AS now, s.* FROM (SELECT) AS one LEFT JOIN (
     SELECT usesysid::regrole::text AS role, quote_ident(datname) AS database,
@@ -22,7 +23,10 @@ export const SESSIONS_SQL = `
     GROUP BY usesysid, usename, datname) AS s ON true`;
 
 export class KeptDefaults {
-  /** By role and database. `resetAt`: the server's time, in seconds, when the default was first found gone. */
+  /**
+   * The unsafe defaults, by role and database. `resetAt` is the server's time, in seconds, at which the default was
+   * first found to be gone.
+   */
   readonly #known = new Map<string, CommitDefault & { resetAt: number | null }>();
   #kept: KeptDefault[] = [];
 
@@ -30,7 +34,7 @@ export class KeptDefaults {
     return this.#kept;
   }
 
-  /** Runs `ask`, which is SESSIONS_SQL, only while such sessions may exist. */
+  /** `query` runs SESSIONS_SQL. It is called only while sessions with a stale default may exist. */
   async look(defaults: readonly CommitDefault[], ask: () => Promise<Row[]>): Promise<void> {
     const present = new Map(
       defaults.filter(({ value }) => !waitsForReplicas(value)).map((each) => [keyOf(each), each]),

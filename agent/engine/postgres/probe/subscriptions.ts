@@ -1,17 +1,20 @@
-/** The subscriptions of logical replication. Their workers commit with a `synchronous_commit` of their own, by default `off`. */
+/**
+ * Tracks the enabled logical replication subscriptions. Their apply workers commit with their own `synchronous_commit`,
+ * which is `off` by default.
+ */
 import { codeOf, type Row } from "../connection/connection.ts";
 
 export interface Subscription {
-  /** Both are quoted as SQL needs it. */
+  /** The name and the database are quoted as SQL identifiers. */
   name: string;
   database: string;
-  /** Its `synchronous_commit`. */
+  /** The subscription's `synchronous_commit`. */
   value: string;
 }
 
 /**
- * Not a part of the probe's query, which must not wait: `DROP SUBSCRIPTION` locks the catalog for as long as it waits for the
- * publisher. Both statements are one transaction, with which the setting ends.
+ * This is separate from the probe's query, which must never block: `DROP SUBSCRIPTION` locks the catalog for as long as
+ * it waits for the publisher. Both statements run in one transaction, so the lock timeout ends with it.
  */
 export const SUBSCRIPTIONS_SQL = `
   SET LOCAL lock_timeout = '1ms';
@@ -20,7 +23,7 @@ export const SUBSCRIPTIONS_SQL = `
 
 const LOCK_NOT_AVAILABLE = "55P03";
 const EVERY_MS = 1_000;
-/** Each attempt that finds the catalog locked is an error in the server's log. */
+/** Retries are less frequent while the catalog is locked, because each one writes an error to the server log. */
 const LOCKED_EVERY_MS = 5_000;
 
 export class Subscriptions {
@@ -31,7 +34,10 @@ export class Subscriptions {
     return this.#enabled;
   }
 
-  /** `ask` runs SUBSCRIPTIONS_SQL. While the catalog is locked nobody changes it, and what was read before stands. */
+  /**
+   * `query` runs SUBSCRIPTIONS_SQL. While the catalog is locked nobody else can change it, so the previous result stays
+   * valid.
+   */
   async look(ask: () => Promise<Row[]>): Promise<void> {
     if (performance.now() < this.#nextMs) return;
     try {
@@ -47,7 +53,7 @@ export class Subscriptions {
     }
   }
 
-  /** A standby runs no subscription. */
+  /** Call this on a standby, which runs no subscriptions. */
   forget(): void {
     [this.#enabled, this.#nextMs] = [[], 0];
   }

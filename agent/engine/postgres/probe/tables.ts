@@ -1,37 +1,49 @@
-/** Tools speak of files, such as `base/5/16384`. Operators need the names of the tables. */
+/**
+ * Translates relation files, such as `base/5/16384`, into table names. PostgreSQL's tools report files, but operators
+ * need the tables.
+ */
 import { opendir, readdir } from "node:fs/promises";
 import { join } from "node:path";
 import { listed } from "#shared/domain/problems/declare.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 
-/** Within a tablespace, `pg_basebackup` leaves out the part before `PG_`. */
+/** For a file in a tablespace, `pg_basebackup` omits the part of the path before `PG_`. */
 const RELATION_FILE = /\b(?:(?:base|PG_\d+_\d+)\/(\d+)|global)\/(\d+)/;
-/** How the server, `pg_checksums` and pgBackRest speak of a damaged page. */
+/** The messages with which the server, `pg_checksums` and pgBackRest report a damaged page. */
 const DAMAGE = /checksum verification fail|invalid page (?:checksum|in block)|could not read block/;
 const NAMES_TIMEOUT_MS = 10_000;
 const MAX_FILES = 1_000;
 const MAX_NAMES = 8;
 
 interface Relation {
-  /** `DATABASE.SCHEMA.TABLE`, also for the table's TOAST data; the file if no server knows it. */
+  /**
+   * `DATABASE.SCHEMA.TABLE`. TOAST data has the name of its table. If no server knows the relation, this names the
+   * file.
+   */
   name: string;
   isIndex: boolean;
 }
 
-/** The files that a tool's output calls damaged. */
+/** Returns the relation files that a tool's output reports as damaged. */
 export function damagedFilesIn(output: string): string[] {
   const lines = output.split("\n").filter((line) => DAMAGE.test(line));
   return [...new Set(lines.flatMap((line) => RELATION_FILE.exec(line)?.[0] ?? []))];
 }
 
-/** The names, for a sentence. The `servers` are of that cluster, and are asked in turn. Never rejects. */
+/**
+ * Returns the names of the relations in `files` as a list for a message. The `servers` must belong to the same cluster,
+ * and are queried in turn. Never rejects.
+ */
 export async function tablesOfFiles(files: readonly string[], servers: readonly ServerConnection[]): Promise<string> {
   const relations = await relationsOf(files, servers);
   return firstOf(relations.map(({ name, isIndex }) => (isIndex ? `the index ${name}` : name)));
 }
 
-/** Says which tables no copy of this server holds; null if there are none. Never rejects. */
+/**
+ * Returns a warning that names the unlogged tables, whose rows are in no copy of this server, or null if there are
+ * none. Never rejects.
+ */
 export async function unloggedWarning(dataDirectory: string, server: ServerConnection): Promise<string | null> {
   const files = await initForks(dataDirectory).catch((): string[] => []);
   const tables = (await relationsOf(files, [server])).filter(({ isIndex }) => !isIndex).map(({ name }) => name);
@@ -50,7 +62,10 @@ function firstOf(names: readonly string[]): string {
   return listed(all.length > MAX_NAMES ? [...all.slice(0, MAX_NAMES), `${all.length - MAX_NAMES} more`] : all);
 }
 
-/** Only an unlogged relation has such a fork. So no database without one is connected to. */
+/**
+ * Lists the init forks, which only unlogged relations have. Searching the files avoids a connection to each database
+ * that has none.
+ */
 async function initForks(dataDirectory: string): Promise<string[]> {
   const below = async (paths: string[], name: RegExp) => {
     const lists = paths.map(async (path) => {
@@ -90,7 +105,7 @@ async function relationsOf(files: readonly string[], servers: readonly ServerCon
   return places.map(({ file, key }) => known.get(key) ?? { name: `the file ${file}`, isIndex: false });
 }
 
-/** `oid`: that of the database, or 0 for the shared catalogs. */
+/** `oid` is the database's OID, or 0 for the shared catalogs. */
 async function askNames(
   server: ServerConnection,
   { oid, filenodes, deadline }: { oid: string; filenodes: string[]; deadline: Deadline },

@@ -1,4 +1,4 @@
-/** The troubles of a server that its agent finds without another query. */
+/** Detects the server's problems that need no query beyond the probe's. */
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { ProblemReport } from "#shared/domain/messages.ts";
@@ -17,11 +17,13 @@ export interface Login {
   /** The directory of the Unix socket. */
   host: string;
   port: number;
-  /** Where `pg_hba.conf` is located, as the server said when it last answered. */
+  /** The path of `pg_hba.conf`, as the server last reported it. */
   hbaFile: string | null;
 }
 
-/** Why a living server refuses the agent; null when it said nothing, or is starting or stopping. */
+/**
+ * Reports why a running server rejects the agent. Returns null if the server sent no error, or is starting or stopping.
+ */
 export function refusalTrouble(error: unknown, login: Login, dataDirectory: string): ProblemReport | null {
   const code = codeOf(error);
   const words = error instanceof Error ? error.message : String(error);
@@ -34,16 +36,18 @@ export function refusalTrouble(error: unknown, login: Login, dataDirectory: stri
 }
 
 /**
- * What the lock file says about a server that refuses clients. One that is being stopped refuses them, and continues answering sessions for replication until its last checkpoint.
- * After SIGTERM it first waits for every session to end, which a pool may never do. The report then names the postmaster's pid.
+ * Reports what `postmaster.pid` shows about a server that rejects clients. A server that is shutting down rejects them,
+ * but keeps answering replication sessions until its shutdown checkpoint. After SIGTERM (smart shutdown) it first waits
+ * for every session to end, which may never happen with a connection pool. The report then includes the postmaster's
+ * pid.
  */
 export function lockFileTrouble(dataDirectory: string): ProblemReport | null {
   try {
-    // The file first: to look at the process costs more, and this is asked with every poll.
+    // This runs on every poll, so it reads the file first. Inspecting the process costs more.
     const status = readLockFile(dataDirectory)?.status;
     const postmaster = status === "stopping" || status === "standby" ? livingPostmaster(dataDirectory) : null;
     if (postmaster === null) return null;
-    // A standby that accepts connections writes "ready".
+    // A hot standby writes "ready" instead, so "standby" means that it accepts no connections.
     if (status === "standby") return problemReport("hot-standby-off", "", [String(postmaster.pid)]);
     const sessions = countSessions(dataDirectory);
     if (sessions === 0) return problemReport("server-stopping", "it writes its last checkpoint");
@@ -54,20 +58,24 @@ export function lockFileTrouble(dataDirectory: string): ProblemReport | null {
   }
 }
 
-/** For a server that has just answered. */
+/** Call this only if the server has just answered, because only then must `postmaster.pid` exist. */
 export function missingLockFile(dataDirectory: string): ProblemReport | null {
   return existsSync(join(dataDirectory, "postmaster.pid")) ? null : problemReport("lock-file-missing", "");
 }
 
 /**
- * If the server wants a password that the agent does not have, the error comes from the driver, not from the server.
+ * If the server requires a password that the agent does not have, the error comes from the client library and has no
+ * SQLSTATE.
  */
 function isRefusal(error: unknown): boolean {
   if (isServerRefusal(error)) return true;
   return codeOf(error) === "" && error instanceof Error && /password/i.test(error.message);
 }
 
-/** For a server that has never answered: beside the configuration that it was started with. */
+/**
+ * Guesses the path of `pg_hba.conf` for a server that has never answered: next to the configuration file that it was
+ * started with, or else in the data directory.
+ */
 function hbaFileOf(dataDirectory: string): string {
   const own = join(dataDirectory, "pg_hba.conf");
   const started = readOrEmpty(join(dataDirectory, "postmaster.opts"));
@@ -76,7 +84,7 @@ function hbaFileOf(dataDirectory: string): string {
   return beside && existsSync(beside) ? beside : own;
 }
 
-/** Clients are refused, though the agent still gets a connection. */
+/** Reports that only reserved connections are left, so clients are rejected although the agent can still connect. */
 export function fullTrouble(row: Row): ProblemReport | null {
   const [clients, most, reserved] = [row["clients"], row["max_connections"], row["reserved_connections"]].map(Number);
   if (clients === undefined || most === undefined || reserved === undefined || clients < most - reserved) return null;
@@ -84,7 +92,7 @@ export function fullTrouble(row: Row): ProblemReport | null {
   return problemReport("no-connection-free", detail);
 }
 
-/** Commits wait for standbys that an operator has named instead of the dataservice. */
+/** Reports a `synchronous_standby_names` that an operator set, and not the agent. */
 export function standbyNamesTrouble(row: Row, dataDirectory: string): ProblemReport | null {
   const names = row["standby_names"];
   if (typeof names !== "string" || names === "") return null;
@@ -93,7 +101,9 @@ export function standbyNamesTrouble(row: Row, dataDirectory: string): ProblemRep
     : problemReport("own-standby-names", names, names.match(/[\w*.-]+/g) ?? []);
 }
 
-/** The replay does not advance, because `pg_wal_replay_pause()` was called or a setting is lower than the primary's. */
+/**
+ * Reports that replay is paused, either by `pg_wal_replay_pause()` or because a setting is lower than on the primary.
+ */
 export function pauseTrouble(row: Row, dataDirectory: string): ProblemReport | null {
   if (row["startup_waits_for"] !== "RecoveryPause") return null;
   const needed = Object.entries(requiredSettings(dataDirectory) ?? {});

@@ -8,12 +8,13 @@ type Query = (sql: string) => Promise<Row[]>;
 
 const EVERY_MS = 5_000;
 const WRAP_AGE = 2 ** 31 - 1;
-/** A multixact's age says nothing about its holder, so a transaction is suspected by its duration. */
+/** No view shows which transaction holds an old multixact, so a transaction is suspected once it has run this long. */
 const SUSPECT_SECONDS = 3_600;
 
 /**
- * The database with the oldest ids of either kind, if half of them are used, and autovacuum is overdue by its own setting.
- * `reserve` is how many ids the server keeps back. The server ignores a database whose DROP was interrupted.
+ * Finds the database with the oldest transaction or multixact ids, if about half of the ids are used up and autovacuum
+ * is overdue by its own setting. `reserve` is how many ids before wraparound the server stops assigning them. A
+ * database whose DROP was interrupted (`datconnlimit = -2`) is skipped, as the server skips it too.
  */
 const OLDEST_SQL = `
   SELECT kind, datname::text AS database, age,
@@ -24,7 +25,7 @@ const OLDEST_SQL = `
   ) AS ids(kind, age, due, reserve_in_13)
   WHERE datconnlimit <> -2 AND age >= greatest(1000000000, due + 50000000) ORDER BY age DESC LIMIT 1`;
 
-/** A VACUUM has an old snapshot too, and holds nothing back. */
+/** VACUUM processes are excluded: they have an old snapshot too, but do not hold back the cleanup. */
 const HOLDER_SQL = `
   SELECT found, remedy, age, extract(epoch FROM now() - since)::float8 AS seconds FROM (
     SELECT format('session %s', pid) AS found, format('Run \`SELECT pg_terminate_backend(%s)\`.', pid) AS remedy,
@@ -46,7 +47,9 @@ interface Holder {
   seconds: number;
 }
 
-/** The session, prepared transaction or slot that keeps VACUUM furthest back. */
+/**
+ * Returns the session, prepared transaction or replication slot with the oldest xmin, which holds VACUUM back the most.
+ */
 export async function readOldestHolder(query: Query): Promise<Holder | null> {
   const [row] = await query(HOLDER_SQL);
   if (!row) return null;
@@ -70,7 +73,7 @@ export class WraparoundWatch {
     this.trouble = oldest ? this.#describe(oldest, await readOldestHolder(query)) : null;
   }
 
-  /** A standby has its primary's ages, and only the primary can lower them. */
+  /** Call this on a standby. It has the same ages as its primary, and only the primary can lower them. */
   forget(): void {
     [this.trouble, this.#nextMs] = [null, 0];
   }

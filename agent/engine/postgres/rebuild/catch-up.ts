@@ -1,6 +1,6 @@
 /**
- * A restored server replays the archive until it can stream. The coordinator knows only the primary's own WAL, and would take a
- * server that is further behind for one that needs another copy.
+ * Waits while a restored server replays the archive, until it can stream. The coordinator knows only the WAL that the
+ * primary still has, and would conclude that a server further behind needs another copy.
  */
 import { Deadline } from "../../../os/deadline.ts";
 import { MIB } from "../../../os/disks.ts";
@@ -13,18 +13,24 @@ import { pause, until } from "../../../os/wait.ts";
 const POLL_EVERY_MS = 500;
 const STANDSTILL_TIMEOUT_MS = 60_000;
 const STREAM_TIMEOUT_MS = 30_000;
-/** A server that fetches the same segment again and again reads many bytes, and gets nowhere. */
+/**
+ * Limits the time spent on one segment. A server that fetches the same segment repeatedly reads many bytes without
+ * making progress.
+ */
 const SEGMENT_TIMEOUT_MS = 300_000;
 
-/** A receiver also says `streaming` for a moment when the segment that it asks for is gone. A delayed replica is where it should be. */
+/**
+ * A WAL receiver also shows `streaming` for a moment when the segment that it requests is gone, so the caller must see
+ * the same pid twice. A replica that waits for `recovery_min_apply_delay` counts as caught up.
+ */
 const REPLAY_SQL = `
   SELECT pg_last_wal_replay_lsn()::text AS replayed,
     (SELECT pid FROM pg_stat_wal_receiver WHERE status = 'streaming') AS receiver,
     EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'RecoveryApplyDelay') AS is_delayed`;
 
 /**
- * Also watches the start, which would take each new attempt of the receiver for progress. Throws if WAL is missing.
- * Spec: BACKUP-3
+ * Waits until the server streams, and throws if replay stalls because WAL is missing. It also supervises the start,
+ * which on its own would mistake each retry of the WAL receiver for progress. Spec: BACKUP-3
  */
 export async function catchUp(control: Control, started: Promise<void>, onReplay: () => void): Promise<void> {
   const standstill = new Deadline(STANDSTILL_TIMEOUT_MS);
@@ -54,14 +60,14 @@ export async function catchUp(control: Control, started: Promise<void>, onReplay
 }
 
 /**
- * Waits for a start, but not for WAL that does not come. A server that asks for it again and again writes its error log,
- * which the start takes for progress. Spec: RECOVER-2
+ * Waits for the server to start, but throws if it is waiting for WAL that never arrives. Such a server logs every
+ * retry, which the start on its own would mistake for progress. Spec: RECOVER-2
  */
 export async function untilStarted(
   { options: { dataDirectory }, needsArchive }: Control & { needsArchive: boolean },
   started: Promise<void>,
 ): Promise<void> {
-  // One segment from an archive may take long.
+  // Restoring a single segment from an archive can take a long time.
   const standstill = new Deadline(needsArchive ? STANDSTILL_TIMEOUT_MS : STREAM_TIMEOUT_MS);
   const inSegment = new Deadline(SEGMENT_TIMEOUT_MS);
   const isStarted = started.then(() => true);
@@ -79,7 +85,7 @@ export async function untilStarted(
   if (!hasStarted) throw new Error(`it waits for the WAL segment ${before.segment}, and gets it from nowhere`);
 }
 
-/** The one that the startup process reads, or waits for. */
+/** Returns the WAL segment that the startup process is reading or waiting for, according to its process title. */
 function segmentOf(dataDirectory: string): string | undefined {
   const titles = recoveringProcesses(dataDirectory).map(({ title }) => title);
   return /\b[0-9A-F]{24}\b/.exec(titles.join())?.[0];

@@ -1,4 +1,4 @@
-/** The default command that copies the primary, and the variables that every clone command gets. */
+/** The default command that copies the primary, and the environment variables that every clone command gets. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { copyConninfo } from "../connection/conninfo.ts";
 import { withoutTimeouts } from "../connection/session-settings.ts";
@@ -6,19 +6,19 @@ import { nameFor, type PostgresOptions } from "../options.ts";
 import { majorOfCluster } from "../server/version.ts";
 import { LOG, type Part } from "./parts.ts";
 
-/** Without a sync: the copy is synced afterwards, whichever command has made it. */
+/** It uses `--no-sync` because the agent syncs the copy afterwards, whichever command made it. */
 export const CLONE_COMMAND =
   'pg_basebackup -d "$INTERREX_SOURCE" -D "$INTERREX_TARGET_DIRECTORY" -X stream -c fast --progress --no-password --no-sync $INTERREX_BASEBACKUP_OPTIONS';
 
 /**
- * How many bytes were copied, and of how many, as `pg_basebackup --progress` writes it: `4096/81920 kB (5%), 0/1
- * tablespace`. Null where the output has no such line.
+ * Parses the last progress line of `pg_basebackup --progress`, such as `4096/81920 kB (5%), 0/1 tablespace`. Returns
+ * null if the output has none.
  */
 export function copiedIn(output: string): { copiedBytes: number; totalBytes: number } | null {
   const last = [...output.slice(-PROGRESS_CHARS).matchAll(/(?<!\S)(\d+)\/\s*(\d+) kB \(/g)].at(-1);
   if (!last) return null;
   const [copiedBytes = 0, totalBytes = 0] = last.slice(1).map((kB) => Number(kB) * 1_024);
-  // The estimate comes from before the copy. The log that was written since then is copied, too.
+  // The total is an estimate from before the copy. WAL written since then is copied too, so it can be exceeded.
   return { copiedBytes, totalBytes: Math.max(copiedBytes, totalBytes) };
 }
 
@@ -30,11 +30,13 @@ export interface CloneOrder {
   /** The new data directory, which exists and is empty. */
   target: string;
   parts: readonly Part[];
-  /** The locations of the primary's tablespaces, by oid. Where it does not tell them, this server's own are assumed. */
+  /**
+   * The locations of the primary's tablespaces, by OID. For any that is missing, this server's own location is assumed.
+   */
   locations: ReadonlyMap<string, string>;
 }
 
-/** The variables of a clone command. */
+/** Returns the environment variables for a clone command. */
 export function cloneVariables({ upstream, options, target, parts, locations }: CloneOrder): Record<string, string> {
   const { binDirectory, replicationUser, passwordFile, applicationName } = options;
   const log = parts.find(({ link }) => link === LOG);

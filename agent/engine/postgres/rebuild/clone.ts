@@ -1,6 +1,6 @@
 /**
- * Rebuilds a data directory by a command that copies another server into a fresh directory beside it. The old one stays
- * as it is until the copy is whole, and is kept under another name after that.
+ * Rebuilds a data directory with a command that copies another server into a fresh directory next to it. The old
+ * directory is untouched until the copy is complete, and is then kept under another name.
  */
 import {
   existsSync,
@@ -53,26 +53,26 @@ export interface Clone extends Control, Copying {
   onExit: () => void;
   /** Run by `/bin/sh -c`. */
   command: string;
-  /** The word in the old directory's new name. */
+  /** The label in the name under which the old data directory is kept. */
   oldAs: "diverged" | "replaced";
-  /** Gives the copy this host's configuration. */
+  /** Writes this host's configuration into the copy. */
   configure: (fresh: string) => Promise<void>;
 }
 
-/** The directories of one clone. They have one parent, so that a rename is enough to exchange them. */
+/** The directories of one clone. They share a parent, so that they can be swapped by renaming. */
 interface Directories {
   parent: string;
   data: string;
   fresh: string;
   old: string;
-  /** What the server has outside its data directory, and where the copy's parts will be. */
+  /** The WAL directory and tablespaces outside the data directory, with their locations for the copy. */
   parts: Part[];
 }
 
 /**
- * Checks that the data directory can be exchanged at all. A mount point could only be emptied and filled again: a crash
- * meanwhile would leave a mixture, and every base backup would contain the old cluster. Throws a Refusal
- * `clone-failed`.
+ * Throws the Refusal `clone-failed` if the data directory cannot be replaced by renaming. A mount point could only be
+ * emptied and refilled. A crash would then leave a mix of old and new files, and every base backup would contain the
+ * old cluster.
  */
 export function mayClone({ options }: Pick<Clone, "options">): void {
   const fault = whyNotReplaceable(options.dataDirectory);
@@ -99,9 +99,11 @@ export function whyNotReplaceable(dataDirectory: string): Fault | null {
 }
 
 /**
- * Runs the command, checks what it has left, stops the server and exchanges the directories. Throws a Refusal. After
- * `clone-failed` and `called-off` the old data directory is in its place as it was, and the fresh one is removed. After
- * `clone-stuck` the old one could not be put back.
+ * Runs the command, verifies the copy, stops the server and swaps the directories. Returns a description for the
+ * operator.
+ *
+ * Throws a Refusal. After `clone-failed` and `called-off` the old data directory is unchanged and in place, and the
+ * fresh one is removed. After `clone-stuck` the old one could not be put back.
  */
 export async function clone(control: Clone): Promise<string> {
   const data = realpathSync(control.options.dataDirectory);
@@ -128,8 +130,8 @@ export async function clone(control: Clone): Promise<string> {
     await exchange(directories);
     await tryOutOrReturn({ ...control, ...restored }, directories);
   } catch (error) {
-    // The next clone removes what cannot be removed now. After `clone-stuck` the copy may be in the data directory's
-    // place.
+    // If the removal fails, the next clone cleans up. After `clone-stuck` nothing is removed, because the copy may be
+    // in place as the data directory.
     if (!(error instanceof Refusal && error.code === STUCK)) await removeCopy(directories).catch(() => {});
     if (error instanceof Refusal) throw error;
     throw new Refusal(FAILED, `${(error as Error).message}: ${remedyOf(error, directories)}`);
@@ -143,12 +145,12 @@ export async function clone(control: Clone): Promise<string> {
   return `${how}; the data directory before it is ${directories.old}${outside && `, with ${outside}`}`;
 }
 
-/** Whether a data directory holds no data, but at most what the agent has written there. */
+/** Whether the data directory is empty, apart from the agent's own files. */
 export function isWithoutData(data: string): boolean {
   try {
     return !existsSync(join(data, "PG_VERSION")) && readdirSync(data).every((name) => name.startsWith("interrex."));
   } catch {
-    // What cannot be read may hold data.
+    // A directory that cannot be read may contain data.
     return false;
   }
 }
@@ -158,7 +160,7 @@ function directoriesOf(data: string, moment: string, oldAs: Clone["oldAs"] = "di
   return { parent: dirname(data), data, fresh: `${data}.clone-${moment}`, old: `${data}.${oldAs}-${moment}`, parts };
 }
 
-/** Removes unfinished copies of agents that were killed. */
+/** Removes unfinished copies left by agents that were killed. */
 async function removeForsaken(data: string): Promise<void> {
   const prefix = `${basename(data)}.clone-`;
   for (const name of readdirSync(dirname(data))) {
@@ -169,25 +171,25 @@ async function removeForsaken(data: string): Promise<void> {
   }
 }
 
-/** Ends what still writes into a copy: a clone command outlives an agent that was killed. */
+/** Kills the processes that still write into a copy. A clone command outlives an agent that was killed. */
 function endCopying(fresh: string): void {
   for (const pid of readdirSync("/proc").filter((name) => /^\d+$/.test(name))) {
     try {
       if (readlinkSync(`/proc/${pid}/cwd`) === realpathSync(fresh)) process.kill(Number(pid), "SIGKILL");
     } catch {
-      // The process has ended, or is another user's.
+      // The process has exited, or belongs to another user.
     }
   }
 }
 
-/** Removes the copy's own directory last, because its name leads to the other directories. */
+/** The copy's data directory is removed last, because a later cleanup needs its name to find the other directories. */
 async function removeCopy({ fresh, parts }: Directories): Promise<void> {
   await removeDirectories(parts);
-  // A process that was just killed may still have finished a write there.
+  // The retries are for a process that was just killed and may still complete a write there.
   await rm(fresh, { recursive: true, force: true, maxRetries: 5 });
 }
 
-/** Spec: BACKUP-3 */
+/** Restores a backup into the fresh directory, instead of copying a running server. Spec: BACKUP-3 */
 async function restoreBackup(control: Clone, restore: Restore, { fresh, parts }: Directories) {
   const beganMs = performance.now();
   const tablespaces = new Map(parts.filter(({ link }) => link !== LOG).map(({ link, next }) => [basename(link), next]));
@@ -206,13 +208,13 @@ async function runCommand(control: Clone, { fresh, parts }: Directories): Promis
   const copying = beforeTrial(deadline);
   const beganMs = performance.now();
   let copiedBytes = 0;
-  // However large the server is: a copy that grows is waited for.
   const complaints = new Complaints(control);
   const onOutput = (output: string) => {
     complaints.read(output);
     const copied = copiedIn(output);
     if (copied === null || copied.copiedBytes <= copiedBytes) return;
     ({ copiedBytes } = copied);
+    // The timeouts restart on progress, so a server of any size can be copied as long as the copy grows.
     for (const each of [deadline, copying]) each.beginAgain();
     onProgress({ ...copied, forMs: performance.now() - beganMs });
   };
@@ -240,8 +242,8 @@ function remedyForOutput(output: string, parts: readonly Part[]): string {
 }
 
 /**
- * Moves the log and the tablespaces to their own disks if the command has not put them there. The copy may share no place
- * with the old server.
+ * Moves the WAL and the tablespaces to their own disks, unless the command put them there. The copy must not share a
+ * directory with the old server.
  */
 async function placeParts({ options, deadline }: Clone, { fresh, parts }: Directories): Promise<void> {
   const shared = sharedPart(fresh, parts);
@@ -275,7 +277,7 @@ const BACKUP: typeof CLONE = {
   ifDamaged: "make a new backup, or provision from a member that is sound",
 };
 
-/** Checks that the copy is of this cluster, and of the version that the server's program can read. */
+/** Throws unless the copy has the same system identifier and major version as the old data directory. */
 function mustBeTheSame({ data, fresh }: Directories, { name, ifEmpty, ifForeign }: typeof CLONE): void {
   const versionOf = (directory: string) => readFileSync(join(directory, "PG_VERSION"), "utf8").trim();
   if (!existsSync(join(fresh, "PG_VERSION")) || !existsSync(join(fresh, "global", "pg_control"))) {
@@ -293,7 +295,10 @@ function mustBeTheSame({ data, fresh }: Directories, { name, ifEmpty, ifForeign 
   );
 }
 
-/** Gives the copy this host's configuration, removes what belongs to the source's processes, and syncs it to disk. */
+/**
+ * Gives the copy this host's configuration, removes the source's `postmaster.pid` and `recovery.signal`, and syncs the
+ * copy to disk.
+ */
 async function prepare({ options, deadline, configure }: Clone, { fresh, data }: Directories): Promise<void> {
   likeDirectory(fresh, data);
   for (const name of ["postmaster.pid", "recovery.signal"]) rmSync(join(fresh, name), { force: true });
@@ -308,9 +313,12 @@ async function prepare({ options, deadline, configure }: Clone, { fresh, data }:
   if (!synced.ok) throw new Refusal(FAILED, `the clone could not be flushed to disk: ${lastOutput(synced)}`);
 }
 
-/** A crash between the two renames leaves both directories under names that tell them apart, and no data directory. */
+/**
+ * A crash between the two renames leaves no data directory, but both directories survive under names that tell them
+ * apart.
+ */
 async function exchange({ parent, data, fresh, old }: Directories): Promise<void> {
-  // Another agent must find the new directory locked, like the old one.
+  // The new directory is locked before the swap, so that another agent never finds the data directory unlocked.
   if (!lockData(fresh)) throw new Refusal(FAILED, `another agent uses ${fresh}: stop that agent`);
   await rename(data, old);
   try {
@@ -323,10 +331,10 @@ async function exchange({ parent, data, fresh, old }: Directories): Promise<void
   }
 }
 
-/** If the server does not start in the copy, or a page of it is damaged, the old directory is put back. */
+/** Starts the server once in the copy. If that fails or a page is damaged, the old directory is put back. */
 async function tryOutOrReturn(control: Clone & Pick<Trial, "onReplay">, directories: Directories): Promise<void> {
   try {
-    // pg_basebackup brings all the WAL that its copy needs, and the server has checked each page that it has sent.
+    // A pg_basebackup copy includes all the WAL that it needs, and the source has verified each page that it sent.
     const isBaseBackup = !control.restore && control.command === CLONE_COMMAND;
     await tryOut({ ...control, code: FAILED, needsArchive: !isBaseBackup });
     if (!isBaseBackup) await checkCopy(control);

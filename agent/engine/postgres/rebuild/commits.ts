@@ -1,4 +1,7 @@
-/** Says what a saved log holds: how many commits, of which seconds, and in which tables. It reads the listings of `pg_waldump`. */
+/**
+ * Summarizes the commits in saved WAL: how many there are, their time range, and the tables that were changed. It reads
+ * the listings that `pg_waldump` wrote.
+ */
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { commitTimesText } from "#shared/domain/commit-times.ts";
@@ -10,17 +13,20 @@ import { LISTED_RECORDS } from "./log.ts";
 
 const COMMIT = /desc: COMMIT(?:_PREPARED \d+:)? (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)\S* (\S+?);?(?: |$)/;
 const CHANGE = /^rmgr: Heap2? .* desc: (?:INSERT|MULTI_INSERT|UPDATE|HOT_UPDATE|DELETE)\b.*? rel (\d+)\/(\d+)\/(\d+)/;
-/** Records of which a client may have been told. */
+/** Records whose success may have been reported to a client. */
 const ACKNOWLEDGED = /desc: (?:COMMIT|PREPARE|ABORT_PREPARED)|^rmgr: LogicalMessage/;
 const RECORD = /len \(rec\/tot\): +\d+\/ *(\d+), .*?lsn: ([\dA-F]+\/[\dA-F]+)/;
-/** A record takes more room than its length, because of alignment and the headers of its pages. */
+/** A record takes up more WAL than its length, because of alignment and page headers. */
 const PAGE_OVERHEAD = 1.01;
 const PAGE_HEADER_BYTES = 48;
 const MAX_TABLES = 8;
 const MAX_DATABASES = 4;
 const ANSWER_MS = 2_000;
 
-/** `server` has written the log. Null if nothing was listed. Never rejects. Spec: LOSS-2 */
+/**
+ * `kept` is the directory of the saved WAL, and `server` is the server that wrote it. Returns null if the listings
+ * allow no conclusion. Never rejects. Spec: LOSS-2
+ */
 export async function describeCommits(
   kept: string,
   server: ServerConnection,
@@ -40,14 +46,17 @@ export async function describeCommits(
   return `${count} ${commitTimesText(first, last)}${changes}`;
 }
 
-/** The coordinator withdraws the loss for this, so the listing must reach `end`, where the WAL is known to end. */
+/**
+ * The coordinator withdraws its report of lost writes if this is true. So the listing must reach `end`, the known end
+ * of the WAL.
+ */
 function isWithoutWrites(records: readonly string[], end: LogPoint | null): boolean {
   const [, bytes, lsn] = RECORD.exec(records.at(-1) ?? "") ?? [];
   if (end === null || lsn === undefined || records.some((record) => ACKNOWLEDGED.test(record))) return false;
   return lsnBytes(end.lsn) - lsnBytes(lsn) <= Number(bytes) * PAGE_OVERHEAD + PAGE_HEADER_BYTES;
 }
 
-/** pg_waldump prints the local time of this host. */
+/** pg_waldump prints times in this host's time zone. */
 function commitTime(record: string): number[] {
   const [, time, zone] = COMMIT.exec(record) ?? [];
   return time === undefined ? [] : [Date.parse(`${time.replace(" ", "T")}${zone === "UTC" ? "Z" : ""}`)];
@@ -60,7 +69,10 @@ async function listedRecords(kept: string): Promise<string[]> {
   return texts.flatMap((text) => text.split("\n").filter((line) => line.startsWith("rmgr: ")));
 }
 
-/** `files` are `TABLESPACE/DATABASE/FILENODE`. One whose table is not known is named by these numbers. */
+/**
+ * Resolves `files`, given as `TABLESPACE/DATABASE/FILENODE`, to table names. A file whose table is unknown keeps these
+ * numbers as its name.
+ */
 async function tablesOf(files: readonly string[], server: ServerConnection): Promise<string[]> {
   const databaseOf = (file: string): string => file.split("/")[1] ?? "";
   const known = new Map<string, string>();

@@ -1,10 +1,10 @@
 /**
- * Marks a data directory that pg_rewind has begun to change and not finished. It looks like any other, but neither a
- * server nor pg_rewind can use it, and its log proves nothing.
+ * Marks a data directory that pg_rewind has started to change but not finished. Such a directory looks normal, but
+ * neither a server nor pg_rewind can use it, and its WAL cannot be trusted.
  *
- * The mark is beside the kept log, because pg_rewind removes files from the data directory that its source does not
- * have. It names the inode of the control file, which pg_rewind writes in place. So it does not apply to a data
- * directory that an operator has put there since.
+ * The marker file is stored with the saved WAL, because pg_rewind deletes files from the data directory that the source
+ * does not have. It contains the inode of `pg_control`, which pg_rewind overwrites in place. So the marker does not
+ * apply to a different data directory that an operator has put there since.
  */
 import { existsSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -18,28 +18,35 @@ import { restoreConfiguration } from "./files.ts";
 import { configurationOf } from "./log.ts";
 
 const MARK = "rewind-begun";
-/** Beside the mark once the data directory has the host's configuration again. An operator may change it there from then on. */
+/**
+ * This file is written next to the marker once the host's configuration is restored. From then on an operator may edit
+ * that configuration, so it is not restored again.
+ */
 const RESTORED = "configuration-restored";
-/** Versions before 0.6.0 left the mark behind after the clone that repaired the member. This file says that a mark is not one of theirs. */
+/**
+ * Versions before 0.6.0 left the marker behind after a clone had repaired the member. This file shows that a marker is
+ * not such a leftover.
+ */
 const UNREPAIRED = "not-repaired-yet";
 const KILL_TIMEOUT_MS = 5_000;
 const POLL_EVERY_MS = 20;
 
-/** From now on the data directory counts as damaged. Spec: RECOVER-2 */
+/** Writes the marker. From now on the data directory counts as damaged. Spec: RECOVER-2 */
 export function markBegun(kept: string, dataDirectory: string): void {
   writeDurably(join(kept, UNREPAIRED), "");
   writeDurably(join(kept, MARK), identityOf(dataDirectory));
 }
 
-/** The data directory is whole again: removes the mark. */
+/** Removes the marker once the data directory is usable again. */
 export function markEnded(kept: string): void {
   for (const name of [MARK, RESTORED, UNREPAIRED]) rmSync(join(kept, name), { force: true });
   syncDirectory(kept);
 }
 
 /**
- * The kept log of the rewind that has left this data directory unfinished; null when there is none. It also counts if an
- * operator has emptied the directory since, to make room for a clone. Spec: RECOVER-2
+ * Returns the directory with the saved WAL of a rewind that left this data directory unfinished, or null if there is
+ * none. The rewind still counts if an operator has since emptied the data directory to make room for a clone.
+ * Spec: RECOVER-2
  */
 export function unfinishedRewind(keepDirectory: string | undefined, dataDirectory: string): string | null {
   if (keepDirectory === undefined || !isDirectory(keepDirectory)) return null;
@@ -52,7 +59,8 @@ export function unfinishedRewind(keepDirectory: string | undefined, dataDirector
     const newest = kept.findLast((path) => existsSync(configurationOf(path)));
     if (newest === undefined) return null;
     const has = (name: string): boolean => existsSync(join(newest, name));
-    // A rewind that a version before 0.6.0 began has no UNREPAIRED. RESTORED then shows that this version found it unfinished.
+    // A rewind started by a version before 0.6.0 has no UNREPAIRED file. RESTORED then shows that a later version found
+    // it unfinished.
     return has(MARK) && (has(UNREPAIRED) || has(RESTORED)) ? newest : null;
   }
   const identity = identityOf(dataDirectory);
@@ -60,8 +68,8 @@ export function unfinishedRewind(keepDirectory: string | undefined, dataDirector
 }
 
 /**
- * Gives a data directory the host's configuration back, which an unfinished rewind has emptied or replaced by the source's.
- * The pg_rewind of an agent that was killed is ended first: nobody waits for its result. Spec: RECOVER-2
+ * Restores the host's configuration, which an unfinished rewind may have truncated or replaced with the source's. A
+ * pg_rewind left running by a killed agent is killed first, because nobody waits for its result. Spec: RECOVER-2
  */
 export async function restoreAfterRewind(keepDirectory: string | undefined, dataDirectory: string): Promise<void> {
   const kept = hasControlFile(dataDirectory) ? unfinishedRewind(keepDirectory, dataDirectory) : null;
@@ -78,7 +86,10 @@ function hasControlFile(dataDirectory: string): boolean {
   return existsSync(join(dataDirectory, "global", "pg_control"));
 }
 
-/** The processes of pg_rewind that work on a data directory. An agent that has ended may have left them. */
+/**
+ * Returns the pids of the pg_rewind processes that work on a data directory. They can outlive the agent that started
+ * them.
+ */
 export function rewindersOf(dataDirectory: string): number[] {
   const { dev, ino } = statSync(dataDirectory);
   return readdirSync("/proc")
@@ -96,7 +107,7 @@ function isRewinder(pid: number, directory: { dev: number; ino: number }): boole
   }
 }
 
-/** An operator may have put a file beside the kept logs, or a link to where one was moved. */
+/** An operator may have put a plain file among the saved WAL directories, or replaced one with a symlink. */
 function isDirectory(path: string): boolean {
   return statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
 }

@@ -1,4 +1,7 @@
-/** Files that a rebuild carries over. Each survives any crash whole. */
+/**
+ * Copies the host's configuration files across a rebuild. Each copy is atomic and durable, so a crash leaves no partial
+ * file.
+ */
 import {
   chmodSync,
   existsSync,
@@ -19,20 +22,26 @@ import { labelLike } from "../../../os/selinux.ts";
 import { settingsFiles } from "../files/setting-files.ts";
 
 /**
- * Files with these endings belong to the host, not to the cluster: they say where the server listens and who may
+ * Files with these extensions belong to the host, not to the cluster: they say where the server listens and who may
  * connect.
  */
 const CONFIGURATION = /\.(conf|crt|key|pem|crl)$/;
-/** Directories that belong to the cluster, also where they are links. */
+/** Directories that belong to the cluster, even if they are symlinks. */
 const CLUSTERS = /^(?:base|global|pg_(?!log$)\w+)$/;
-/** No configuration; but as a link, it says where this host wants its logs. */
+/**
+ * These directories hold no configuration. A symlink with such a name is kept, because it says where this host wants
+ * its logs.
+ */
 const LOGS = /^(?:log|pg_log|lost\+found)$/;
 const DEEPEST = 8;
 
-/** Copies a file with its mode, as far as that is within `mask`. The caller syncs the directory. Rejects with the system's error. */
+/**
+ * Copies a file atomically, with its mode limited by `mask`. The caller must sync the directory. Rejects with the
+ * system error.
+ */
 export async function copyDurably(from: string, to: string, mask = 0o777): Promise<void> {
   const temporary = `${to}.interrex`;
-  // The copy of a read-only file is read-only, too.
+  // A temporary file left by an earlier attempt may be read-only, like its original, and could not be overwritten.
   rmSync(temporary, { force: true });
   await copyFile(from, temporary, constants.COPYFILE_FICLONE);
   const file = await open(temporary, "r");
@@ -46,15 +55,15 @@ export async function copyDurably(from: string, to: string, mask = 0o777): Promi
   await rename(temporary, to);
 }
 
-/** Creates a directory that only its owner may enter. Rejects when it exists. */
+/** Creates a directory that only its owner may access. Rejects if it exists. */
 export async function makePrivate(directory: string): Promise<void> {
   await mkdir(directory, { recursive: false, mode: 0o700 });
 }
 
 /**
- * What in a data directory belongs to this host: its configuration, with subdirectories and all files that it names,
- * and the arguments of the server's last start. Paths are relative to the directory. A link counts as a link, whatever
- * it leads to.
+ * Lists the files in a data directory that belong to this host: the configuration, including subdirectories and the
+ * files that it refers to, and `postmaster.opts`. Paths are relative to the directory. Symlinks are listed, not
+ * followed.
  */
 export function configurationFiles(dataDirectory: string): string[] {
   const data = realpathSync(dataDirectory);
@@ -69,14 +78,14 @@ export function configurationFiles(dataDirectory: string): string[] {
   return [...new Set([...found, ...named, ...started])];
 }
 
-/** The links among `configurationFiles`, as whole paths. */
+/** Returns the full paths of the symlinks among `configurationFiles`. */
 export function configurationLinks(dataDirectory: string): string[] {
   return configurationFiles(dataDirectory)
     .map((path) => join(dataDirectory, path))
     .filter(isLink);
 }
 
-/** Returns links to directories, and does not follow them. */
+/** Lists files recursively, without the cluster's own directories. Symlinks to directories are listed, not followed. */
 function filesBelow(directory: string, depth = 0): string[] {
   if (depth > DEEPEST) return [];
   return readdirSync(directory, { withFileTypes: true }).flatMap((entry) => {
@@ -92,19 +101,22 @@ export function keepConfiguration(dataDirectory: string, to: string): Promise<vo
   return copyAll(configurationFiles(dataDirectory), dataDirectory, to);
 }
 
-/** Replaces the configuration that came with a copy of another server by that of the data directory. */
+/** Replaces the configuration that came with a copy of another server with that of this host's data directory. */
 export async function carryConfiguration(dataDirectory: string, copy: string): Promise<void> {
   for (const path of configurationFiles(copy)) rmSync(join(copy, path), { force: true });
   await keepConfiguration(dataDirectory, copy);
 }
 
-/** The same with a kept configuration. */
+/** Replaces the configuration in a data directory with the one saved in `from`. */
 export async function restoreConfiguration(from: string, dataDirectory: string): Promise<void> {
   for (const path of configurationFiles(dataDirectory)) rmSync(join(dataDirectory, path), { force: true });
   await copyAll(filesBelow(from), from, dataDirectory);
 }
 
-/** As root, gives the copies to the directory's owner: the server's account must be able to read and replace them. */
+/**
+ * When the agent runs as root, the copies are given to the directory's owner, because the server's account must be able
+ * to read and replace them.
+ */
 async function copyAll(paths: readonly string[], from: string, to: string): Promise<void> {
   const { uid, gid } = statSync(to);
   const owned = (path: string) => process.getuid?.() === 0 && lchownSync(path, uid, gid);
@@ -125,19 +137,24 @@ async function copyAll(paths: readonly string[], from: string, to: string): Prom
   for (const directory of directories) syncDirectory(directory);
 }
 
-/** The server accepts a key that its group may read only from root, and the copy belongs to the server's account. */
+/**
+ * PostgreSQL accepts a group-readable key only if root owns it. The copy belongs to the server's account, so it must
+ * lose the group's permissions.
+ */
 function maskFor(directory: string, path: string): number {
   const { uid, mode } = statSync(join(directory, path));
   return uid !== statSync(directory).uid && (mode & 0o004) === 0 ? 0o700 : 0o777;
 }
 
-/** The directories above a path that do not exist yet, the highest first. */
+/** Returns the parent directories of a path that do not exist yet, outermost first. */
 function missingAbove(path: string): string[] {
   const parent = dirname(path);
   return existsSync(parent) ? [] : [...missingAbove(parent), parent];
 }
 
-/** A link in the path may lead to a file that only root may read. */
+/**
+ * Whether this is a regular file with no symlink in its path. A symlink could lead to a file that only root may read.
+ */
 function isOwnFile(path: string): boolean {
   return isFile(path) && realpathSync(dirname(path)) === dirname(path);
 }
@@ -155,7 +172,7 @@ function replaceLink(target: string, path: string): void {
   symlinkSync(target, path);
 }
 
-/** Gives a directory the owner, the mode and the label of another. */
+/** Gives a directory the owner, mode and SELinux label of `model`. */
 export function likeDirectory(directory: string, model: string): void {
   const { uid, gid, mode } = statSync(model);
   if (process.getuid?.() === 0) lchownSync(directory, uid, gid);

@@ -1,8 +1,8 @@
 /**
- * Keeps the log that a rebuild gives up, so that no transactions disappear without a trace (Spec: G5).
+ * Saves the WAL that a rebuild discards, so that no transaction disappears without a trace (Spec: G5).
  *
- * It only reads files, whether the server runs or not, and comes before everything else: a start or a clean stop may
- * already recycle segments that are needed here.
+ * It only reads the server's files, so it works whether or not the server is running. It must be the first step of a
+ * rebuild, because a start or a clean shutdown may recycle the segments that are needed.
  */
 import { existsSync, readdirSync, statSync } from "node:fs";
 import { mkdir, open, rm } from "node:fs/promises";
@@ -27,18 +27,20 @@ import type { Copying } from "../../engine.ts";
 import { Refusal } from "../../refusal.ts";
 
 const LISTING_TIMEOUT_MS = 60_000;
-/** Some hundred bytes each: enough to see what was lost, and too little to fill the disk. */
+/**
+ * A listed record takes a few hundred bytes. This many are enough to see what was lost, and too few to fill the disk.
+ */
 export const LISTED_RECORDS = 100_000;
 
 export interface LogToKeep extends Pick<Copying, "saving"> {
   dataDirectory: string;
   binDirectory: string;
-  /** The parent directory of all kept logs, created when it is missing. */
+  /** The parent directory of all saved WAL. It is created if it is missing. */
   keepDirectory: string;
   fork: LogPoint;
-  /** How far the log is known to reach; null when that is unknown. */
+  /** The furthest position that the WAL is known to reach, or null if that is unknown. */
   end: LogPoint | null;
-  /** Whether the server has written nothing that the primary lacks. */
+  /** True if the server has not diverged, and only needs WAL that the primary has already removed. */
   isTooOld: boolean;
   deadline: Deadline;
 }
@@ -52,8 +54,8 @@ interface Chosen {
 }
 
 /**
- * Copies the segments from the one that holds `fork` to the end, the timeline histories and the configuration into a
- * new directory, and returns that. Throws a Refusal `log-not-kept`, and then leaves nothing behind.
+ * Copies the segments from the one that contains `fork` onwards, the timeline history files and the configuration into
+ * a new directory, and returns its path. On failure it removes that directory and throws the Refusal `log-not-kept`.
  * Spec: RECOVER-1
  */
 export async function keepLog(wanted: LogToKeep): Promise<string> {
@@ -81,19 +83,21 @@ export async function keepLog(wanted: LogToKeep): Promise<string> {
   }
 }
 
-/** Removes a kept log that the server has not given up after all. */
+/** Removes saved WAL that the server has not discarded after all. */
 export async function discardLog(directory: string): Promise<void> {
   await rm(directory, { recursive: true, force: true });
 }
 
-/** Whether each file of a kept log is also in the data directory, or in the copy of an earlier attempt. */
+/** Whether every file of the saved WAL also exists in the data directory, or in the copy from an earlier attempt. */
 export function isRedundant(kept: string, log: LogPlaces): boolean {
   const own = join(kept, "wal");
   const others = walDirectories(log).filter((directory) => directory !== own);
   return namesSeenIn(own).every((file) => others.some((directory) => existsSync(join(directory, file))));
 }
 
-/** The server's own WAL comes first, and then what attempts for the same fork have kept. */
+/**
+ * Lists the directories to take segments from: first `pg_wal`, then the copies from earlier attempts for the same fork.
+ */
 function walDirectories({ dataDirectory, keepDirectory, fork }: LogPlaces): string[] {
   const attempts = namesSeenIn(keepDirectory).filter((name) => name.endsWith(suffixFor(fork)));
   return [join(dataDirectory, "pg_wal"), ...attempts.map((name) => join(keepDirectory, name, "wal"))];
@@ -103,7 +107,10 @@ function suffixFor({ timeline, lsn }: LogPoint): string {
   return `-${timeline}-${lsn.replace("/", "-")}`;
 }
 
-/** What the server has recycled since an earlier attempt is taken from that attempt's copy. */
+/**
+ * Selects the segments to save. Those that the server has recycled since an earlier attempt are taken from that
+ * attempt's copy.
+ */
 async function choose({ dataDirectory, keepDirectory, fork, end }: LogToKeep): Promise<Chosen> {
   const wal = join(dataDirectory, "pg_wal");
   const paths = walDirectories({ dataDirectory, keepDirectory, fork }).flatMap((directory) =>
@@ -158,12 +165,12 @@ async function copyAll({ dataDirectory, deadline }: LogToKeep, { segments }: Cho
   await keepConfiguration(dataDirectory, configurationOf(directory));
 }
 
-/** Where the server's configuration is located in the directory of a kept log. */
+/** Returns the path of the saved configuration within a directory of saved WAL. */
 export function configurationOf(directory: string): string {
   return join(directory, "configuration");
 }
 
-/** For people. If the listing fails, the log is kept all the same. */
+/** Writes `pg_waldump` listings for the operator. The WAL is kept even if `pg_waldump` fails. */
 async function listRecords(
   { dataDirectory, binDirectory, fork, deadline }: LogToKeep,
   { segments, segmentBytes }: Chosen,

@@ -1,6 +1,6 @@
 /**
- * The parts of a server that are outside its data directory, behind links: a log on a disk of its own, and tablespaces.
- * A copy gets directories of its own on the same disks, so that the old server stays whole.
+ * Handles the "parts" of a cluster that lie outside its data directory, behind symlinks: a separate WAL directory, and
+ * tablespaces. A copy gets its own directories on the same disks, so that the old cluster stays intact.
  */
 import { existsSync, lstatSync, mkdirSync, readdirSync, realpathSync, statSync } from "node:fs";
 import { rm, rmdir, symlink } from "node:fs/promises";
@@ -10,11 +10,11 @@ import { mountsOf } from "../../../os/mounts.ts";
 import { likeDirectory } from "./files.ts";
 
 export interface Part {
-  /** The link, within the data directory. */
+  /** The path of the symlink, relative to the data directory. */
   link: string;
-  /** Where the link leads. */
+  /** The directory that the symlink points to now. */
   now: string;
-  /** Where the copy's part will be. */
+  /** The directory that the copy will use. */
   next: string;
 }
 
@@ -22,7 +22,7 @@ export const LOG = "pg_wal";
 const TABLESPACES = "pg_tblspc";
 const MOMENT = /\.\d{8}T\d{9}Z$/;
 
-/** `moment` distinguishes the copies of one server. Throws the system's error for a link that leads nowhere. */
+/** `timestamp` makes the directory names unique to one copy. Throws the system error for a dangling symlink. */
 export function partsOutside(dataDirectory: string, moment: string): Part[] {
   return linksIn(dataDirectory).map((link) => {
     const now = realpathSync(join(dataDirectory, link));
@@ -39,8 +39,8 @@ function linksIn(dataDirectory: string): string[] {
 }
 
 /**
- * The parts that can be deleted with an old data directory: those that a clone has made, and the server does not use. A directory that an
- * operator has made may hold more than this cluster.
+ * Returns the parts that can be deleted along with an old data directory: those that a clone created and that the
+ * server no longer uses. A directory that an operator created may contain more than this cluster.
  */
 export function partsOfOld(old: string, dataDirectory: string): string[] {
   const used = linksIn(dataDirectory).map((link) => `${realpathSync(join(dataDirectory, link))}/`);
@@ -51,7 +51,7 @@ export function partsOfOld(old: string, dataDirectory: string): string[] {
     .filter((path) => MOMENT.test(path) && !used.some((each) => each.startsWith(`${path}/`)));
 }
 
-/** A directory on the same disk: beside the directory, or within it if the directory is a mount point. */
+/** Picks a path on the same disk: next to the directory, or inside it if it is a mount point. */
 function directoryBeside(directory: string, moment: string): string {
   const isDisk = statSync(directory).dev !== statSync(dirname(directory)).dev;
   return isDisk
@@ -59,7 +59,7 @@ function directoryBeside(directory: string, moment: string): string {
     : join(dirname(directory), `${basename(directory).replace(MOMENT, "")}.${moment}`);
 }
 
-/** Creates the directories for a copy. Throws where a link leads to a directory of another account. */
+/** Creates the directories for a copy. Throws if a symlink points to a directory that another account owns. */
 export function makeDirectories(parts: readonly Part[], dataDirectory: string): void {
   const { uid } = statSync(dataDirectory);
   for (const { link, now, next } of parts) {
@@ -69,32 +69,32 @@ export function makeDirectories(parts: readonly Part[], dataDirectory: string): 
   }
 }
 
-/** Removes the directories with everything in them. */
+/** Removes the copy's directories with everything in them. */
 export async function removeDirectories(parts: readonly Part[]): Promise<void> {
   for (const { next } of parts) await rm(next, { recursive: true, force: true });
 }
 
-/** Removes the directories that the copy has not used: its command may have chosen others. */
+/** Removes the directories that the copy did not use, because the clone command may have chosen others. */
 export async function removeEmptyDirectories(parts: readonly Part[]): Promise<void> {
-  // This fails for a place in use, because it is not empty.
+  // `rmdir` fails for a directory that is in use, because it is not empty.
   for (const { next } of parts) await rmdir(next).catch(() => {});
 }
 
-/** The part for which the copy in `fresh` uses the old server's directory; null when there is none. */
+/** Returns a part for which the copy in `fresh` uses the old server's directory, or null if there is none. */
 export function sharedPart(fresh: string, parts: readonly Part[]): Part | null {
   const directories = [LOG, ...readdirSync(join(fresh, TABLESPACES)).map((oid) => join(TABLESPACES, oid))];
   const used = new Set(directories.map((path) => realpathSync(join(fresh, path))));
   return parts.find(({ now }) => used.has(now)) ?? null;
 }
 
-/** Puts a link in place of a part within a copy, which was copied to `next`. */
+/** Replaces a directory inside the copy with a symlink to `next`, where its contents were copied. */
 export async function linkPart(fresh: string, { link, next }: Part): Promise<void> {
   await rm(join(fresh, link), { recursive: true });
   await symlink(next, join(fresh, link));
   syncDirectory(dirname(join(fresh, link)));
 }
 
-/** The mount points at a directory and below it. */
+/** Lists the mount points at or below a directory. */
 export function mountsFrom(directory: string): string[] {
   const top = realpathSync(directory);
   return mountsOf("self")

@@ -1,6 +1,7 @@
 /**
- * Rebuilds a data directory as a copy of another server, whatever it holds. An operator has asked for that, so the
- * host's configuration need not allow it. Nothing is given up: the old directory is kept beside the new one.
+ * Replaces a data directory, whatever it contains, with a copy of another server. An operator has requested this, so
+ * the host's `rebuild` setting need not allow it. No data is lost, because the old directory is kept next to the new
+ * one.
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
@@ -24,7 +25,7 @@ export interface Provisioning extends Control, Copying, Pick<Clone, "onExit"> {
   upstream: Endpoint;
 }
 
-/** Returns how it was done, for people. Throws a Refusal, as `clone` does. Spec: PROVISION-1 */
+/** Returns a description for the operator of how it was done. Throws a Refusal, as `clone` does. Spec: PROVISION-1 */
 export async function provision(control: Provisioning): Promise<string> {
   const { options } = control;
   const { dataDirectory, cloneCommand: command = CLONE_COMMAND } = options;
@@ -48,8 +49,8 @@ export async function provision(control: Provisioning): Promise<string> {
 }
 
 /**
- * A new host gets the configuration of the server that was copied, if that is in the data directory. The addresses in it
- * are the other host's, and a server that can listen on none of its addresses does not start.
+ * A new host inherits the source server's configuration, if that is in the data directory. Its `listen_addresses` are
+ * then the other host's, and a server that can bind none of its addresses does not start.
  */
 function listenHere(fresh: string, { dataDirectory, configFile, listenHost }: PostgresOptions): void {
   const file = configFile ?? packagedCluster(dataDirectory)?.configFile ?? join(fresh, "postgresql.conf");

@@ -1,6 +1,6 @@
 /**
- * Rebuilds the data directory of a member whose log has diverged from the primary's. The log that is given up is kept
- * first. The host's own configuration says whether and how a rebuild may be done.
+ * Rebuilds the data directory of a member whose WAL has diverged from the primary's. The WAL that will be discarded is
+ * saved first. The host's own configuration decides whether a rebuild is allowed, and by which method.
  */
 import type { Endpoint, LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
@@ -22,27 +22,29 @@ const ANSWER_MS = 5_000;
 
 export interface Rebuilding extends Control, Copying {
   upstream: Endpoint;
-  /** Where the server's log and the upstream's diverge. */
+  /** The position at which the server's WAL diverges from the upstream's. */
   fork: LogPoint;
-  /** How far the server's log is known to reach; null when that is unknown. */
+  /** The furthest position that the server's WAL is known to reach, or null if that is unknown. */
   end: LogPoint | null;
-  /** Called when the server's process ends. */
+  /** Called when the postmaster exits. */
   onExit: () => void;
 }
 
-/** One way to rebuild: rewind or clone. */
+/** A rebuild method: rewind or clone. */
 interface Way {
-  /** The code of all failures before anything was changed. */
+  /** The code for any failure that happens before something was changed. */
   refusal: "rewind-not-possible" | "clone-failed";
   mayBegin: () => Promise<void>;
-  /** Returns how it was done, for people. `kept`: the directory of the kept log. */
+  /** Returns a description for the operator. `kept` is the directory of the saved WAL. */
   carryOut: (kept: string) => Promise<string>;
 }
 
 /**
- * Returns how it was done and where the log is kept, for people. Throws a Refusal. `rebuild-not-allowed`,
- * `log-not-kept`, `rewind-not-possible`, `clone-failed` and `called-off` have changed nothing, though the server may be
- * stopped. `rewind-failed` and `clone-stuck` leave a data directory that must not be trusted.
+ * Returns a description for the operator of how the rebuild was done and where the WAL is saved.
+ *
+ * Throws a Refusal. After `rebuild-not-allowed`, `log-not-kept`, `rewind-not-possible`, `clone-failed` and `called-off`
+ * the data is unchanged, though the server may be stopped. After `rewind-failed` and `clone-stuck` the data directory
+ * must not be trusted.
  */
 export async function rebuild(control: Rebuilding): Promise<string> {
   const { options } = control;
@@ -70,7 +72,8 @@ export async function rebuild(control: Rebuilding): Promise<string> {
       : `the WAL beyond ${control.fork.lsn}${commits === null ? "" : ` (${commits})`}`;
     return `${how}; ${what} is kept in ${kept}`;
   } catch (error) {
-    // The stop before a rewind may have recycled WAL that is now only in the copy.
+    // The saved WAL is removed only if it is redundant. The shutdown before a rewind may have recycled segments that
+    // now exist only in the copy.
     const places = { ...options, ...allowed, fork: control.fork };
     if (unfinished === null && leavesAll(error) && isRedundant(kept, places)) await discardLog(kept);
     throw error;
@@ -89,8 +92,9 @@ function mustBeAllowed({ options, fork }: Rebuilding, isTooOld: boolean): Rebuil
 }
 
 /**
- * Whether the server has written nothing that the upstream lacks. Where a log ends with a segment, the fork may be
- * given as that segment's last byte. A primary that was shut down cleanly has written one more record at its end.
+ * Whether the server is only too far behind, and has no WAL that the upstream lacks. One byte is tolerated, because if
+ * the WAL ends at a segment boundary, the fork may be given as that segment's last byte. A primary that was shut down
+ * cleanly has diverged, because it wrote a shutdown checkpoint.
  */
 function isOnlyTooOld({ fork, end, options }: Rebuilding): boolean {
   if (end === null || readControlFile(options.dataDirectory)?.state === "stopped") return false;
@@ -119,13 +123,13 @@ function wayOf(control: Rebuilding, allowed: RebuildOptions): Way {
   }
 }
 
-/** Refuses a server that accepts writes, and a directory that a pg_rewind is working on. */
+/** Throws if the server accepts writes, or if pg_rewind is working on its data directory. */
 export async function mustBeAtRest(control: Control): Promise<void> {
   const { dataDirectory } = control.options;
   const [rewinder] = rewindersOf(dataDirectory);
   if (rewinder !== undefined) throw new Error(`pg_rewind is at work there already (process ${rewinder}): let it end`);
   if (possibleWriters(dataDirectory).length === 0) return;
-  // A standby that lacks the WAL to become consistent never answers.
+  // The control file is enough here, because a standby that lacks the WAL to reach consistency never answers a query.
   if (readControlFile(dataDirectory)?.runsAs === "standby") return;
   await untilAnswering(control);
   const waitMs = Math.min(ANSWER_MS, control.deadline.remainingMs);
@@ -133,7 +137,7 @@ export async function mustBeAtRest(control: Control): Promise<void> {
   if (row?.["in_recovery"] !== true) throw new Error("the server accepts writes: fence it first");
 }
 
-/** Gives every failure before the first change the code that says so. */
+/** Runs `work`, and gives any unexpected error the method's code for "nothing was changed". */
 async function orRefuse<T>({ refusal }: Way, work: () => Promise<T>): Promise<T> {
   try {
     return await work();
@@ -151,7 +155,8 @@ function leavesAll(error: unknown): boolean {
 }
 
 /**
- * The observed end of the log, or else the server's last checkpoint. One before the fork says nothing about the end.
+ * Returns the observed end of the WAL, or else the last checkpoint. A checkpoint before the fork says nothing about the
+ * end, and gives null.
  */
 function reachOf({ end, fork, options }: Rebuilding): LogPoint | null {
   const checkpoint = readControlFile(options.dataDirectory)?.checkpoint;

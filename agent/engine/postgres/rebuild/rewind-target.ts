@@ -1,4 +1,7 @@
-/** What pg_rewind needs of the data directory, and its dry run does not check: that it may write, and has room. Spec: RECOVER-1 */
+/**
+ * Checks what a dry run of pg_rewind does not: that the files in the data directory are writable, and that there is
+ * enough disk space. Spec: RECOVER-1
+ */
 import { existsSync, statSync } from "node:fs";
 import { stat } from "node:fs/promises";
 import { join, relative } from "node:path";
@@ -9,19 +12,22 @@ import { findFiles } from "../host/access.ts";
 import { runProgram } from "../host/programs.ts";
 import type { SourceFiles } from "./source.ts";
 
-/** These hold data or WAL. pg_rewind replaces every other file as a whole, or removes it. */
+/** These paths hold data or WAL. pg_rewind overwrites every other file completely, or removes it. */
 const DATA = /^(?:(?:base|global|pg_tblspc|pg_wal)\/(?!archive_status\/)|PG_VERSION$)/;
-/** The part of a path that may be on a disk of its own. */
+/** Matches the leading directory of a path that may be on a separate disk. */
 const PART = /^(?:pg_wal|pg_tblspc\/\d+)(?=\/)/;
 
-/** A read-only key or script may be needed to reach the source or the archive, so a copy takes the place of what can be read. */
+/**
+ * A read-only key or script may be needed to reach the source or the archive. So a readable file is replaced with a
+ * writable copy, and only other paths are removed.
+ */
 const MAKE_WRITABLE = `set -e; for path do
   if test -f "$path" && test -r "$path"; then
     cat "$path" > "$path.interrex"; if test -x "$path"; then chmod u+x "$path.interrex"; fi; mv -f "$path.interrex" "$path"
   else rm -f "$path"; fi
 done`;
 
-/** The files that `makeWritable` must replace. Throws if there is one that it cannot. */
+/** Returns the read-only files that `makeWritable` must replace. Throws if one of them cannot be replaced. */
 export async function findReadOnlyFiles({ options, deadline }: Control): Promise<string[]> {
   const found = await findFiles(options, "unwritable", deadline);
   const isReplaceable = (path: string): boolean =>
@@ -31,7 +37,10 @@ export async function findReadOnlyFiles({ options, deadline }: Control): Promise
   throw new Error(`the server's account cannot write ${fixed}, so pg_rewind would fail halfway: chown or chmod it`);
 }
 
-/** Replaces files and links by files that pg_rewind can overwrite. It runs as the server's account, which may have made the links. */
+/**
+ * Replaces files and symlinks with files that pg_rewind can overwrite. It runs as the server's account and not as root,
+ * because that account may have created the symlinks.
+ */
 export async function makeWritable({ options, deadline }: Control, paths: readonly string[]): Promise<void> {
   if (paths.length === 0) return;
   const args = ["-c", `umask 077; ${MAKE_WRITABLE}`, "sh", ...paths];
@@ -39,7 +48,10 @@ export async function makeWritable({ options, deadline }: Control, paths: readon
   if (!ended.ok) throw new Error(`pg_rewind could not replace a file: ${lastOutput(ended)}`);
 }
 
-/** Throws unless each disk has room for the growth of its files. pg_rewind removes files only after it has copied all. */
+/**
+ * Throws unless each disk has room for the growth of its files. Files to be deleted do not count, because pg_rewind
+ * removes them only after it has copied everything.
+ */
 export async function mustHaveRoom(dataDirectory: string, { sizes }: SourceFiles): Promise<void> {
   const growth = new Map<string, number>();
   for (const [path, bytes] of sizes) {

@@ -1,6 +1,6 @@
 /**
- * The WAL that a rewound server must replay: all from the last checkpoint before the fork up to now. pg_rewind does not check that
- * it can be had, and a server that lacks it waits for ever. Spec: RECOVER-1
+ * Makes sure that a rewound server can get the WAL that it must replay: everything from the last checkpoint before the
+ * fork onwards. pg_rewind does not check this, and a server that lacks a segment waits forever. Spec: RECOVER-1
  */
 import { closeSync, existsSync, fstatSync, lchownSync, openSync } from "node:fs";
 import type { LogPoint } from "#shared/domain/messages.ts";
@@ -15,18 +15,24 @@ import { withPages } from "../wal/pages.ts";
 import { copyDurably } from "./files.ts";
 import type { SourceFiles } from "./source.ts";
 
-/** A checkpoint's record has the position at which its replay begins after its two headers. */
+/** The offset of the redo pointer in a checkpoint record, after the record header and the data header. */
 const REDO_AT = 26;
-/** A lookup in the archive downloads the segment, and a backlog can have thousands. An archive lacks the oldest or the newest first. */
+/**
+ * A lookup in the archive downloads the segment, and thousands may be needed. Only both ends of the range are checked,
+ * because an archive most likely lacks the oldest or the newest segments.
+ */
 const LOOKUPS_AT_EACH_END = 16;
 
 export interface NeededWal {
-  /** The segments before the fork that this server has. pg_rewind removes those that the source has no more. */
+  /** The segments before the fork that this server has. pg_rewind removes those that the source no longer has. */
   own: string[];
   needsArchive: boolean;
 }
 
-/** Throws the Refusal `rebuild-not-allowed` if a segment is nowhere: only a clone helps then. */
+/**
+ * Throws the Refusal `rebuild-not-allowed` if a segment is not on this server, on the source or in the archive. Only a
+ * clone helps then.
+ */
 export async function findNeededWal(
   control: Control & { isArchived: Archive["has"] },
   source: SourceFiles,
@@ -66,14 +72,18 @@ function readRedo(dataDirectory: string, { timeline, lsn }: LogPoint): { redo: n
       pages.raw(start, next),
       continued?.bytes.subarray(continued.headerBytes) ?? Buffer.alloc(0),
     ]);
-    // The segment with the fork may exist only under the name of a later timeline. The record itself was read then.
+    // The next page may be unreadable, because the segment with the fork may exist only under a later timeline's name.
+    // The record's own position is used then.
     return { redo: record.length < REDO_AT + 8 ? start : Number(record.readBigUInt64LE(REDO_AT)), segmentBytes };
   });
   if (!found) throw new Error(`pg_wal has no segment of timeline ${timeline}`);
   return found;
 }
 
-/** Puts back those of the segments that `work` removes. An open file outlasts its name, so nothing is copied beforehand. */
+/**
+ * Runs `work`, and then restores any of the segments that it removed. An open file descriptor keeps a deleted file
+ * readable, so nothing has to be copied in advance.
+ */
 export async function keepingSegments(
   dataDirectory: string,
   files: string[],

@@ -1,6 +1,6 @@
 /**
- * Rebuilds a data directory by pg_rewind, which fetches only what differs. Everything that could prevent it is checked
- * before, also by a dry run of pg_rewind. Once the real run has begun, there is no way back.
+ * Rebuilds a data directory with pg_rewind, which copies only what differs. The real run cannot be undone, so
+ * everything that could make it fail is checked first, including by a dry run.
  */
 import { existsSync, rmSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -35,7 +35,10 @@ export interface Rewind extends Control, Pick<Copying, "mayReplace" | "warn"> {
   onExit: () => void;
 }
 
-/** Checks that a rewind is possible, and changes nothing. Throws `rewind-not-possible`, or `rebuild-not-allowed` if that cannot be helped. */
+/**
+ * Checks that a rewind is possible, without changing anything. Throws `rewind-not-possible`, or `rebuild-not-allowed`
+ * if only a clone can help.
+ */
 export async function mayRewind({ options, upstream, deadline }: Rewind): Promise<void> {
   for (const program of ["pg_rewind", "pg_controldata"]) {
     const path = join(options.binDirectory, program);
@@ -46,7 +49,10 @@ export async function mayRewind({ options, upstream, deadline }: Rewind): Promis
   mustHaveDirectories(await tablespacesOf(upstream, options), options.dataDirectory);
 }
 
-/** A tablespace that is new to this server is created where the source has it. */
+/**
+ * A tablespace that this server does not have yet will be created at the same path as on the source, so that directory
+ * must exist and be empty.
+ */
 function mustHaveDirectories(tablespaces: ReadonlyMap<string, string>, dataDirectory: string): void {
   for (const [oid, location] of tablespaces) {
     if (location === "" || existsSync(join(dataDirectory, "pg_tblspc", oid))) continue;
@@ -57,7 +63,7 @@ function mustHaveDirectories(tablespaces: ReadonlyMap<string, string>, dataDirec
   }
 }
 
-/** Without data checksums or `wal_log_hints`, a page may differ from the source's although no log record says so. */
+/** Without data checksums or `wal_log_hints`, a page may differ from the source's although no WAL record shows it. */
 async function mustTrackHints(options: Control["options"]): Promise<void> {
   const said = await runProgram({
     path: join(options.binDirectory, "pg_controldata"),
@@ -74,8 +80,9 @@ async function mustTrackHints(options: Control["options"]): Promise<void> {
 }
 
 /**
- * Stops the server cleanly, rewinds it, and restores this host's configuration from the copy beside the kept log, also
- * after a failure. Throws `rewind-failed` when the data directory may be unusable. After any other error it is as it was.
+ * Stops the server cleanly and rewinds it. This host's configuration is then restored from the copy in `kept`, even
+ * after a failure. Throws `rewind-failed` if the data directory may be unusable. After any other error the directory is
+ * unchanged.
  */
 export async function rewind(control: Rewind, kept: string): Promise<string> {
   const { dataDirectory } = control.options;
@@ -83,9 +90,10 @@ export async function rewind(control: Rewind, kept: string): Promise<string> {
   await untilArchiverEnds(control);
   const readOnly = await findReadOnlyFiles(control);
   const links = configurationLinks(dataDirectory);
-  // The setting may be in a file behind one of the links.
+  // `restore_command` is read now, because it may be in a file behind one of the symlinks that are replaced below.
   const isArchived = archiveLookup(control.options, control.signal);
-  // The source shows its links as what they lead to, and even a dry run stops where this server has a link instead.
+  // The source lists its symlinks as the files that they point to, and even a dry run fails if this server has a
+  // symlink instead. So if there are symlinks, the dry run must wait until they are replaced.
   let wal = links.length === 0 ? await checkRewind(control, isArchived) : null;
   mustBeStopped(dataDirectory);
   await assertOk(control.mayReplace());
@@ -95,7 +103,7 @@ export async function rewind(control: Rewind, kept: string): Promise<string> {
     await makeWritable(control, links);
     wal ??= await checkRewind(control, isArchived);
     mustBeStopped(dataDirectory);
-    // Only now, because a refusal must leave these files as they are.
+    // This comes after all checks, because a refused rewind must leave these files unchanged.
     await makeWritable(
       control,
       readOnly.filter((path) => !links.includes(path)),
@@ -140,7 +148,10 @@ async function orFail(work: () => Promise<void>): Promise<void> {
   }
 }
 
-/** pg_rewind refuses a server that has crashed, and cannot recover one itself that would start read-only. */
+/**
+ * pg_rewind refuses a server that has crashed, and cannot run crash recovery itself for one that would start as a
+ * standby. So a crashed server is started and stopped once.
+ */
 async function stopInGoodOrder(control: Rewind): Promise<void> {
   const { options } = control;
   if (possibleWriters(options.dataDirectory).length === 0) {
@@ -153,7 +164,7 @@ async function stopInGoodOrder(control: Rewind): Promise<void> {
   if (!hasEndedWell(options.dataDirectory)) throw impossible("the server did not shut down cleanly in time: try again");
 }
 
-/** An archiver that finishes its last copy reads a segment that pg_rewind may replace. */
+/** The archiver may still be copying its last segment, which pg_rewind could replace. */
 async function untilArchiverEnds(control: Rewind): Promise<void> {
   const { dataDirectory } = control.options;
   const deadline = new Deadline(Math.min(ARCHIVER_TIMEOUT_MS, control.deadline.remainingMs));
@@ -167,8 +178,7 @@ function hasEndedWell(dataDirectory: string): boolean {
 }
 
 /**
- * Runs in the data directory, because a process that rewrites it must be found like the server's: by its working
- * directory.
+ * pg_rewind runs in the data directory so that it can be found by its working directory, like the server's processes.
  */
 function runRewind({ options, upstream, deadline }: Rewind, words: string[]): Promise<ProgramEnd> {
   const { dataDirectory, binDirectory } = options;
@@ -182,14 +192,16 @@ function runRewind({ options, upstream, deadline }: Rewind, words: string[]): Pr
   });
 }
 
-/** Has pg_rewind try it, and checks what that does not. Changes nothing. */
+/**
+ * Runs pg_rewind with `--dry-run`, and then checks the WAL and disk space, which the dry run does not. Changes nothing.
+ */
 async function checkRewind(control: Rewind, isArchived: Archive["has"]): Promise<NeededWal> {
   const { options, upstream, deadline } = control;
   const tried = await runRewind(control, ["--dry-run"]);
   assertNotCancelled(control);
   const said = `a dry run of pg_rewind says: ${lastOutput(tried)}`;
-  // This server has removed its own WAL before the fork. Or, up to version 15, it crashed before the first checkpoint after
-  // its promotion, and pg_rewind reads the timeline from the checkpoint before.
+  // Either this server has removed its own WAL from before the fork, or it crashed before the first checkpoint after
+  // its promotion. Up to version 15, pg_rewind then reads the timeline from the previous checkpoint.
   if (/could not (?:find previous|read) WAL record/.test(tried.output)) throw onlyAClone(said);
   if (!tried.ok) throw impossible(said);
   const [, fork] = /diverged at WAL location (\S+)/.exec(tried.output) ?? [];

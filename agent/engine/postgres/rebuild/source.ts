@@ -1,4 +1,4 @@
-/** The server that a data directory is rebuilt from, and what pg_rewind needs of it. */
+/** Queries the source of a rebuild, which is the server that is copied from, and prepares it for pg_rewind. */
 import type { Endpoint, LogPoint } from "#shared/domain/messages.ts";
 import type { Position, TimelineEnd } from "#shared/domain/position.ts";
 import {
@@ -23,7 +23,7 @@ import { historyFile, parseHistory } from "../wal/history.ts";
 
 const QUESTION_MS = 10_000;
 
-/** The functions that pg_rewind calls on its source (its manual, "Notes"). */
+/** The functions that pg_rewind calls on its source (see "Notes" in its manual). */
 export const FUNCTIONS = [
   "pg_ls_dir(text, boolean, boolean)",
   "pg_stat_file(text, boolean)",
@@ -38,7 +38,7 @@ const SOURCE_SQL = `
 
 const END_SQL = "SELECT lsn::text, left(pg_walfile_name(lsn), 8) AS timeline FROM pg_current_wal_lsn() AS lsn";
 
-/** A file that vanishes meanwhile has no size. */
+/** A file that is deleted during the listing has no size, and is left out. */
 const FILES_SQL = `
   WITH RECURSIVE tree(path, size, isdir) AS (
     SELECT '.', 0::bigint, true
@@ -55,7 +55,10 @@ export interface SourceFiles extends LogPoint {
   sizes: Map<string, number>;
 }
 
-/** The connection string for pg_rewind: that of the stream, with a database and the settings of the agent's sessions. */
+/**
+ * Builds the connection string for pg_rewind from the stream's `primary_conninfo`, plus a database and the settings of
+ * the agent's sessions.
+ */
 export function sourceConninfo(upstream: Endpoint, options: PostgresOptions): string {
   const { applicationName, database, dataDirectory } = options;
   const words = parseConninfo(
@@ -67,9 +70,9 @@ export function sourceConninfo(upstream: Endpoint, options: PostgresOptions): st
 }
 
 /**
- * Checks that the source is a primary, and has it write a checkpoint, from which pg_rewind learns its timeline. It does
- * not matter if the role may not do that, because every promotion is followed by a checkpoint. Throws a Refusal
- * `rewind-not-possible`.
+ * Checks that the source is a primary whose files the role may read, and requests a checkpoint, from which pg_rewind
+ * learns the timeline. The role need not be allowed to run CHECKPOINT, because every promotion is followed by one
+ * anyway. Throws the Refusal `rewind-not-possible`.
  */
 export async function prepareSource(upstream: Endpoint, options: PostgresOptions, deadline: Deadline): Promise<void> {
   const { replicationUser: user, database } = options;
@@ -88,7 +91,7 @@ export async function prepareSource(upstream: Endpoint, options: PostgresOptions
   }
 }
 
-/** Needs only the rights that pg_rewind needs. */
+/** Lists the source's files and the end of its WAL. This needs only the privileges that pg_rewind needs. */
 export async function listSource(
   upstream: Endpoint,
   options: PostgresOptions,
@@ -113,8 +116,8 @@ export async function listSource(
 }
 
 /**
- * The locations of the source's tablespaces, by oid. Empty when the source lets the replicas' role into no database:
- * most clusters have the same directories on all hosts.
+ * Returns the locations of the source's tablespaces, by OID. The map is empty if the replication role cannot connect to
+ * a database. That is tolerable, because most clusters use the same directories on all hosts.
  */
 export async function tablespacesOf(upstream: Endpoint, options: PostgresOptions): Promise<Map<string, string>> {
   const connection = connectionTo(upstream, options, "clone");
@@ -129,13 +132,13 @@ export async function tablespacesOf(upstream: Endpoint, options: PostgresOptions
   }
 }
 
-/** Null if the source does not say. It needs no right that the stream does not have. */
+/** Returns the source's timeline, or null if the query fails. This needs only the privileges that streaming needs. */
 export async function timelineOf(upstream: Endpoint, options: PostgresOptions): Promise<number | null> {
   const connection = connectionTo(upstream, options, "check", { database: "replication", replication: "true" });
   return pointOf(await connection.askOnce("IDENTIFY_SYSTEM", QUESTION_MS).catch(() => []))?.timeline ?? null;
 }
 
-/** The end of the source's log, with its history; null if the source does not say. */
+/** Returns the end of the source's WAL with its timeline history, or null if a query fails. */
 export async function readSourcePosition(upstream: Endpoint, options: PostgresOptions): Promise<Position | null> {
   const connection = connectionTo(upstream, options, "check", { database: "replication", replication: "true" });
   try {
@@ -164,12 +167,15 @@ export function connectionTo(
     applicationName: nameFor(applicationName, purpose),
     options: () => sessionOptions(majorOfCluster(options.dataDirectory)),
   };
-  // As the stream does: the source may want a certificate.
+  // This uses the stream's TLS settings, because the source may require a client certificate.
   const tls = tlsOf(savedConninfoParams(options.dataDirectory), homeOf(options.runAs));
   return new ServerConnection({ ...upstream, user, database, passwordFile, tls, ...session, ...more });
 }
 
-/** A needless checkpoint could remove the very WAL that the rewind needs. */
+/**
+ * Runs CHECKPOINT only if the last checkpoint is on an older timeline. An unnecessary one could remove the WAL that the
+ * rewind needs.
+ */
 async function checkpoint(connection: ServerConnection, deadline: Deadline): Promise<void> {
   try {
     const sql = `SELECT FROM pg_control_checkpoint(), (${END_SQL}) AS now WHERE left(redo_wal_file, 8) = now.timeline`;

@@ -1,7 +1,7 @@
 /**
- * The first start of a rebuilt data directory. What pg_rewind or a copy leaves is consistent only when the log up to
- * the copy's end is applied, and the last of that log may exist only on the upstream. So the server streams from there
- * until it answers, and is then shut down cleanly. After that it can start without the upstream.
+ * The trial start of a rebuilt data directory. A rewound or copied directory is consistent only after the WAL up to the
+ * end of the copy is replayed, and the last of that WAL may exist only on the upstream. So the server streams from
+ * there until it answers queries, and is then shut down cleanly. After that it can start without the upstream.
  */
 import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
@@ -27,37 +27,38 @@ const LONGEST_TRIAL_MS = 60_000;
 
 export interface Trial extends Control, Pick<Copying, "warn"> {
   upstream: Endpoint;
-  /** The code of a failure. */
+  /** The code of the Refusal that a failure throws. */
   code: TaskCode;
   onExit: () => void;
   /** False if the data directory and the upstream are known to have all the WAL. */
   needsArchive: boolean;
   isRewound?: boolean;
-  /** Set for a restored backup, which must catch up with its upstream. Called while it makes progress. */
+  /** Set only for a restored backup, which must catch up with its upstream. Called whenever replay makes progress. */
   onReplay?: () => void;
 }
 
-/** The part of the remaining time that may be spent before the trial. */
+/** Returns the deadline for the steps before the trial start, so that some time is left for the trial. */
 export function beforeTrial({ remainingMs }: Deadline): Deadline {
   return new Deadline(remainingMs - Math.min(LONGEST_TRIAL_MS, remainingMs / 5));
 }
 
 /**
- * Starts the server once, read-only, stops it, and cuts it off from upstream and archive. Throws a Refusal with `code`.
- * Spec: RECOVER-2
+ * Starts the server once as a standby, stops it, and disconnects it from the upstream and the archive. Throws a Refusal
+ * with `code`. Spec: RECOVER-2
  */
 export async function tryOut(trial: Trial): Promise<void> {
   const { options, upstream, code } = trial;
   const { dataDirectory } = options;
   ensureStandbySignal(dataDirectory);
   writeConfiguration(dataDirectory, { kind: "stream", conninfo: primaryConninfo(upstream, options) });
-  // A copy has the mark of its source. During a rewind the upstream may have removed WAL that it had at the check.
+  // The archive is opened or shut explicitly, because a copy inherits that state from its source. After a rewind it is
+  // always opened, because the upstream may have removed WAL since the check.
   if (trial.needsArchive || trial.isRewound === true) openArchive(dataDirectory);
   else markShut(dataDirectory);
   const fault = await faultOf(trial);
   const unlogged = fault === null ? await unloggedWarning(dataDirectory, trial.connection) : null;
   if (unlogged !== null) trial.warn?.(unlogged);
-  // A server that did not come up in time may still run.
+  // The server is stopped after a failure too, because one that did not start in time may still be running.
   await stopServer(trial, code);
   if (fault !== null) throw new Refusal(code, `the server fails with the new data directory: ${fault}`);
   writeConfiguration(dataDirectory, { kind: "frozen" });
@@ -72,15 +73,16 @@ async function faultOf(trial: Trial): Promise<string | null> {
     await (trial.onReplay ? catchUp(trial, started, trial.onReplay) : untilStarted(trial, started));
     return null;
   } catch (error) {
-    // A start that is still under way must not try again.
+    // A start that is still in progress must not retry.
     ending.abort();
     return `${codeOf(error)} ${(error as Error).message}`.trim();
   }
 }
 
-/** A server says that it is ready before it has opened any database. So it must answer a query, too. */
+/** A server reports that it is ready before it has opened any database, so it must also answer a query. */
 async function start(trial: Trial): Promise<void> {
-  // Without the upstream's version of the segment with the fork, the server would replay its own, and diverge again.
+  // The server needs the upstream's version of the segment with the fork. Otherwise it would replay its own, and
+  // diverge again.
   const keepsArchiveOpen = trial.isRewound === true && trial.needsArchive;
   const started = await startServer({ ...trial, keepsArchiveOpen, settings: await timelineSettings(trial) });
   if (!started.ok) throw new Error(`${started.code} ${started.detail}`);
@@ -90,8 +92,9 @@ async function start(trial: Trial): Promise<void> {
 }
 
 /**
- * The archive may hold a later timeline that is not the upstream's, as from a replica that somebody has promoted. A server that
- * aims at the latest would refuse to start. A backup from before a failover must still find the upstream's timeline.
+ * Pins recovery to the current timeline if that is already the upstream's. The archive may contain a later, unrelated
+ * timeline, for example from a replica that somebody promoted, and a server that targets `latest` would then refuse to
+ * start. A backup from before a failover keeps `latest`, because it must still reach the upstream's timeline.
  */
 async function timelineSettings({ options, upstream }: Trial): Promise<string[]> {
   const file = readControlFile(options.dataDirectory);
@@ -99,7 +102,7 @@ async function timelineSettings({ options, upstream }: Trial): Promise<string[]>
   return own === (await timelineOf(upstream, options)) ? ["recovery_target_timeline=current"] : [];
 }
 
-/** Stops the server, cleanly if possible. Throws a Refusal with `code` when a process is left. */
+/** Stops the server, cleanly if possible. Throws a Refusal with `code` if any process remains. */
 export async function stopServer(
   { options, deadline }: Pick<Control, "deadline"> & { options: Pick<PostgresOptions, "dataDirectory"> },
   code: TaskCode,

@@ -1,4 +1,7 @@
-/** A copy is whole, or is refused with the names of the tables. What its tools warn of is passed on. Spec: BACKUP-3 */
+/**
+ * Verifies a copy of the cluster. A damaged copy is rejected with the names of the affected tables, and warnings of the
+ * copy tools are passed on. Spec: BACKUP-3
+ */
 import { readdirSync } from "node:fs";
 import { basename, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
@@ -16,7 +19,10 @@ type Copy = Control & Pick<Copying, "warn"> & { upstream: Endpoint };
 
 const MAX_REMEMBERED = 1_000;
 
-/** Reads the output of a program as it comes. Only the end of it is kept, where lines of progress displace the others. */
+/**
+ * Collects damaged files and warnings from a program's output as it arrives. This cannot wait until the program exits,
+ * because only the end of the output is kept, and progress lines push out the others.
+ */
 export class Complaints {
   readonly damagedFiles = new Set<string>();
   readonly #warnings = new Set<string>();
@@ -37,14 +43,14 @@ export class Complaints {
   };
 }
 
-/** Throws if a tool has seen damaged pages, also if it has ended with status 0. */
+/** Throws if a tool reported damaged pages, even if it exited with status 0. */
 export async function mustBeUndamaged(copy: Copy, { damagedFiles }: Complaints, remedy: string): Promise<void> {
   if (damagedFiles.size === 0) return;
   const servers = [connectionTo(copy.upstream, copy.options, "clone"), copy.connection];
   throw new Error(`the copy has damaged pages in ${await tablesOfFiles([...damagedFiles], servers)}: ${remedy}`);
 }
 
-/** Reads every page of the data directory, whose server has been shut down. Throws if one is damaged. */
+/** Verifies every page with `pg_checksums`, and throws if one is damaged. The server must be shut down. */
 export async function checkPages(copy: Copy, remedy: string, onProgress: () => void): Promise<void> {
   const { options, deadline, signal } = copy;
   const complaints = new Complaints(copy);
@@ -73,8 +79,9 @@ export async function checkPages(copy: Copy, remedy: string, onProgress: () => v
 }
 
 /**
- * The replay of `CREATE TABLESPACE` writes to the location that the statement has named. There it would overwrite the tables
- * of the data directory that is to be kept. Throws unless the restored backup in `fresh` has each tablespace, or that has room.
+ * Throws if the restored backup in `fresh` lacks a tablespace whose location is not an empty directory. Replaying
+ * `CREATE TABLESPACE` writes to the location in the original statement, and would overwrite the tables of the old data
+ * directory, which must be kept.
  */
 export async function mustHaveTablespaces(copy: Copy, fresh: string, parts: readonly Part[]): Promise<void> {
   const ofPrimary = [...(await tablespacesOf(copy.upstream, copy.options))];

@@ -1,9 +1,9 @@
 /**
- * Opens the archive of a standby that was told to follow, once that cannot lead it astray.
+ * Decides when a standby with a new upstream may safely use the WAL archive again.
  *
- * A standby asks its archive before it starts a stream. A former primary may still have archived its last segment, with WAL that
- * its successor lacks, and a standby that replays this has diverged. So the archive stays shut until the standby streams on
- * the timeline of a primary, or cannot continue without the archive. Spec: CHOOSE-8
+ * A standby tries `restore_command` before it starts streaming. The old primary may have archived its last segment,
+ * with WAL that its successor lacks, and a standby that replays that segment diverges. So the archive stays shut until
+ * the standby streams on a primary's timeline, or cannot continue without the archive. Spec: CHOOSE-8
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
@@ -24,17 +24,17 @@ import { isArchiveShut, openArchive } from "../archive/restore-command.ts";
 const POLL_EVERY_MS = 500;
 const QUERY_TIMEOUT_MS = 2_000;
 const REFUSAL_MS = 500;
-/** A standby that gets nothing from its upstream for this long tries the archive, whatever the reason is. */
+/** If a standby gets nothing from its upstream for this long, the archive is opened, whatever the cause. */
 const STANDSTILL_MS = 10_000;
 const SEGMENT_REMOVED = "58P01";
 
 export interface GateDeps {
   dataDirectory: string;
-  /** Here `receiver.streaming` means the stream alone. */
+  /** In this observation, `receiver.streaming` counts only streaming, not restoring from the archive. */
   observe: () => Promise<Observation>;
   /** Returns a replication connection. */
   connect: (upstream: Endpoint) => ServerConnection;
-  /** Runs `work` beside no other task, or not at all. */
+  /** Runs `work` only if no other task is running, and otherwise skips it. */
   exclusively: (work: (control: Control) => Promise<void>) => Promise<unknown>;
 }
 
@@ -49,13 +49,16 @@ export class ArchiveGate {
     this.#deps = deps;
   }
 
-  /** Begins to watch if the archive is shut although the server has an upstream. The files say that, also to a new agent. */
+  /**
+   * Starts watching if the archive is shut although the server has an upstream. Both facts are in files, so this also
+   * works after the agent restarts.
+   */
   watch(): void {
     if (this.#isWatching || !isArchiveShut(this.#deps.dataDirectory)) return;
     this.#isWatching = true;
     this.#progress = "";
     const polling = { everyMs: POLL_EVERY_MS, signal: this.#closing.signal, ref: false };
-    // The next observation begins again after an error.
+    // After an error, the next observation restarts the watch.
     void until(polling, () => this.#check())
       .catch(() => {})
       .finally(() => (this.#isWatching = false));
@@ -65,7 +68,7 @@ export class ArchiveGate {
     this.#closing.abort();
   }
 
-  /** Returns whether there is nothing left to wait for. */
+  /** Returns true once there is nothing left to wait for. */
   async #check(): Promise<boolean> {
     const { dataDirectory, observe, exclusively } = this.#deps;
     const conninfo = configuredConninfo(dataDirectory);
@@ -79,7 +82,7 @@ export class ArchiveGate {
     this.#progress = progress;
     if (!this.#standstill.isOver && !(await this.#mayOpen(seen, upstream))) return false;
     await exclusively(async (control) => {
-      // A freeze, a promotion or another upstream has come meanwhile.
+      // A freeze, a promotion or a change of upstream may have happened in the meantime.
       if (configuredConninfo(dataDirectory) !== conninfo) return;
       const isChanged = revealRestoreCommand(dataDirectory);
       openArchive(dataDirectory);
@@ -98,7 +101,7 @@ export class ArchiveGate {
         await within(tried, QUERY_TIMEOUT_MS, "the upstream");
         return false;
       }
-      // A standby may be told to follow a successor that has not been promoted yet.
+      // A standby may be pointed at a successor that has not been promoted yet.
       if ((await isWritable(connect(upstream), QUERY_TIMEOUT_MS)) !== "writable") return false;
       const end = pointOf(await connection.askWithin("IDENTIFY_SYSTEM", QUERY_TIMEOUT_MS));
       return end?.timeline === position.timeline;
@@ -110,7 +113,10 @@ export class ArchiveGate {
   }
 }
 
-/** What the receiver asks for. It reads the segment that holds a fork from the newer timeline. */
+/**
+ * Builds the command that the WAL receiver would send. It reads the segment that contains a timeline switch from the
+ * newer timeline.
+ */
 function nextStream(dataDirectory: string, position: Position): string {
   const timeline = newestTimeline(dataDirectory);
   const segmentBytes = segmentBytesOf(dataDirectory, position.timeline) ?? 1;

@@ -1,7 +1,7 @@
 /**
- * A standby starts a WAL receiver only when it has replayed all that it has. So after a change of the primary, or a broken stream, a
- * query that holds up the replay also holds up the commits that wait for this standby.
- * Spec: SYNC-12
+ * Finds and terminates queries that keep a synchronous standby from streaming. A standby starts its WAL receiver only
+ * after it has replayed all the WAL that it has. So after a change of primary or a broken stream, a query that blocks
+ * replay also blocks the commits that wait for this standby. Spec: SYNC-12
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { streamNameOf } from "#shared/domain/successor.ts";
@@ -25,7 +25,10 @@ export function mayWaitForReader({ replayWait }: Facts): boolean {
   return /^(?:relation|RecoveryConflict|BufferPin)/.test(replayWait ?? "");
 }
 
-/** Their process ids. Empty unless the upstream answers, and names this standby as a synchronous one. Never rejects. */
+/**
+ * Returns the pids of the sessions that block replay. The list is empty unless the upstream answers and names this
+ * standby in `synchronous_standby_names`. Never rejects.
+ */
 export async function findBlockingReaders(facts: Facts, asking: Asking): Promise<number[]> {
   const upstream = endpointOfConninfo(facts.conninfo);
   if (!upstream || !mayWaitForReader(facts)) return [];
@@ -35,7 +38,10 @@ export async function findBlockingReaders(facts: Facts, asking: Asking): Promise
   return Array.isArray(conflict?.["in_the_way"]) ? conflict["in_the_way"].map(Number) : [];
 }
 
-/** Until a receiver runs, or for half the task's time. A later conflict in a long backlog is found by the next survey. */
+/**
+ * Terminates blocking sessions until a WAL receiver runs, for at most half of the task's remaining time. If a long
+ * backlog causes another conflict later, the next periodic survey finds it.
+ */
 export async function terminateReaders(control: Control): Promise<void> {
   const conflicts = new ReplayConflicts(control);
   const deadline = new Deadline(control.deadline.remainingMs / 2);

@@ -1,4 +1,4 @@
-/** Changes what a running server replicates from: an upstream, or nobody. */
+/** Points a running server at an upstream, or stops it from replicating. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import {
@@ -17,12 +17,16 @@ import { ask, askOne, patienceOf, type Control } from "../connection/control.ts"
 import { isAlive } from "../../../os/processes.ts";
 import { isInterruptible, openArchive, shutArchive } from "../archive/restore-command.ts";
 
-/** A receiver that has not ended by itself after this time is terminated. */
+/** A WAL receiver that has not exited on its own after this time is terminated. */
 const RECEIVER_TIMEOUT_MS = 30;
-/** While the startup process is busy, the receiver must have been absent for this long. */
+/**
+ * While the startup process is busy with replay, the WAL receiver must have been absent this long to count as stopped.
+ */
 const ABSENCE_MS = 100;
 
-/** Takes over a running primary without touching its sessions. Fails with `in-recovery`, `not-in-time`. Spec: OPEN-6 */
+/**
+ * Takes over a running primary without disturbing its sessions. Fails with `in-recovery` or `not-in-time`. Spec: OPEN-6
+ */
 export async function adopt(control: Control): Promise<void> {
   if (await isInRecovery(control)) throw new Refusal("in-recovery", "the server is not a primary: promote it instead");
   ensureStandbySignal(control.options.dataDirectory);
@@ -35,11 +39,14 @@ export async function settleAgain(control: Control): Promise<void> {
   await ask(control, "SELECT pg_reload_conf()");
 }
 
-/** The first setting exists since PostgreSQL 17. */
+/** `sync_replication_slots` exists only since PostgreSQL 17, so it may be missing. */
 const SETTINGS_SQL =
   "SELECT current_setting('sync_replication_slots', true) AS copies_slots, current_setting('restore_command') AS restore";
 
-/** Streams from `upstream` by `slot`; null for the operator's own slot. Fails with `not-in-recovery`, `not-in-time`. */
+/**
+ * Makes the standby stream from `upstream` through `slot`, or through the operator's own slot if that is null. Fails
+ * with `not-in-recovery` or `not-in-time`.
+ */
 export async function follow(control: Control, upstream: Endpoint, slot: string | null): Promise<void> {
   await mustBeInRecovery(control, "the server is a primary: fence it and start it first");
   const { options } = control;
@@ -53,7 +60,10 @@ export async function follow(control: Control, upstream: Endpoint, slot: string 
   archiveWhatIsLeft(control);
 }
 
-/** Shuts the archive of a standby that gets a new upstream, until `ArchiveGate` opens it. False if it has none. */
+/**
+ * Shuts the archive of a standby that gets a new upstream, until `ArchiveGate` opens it again. Returns false if there
+ * is no `restore_command`.
+ */
 export async function holdArchive(options: Control["options"]): Promise<boolean> {
   const hasArchive = operatorRestoreCommand(options) !== "";
   if (hasArchive) await shutArchive(options.dataDirectory);
@@ -61,30 +71,32 @@ export async function holdArchive(options: Control["options"]): Promise<boolean>
   return hasArchive;
 }
 
-/** Makes a standby stream without a slot. It would ask for ever for one that its upstream does not have. */
+/**
+ * Makes a standby stream without a slot. Otherwise it would retry forever with a slot that its upstream does not have.
+ */
 export function leaveSlot(control: Control): Promise<void> {
   return useSlot(control, "");
 }
 
-/** The standby begins a new stream if that changes its slot. */
+/** Sets `primary_slot_name`. If that changes the slot, the standby restarts its stream. */
 export async function useSlot(control: Control, slot: string): Promise<void> {
   const isChanged = writeSetting(control.options.dataDirectory, { name: "primary_slot_name", value: slot });
   if (isChanged) await ask(control, "SELECT pg_reload_conf()");
 }
 
 /**
- * Stops receiving. That no receiver is seen proves nothing: the startup process may be about to start one with the old
- * settings. So it must have read the new ones first. Two steps make that certain:
+ * Stops the standby from receiving WAL. Seeing no WAL receiver proves nothing, because the startup process may be about
+ * to start one with the old settings. Two steps make sure that it has read the new settings:
  *
- * 1. Three reloads, each requested when the one before has reached this session. The first may be an operator's, from
- *    before the settings were written. With the second, the postmaster tells its children of the new settings. With the
- *    third, as it does one thing at a time, it has told all of them.
- * 2. The startup process is seen waiting for its next attempt, and no receiver is there: before that attempt it reads
- *    its settings again. Or, while it is busy with replay, no receiver has been there for a while.
+ * 1. The server is reloaded three times, each time after the previous reload has reached this session. The first reload
+ *    seen may be an operator's, from before the settings were written. With the second, the postmaster signals the new
+ *    settings to its children. The postmaster does one thing at a time, so the third proves that it has signalled all
+ *    of them.
+ * 2. There is no WAL receiver, and the startup process is seen waiting for its next retry, before which it rereads its
+ *    settings. If it is busy with replay instead, there must have been no WAL receiver for a while.
  *
- * A standby that still reads its own log does not know yet where that ends, so it must be seen waiting. Fails with
- * `not-in-recovery`, `restore-command-active`, `not-in-time`.
- * Spec: FREEZE-2
+ * A standby that is still reading its local WAL does not yet know where that ends, so it must be seen waiting. Fails
+ * with `not-in-recovery`, `restore-command-active` or `not-in-time`. Spec: FREEZE-2
  */
 export async function freeze(control: Control): Promise<void> {
   await mustBeInRecovery(control, "the server is a primary: it has no replication source");
@@ -104,7 +116,7 @@ export async function freeze(control: Control): Promise<void> {
   await untilNoReceiver(control);
 }
 
-/** Three reloads, as `freeze` explains. */
+/** Reloads three times, so that every server process has been signalled. `freeze` explains why. */
 export async function untilReadByAll(control: Control): Promise<void> {
   for (let round = 0; round < 3; round += 1)
     await untilReloaded(
@@ -113,7 +125,7 @@ export async function untilReadByAll(control: Control): Promise<void> {
     );
 }
 
-/** Has the server reload its settings, and waits until this session has read them. */
+/** Makes the server reload its settings, and waits until this session has read them. */
 export async function untilReloaded(
   asking: (sql: string) => Promise<Row[]>,
   wait: (isSo: () => Promise<boolean>) => Promise<unknown>,
@@ -139,7 +151,8 @@ async function untilNoReceiver(control: Control): Promise<void> {
     const receiver = Number(row["receiver"] ?? 0);
     if (receiver > 0 || row["has_row"] === true) {
       lastSeenMs = nowMs;
-      // A startup process with a backlog keeps its receiver until it has applied the backlog.
+      // A startup process with a backlog keeps its WAL receiver running until the backlog is replayed, so the agent
+      // terminates it.
       if (receiver > 0 && nowMs - beganMs > RECEIVER_TIMEOUT_MS) endReceiver(receiver);
       return false;
     }
@@ -148,7 +161,7 @@ async function untilNoReceiver(control: Control): Promise<void> {
   });
 }
 
-/** On SIGTERM a receiver flushes what it has received. */
+/** On SIGTERM a WAL receiver flushes what it has received. */
 function endReceiver(pid: number): void {
   if (isAlive(pid)) process.kill(pid, "SIGTERM");
 }
@@ -166,8 +179,8 @@ async function isInRecovery(control: Control): Promise<boolean> {
 }
 
 /**
- * Writes Interrex's settings and reloads them, until one of them has the expected value. If an ALTER SYSTEM that began
- * earlier puts the old file back, they are written again.
+ * Writes the agent's settings, reloads, and waits until the setting `name` has the expected value. An ALTER SYSTEM that
+ * started earlier can put the old file back, so the settings are rewritten if needed.
  */
 async function configure(control: Control, feed: Feed, [name, value]: [string, string]): Promise<void> {
   writeConfiguration(control.options.dataDirectory, feed);

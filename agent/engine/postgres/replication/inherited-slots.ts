@@ -1,4 +1,7 @@
-/** The slots that a former manager has made for the members. Nobody advances or drops them any more. Spec: FOUND-14 */
+/**
+ * Stores the names of the slots that a previous failover manager created for the members. That manager no longer
+ * advances or drops them. Spec: FOUND-14
+ */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { readIfExists } from "#shared/io/read-file.ts";

@@ -1,22 +1,26 @@
 /**
- * Which dead rows the members' slots keep. With `hot_standby_feedback` a replica tells its upstream the oldest
- * transaction (xmin) that its queries still need. The slot stores that, and only the replica's next message changes it.
- * So the slot of a replica that streams elsewhere, or not at all, would hold back VACUUM for ever. On a standby as well:
- * it tells its own upstream the oldest xmin of its slots.
+ * Clears the xmin of the members' unused slots, so that VACUUM can remove dead rows. With `hot_standby_feedback`, a
+ * replica sends its upstream the oldest transaction id (xmin) that its queries still need. The slot stores it, and only
+ * the replica's next message changes it. So the slot of a replica that streams from elsewhere, or not at all, would
+ * hold back VACUUM forever. This applies to slots on a standby too, because a standby passes their oldest xmin on to
+ * its own upstream.
  *
- * No SQL function changes an xmin. So the agent speaks for the replica: it requests the stream of that slot, says that no
- * rows are needed, and ends the stream. The slot's position stays, and with it the log that the replica needs. A new slot
- * could only begin at the last checkpoint.
+ * No SQL function changes a slot's xmin. So the agent acts as the replica: it starts streaming from the slot, sends
+ * feedback with no xmin, and ends the stream. The slot keeps its position, and so the WAL that the replica needs.
+ * Recreating the slot would not, because a new slot starts at the last checkpoint.
  */
 import type { Logger } from "pino";
 import { codeOf, type ServerConnection } from "../connection/connection.ts";
 
 const STEP_MS = 2_000;
-/** A replica that was cut off from its primary for less than this time finds the rows that its queries read. */
+/**
+ * The primary keeps the xmin this long, so that a replica that was briefly disconnected still finds the rows that its
+ * queries read.
+ */
 const AWAY_MS = 600_000;
 /**
- * The message "hot standby feedback" of the streaming protocol: its letter, the time, and an xmin and a catalog_xmin with
- * their epochs. Zeros stand for none.
+ * The "Hot standby feedback" message of the replication protocol: the type byte, a timestamp, and xmin and catalog_xmin
+ * with their epochs. Zero means none.
  */
 const NO_ROWS = Buffer.alloc(25);
 NO_ROWS.write("h");
@@ -31,14 +35,16 @@ interface Slot {
 /** Spec: SLOT-3 */
 export class KeptRows {
   readonly #log: Logger;
-  /** Since when each slot that keeps dead rows has been seen out of use. */
+  /** For each slot that has an xmin, the time since which it has been inactive. */
   readonly #unusedSinceMs = new Map<string, number>();
 
   constructor(log: Logger) {
     this.#log = log;
   }
 
-  /** Lets VACUUM remove what is kept for nobody. `replication` speaks replication commands. Never rejects. */
+  /**
+   * Clears the xmin of the slots that no replica needs. `replication` must be a replication connection. Never rejects.
+   */
   async release(
     slots: readonly Slot[],
     { inRecovery, replication }: { inRecovery: boolean; replication: ServerConnection },
@@ -51,7 +57,7 @@ export class KeptRows {
       const nowMs = performance.now();
       const sinceMs = this.#unusedSinceMs.get(name) ?? nowMs;
       this.#unusedSinceMs.set(name, sinceMs);
-      // No member streams from a standby, so none comes back to it.
+      // A standby need not wait, because no member streams from a standby and so none will reconnect to it.
       if (inRecovery || nowMs - sinceMs >= AWAY_MS) await this.#clear(name, replication);
     }
   }
@@ -59,7 +65,7 @@ export class KeptRows {
   async #clear(slot: string, replication: ServerConnection): Promise<void> {
     try {
       const [identity] = await replication.askWithin("IDENTIFY_SYSTEM", STEP_MS);
-      // From the end of the log on, so that the server has nothing to send.
+      // The stream starts at the end of the WAL, so that the server has nothing to send.
       const sql = `START_REPLICATION SLOT ${slot} PHYSICAL ${String(identity?.["xlogpos"])}`;
       await replication.answerStream(sql, NO_ROWS, STEP_MS);
       this.#log.info({ slot }, "a replication slot keeps no more dead rows for its member");

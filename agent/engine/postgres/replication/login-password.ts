@@ -1,4 +1,4 @@
-/** The password of the role with which replicas stream, in this host's password file and in its server. */
+/** Reads and changes the password of the replication role, both in this host's password file and in its server. */
 import { join } from "node:path";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { blockIn, putBlock } from "../../../os/file-blocks.ts";

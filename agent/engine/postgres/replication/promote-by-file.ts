@@ -1,6 +1,7 @@
 /**
- * Promotes a standby that refuses the agent's login, has no connection free, or awaits a snapshot. Its files say what
- * the agent must know, and a file and a signal do what `pg_promote` does (`pg_ctl promote`, since version 12).
+ * Promotes a standby without SQL, because it rejects the agent's login, has no free connection, or is waiting for a
+ * snapshot. The facts come from its files. The `promote` file and SIGUSR1 replace `pg_promote`, as in `pg_ctl promote`
+ * since version 12.
  */
 import { join } from "node:path";
 import { codeOf, type Row } from "../connection/connection.ts";
@@ -13,13 +14,13 @@ import { livingPostmaster } from "../host/postmaster.ts";
 import { signal } from "../../../os/processes.ts";
 import { awaitsSnapshot } from "../server/awaits-snapshot.ts";
 
-/** Whether the server has refused the agent's connection, rather than its query. */
+/** Whether the server rejected the agent's connection, as opposed to its query. */
 export function isNotLetIn(error: unknown): boolean {
   const code = codeOf(error);
   return /^(28|3D|53)/.test(code) || (code === "" && error instanceof Error && /password/i.test(error.message));
 }
 
-/** The columns of the query that a promotion begins with, as far as files tell them. */
+/** Returns those columns of the promotion's first query that can be read from files. */
 export async function standbyFromFiles({ options, deadline }: Control): Promise<Row> {
   const { dataDirectory } = options;
   const archiveMode = await configured(options, "archive_mode", deadline);
@@ -32,7 +33,7 @@ export async function standbyFromFiles({ options, deadline }: Control): Promise<
   };
 }
 
-/** Throws a Refusal `promotion-not-triggered`. Spec: CHOOSE-8 */
+/** Triggers the promotion. Throws the Refusal `promotion-not-triggered` if the server is not running. Spec: CHOOSE-8 */
 export function promoteByFile(dataDirectory: string): void {
   const postmaster = livingPostmaster(dataDirectory);
   if (!postmaster) throw new Refusal("promotion-not-triggered", "the server has ended");
@@ -41,8 +42,8 @@ export function promoteByFile(dataDirectory: string): void {
 }
 
 /**
- * The server accepts writes shortly before its control file says so. One that has admitted nobody before admits clients
- * shortly after that.
+ * Whether the files show that the promotion is complete. The server accepts writes shortly before its control file says
+ * so. A server that accepted no connections as a standby starts to accept them shortly after that.
  */
 export function isOpenByFile(dataDirectory: string): boolean {
   return readControlFile(dataDirectory)?.runsAs === "primary" && livingPostmaster(dataDirectory)?.status === "ready";

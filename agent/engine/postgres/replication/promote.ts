@@ -25,7 +25,7 @@ const WAKE_EVERY_MS = 25;
 
 const REPLAY_SQL = "SELECT pg_is_in_recovery() AS in_recovery, pg_last_wal_replay_lsn()::text AS replayed";
 
-/** One query for all that a promotion must know, because clients wait for it. */
+/** A single query fetches everything that a promotion needs, because clients are waiting. */
 const PROMOTABLE_SQL = `
   SELECT pg_is_in_recovery() AS in_recovery,
     CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END AS paused,
@@ -40,21 +40,21 @@ export interface Promotion {
   known: LogPoint | null;
   mayOpen: MayOpen;
   /**
-   * Whether the replay was paused when the server last answered. Without it, a server that refuses the agent is not
+   * Whether replay was paused when the server last answered. If this is unknown, a server that rejects the agent is not
    * promoted.
    */
   isPaused?: boolean;
-  /** Whether a query would wait until the promotion. */
+  /** Whether a lock replayed from the old primary would block any query until the promotion. */
   isBehindLock?: boolean;
-  /** Called before the promotion of a server that will archive its log. Never rejects. */
+  /** Called before the promotion if the server will archive its WAL. Never rejects. */
   holdLog?: () => Promise<void>;
 }
 
 /**
- * Opens a standby whose log has reached `known`. Fails with `not-in-recovery`, `not-a-standby`, `replay-paused`,
- * `fork-not-reached`, `restore-command-active`, `promotion-not-triggered`, `not-in-time`, and what `mayOpen` refuses.
- * Resolves to false if the server certainly archives nothing.
- * Spec: OPEN-6, OPEN-9, CHOOSE-8
+ * Promotes a standby whose WAL has reached `known`. Resolves to false if the server certainly does not archive.
+ *
+ * Fails with `not-in-recovery`, `not-a-standby`, `replay-paused`, `fork-not-reached`, `restore-command-active`,
+ * `promotion-not-triggered`, `not-in-time`, or the refusal of `mayOpen`. Spec: OPEN-6, OPEN-9, CHOOSE-8
  */
 export async function promote(control: Control, promotion: Promotion): Promise<boolean> {
   const { timeline, known, mayOpen, holdLog } = promotion;
@@ -81,8 +81,8 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   writeConfiguration(dataDirectory, { kind: "none" });
   if (isLetIn) await leaveArchive(control, String(standby["restore_command"]), () => untilReadByAll(control));
   else await shutArchive(dataDirectory);
-  // The server takes the first timeline number without a history file, so numbers that another epoch may have used get
-  // one.
+  // The server picks the first timeline number that has no history file. So numbers that another epoch may have used
+  // are given one.
   reserveTimelines(dataDirectory, { above: Number(standby["timeline"]), below: timeline });
   if (known && standby["archive_mode"] === "on") markReceived(dataDirectory, known);
   const startup = Number(standby["startup"] ?? 0);
@@ -93,7 +93,8 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   if (isLetIn) await trigger(control);
   else promoteByFile(dataDirectory);
   leaveArchiving(dataDirectory);
-  // A server that is asked just as it starts a receiver sleeps until its next attempt. A reload wakes it.
+  // If the promotion arrives just as the standby starts its WAL receiver, the startup process sleeps until its next
+  // retry. SIGHUP wakes it.
   const waking = setInterval(() => withStartup(dataDirectory, startup, (pid) => signal(pid, "SIGHUP")), WAKE_EVERY_MS);
   try {
     await untilSignalRemoved(control);
@@ -104,7 +105,10 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   return standby["archive_mode"] !== "off";
 }
 
-/** Asks the server. If it refuses the agent, and `isPaused` is known from before, its files answer. */
+/**
+ * Queries the standby. If it cannot be queried, the facts come from its files, provided that it is known whether replay
+ * is paused.
+ */
 async function lookAtStandby(
   control: Control,
   { isPaused, isBehindLock }: Promotion,
@@ -115,19 +119,19 @@ async function lookAtStandby(
     return { standby: await askOne(control, PROMOTABLE_SQL), isLetIn: true };
   } catch (error) {
     const { dataDirectory } = control.options;
-    // A standby can be paused only once it admits sessions.
+    // Replay can be paused only once the standby accepts connections.
     const paused = awaitsSnapshot(dataDirectory) ? false : isNotLetIn(error) ? isPaused : undefined;
     if (paused === undefined) throw error;
     return { standby: { ...(await standbyFromFiles(control)), paused }, isLetIn: false };
   }
 }
 
-/** Acts on the startup process while it lives. It does the promotion, and ends with it. */
+/** Calls `act` if the startup process is still running. That process performs the promotion, and then exits. */
 function withStartup(dataDirectory: string, pid: number, act: (pid: number) => unknown): void {
   try {
     if (pid > 0 && isServerOf(pid, dataDirectory)) act(pid);
   } catch {
-    // The promotion of a process that cannot be reached only takes longer.
+    // If the process cannot be reached, the promotion only takes longer.
   }
 }
 
@@ -136,7 +140,10 @@ async function trigger(control: Control): Promise<void> {
   if (sent !== true) throw new Refusal("promotion-not-triggered", "the server did not take the promotion");
 }
 
-/** Most promotions are over in a moment, and questions would only take the processor from them. */
+/**
+ * Most promotions finish within 100 ms. Until then this only watches the file, because queries would take CPU time from
+ * the server.
+ */
 async function untilSignalRemoved(control: Control): Promise<void> {
   const { dataDirectory } = control.options;
   const moment = new Deadline(USUAL_PROMOTION_MS);
@@ -145,8 +152,8 @@ async function untilSignalRemoved(control: Control): Promise<void> {
 }
 
 /**
- * A promotion removes `standby.signal` right before the server opens. It is written again before a client could notice.
- * Spec: OPEN-4
+ * Waits until the server accepts writes. A promotion removes `standby.signal` just before that, and the file is
+ * recreated before a client could notice. Spec: OPEN-4
  */
 async function untilOpen(control: Control, isLetIn: boolean): Promise<void> {
   const { dataDirectory } = control.options;
@@ -159,7 +166,7 @@ async function untilOpen(control: Control, isLetIn: boolean): Promise<void> {
     ensureStandbySignal(dataDirectory);
     if (isOpen) return true;
     if (standby) await conflicts.look();
-    // A replay may take as long as it continues. After a restart it would begin again.
+    // The timeout restarts as long as replay makes progress. Restarting the server would only make replay begin again.
     if (!standby) progress.look(control.deadline);
     else if (standby["replayed"] !== replayed) control.deadline.beginAgain();
     replayed = standby?.["replayed"] ?? null;

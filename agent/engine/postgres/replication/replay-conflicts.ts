@@ -1,23 +1,27 @@
 /**
- * Terminates readers of a standby that delay its promotion. A promotion first applies all log. With
- * `max_standby_streaming_delay = -1`, that waits for conflicting readers for as long as they continue.
+ * Terminates queries on a standby that delay its promotion. A promotion first replays all WAL, and with
+ * `max_standby_streaming_delay = -1` replay waits for conflicting queries for as long as they run.
  *
- * A shorter delay would make the server end them itself, but it does not read its settings during such a wait. So the
- * agent terminates the sessions that are in the way, and no others as far as it can tell: for a lock its holders; for
- * rows that are cleaned up the oldest snapshot first, and the next one only if the replay still waits.
+ * With a shorter delay the server would cancel them itself, but it does not reload its settings during such a wait. So
+ * the agent terminates the blocking sessions and, as far as it can tell, no others. For a lock conflict these are the
+ * lock's holders. For a snapshot conflict it terminates the oldest snapshot first, and the next one only if replay
+ * still waits.
  */
 import { ask, type Control } from "../connection/control.ts";
 import { isAlive, signal } from "../../../os/processes.ts";
 import { openTransactions } from "../server/transactions.ts";
 
-/** The first look comes this late, because most promotions are over by then, and it takes time from them. */
+/** The first check is delayed, because most promotions have finished by then and the query would slow them down. */
 const FIRST_POLL_MS = 50;
 const POLL_EVERY_MS = 20;
-/** How long the replay has to continue after a session has ended, before the next one is terminated. Halved each time. */
+/**
+ * How long replay gets to resume after a session has exited, before the next one is terminated. It is halved each time.
+ */
 const TIMEOUT_MS = 100;
 
 /**
- * The startup process, and the sessions that it waits for; null where it waits for none. No row when recovery is over.
+ * Returns the pid of the startup process and those of the sessions that block it (null if it is not blocked). There is
+ * no row once recovery has ended.
  */
 export const CONFLICT_SQL = `
   WITH startup AS (
@@ -40,7 +44,10 @@ export const CONFLICT_SQL = `
     END AS in_the_way
   FROM startup`;
 
-/** Terminates the sessions that delay one promotion, tail or reconnection, step by step with each `look`. Spec: CHOOSE-8, CHOOSE-10 */
+/**
+ * Terminates the sessions that block replay during one promotion, tail transfer or reconnection. Each call of `step`
+ * does a little of the work. Spec: CHOOSE-8, CHOOSE-10
+ */
 export class ReplayConflicts {
   readonly #control: Control;
   #nextLookMs = performance.now() + FIRST_POLL_MS;
@@ -59,7 +66,7 @@ export class ReplayConflicts {
     if (!Array.isArray(conflict?.["in_the_way"])) return;
     if (this.#ending.length > 0) {
       this.#ending = [];
-      // The startup process checks only now and then whether they are gone. A signal wakes it.
+      // The startup process checks only occasionally whether the sessions are gone. SIGHUP wakes it.
       signal(Number(conflict["startup"]), "SIGHUP");
       this.#nextLookMs = performance.now() + this.#patienceMs;
       this.#patienceMs /= 2;

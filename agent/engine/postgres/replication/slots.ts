@@ -1,11 +1,11 @@
 /**
- * The replication slots of a member's server. Every server, also a replica, has a physical slot for each other member,
- * and advances it to the position which that member is known to have. So whichever member becomes the primary still has
- * the log that the others need.
+ * Manages the replication slots on a member's server. Every server, including a replica, has a physical slot for each
+ * other member, and advances it to the position that the member is known to have reached. So whichever member becomes
+ * the primary still has the WAL that the others need.
  *
- * No slot fills the disk for a member that is gone or slow. `max_slot_wal_keep_size` limits it; where that has no limit, a
- * slot that holds back more log than there is free space is dropped, and first the stream that uses it is ended. Slots
- * are a convenience: a failure here stops nothing else.
+ * No slot may fill the disk for a member that is gone or slow. If `max_slot_wal_keep_size` sets no limit, a slot is
+ * dropped once it retains more WAL than there is free space, after its stream has been terminated. Slots are a
+ * convenience, so a failure here stops nothing else.
  */
 import { createHash } from "node:crypto";
 import { statfsSync } from "node:fs";
@@ -25,27 +25,28 @@ import { pause, retry } from "../../../os/wait.ts";
 
 const PREFIX = "interrex_";
 const ROUND_EVERY_MS = 10_000;
-/** After this time without news of what the members need, the coordinator is away, or this host is cut off. */
+/** If the members' positions have not been reported for this long, the coordinator is down or this host is cut off. */
 const ALONE_MS = 30_000;
 const MIB = 1_048_576;
-/** A slot that holds back less than a segment keeps no log that would not be there anyway. */
+/** A slot that retains less than one segment costs no extra disk space. */
 const SEGMENT_BYTES = 16 * MIB;
 const DROP_MS = 2_000;
 const DROP_EVERY_MS = 20;
 const IN_USE = "55006";
 /**
- * Lists the foreign slots that this server had as the primary. A rebuild carries the file over because of its ending.
+ * This file lists the foreign slots that the server had as the primary. A rebuild preserves it because it ends in
+ * `.conf`.
  */
 export const FORMER = "interrex.slots.conf";
 const STANDBY_SLOTS = "synchronized_standby_slots";
 
-/** The longest name of a slot. */
+/** The maximum length of a slot name. */
 const MAX_LETTERS = 63;
 const HASH_LETTERS = 16;
 
 /**
- * The slot that keeps the log for a member. A slot's name has no dots and hyphens. Where that would make two members
- * the same, or a name too long, it ends with a hash of the member's name.
+ * Returns the name of the slot that retains WAL for a member. Slot names cannot contain dots or hyphens, so both become
+ * underscores. If that could make two names collide, or the name is too long, it ends with a hash of the member's name.
  */
 export function slotOf(member: string): string {
   const plain = `${PREFIX}${member.replaceAll(/[.-]/g, "_")}`;
@@ -63,9 +64,11 @@ interface Slot {
   isLogical: boolean;
   isActive: boolean;
   isLost: boolean;
-  /** Whether it keeps dead rows for the queries of its member. */
+  /** Whether the slot has an xmin, which keeps dead rows for its member's queries. */
   keepsRows: boolean;
-  /** Since PostgreSQL 17: whether it is a copy of the primary's slot, and whether the replicas are to copy it. */
+  /**
+   * Since PostgreSQL 17: whether this is a synchronized copy of the primary's slot, and whether it is a failover slot.
+   */
   isSynced: boolean;
   isForFailover: boolean;
   restartLsn: string | null;
@@ -74,11 +77,17 @@ interface Slot {
 
 interface Round extends SlotServer {
   inRecovery: boolean;
-  /** Where this server's log ends. */
+  /** The end of this server's WAL. */
   endLsn: string;
-  /** How much log a member's slot may hold back. Where the operator has set a limit, the server enforces that itself. */
+  /**
+   * How much WAL a member's slot may retain. It is infinite if `max_slot_wal_keep_size` is set, because the server
+   * enforces that itself.
+   */
   mostBytes: number;
-  /** Whether the server copies logical slots from its primary while it is a standby. */
+  /**
+   * Whether `sync_replication_slots` is on, so that the server copies its primary's logical slots while it is a
+   * standby.
+   */
   copiesSlots: boolean;
   slots: Slot[];
   freeBytes: number;
@@ -88,13 +97,13 @@ type Ask = (sql: string) => Promise<Row[]>;
 
 export interface SlotServer {
   ask: Ask;
-  /** For replication commands. */
+  /** The connection for replication commands. */
   replication: ServerConnection;
 }
 
 export interface SlotKeeperOptions {
   options: Pick<PostgresOptions, "dataDirectory" | "stateDirectory" | "memberSlots" | "foreignSlots" | "log">;
-  /** Runs `work` with connections of its own to the server. */
+  /** Runs `work` with dedicated connections to the server. */
   withServer: (work: (server: SlotServer) => Promise<void>) => Promise<void>;
 }
 
@@ -114,9 +123,9 @@ export class SlotKeeper {
   #needs = "";
   #roundMs = performance.now();
   #isBusy = false;
-  /** Members whose slot was dropped because they lacked too much log, with the reason for people. */
+  /** The members whose slot was dropped because they were too far behind, with the reason for the operator. */
   readonly #droppedSlots = new Map<string, string>();
-  /** The member of each slot that was looked after. */
+  /** Maps each slot name seen so far to its member. */
   readonly #members = new Map<string, string>();
   readonly #keptRows: KeptRows;
   #troubles: ProblemReport[] = [];
@@ -130,7 +139,10 @@ export class SlotKeeper {
     return this.#troubles;
   }
 
-  /** Takes in what log the other members need. Never waits, and never throws. */
+  /**
+   * Takes the WAL positions that the other members need, and updates the slots in the background when a round is due.
+   * Never blocks or throws.
+   */
   keep(needs: readonly LogNeed[]): void {
     const members = needs.map(({ member, from }) => `${member}${from === null ? "" : "+"}`).join();
     if (performance.now() - this.#roundMs < ROUND_EVERY_MS && members === this.#needs) return;
@@ -138,14 +150,14 @@ export class SlotKeeper {
   }
 
   /**
-   * To be called while nothing is heard of what the others need. Their slots stay where they are, and must not fill the
-   * disk.
+   * Call this while the other members' positions are not being reported. Their slots do not advance then, and must not
+   * fill the disk.
    */
   watch(): void {
     if (performance.now() - this.#roundMs >= ALONE_MS) this.#begin((server) => this.#watchRoom(server));
   }
 
-  /** One round at a time; false while another one is under way. */
+  /** Starts a round in the background. Returns false if another one is still running. */
   #begin(round: (server: SlotServer) => Promise<void>): boolean {
     if (this.#isBusy) return false;
     this.#isBusy = true;
@@ -171,7 +183,7 @@ export class SlotKeeper {
       if (isMemberSlot(name) && !names.has(name) && !isActive) await this.#drop(ask, name);
     }
     const own: (ProblemReport | null)[] = [];
-    // A failure for one member is no reason to leave out the next.
+    // A failure for one member must not skip the others.
     for (const need of wanted) own.push(await this.#keepFor(need, round).catch(() => null));
     await this.#releaseRows(round);
     const foreign = await this.#keepForeign({ ...round, slots: await this.#dropInherited(round, needs) });
@@ -204,7 +216,7 @@ export class SlotKeeper {
     const slot = slots.find((each) => each.name === name);
     const lackedBytes = from === null ? Number.POSITIVE_INFINITY : Number(lsnDistance(endLsn, from));
     if (!slot) {
-      // Until the member is near enough again, a new slot would soon have to go, too.
+      // A dropped slot is not recreated until the member has caught up enough, because it would soon be dropped again.
       const isTooFar = this.#droppedSlots.has(member) && (from === null || lackedBytes > mostBytes);
       const refusal = isTooFar ? null : await this.#create(ask, name);
       return refusal ?? this.#letGo(member);
@@ -228,7 +240,10 @@ export class SlotKeeper {
     return this.#letGo(member);
   }
 
-  /** The trouble with a member whose slot was dropped, until a slot has all the log that the member lacks. */
+  /**
+   * Reports a member whose slot was dropped. The problem lasts until a slot again retains all the WAL that the member
+   * needs.
+   */
   #letGo(member: string): ProblemReport | null {
     const reason = this.#droppedSlots.get(member);
     return reason === undefined ? null : problemReport("slot-let-go", reason);
@@ -239,15 +254,15 @@ export class SlotKeeper {
       await ask(`SELECT pg_create_physical_replication_slot('${name}', true)`);
       return null;
     } catch (error) {
-      // The member itself has created it meanwhile.
+      // The error is duplicate_object: the member has created the slot itself in the meantime.
       if (codeOf(error) === "42710") return null;
       return problemReport("slot-refused", `${name}: ${error instanceof Error ? error.message : String(error)}`);
     }
   }
 
   /**
-   * Drops the former manager's slots when every member is known to continue, or before they fill the disk. Returns the
-   * slots that are left. Spec: FOUND-14
+   * Drops the previous failover manager's slots once every member is known to be replicating, or before they fill the
+   * disk. Returns the remaining slots. Spec: FOUND-14
    */
   async #dropInherited({ ask, slots, mostBytes }: Round, needs: readonly LogNeed[]): Promise<Slot[]> {
     const { stateDirectory } = this.#context.options;
@@ -262,7 +277,10 @@ export class SlotKeeper {
     return left;
   }
 
-  /** Looks after foreign slots, such as those of a backup tool or a logical consumer. */
+  /**
+   * Handles foreign slots, such as those of a backup tool or a logical consumer. It records them on a primary, may drop
+   * them once the server is a standby, and reports those that retain too much WAL.
+   */
   async #keepForeign({ ask, inRecovery, copiesSlots, slots, freeBytes }: Round): Promise<ProblemReport[]> {
     const { dataDirectory, foreignSlots } = this.#context.options;
     const foreign = slots.filter(({ name, isSynced }) => !isMemberSlot(name) && !isSynced);
@@ -274,7 +292,7 @@ export class SlotKeeper {
     const former = new Set(inRecovery ? (readIfExists(path) ?? "").split("\n") : []);
     const troubles: ProblemReport[] = [];
     for (const { name, isActive, isLogical, isForFailover, heldBytes } of foreign) {
-      // The server copies the new primary's slot of that name only when its own is gone.
+      // The server synchronizes the new primary's slot only after its own slot of the same name is dropped.
       const isInTheWay = copiesSlots && isForFailover;
       if (!isActive && former.has(name) && (foreignSlots === "drop" || isInTheWay)) await this.#drop(ask, name);
       else if (heldBytes >= (inRecovery && !isActive ? SEGMENT_BYTES : Math.max(SEGMENT_BYTES, freeBytes))) {
@@ -286,9 +304,9 @@ export class SlotKeeper {
   }
 
   /**
-   * Keeps log from logical consumers that the replicas could still lose. The server waits for every slot in
-   * `synchronized_standby_slots`, and for ever for one whose replica is away. So only the slots of replicas that stream
-   * are named there.
+   * Sets `synchronized_standby_slots`, so that logical consumers get no WAL that a failover could still lose. The
+   * server waits for every slot in that list, forever if its replica is down. So only the slots of streaming replicas
+   * are listed.
    */
   async #awaitReplicas(needs: readonly LogNeed[], { ask, inRecovery }: Round): Promise<void> {
     if (inRecovery) return;
@@ -299,11 +317,12 @@ export class SlotKeeper {
     if (writeSetting(dataDirectory, { name: STANDBY_SLOTS, value })) await ask("SELECT pg_reload_conf()");
   }
 
-  /** Ends the stream that uses the slot, and drops the slot before the replica comes back to it. */
+  /** Terminates the WAL sender that uses the slot, and drops the slot before the replica reconnects. */
   async #dropActive(ask: Ask, name: string): Promise<void> {
     const deadline = new Deadline(DROP_MS);
     const drop = async () => {
-      // More than once: a sender first tells its replica that it ends, and hangs at that if the replica reads nothing.
+      // This may take several attempts. A WAL sender first sends an error to its replica, and blocks on that if the
+      // replica is not reading.
       await ask(`SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '${name}'`);
       await pause(DROP_EVERY_MS);
       await this.#drop(ask, name);
@@ -332,7 +351,7 @@ function roundOf(row: Row, dataDirectory: string): Omit<Round, keyof SlotServer>
       isActive: slot["active"] === true,
       isLost: slot["wal_status"] === "lost",
       keepsRows: (slot["xmin"] ?? slot["catalog_xmin"] ?? null) !== null,
-      // A copy becomes the slot itself when its server is promoted, and still has the mark.
+      // After a promotion a synchronized slot is an ordinary one, but `synced` stays true.
       isSynced: slot["synced"] === true && inRecovery,
       isForFailover: slot["failover"] === true,
       restartLsn: typeof slot["restart_lsn"] === "string" ? slot["restart_lsn"] : null,

@@ -1,7 +1,7 @@
 /**
- * Restarts a standby whose settings for connections and locks are lower than its primary's. Such a standby stops
- * applying the log: up to version 13 the server ends, since then it pauses until it is restarted. It can neither be
- * promoted nor read from for long.
+ * Restarts a standby whose limits, such as `max_connections` or `max_locks_per_transaction`, are lower than its
+ * primary's. Such a standby stops replaying WAL: up to version 13 it shuts down, and later versions pause until they
+ * are restarted. It cannot be promoted, and is soon too stale to read from.
  */
 import { Refusal } from "../../refusal.ts";
 import { type Control, askOne } from "../connection/control.ts";
@@ -10,12 +10,12 @@ import { assertStartable } from "../server/start-refusal.ts";
 import { startServer } from "../server/start.ts";
 import { requiredSettings } from "../files/control-file.ts";
 
-/** A clean stop leaves less log to be read again. */
+/** A clean shutdown is worth waiting for, because it leaves less WAL to replay at the next start. */
 const STOP_IDLE_MS = 10_000;
 
 /**
- * Restarts such a standby, which raises its settings to the primary's. Leaves every other server alone. Throws a
- * Refusal.
+ * Restarts the standby if its limits are too low, because the start raises them to the primary's. Does nothing
+ * otherwise. Throws a Refusal.
  */
 export async function raiseStandbyLimits(control: Control & { onExit: () => void }): Promise<void> {
   const lacking = await standbyLimitsTooLow(control);
@@ -24,7 +24,7 @@ export async function raiseStandbyLimits(control: Control & { onExit: () => void
   await restartStandby(control);
 }
 
-/** Restarts a standby that replays nothing until then. Throws a Refusal. */
+/** Restarts a standby whose replay cannot continue without a restart. Throws a Refusal. */
 export async function restartStandby(control: Control & { onExit: () => void }): Promise<void> {
   const { options, deadline } = control;
   assertStartable(options);
@@ -34,7 +34,9 @@ export async function restartStandby(control: Control & { onExit: () => void }):
   if (!started.ok) throw new Refusal(started.code, started.detail);
 }
 
-/** These settings with both values, for people; empty where they are not why the replay does not advance. */
+/**
+ * Describes each limit that is lower than the primary's, with both values. Returns an empty string if there is none.
+ */
 export async function standbyLimitsTooLow(control: Control): Promise<string> {
   const required = Object.entries(requiredSettings(control.options.dataDirectory) ?? {});
   const columns = required.map(([name]) => `current_setting('${name}')::int AS ${name}`);

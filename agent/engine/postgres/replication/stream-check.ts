@@ -1,6 +1,7 @@
 /**
- * Finds out why a standby does not stream. Its receiver starts and fails every few seconds, and only the server's log
- * says why. So the agent requests the same stream from the upstream, and ends it when it comes.
+ * Finds out why a standby is not streaming. Its WAL receiver starts and fails every few seconds, and only the server
+ * log says why. So the agent requests the same stream from the upstream to see the error, and disconnects if the stream
+ * starts.
  */
 import { type Endpoint, isInRecovery, type ProblemReport } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
@@ -9,26 +10,29 @@ import { codeOf, ServerConnection, type ConnectionTarget } from "../connection/c
 import { Deadline, OutOfTime } from "../../../os/deadline.ts";
 import { pointOf } from "../probe/query.ts";
 
-/** A receiver that merely restarts is back by then. */
+/** How long to wait before the first check. A WAL receiver that is only restarting is back by then. */
 const TIMEOUT_MS = 3_000;
 const ASK_EVERY_MS = 10_000;
 const ASK_MS = 2_000;
-/** An upstream that refuses a stream says so within this time. */
+/** An upstream that rejects a stream sends its error within this time. */
 const REFUSAL_MS = 500;
-/** The slot is in use: the standby streams after all, its broken stream is not over yet, or a copy of it has the slot. */
+/**
+ * The slot is active. Either the standby is streaming after all, or its broken stream has not timed out yet, or a copy
+ * of the standby uses the slot.
+ */
 const IN_USE = "55006";
-/** The slot does not exist, or the log that it kept is gone. */
+/** The slot does not exist, or the WAL that it retained is gone. */
 const SLOT_LACKING = /^(42704|55000)$/;
 
 const NO_ANSWER = "does not answer";
 
 export interface StreamCheckOptions {
   targetOf: (upstream: Endpoint) => ConnectionTarget;
-  /** The file with the complaints of the server's own receiver. */
+  /** The server log, which has the errors of the WAL receiver. */
   logFile: string;
-  /** Whether the replay waits for `recovery_min_apply_delay`. Meanwhile the server starts no receiver. */
+  /** Whether replay is waiting for `recovery_min_apply_delay`. The server starts no WAL receiver during that wait. */
   isReplayDelayed: () => boolean;
-  /** Called when the upstream does not have the slot that the server asks for, or another standby keeps it. */
+  /** Called if the upstream does not have the server's slot, or another standby is using it. */
   onSlotLacking: () => void;
 }
 
@@ -44,7 +48,10 @@ export class StreamCheck {
     this.#options = options;
   }
 
-  /** Takes in a look at the server. Returns why it does not stream, once that is known; never waits. */
+  /**
+   * Takes an observation, and returns why the standby is not streaming once that is known. The check runs in the
+   * background, so this never blocks.
+   */
   after({ report, receiver, position }: Observation, slot: string): ProblemReport | null {
     const { configured, streaming } = receiver;
     if (!isInRecovery(report) || streaming || !configured) return this.#forget();
@@ -85,7 +92,8 @@ export class StreamCheck {
     connection.discard();
     if (this.#connection !== connection) return;
     this.#connection = null;
-    // By now the upstream has given up a broken stream. It sees the stranger once both stream. Spec: SYNC-10
+    // The upstream would have dropped a broken stream by now, so a foreign standby must be using the slot. Once this
+    // standby streams without it, the upstream sees both and detects the foreign one. Spec: SYNC-10
     if (why === "" && this.#wasInUse) onSlotLacking();
     this.#wasInUse = why === "";
     if (why === null && this.#options.isReplayDelayed()) {
@@ -101,12 +109,15 @@ export class StreamCheck {
   }
 }
 
-/** Each failed trial is an error in the upstream's log, so they become rarer. */
+/** The interval grows, because each failed attempt writes an error to the upstream's log. */
 const SLOT_TRIAL_MS = { first: 5_000, longest: 60_000 };
-/** A new stream begins where the replay is, and the slot may no longer keep that log. */
+/**
+ * A lagging standby does not switch slots. Its new stream would start at the replay position, and the slot may no
+ * longer retain that WAL.
+ */
 const MAX_LATENCY_MS = 1_000;
 
-/** Finds out when a standby that streams without a slot can have its own again. Spec: SLOT-1 */
+/** Finds out when a standby that streams without a slot can use its own slot again. Spec: SLOT-1 */
 export class SlotTrial {
   readonly #targetOf: StreamCheckOptions["targetOf"];
   #pause: Deadline | null = null;
@@ -116,7 +127,10 @@ export class SlotTrial {
     this.#targetOf = targetOf;
   }
 
-  /** Whether the upstream has the slot `own`, and nobody uses it. False while no trial is due. Never rejects. */
+  /**
+   * Whether the slot `own` exists on the upstream and is inactive. Returns false while no attempt is due. Never
+   * rejects.
+   */
   async isFree({ receiver, position, latencyMs }: Observation, slots: { used: string; own: string }): Promise<boolean> {
     if (slots.used !== "") [this.#pause, this.#pauseMs] = [null, SLOT_TRIAL_MS.first];
     if (slots.used !== "" || !receiver.streaming || !receiver.configured || !position) return false;
@@ -132,7 +146,8 @@ export class SlotTrial {
 }
 
 /**
- * What prevents a stream from `position` on: null for nothing, empty where the standby already streams. Never rejects.
+ * Tries to stream from `position`. Returns null if that works, an empty string if the slot is in use, and otherwise the
+ * reason. Never rejects.
  */
 async function whyNot(
   connection: ServerConnection,

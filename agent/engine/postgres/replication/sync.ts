@@ -1,19 +1,18 @@
 /**
- * Synchronous replication: which standbys a commit waits for.
+ * Sets the standbys that a commit waits for, and makes sure that the change is in effect.
  *
- * A new `synchronous_standby_names` reaches the processes of a running server one by one, and each of them counts:
+ * A new `synchronous_standby_names` reaches the server's processes one by one, and each of them matters:
  *
- * - a backend waits only when the checkpointer, and no other process, has set the flag that standbys are defined;
- * - a walsender releases waiting backends by the names that it has read itself, which may still be the old ones.
+ * - A backend waits only after the checkpointer has set the shared flag that synchronous standbys are defined.
+ * - A WAL sender releases waiting backends according to the names that it has read, which may still be the old ones.
  *
- * So after the reload, and two more that prove that the first has reached every process of the server (see `freeze`), a
- * checkpoint is requested: the checkpointer reads its settings before it begins one. And each walsender must show, by
- * the priority that it computes itself, that it has read the new names. Where the same standbys are named and only
- * their number changes, the priority shows nothing. Then their streams are terminated, and come back at once with the
- * new settings.
+ * So the reload is followed by two more, which prove that every process was signalled (see `freeze`), and by a
+ * CHECKPOINT, before which the checkpointer rereads its settings. Then each WAL sender must show by its `sync_priority`
+ * that it has read the new names. If only the number of required standbys changes, the priority shows nothing. In that
+ * case the streams are terminated, and reconnect at once with the new settings.
  *
- * A walsender that hangs reads nothing, so it is terminated and not waited for. If it ever runs again, it exits before
- * it can take an acknowledgement for WAL that it had not sent yet.
+ * A hung WAL sender reads no settings, so it is terminated and not waited for. If it ever runs again, it exits before
+ * it can accept an acknowledgement for WAL that it had not yet sent.
  */
 import type { SyncSet } from "#shared/domain/messages.ts";
 import { configuredSetting, writeSetting } from "../files/configuration.ts";
@@ -23,20 +22,20 @@ import { Refusal, waitFor } from "../../refusal.ts";
 import { untilReloaded } from "./follow.ts";
 
 const POLL_EVERY_MS = 5;
-/** A walsender that has not read its settings after this time hangs. */
+/** A WAL sender that has not read its settings after this time counts as hung. */
 const SENDER_TIMEOUT_MS = 2_000;
 export const STANDBY_NAMES = "synchronous_standby_names";
 
 export interface SyncContext {
   dataDirectory: string;
   deadline: Deadline;
-  /** Asks over a connection that is used for nothing else meanwhile. */
+  /** Runs SQL on a connection that nothing else uses in the meantime. */
   ask: (sql: string) => Promise<Row[]>;
-  /** Whether a newer set has been requested. */
+  /** Whether a newer sync set has been requested. */
   isSuperseded: () => boolean;
 }
 
-/** Fails with `superseded`, `not-in-time`, and what the server refuses. Spec: SYNC-3 */
+/** Fails with `superseded`, `not-in-time`, or an error from the server. Spec: SYNC-3 */
 export async function applySyncSet(context: SyncContext, set: SyncSet): Promise<void> {
   const { dataDirectory, ask } = context;
   const before = configuredSetting(dataDirectory, STANDBY_NAMES) ?? "";
@@ -53,8 +52,8 @@ export async function applySyncSet(context: SyncContext, set: SyncSet): Promise<
 }
 
 /**
- * The setting's value. Names are quoted, because those of hosts may contain hyphens. Empty: commits wait for no
- * standby.
+ * Returns the value for `synchronous_standby_names`, which is empty if commits wait for no standby. Names are quoted
+ * because host names may contain hyphens.
  */
 export function renderStandbyNames({ k, members }: Pick<SyncSet, "k" | "members">): string {
   if (k === 0 || members.length === 0) return "";
@@ -62,7 +61,7 @@ export function renderStandbyNames({ k, members }: Pick<SyncSet, "k" | "members"
   return `ANY ${k} (${names.join(", ")})`;
 }
 
-/** Other streams, such as base backups and logical consumers, continue. */
+/** Terminates only the members' streams. Others, such as base backups and logical consumers, continue. */
 function endStreamsSql(members: readonly string[]): string {
   const names = members.map((name) => `'${name.replaceAll("'", "''")}'`);
   return `SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE application_name IN (${names.join(", ")})`;
@@ -78,7 +77,7 @@ async function untilShown(context: SyncContext, value: string): Promise<void> {
   await wait(context, `${STANDBY_NAMES} to take effect`, async () => (await shown()) === value);
 }
 
-/** The priority of a walsender is above 0 exactly if commits wait for its standby. */
+/** A WAL sender's `sync_priority` is above 0 exactly if its standby is named in the setting that it has read. */
 async function untilSendersAgree(context: SyncContext, members: Set<string>): Promise<void> {
   const timeout = new Deadline(SENDER_TIMEOUT_MS);
   await wait(context, "the walsenders to read their settings", async () => {

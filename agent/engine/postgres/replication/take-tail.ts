@@ -1,9 +1,9 @@
 /**
- * Gives a standby the end of a dead primary's log that no stream has brought it.
+ * Gives a standby the tail: the end of a dead primary's WAL that was never streamed to it.
  *
- * The bytes are written where a receiver would have put them: into the segments of `pg_wal`, behind what the standby
- * has received. A standby whose stream has ended looks there by itself, and at once when it is told to reload its
- * settings. An interruption leaves what a broken stream leaves: a log that ends with the beginning of a record.
+ * The bytes are written where a WAL receiver would have put them: into the segments in `pg_wal`, after what the standby
+ * has received. A standby whose stream has ended checks there on its own, and immediately after a reload. An
+ * interruption has the same effect as a broken stream: the WAL ends with a partial record.
  */
 import { closeSync, existsSync, fsyncSync, ftruncateSync, openSync, renameSync } from "node:fs";
 import { join } from "node:path";
@@ -18,9 +18,9 @@ import { assertNotCancelled, Refusal, waitFor } from "../../refusal.ts";
 import type { Control } from "../connection/control.ts";
 import { ReplayConflicts } from "./replay-conflicts.ts";
 
-/** How much is requested at a time. */
+/** The size of one request. */
 const PIECE_BYTES = 4 * 1_024 * 1_024;
-/** A longer tail is refused: it could not be had within moments. */
+/** A longer tail is refused, because fetching it would take too long. */
 const LONGEST_TAIL_BYTES = 256 * 1_024 * 1_024;
 const POLL_EVERY_MS = 2;
 /** The startup process may go to sleep right after a reload, so the reload is repeated after this time. */
@@ -37,18 +37,17 @@ const STANDBY_SQL = `
 const REPLAY_SQL = "SELECT pg_last_wal_replay_lsn()::text AS replayed";
 
 export interface Tail {
-  /** How far the standby's own log reaches. */
+  /** The end of the standby's own WAL. */
   own: Position | null;
   until: LogPoint;
-  /** Fetches a piece; rejects when it is not available. */
+  /** Fetches a range of the WAL. Rejects if it is not available. */
   fetch: (range: TailRange) => Promise<Buffer>;
 }
 
 /**
- * Takes the tail, waits until it is replayed, and returns its length in bytes. Fails with `not-in-recovery`,
- * `replay-paused`, `still-receiving`, `another-timeline`, `tail-too-long`, `tail-not-had`, `tail-differs`,
- * `not-in-time`.
- * Spec: CHOOSE-10
+ * Fetches and writes the tail, waits until it is replayed, and returns its length in bytes. Fails with
+ * `not-in-recovery`, `replay-paused`, `still-receiving`, `another-timeline`, `tail-too-long`, `tail-not-had`,
+ * `tail-differs` or `not-in-time`. Spec: CHOOSE-10
  */
 export async function takeTail(control: Control, { own, until, fetch }: Tail): Promise<number> {
   const { isDelayed } = await mustTake(control);
@@ -63,7 +62,7 @@ export async function takeTail(control: Control, { own, until, fetch }: Tail): P
   try {
     const overlap = from % pages.pageBytes;
     const tail = await fetchAll(control, { timeline: own.timeline, from: from - overlap, end, fetch });
-    // Two logs can differ at the same position, so the bytes before it are compared.
+    // Two servers can have different WAL at the same LSN, so the part of the page before the tail is compared.
     if (!pages.raw(from - overlap, from).equals(tail.subarray(0, overlap))) {
       throw new Refusal("tail-differs", `what is before ${own.lsn} differs between the two servers' WAL`);
     }
@@ -71,7 +70,7 @@ export async function takeTail(control: Control, { own, until, fetch }: Tail): P
   } finally {
     pages.close();
   }
-  // A promotion would end it too, but the tail counts only when the server has read it.
+  // A promotion would end the apply delay too, but the tail counts only once the server has replayed it.
   if (isDelayed) endDelay(control.options.dataDirectory);
   await untilReplayed(control, until.lsn);
   return end - from;
@@ -85,7 +84,7 @@ async function mustTake({ connection, deadline }: Control): Promise<{ isDelayed:
   return { isDelayed: row["delayed"] === true };
 }
 
-/** The time begins again with each piece: over a slow link the tail may take as long as it keeps coming. */
+/** The timeout restarts with each chunk, so over a slow link the transfer may go on for as long as data arrives. */
 async function fetchAll(
   { deadline, signal }: Control,
   { timeline, from, end, fetch }: { timeline: number; from: number; end: number; fetch: Tail["fetch"] },
@@ -112,7 +111,7 @@ async function had(piece: Promise<Buffer>): Promise<Buffer> {
   }
 }
 
-/** Earlier segments are written first, so that what is there is always the beginning of the tail. */
+/** Segments are written in order, so that an interruption always leaves a prefix of the tail. */
 function writeLog(dataDirectory: string, pages: LogPages, { at, bytes }: { at: number; bytes: Buffer }): void {
   const { segmentBytes, timeline } = pages;
   const directory = join(dataDirectory, "pg_wal");
@@ -127,7 +126,7 @@ function writeLog(dataDirectory: string, pages: LogPages, { at, bytes }: { at: n
   }
 }
 
-/** The segment appears at its full size, because the server accepts no shorter one. */
+/** The segment is renamed into place at its full size, because the server rejects a shorter file. */
 function makeSegment(
   directory: string,
   { path, segmentBytes, offset, part }: { path: string; segmentBytes: number; offset: number; part: Buffer },
@@ -157,8 +156,8 @@ function writePart(
 }
 
 /**
- * The time begins again while the replay advances, because a promotion would wait for that as well. Readers that hold the replay up
- * are terminated, as by a promotion.
+ * The timeout restarts while replay advances, because a promotion would have to wait for it too. Queries that block
+ * replay are terminated, as in a promotion.
  */
 async function untilReplayed(control: Control, end: Lsn): Promise<void> {
   const { connection, deadline, signal } = control;

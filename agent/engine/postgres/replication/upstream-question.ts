@@ -1,25 +1,28 @@
-/** Asks a server whether it accepts writes. A replication connection needs no right that the stream does not have. */
+/**
+ * Checks whether a server accepts writes. It uses a replication connection, which needs only the privileges that
+ * streaming needs.
+ */
 import { codeOf, isServerRefusal, type Row, type ServerConnection } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
 
 export type Writability = "writable" | "read-only" | "no-answer";
 
-/** The server does not know the setting that was asked for. */
+/** SQLSTATE undefined_object: the server does not have the setting. */
 const UNKNOWN_SETTING = "42704";
 /** The server is starting or shutting down, or its shutdown has ended this connection. */
 const ABOUT_TO_CHANGE = /^57P0[1-3]$/;
 
-/** `detail`: what the server said instead of an answer, for people. */
+/** `detail` is the error that came instead of a result, for the operator. */
 export interface Answer {
   value: Writability;
   detail?: string;
 }
 
 /**
- * Asks, and closes the connection. Never rejects.
+ * Queries the server and closes the connection. Never rejects.
  *
- * A server that refuses the agent is alive, and may let others write: whatever does not prove the contrary counts as
- * `writable`. `no-answer` is only for a server that says nothing, is starting or stopping, or breaks the connection.
+ * A server that rejects the agent is alive, and may accept writes from others. So it counts as `writable` unless it
+ * proves otherwise. `no-answer` is only for a server that is silent, is starting or stopping, or drops the connection.
  * Spec: UPSTREAM-1
  */
 export async function askUpstream(connection: ServerConnection, deadlineMs: number): Promise<Answer> {
@@ -33,13 +36,13 @@ export async function askUpstream(connection: ServerConnection, deadlineMs: numb
   }
 }
 
-/** Whether `error` came from a server that continues. One that has begun to answer and is slow counts, too. */
+/** Whether `error` came from a server that keeps running. That includes a slow server that has started to respond. */
 function livesOn(error: unknown, hasSpoken: boolean): boolean {
   if (isServerRefusal(error)) return !ABOUT_TO_CHANGE.test(codeOf(error));
   return hasSpoken && !isBroken(error);
 }
 
-/** Whether the connection broke: the server at its other end may be gone. */
+/** Whether the connection broke, in which case the server may be gone. */
 function isBroken(error: unknown): boolean {
   return (
     /^E[A-Z]+$/.test(codeOf(error)) || (error instanceof Error && error.message.startsWith("Connection terminated"))
@@ -47,11 +50,10 @@ function isBroken(error: unknown): boolean {
 }
 
 /**
- * Whether the server accepts writes. Rejects when no answer comes in time, and when the server cannot be reached or
- * refuses.
+ * Whether the server accepts writes. Rejects on a timeout, and if the server is unreachable or rejects the connection.
  *
- * Version 13 does not know `in_hot_standby`. There `transaction_read_only` is on while the server is in recovery, and
- * on a primary only if the session sets it, which this one does not.
+ * Version 13 has no `in_hot_standby`, so `transaction_read_only` is used instead. That is on during recovery, and on a
+ * primary only if the session sets it, which this session does not.
  */
 export async function isWritable(connection: ServerConnection, deadlineMs: number): Promise<Writability> {
   const deadline = new Deadline(deadlineMs);

@@ -1,4 +1,4 @@
-/** The slot by which this server streams, on its upstream: created before it is needed, and dropped when it is not. */
+/** Creates this server's slot on its upstream before streaming starts, and drops slots there that it no longer uses. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { within } from "../../../os/deadline.ts";
 import { codeOf, type ServerConnection } from "../connection/connection.ts";
@@ -14,8 +14,8 @@ export const NO_ROOM = new Set(["53400", "55000"]);
 const UNKNOWN = "42704";
 
 /**
- * Creates the member's slot. False if the upstream has no room for it: the stream then continues without one. A slow upstream
- * creates it after this has returned, and `StreamCheck` notices if it does not. Never rejects.
+ * Creates the member's slot. Returns false if the upstream has no free slot, and the standby then streams without one.
+ * A slow upstream may create it only after this returns, and `StreamCheck` notices if it does not. Never rejects.
  */
 export async function makeSlot(connection: ServerConnection, member: string): Promise<boolean> {
   const made = connection.askOnce(`CREATE_REPLICATION_SLOT ${slotOf(member)} PHYSICAL RESERVE_WAL`, MAKE_MS);
@@ -34,8 +34,8 @@ interface Leftover {
 }
 
 /**
- * An operator's slots for this member, which Interrex's own slots replace. They would hold back the log of former
- * upstreams, and are dropped there once it is certain that this server does not use them.
+ * Drops the slots that an operator created for this member, once the agent's own slots have replaced them. They would
+ * retain WAL on former upstreams. A slot is dropped only when this server certainly no longer uses it.
  */
 export class FormerSlots {
   readonly #connectTo: (upstream: Endpoint) => ServerConnection;
@@ -47,7 +47,7 @@ export class FormerSlots {
     this.#isInUse = options.isInUse;
   }
 
-  /** To be called when `slot` on `upstream` is out of use, or soon will be. */
+  /** Schedules the drop of `slot` on `upstream`. Call this when the slot is no longer used, or soon will not be. */
   leave(slot: string, upstream: Endpoint): void {
     const key = `${slot}@${upstream.host}:${upstream.port}`;
     if (slot === "" || isMemberSlot(slot) || this.#timers.has(key)) return;

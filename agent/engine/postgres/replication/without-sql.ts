@@ -1,6 +1,7 @@
 /**
- * Steers a standby that awaits a snapshot, or is behind a lock (`server/awaits-snapshot.ts`). It answers no query, so its
- * files and a signal do the work. Where it must be certain that a setting is in use, the server is restarted with it.
+ * Reconfigures a standby that answers no queries, because it is waiting for a snapshot or is blocked by a lock
+ * (`server/awaits-snapshot.ts`). Files and a signal replace SQL. If a setting must certainly be in effect, the server
+ * is restarted.
  */
 import { statSync } from "node:fs";
 import { join } from "node:path";
@@ -21,7 +22,10 @@ import { renderStandbyNames, STANDBY_NAMES } from "./sync.ts";
 
 type Restartable = Control & { onExit: () => void };
 
-/** The upstream's log lets the server open. `slot`: null for the operator's own, undefined for none. Spec: OPEN-12 */
+/**
+ * Points the standby at `upstream`, whose WAL will let it accept connections. `slot` is null for the operator's own
+ * slot, and undefined for none. Spec: OPEN-12
+ */
 export async function followWithoutSql(
   control: Control,
   upstream: Endpoint,
@@ -59,14 +63,14 @@ export async function syncWithoutSql(control: Restartable, set: SyncSet): Promis
 }
 
 /**
- * Whether its agent has started the server since its settings were last written. This rests on the wall clock, which
- * may have been set back: it is asked only about what an earlier, interrupted attempt may have written.
+ * Whether the agent has started the server since the settings were last written. This relies on the wall clock, which
+ * may have been set back, so it is used only for settings that an earlier, interrupted attempt may have written.
  */
 function hasReadFile(dataDirectory: string): boolean {
   const postmaster = livingPostmaster(dataDirectory);
   const writtenAt = (file: string) => statSync(join(dataDirectory, file), { throwIfNoEntry: false })?.mtimeMs ?? 0;
-  // The server writes down its arguments at each start, after it has read its settings.
+  // The server writes `postmaster.opts` at each start, after it has read its settings.
   const isRead = Math.max(writtenAt(SETTINGS_FILE), writtenAt(MEMBER_FILE)) < writtenAt("postmaster.opts");
-  // Only a start by an agent lets it shut the archive.
+  // The agent can shut the archive only of a server that it started itself.
   return isRead && postmaster !== null && titleOf(postmaster.pid).includes(FIRST_OWN_SETTING);
 }
