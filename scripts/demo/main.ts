@@ -6,9 +6,7 @@ import { freshState } from "../../cli/session.ts";
 import { processScreen } from "../../cli/terminal.ts";
 import { BinariesError } from "../../test/support/harness/binaries.ts";
 import { WritingClients } from "../../test/support/harness/clients.ts";
-import { POSTGRES } from "../../test/support/harness/database.ts";
-import { MARIADB } from "../../test/support/harness/mariadb.ts";
-import { MYSQL } from "../../test/support/harness/mysql.ts";
+import { DATABASES } from "../../test/support/harness/databases.ts";
 import { DATASERVICE, HOLD_TIMEOUT_MS, type RealCluster } from "../../test/support/harness/cluster.ts";
 import { runDemoPrompt, runDemoScript } from "./console.ts";
 import { median } from "../../test/support/harness/figures.ts";
@@ -27,8 +25,6 @@ type OptionsOf<K extends DemoOptions["kind"]> = Extract<DemoOptions, { kind: K }
 const FIRST_WRITES = 100;
 const FIRST_WRITES_MS = 30_000;
 const POLL_EVERY_MS = 20;
-
-const DATABASES = { postgres: POSTGRES, mariadb: MARIADB, mysql: MYSQL };
 
 const note = (text: string): void => void process.stderr.write(`${text}\n`);
 

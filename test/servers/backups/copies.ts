@@ -16,8 +16,8 @@ import { agentConfig } from "../../support/harness/agent-config.ts";
 import type { Database } from "../../support/harness/database.ts";
 import { giveKeyring, withKeyring } from "../../support/harness/keyring.ts";
 import { optionFileOf, REPLICATOR } from "../../support/harness/mariadb.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
+import { demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import { KILL, STEP_MS } from "../binlog/pair.ts";
 import { connect } from "./binlog.ts";
 
@@ -124,11 +124,10 @@ export function withCopies(
   let channel: PeerChannel;
 
   beforeAll(async () => {
-    const [account, directory] = [await demoAccount(), await demoDirectory("interrex-copies-")];
+    const directory = await demoDirectory("interrex-copies-");
     const binDirectory = hasKeyrings ? withKeyring(directory) : database.prepare().binDirectory;
     copies.directory = directory;
-    const named = (await fixedPorts(2)).map((port, index) => ({ name: `db${index + 1}`, port }));
-    const members = await database.create({ binDirectory, directory, account, members: named });
+    const { account, members } = await createServers(database, { count: 2, binDirectory, directory });
     const passwords = join(directory, "passwords");
     writeFileSync(passwords, `[${REPLICATOR}]\npassword = ${PASSWORD}\n`, { mode: 0o600 });
     writeFileSync(join(directory, "token"), "rex_agent_alpha_000000000000_secret", { mode: 0o600 });

@@ -25,10 +25,10 @@ import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster
 import { isAlive, serverProcesses, titleOf } from "../../../agent/os/processes.ts";
 import { isOnPath } from "../../support/harness/binaries.ts";
 import { POSTGRES, withClient } from "../../support/harness/database.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import { createCluster, demoAccount, type RealMember } from "../../support/harness/postgres.ts";
+import { demoAccount, type RealMember } from "../../support/harness/postgres.ts";
 import { QUICK_REX, runRex } from "../../support/harness/rex.ts";
 import { clearDirectory, makeTempdir } from "../../support/harness/tempdir.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import { oldest, server as newest } from "../../support/servers/servers.ts";
 import { type, typeAsOperator } from "./page.ts";
 import { untilSo } from "./story.ts";
@@ -102,9 +102,9 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
 
   beforeAll(async () => {
     top = makeTempdir();
-    const account = await demoAccount();
-    const [port = 0] = await fixedPorts(1);
-    member = (await createCluster({ binDirectory, directory: top, members: [{ name: "db1", port }], account }))[0]!;
+    const { account, members } = await createServers(POSTGRES, { binDirectory, directory: top });
+    [member] = members;
+    const { port } = member;
     mkdirSync(at());
     chmodSync(at(), 0o777);
     const places = ["repo1", "lock", "spool"].map((name) => `${name}-path=${at(name)}`);

@@ -9,16 +9,10 @@ import type { Row } from "../../../agent/engine/binlog/connection/connection.ts"
 import { MARIADB as MARIADB_DIALECT } from "../../../agent/engine/mariadb/engine.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { MYSQL as MYSQL_DIALECT } from "../../../agent/engine/mysql/engine.ts";
-import { AGENT, engineOptionsOf, MARIADB, mariadbDirectory } from "../../support/harness/mariadb.ts";
-import { MYSQL, mysqlDirectory } from "../../support/harness/mysql.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import {
-  type Account,
-  demoAccount,
-  demoDirectory,
-  type RealMember,
-  removeDirectory,
-} from "../../support/harness/postgres.ts";
+import { AGENT, engineOptionsOf, MARIADB } from "../../support/harness/mariadb.ts";
+import { type Account, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
+import { DATABASES } from "../../support/harness/databases.ts";
 import { until } from "../../support/harness/until.ts";
 import { binlogEngine } from "../../../agent/engine/binlog/driver.ts";
 
@@ -47,12 +41,9 @@ export interface Pair {
 
 /** `programsIn` returns the directory of the programs, if these are not the installed ones. */
 export async function makePair(kind: "mariadb" | "mysql", programsIn?: (directory: string) => string): Promise<Pair> {
-  const [database, dialect, installed] =
-    kind === "mariadb" ? [MARIADB, MARIADB_DIALECT, mariadbDirectory()] : [MYSQL, MYSQL_DIALECT, mysqlDirectory()];
-  const [account, directory] = [await demoAccount(), await demoDirectory(`interrex-${kind}-pair-`)];
-  const binDirectory = programsIn?.(directory) ?? installed;
-  const named = (await fixedPorts(2)).map((port, index) => ({ name: `db${index + 1}`, port }));
-  const members = await database.create({ binDirectory: installed, directory, account, members: named });
+  const dialect = kind === "mariadb" ? MARIADB_DIALECT : MYSQL_DIALECT;
+  const { account, directory, members, ...installed } = await createServers(DATABASES[kind], { count: 2 });
+  const binDirectory = programsIn?.(directory) ?? installed.binDirectory;
   const [db1, db2] = members.map((member) => {
     const home = dirname(member.dataDirectory);
     const passwordFile = join(home, "passwords");

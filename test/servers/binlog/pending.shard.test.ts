@@ -7,9 +7,9 @@ import { mariadbEngine } from "../../../agent/engine/mariadb/engine.ts";
 import { mysqlEngine } from "../../../agent/engine/mysql/engine.ts";
 import { engineOptionsOf, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
+import { type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
 import { KILL, POLL_LIMITS, STEP_MS } from "./watched.ts";
 
@@ -23,10 +23,9 @@ describe.each([
   let engine: Engine;
 
   beforeAll(async () => {
-    const software = { ...database.prepare(), account: await demoAccount() };
-    directory = await demoDirectory("interrex-pending-");
-    const members = (await fixedPorts(1)).map((port) => ({ name: "db1", port }));
-    [member] = (await database.create({ ...software, directory, members })) as [RealMember];
+    const software = await createServers(database);
+    ({ directory } = software);
+    [member] = software.members;
     mkdirSync(included());
     // The server raises the second value to its minimum.
     appendFileSync(optionFileOf(member), `back-log = 70\nsort-buffer-size = 1\n!includedir ${included()}\n`);

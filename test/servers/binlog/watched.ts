@@ -5,10 +5,10 @@ import type { Engine, Observation } from "../../../agent/engine/engine.ts";
 import { type Orders, UNFOUNDED } from "../../../agent/engine/conditions.ts";
 import type { Database } from "../../support/harness/database.ts";
 import { CLIENT } from "../../support/harness/mariadb.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
+import { type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import type { ServerSoftware } from "../../support/harness/server.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
 
 export const STEP_MS = 60_000;
@@ -109,10 +109,8 @@ export async function watched(
   database: Database,
   { isSync, spares }: { isSync: boolean; spares: number },
 ): Promise<Watched> {
-  const software = { ...database.prepare(), account: await demoAccount() };
-  const directory = await demoDirectory("interrex-conditions-");
-  const named = (await fixedPorts(2 + spares)).map((port, index) => ({ name: `db${index + 1}`, port }));
-  const members = await database.create({ ...software, directory, members: named });
+  const software = await createServers(database, { count: 2 + spares });
+  const { directory, members } = software;
   const servers = members.slice(0, 2).map((member) => new WatchedServer(member, database.engineOf(member, software)));
   const [primary, replica] = servers as [WatchedServer, WatchedServer];
   const OK = { ok: true };

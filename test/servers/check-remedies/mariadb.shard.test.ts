@@ -13,18 +13,17 @@ import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import {
   AGENT,
   CLIENT,
-  createMariadbCluster,
   engineOptionsOf,
   launchMariadb,
-  mariadbDirectory,
   optionFileOf,
   REPLICATOR,
   stopMariadb,
+  MARIADB,
 } from "../../support/harness/mariadb.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoAccount, demoDirectory, removeDirectory, type RealMember } from "../../support/harness/postgres.ts";
+import { removeDirectory, type RealMember } from "../../support/harness/postgres.ts";
 import type { ServerSoftware } from "../../support/harness/server.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import { printedRemedy } from "./printed.ts";
 import { type, type Phrase } from "./typist.ts";
 import { mariadbEngine } from "../../../agent/engine/mariadb/engine.ts";
@@ -38,10 +37,8 @@ let software: ServerSoftware;
 let engine: Engine;
 
 beforeAll(async () => {
-  software = { binDirectory: mariadbDirectory(), account: await demoAccount() };
-  directory = await demoDirectory("interrex-remedies-");
-  const members = (await fixedPorts(1)).map((port) => ({ name: "db1", port }));
-  [member] = (await createMariadbCluster({ ...software, directory, members })) as [RealMember];
+  const servers = await createServers(MARIADB);
+  [software, directory, [member]] = [servers, servers.directory, servers.members];
   engine = mariadbEngine(engineOptionsOf(member, software, ""));
   await launchMariadb(member, software);
 });

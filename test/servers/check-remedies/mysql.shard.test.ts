@@ -11,9 +11,9 @@ import type { Engine, Surroundings } from "../../../agent/engine/engine.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { AGENT, CLIENT, optionFileOf, REPLICATOR } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoAccount, demoDirectory, removeDirectory, type RealMember } from "../../support/harness/postgres.ts";
+import { removeDirectory, type RealMember } from "../../support/harness/postgres.ts";
 import type { ServerSoftware } from "../../support/harness/server.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import { type, type Phrase } from "./typist.ts";
 import { type CheckJson, checkToJson, type EngineCheck } from "../../../agent/engine/requirements.ts";
 
@@ -25,10 +25,9 @@ let software: ServerSoftware;
 let engine: Engine;
 
 beforeAll(async () => {
-  software = { ...MYSQL.prepare(), account: await demoAccount() };
-  directory = await demoDirectory("interrex-remedies-");
-  const members = (await fixedPorts(2)).map((port, index) => ({ name: `db${index + 1}`, port }));
-  [member, twin] = (await MYSQL.create({ ...software, directory, members })) as [RealMember, RealMember];
+  const servers = await createServers(MYSQL, { count: 2 });
+  [software, directory] = [servers, servers.directory];
+  [member, twin] = servers.members as [RealMember, RealMember];
   engine = MYSQL.engineOf(member, software);
   for (const each of [member, twin]) {
     const uuid = "[auto]\nserver-uuid=11111111-1111-1111-1111-111111111111\n";

@@ -9,10 +9,11 @@ import { DATASERVICE, ROUTER, type RealCluster } from "../../support/harness/clu
 import { clientFor } from "../../support/harness/coordinator.ts";
 import { RealHost } from "../../support/harness/host.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
-import { createCluster, demoAccount } from "../../support/harness/postgres.ts";
+import { demoAccount } from "../../support/harness/postgres.ts";
 import { REX, runRex, runToEnd, type Ended } from "../../support/harness/rex.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 const REFUSAL_MS = 30_000;
@@ -311,7 +312,7 @@ async function strangers(plans: readonly HostPlan[]): Promise<RealHost[]> {
     const directory = newPlace();
     mkdirSync(directory, { mode: 0o711 });
     const [port = 0] = await fixedPorts(1);
-    const members = await createCluster({
+    const members = await POSTGRES.create({
       binDirectory,
       directory,
       account,

@@ -8,8 +8,8 @@ import { POSTGRES } from "../../support/harness/database.ts";
 import { byServer, dualWrites, lostNumbers } from "../../support/harness/figures.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
-import { Stage } from "../../support/harness/stage.ts";
 import { until } from "../../support/harness/until.ts";
+import { stageForTest } from "../../support/servers/fixtures.ts";
 
 const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 100 };
 
@@ -17,8 +17,7 @@ test.for([POSTGRES, MARIADB, MYSQL])(
   "a stopped primary of $title writes again, and the coordinator takes it up",
   { timeout: 400_000 },
   async (database) => {
-    const stage = await Stage.open(() => {}, database);
-    onTestFinished(async () => expect(await stage.end()).toEqual([]));
+    const stage = await stageForTest(database);
     const cluster = await stage.cluster({ create: { durability: "sync" } });
     await cluster.untilOnline();
     const { primary, epoch } = await cluster.untilSettled();

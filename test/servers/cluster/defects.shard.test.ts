@@ -8,17 +8,16 @@ import { type Database, POSTGRES } from "../../support/harness/database.ts";
 import { CLIENT, MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { type Login, withSession } from "../../support/harness/session.ts";
-import { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { slowTransaction } from "../mariadb/slow-transaction.ts";
 import { openClient } from "../../tools/settings-sweep/client.ts";
+import { stageForTest } from "../../support/servers/fixtures.ts";
 
 const LONG = { timeout: 400_000 };
 const POLL_LIMITS = { deadlineMs: 90_000, everyMs: 200 };
 
 async function clusterOf(database: Database, count: number) {
-  const stage = await Stage.open(() => {}, database);
-  onTestFinished(async () => expect(await stage.end()).toEqual([]));
+  const stage = await stageForTest(database);
   // A replica that has stopped applying stays ONLINE, however long a busy machine takes.
   const cluster = await stage.cluster({ count, create: { settings: { silentMs: 300_000 } } });
   await cluster.untilOnline();

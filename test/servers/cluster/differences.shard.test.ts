@@ -8,15 +8,14 @@ import type { RealCluster } from "../../support/harness/cluster.ts";
 import { type Database, POSTGRES } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
-import { Stage } from "../../support/harness/stage.ts";
 import { openClient } from "../../tools/settings-sweep/client.ts";
+import { stageForTest } from "../../support/servers/fixtures.ts";
 
 const LONG = { timeout: 300_000 };
 const SECRET = "hunter2";
 
 async function pairOf(database: Database) {
-  const stage = await Stage.open(() => {}, database);
-  onTestFinished(async () => expect(await stage.end()).toEqual([]));
+  const stage = await stageForTest(database);
   const cluster = await stage.cluster({ count: 2 });
   await cluster.untilOnline();
   const run = async (name: string, ...statements: string[]) => {

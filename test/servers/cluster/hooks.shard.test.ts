@@ -2,12 +2,12 @@
 import { appendFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { runScenario } from "../../support/harness/scenarios/scenario.ts";
-import { Stage } from "../../support/harness/stage.ts";
 import { processesIn } from "../../support/harness/tempdir.ts";
+import { stageForTest } from "../../support/servers/fixtures.ts";
 
 const WAIT = { timeout: 60_000, interval: 200 };
 const SCRIPT = `#!/bin/sh
@@ -18,8 +18,7 @@ while [ -e hang ]; do sleep 0.5; done
 `;
 
 test("hanging hooks delay neither a lease nor a failover, end with their agent, and their failure is a problem", async () => {
-  const stage = await Stage.open(() => {}, POSTGRES);
-  onTestFinished(async () => expect(await stage.end()).toEqual([]));
+  const stage = await stageForTest(POSTGRES);
   const cluster = await stage.cluster();
   const members = ["db1", "db2", "db3"];
   const pathOf = (name: string, file = "") => join(cluster.host(name).plan.directory, "hook", file);

@@ -1,18 +1,17 @@
 /** The primary's server is killed under load: a replica takes over, and no two servers ever take writes at one time. */
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { PLAIN_LS, renderLs } from "../../../cli/render/ls.ts";
 import { FIRST_PRIMARY } from "../../support/harness/cluster.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { runScenario } from "../../support/harness/scenarios/scenario.ts";
-import { Stage } from "../../support/harness/stage.ts";
+import { stageForTest } from "../../support/servers/fixtures.ts";
 
 test.each([POSTGRES, MARIADB, MYSQL])(
   "$title: a killed primary is succeeded, and its datasource says by whom",
   async (database) => {
-    const stage = await Stage.open(() => {}, database);
-    onTestFinished(async () => expect(await stage.end()).toEqual([]));
+    const stage = await stageForTest(database);
     const cluster = await stage.cluster();
     const { figures, before, after } = await runScenario("kill-primary", cluster);
 

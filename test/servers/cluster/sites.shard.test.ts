@@ -6,8 +6,8 @@ import { DATASERVICE, type RealCluster, HOLD_TIMEOUT_MS } from "../../support/ha
 import { POSTGRES, withClient } from "../../support/harness/database.ts";
 import { blocksOf } from "../../support/harness/hosts/page.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
-import { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { stageForTest } from "../../support/servers/fixtures.ts";
 
 const POLL_LIMITS = { deadlineMs: 90_000, everyMs: 200 };
 
@@ -37,8 +37,7 @@ test.for([POSTGRES, MARIADB])(
   "$title: a site is lost and comes back, and no write is lost",
   { timeout: 600_000 },
   async (database) => {
-    const stage = await Stage.open(() => {}, database);
-    onTestFinished(async () => expect(await stage.end()).toEqual([]));
+    const stage = await stageForTest(database);
     const server = { rebuild: "clone" };
     const cluster = await stage.cluster({ server });
     await cluster.untilOnline();

@@ -15,23 +15,18 @@ import {
   requiredSettings,
 } from "../../../agent/engine/postgres/files/control-file.ts";
 import { askControldata, useControldataOf } from "../../../agent/engine/postgres/files/controldata.ts";
-import { findPostgres } from "../../support/harness/binaries.ts";
 import { FIRST_PRIMARY } from "../../support/harness/cluster.ts";
 import { AGENT, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
-import { createCluster, demoAccount, demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
+import { removeDirectory } from "../../support/harness/postgres.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
-import { Stage } from "../../support/harness/stage.ts";
-
-async function open(database: typeof MARIADB): Promise<Stage> {
-  const stage = await Stage.open(() => {}, database);
-  onTestFinished(async () => expect(await stage.end()).toEqual([]));
-  return stage;
-}
+import { createServers } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
+import { stageForTest } from "../../support/servers/fixtures.ts";
 
 test("a MariaDB that calls itself 11.4 passes validate with a warning, and fails over", async () => {
   const cluster = await (
-    await open(MARIADB)
+    await stageForTest(MARIADB)
   ).cluster({
     startServers: async (members, pristine) => {
       for (const member of members) appendFileSync(optionFileOf(member), "version = 11.4.5-MariaDB\n");
@@ -50,7 +45,7 @@ test.each([
   { database: MARIADB, needs: MARIADB_NEEDS, executed: "gtid_binlog_state" },
   { database: MYSQL, needs: MYSQL_NEEDS, executed: "gtid_executed" },
 ])("$needs.engine tells which statements it lacks, and runs none", async ({ database, needs, executed }) => {
-  const cluster = await (await open(database)).cluster();
+  const cluster = await (await stageForTest(database)).cluster();
   const { primary } = await cluster.untilOnline();
   const at = { socketPath: socketPathOf(cluster.member(primary)) };
   const connection = new ServerConnection({ at, user: AGENT, password: () => "" });
@@ -70,11 +65,9 @@ test.each([
 });
 
 test("PostgreSQL's programs tell what the agent needs, and WAL that it cannot read fails", async () => {
-  const { binDirectory } = findPostgres();
-  const directory = await demoDirectory("interrex-untried-");
+  const { binDirectory, directory, members } = await createServers(POSTGRES);
   onTestFinished(() => removeDirectory(directory));
-  const plan = { binDirectory, directory, account: await demoAccount(), members: [{ name: "db1", port: 1 }] };
-  const dataDirectory = (await createCluster(plan))[0]?.dataDirectory ?? "";
+  const [{ dataDirectory }] = members;
   useControldataOf({ binDirectory, runAs: null });
 
   const path = join(dataDirectory, "global/pg_control");

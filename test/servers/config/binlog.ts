@@ -8,14 +8,9 @@ import { leaveManagedAsPlain } from "../../../agent/engine/binlog/config/files.t
 import { type BinlogOptions, socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 import { AGENT, engineOptionsOf, optionFileOf } from "../../support/harness/mariadb.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import {
-  type ClusterPlan,
-  demoAccount,
-  demoDirectory,
-  type RealMember,
-  removeDirectory,
-} from "../../support/harness/postgres.ts";
+import { type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
+import type { Database } from "../../support/harness/database.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
 import { mustSucceed } from "../postgres/members.ts";
 import { applyOn, documentOf, FENCE, IN_FORCE, overriddenOn, STEP_MS, tryOn } from "./documents.ts";
@@ -39,8 +34,7 @@ const BAD: Bad[] = [
 ];
 
 interface Subject {
-  binDirectory: string;
-  create: (plan: ClusterPlan) => Promise<RealMember[]>;
+  database: Database;
   engineOf: (options: BinlogOptions) => Engine;
   bad: Bad[];
   /** Whether the server reads a directory of option files. Otherwise the agent keeps a block. */
@@ -48,7 +42,7 @@ interface Subject {
   canPersist: boolean;
 }
 
-export function testConfig({ binDirectory, create, engineOf, bad, hasDirectory, canPersist }: Subject): void {
+export function testConfig({ database, engineOf, bad, hasDirectory, canPersist }: Subject): void {
   let directory: string;
   let member: RealMember;
   let engine: Engine;
@@ -62,10 +56,9 @@ export function testConfig({ binDirectory, create, engineOf, bad, hasDirectory, 
   }
 
   beforeAll(async () => {
-    const account = await demoAccount();
-    directory = await demoDirectory("interrex-live-");
-    const [port = 0] = await fixedPorts(1);
-    [member] = (await create({ binDirectory, directory, account, members: [{ name: "db1", port }] })) as [RealMember];
+    const servers = await createServers(database);
+    ({ directory } = servers);
+    [member] = servers.members;
     const included = join(dirname(member.dataDirectory), "conf.d");
     mkdirSync(included);
     const own = [
@@ -77,7 +70,7 @@ export function testConfig({ binDirectory, create, engineOf, bad, hasDirectory, 
       ...(hasDirectory ? [`!includedir ${included}`] : []),
     ];
     appendFileSync(optionFileOf(member), `${own.join("\n")}\n`);
-    const options = engineOptionsOf(member, { binDirectory, account }, "");
+    const options = engineOptionsOf(member, servers, "");
     engine = engineOf({ ...options, stateDirectory: directory, configAllow: ["init_connect"] });
     await mustSucceed(engine.start(STEP_MS));
   }, STEP_MS);

@@ -2,16 +2,15 @@
 import { execFileSync } from "node:child_process";
 import { chownSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { POSTGRES, withClient } from "../../support/harness/database.ts";
-import { Stage } from "../../support/harness/stage.ts";
 import { until } from "../../support/harness/until.ts";
+import { stageForTest } from "../../support/servers/fixtures.ts";
 
 const LOWER = ["config", "set", "max_connections", "80", "--restart"];
 
 test("max_connections is lowered as the refusal and the manual say", { timeout: 300_000 }, async () => {
-  const stage = await Stage.open(() => {}, POSTGRES);
-  onTestFinished(async () => expect(await stage.end()).toEqual([]));
+  const stage = await stageForTest(POSTGRES);
   const cluster = await stage.cluster({ create: { durability: "sync" } });
   const { epoch } = await cluster.untilOnline();
   const host = cluster.host("db1");

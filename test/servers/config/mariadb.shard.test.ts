@@ -1,10 +1,9 @@
 import { mariadbEngine } from "../../../agent/engine/mariadb/engine.ts";
-import { createMariadbCluster, mariadbDirectory } from "../../support/harness/mariadb.ts";
+import { MARIADB } from "../../support/harness/mariadb.ts";
 import { testConfig } from "./binlog.ts";
 
 testConfig({
-  binDirectory: mariadbDirectory(),
-  create: createMariadbCluster,
+  database: MARIADB,
   engineOf: mariadbEngine,
   bad: [
     ["max_statement_time", "0.5", "harmful-value", "cancels statements"],

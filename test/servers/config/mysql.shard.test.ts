@@ -1,10 +1,9 @@
 import { mysqlEngine } from "../../../agent/engine/mysql/engine.ts";
-import { MYSQL, mysqlDirectory } from "../../support/harness/mysql.ts";
+import { MYSQL } from "../../support/harness/mysql.ts";
 import { testConfig } from "./binlog.ts";
 
 testConfig({
-  binDirectory: mysqlDirectory(),
-  create: MYSQL.create,
+  database: MYSQL,
   engineOf: mysqlEngine,
   bad: [
     ["max_execution_time", "30", "harmful-value", "would interrupt normal work"],

@@ -14,14 +14,14 @@ import {
   query,
   replicate,
   setOptions,
-  setStage,
-  type Stage,
   untilSeen,
 } from "../postgres/members.ts";
 import { hasPackages, PackagedServer } from "../postgres/packaged.ts";
 import { until } from "../../support/harness/until.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 import { applyOn, documentOf, FENCE, IN_FORCE, overriddenOn, STEP_MS, tryOn, watch } from "./documents.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 
 const BAD: [name: string, value: string, code: string, said: string][] = [
   ["wrok_mem", "4MB", "invalid-setting", 'unrecognized configuration parameter "wrok_mem"'],
@@ -45,7 +45,7 @@ const BAD: [name: string, value: string, code: string, said: string][] = [
 ];
 
 describe.each(newestOnly)("with its files in the data directory of PostgreSQL $major", (server) => {
-  let stage: Stage;
+  let stage: TestEngines;
   let primary: Node;
   let replica: Node;
 
@@ -68,7 +68,11 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
   }
 
   beforeAll(async () => {
-    stage = await setStage(server, 2, ["work_mem = 5MB"]);
+    stage = await createEngines(POSTGRES, {
+      count: 2,
+      binDirectory: server.binDirectory,
+      settings: ["work_mem = 5MB"],
+    });
     [primary, replica] = stage.nodes as [Node, Node];
     for (const node of stage.nodes) await renew(node);
     await replicate(stage);
@@ -119,7 +123,11 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
   );
 
   test("a logical slot needs wal_level = logical before version 19", { timeout: STEP_MS }, async () => {
-    const own = await setStage(server, 1, ["wal_level = logical"]);
+    const own = await createEngines(POSTGRES, {
+      count: 1,
+      binDirectory: server.binDirectory,
+      settings: ["wal_level = logical"],
+    });
     onTestFinished(() => own.close());
     const [node] = own.nodes as [Node];
     await replicate(own);

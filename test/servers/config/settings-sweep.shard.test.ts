@@ -1,13 +1,13 @@
 /** A sample of the sweep over the servers' settings: one batch for each engine. `npm run sweep` runs all of it. */
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
-import { Stage } from "../../support/harness/stage.ts";
 import { sampleOf, shown } from "../../tools/settings-sweep/plan.ts";
 import { Sweep } from "../../tools/settings-sweep/sweep.ts";
+import { stageForTest } from "../../support/servers/fixtures.ts";
 
 const SAMPLE = { seed: 1, count: 20 };
 const TIMEOUT_MS = 600_000;
@@ -17,8 +17,7 @@ test.for([POSTGRES, MARIADB, MYSQL])(
   "$title: with a sample of its settings a dataservice works, or --check names them",
   { timeout: TIMEOUT_MS },
   async (database) => {
-    const stage = await Stage.open(() => {}, database);
-    onTestFinished(async () => expect(await stage.end()).toEqual([]));
+    const stage = await stageForTest(database);
     const sweep = new Sweep(stage, { logDirectory: join(tmpdir(), `interrex-sweep-${process.pid}`), bisects: false });
     const plan = await sweep.plan();
     expect(plan.unknown, "settings that are neither swept nor left out").toEqual([]);

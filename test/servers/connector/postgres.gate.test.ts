@@ -2,17 +2,11 @@
 import { readFileSync } from "node:fs";
 import { Client } from "pg";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
-import { findPostgres } from "../../support/harness/binaries.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import {
-  createCluster,
-  demoAccount,
-  demoDirectory,
-  type RealMember,
-  removeDirectory,
-} from "../../support/harness/postgres.ts";
+import { type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import { launchServer, type ServerSoftware, stopServer } from "../../support/harness/server.ts";
 import { withSession } from "../../support/harness/session.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 import { until } from "../../support/harness/until.ts";
 import { CANCEL_REQUEST, holding, inTime, request, route, Stage } from "../../unit/agent/connector/peers.ts";
 
@@ -22,12 +16,8 @@ let member: RealMember;
 let stage: Stage;
 
 beforeAll(async () => {
-  software = { binDirectory: findPostgres().binDirectory, account: await demoAccount() };
-  directory = await demoDirectory("interrex-connector-");
-  const [port = 0] = await fixedPorts(1);
-  const [only] = await createCluster({ ...software, directory, members: [{ name: "db1", port }] });
-  if (!only) throw new Error("no member was made");
-  member = only;
+  const servers = await createServers(POSTGRES);
+  [software, directory, [member]] = [servers, servers.directory, servers.members];
   await launchServer(member, software);
 });
 afterAll(async () => {

@@ -10,7 +10,9 @@ import { comparePositions, coversPosition, type Position } from "#shared/domain/
 import { parseBlockResult } from "#shared/domain/session-block.ts";
 import type { Observation, TailRange } from "../../../agent/engine/engine.ts";
 import { serverProcesses, signal } from "../../../agent/os/processes.ts";
-import { demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
+import { removeDirectory } from "../../support/harness/postgres.ts";
+import type { ServerSoftware } from "../../support/harness/server.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import type { Lab, LabSession, Node } from "./lab.ts";
 import { stallingLinkTo } from "./stalling-link.ts";
 import { until } from "../../support/harness/until.ts";
@@ -24,6 +26,7 @@ const WRITABLE = { state: "running", inRecovery: false, writable: true };
 
 export function describeContract(name: string, lab: Lab): void {
   describe(`an engine for ${name}`, () => {
+    let software: ServerSoftware;
     let directory = "";
     let nodes: Node[] = [];
     let timeline = 1;
@@ -31,10 +34,10 @@ export function describeContract(name: string, lab: Lab): void {
     const acknowledged = new Set<number>();
 
     beforeAll(async () => {
-      directory = await demoDirectory("interrex-contract-");
-      const members = await lab.create(directory, 3);
-      nodes = members.map((member) => {
-        const made: Node = { member, engine: lab.engineOf(member), hints: [] };
+      const servers = await createServers(lab.database, { count: 3 });
+      [software, directory] = [servers, servers.directory];
+      nodes = servers.members.map((member) => {
+        const made: Node = { member, engine: lab.database.engineOf(member, software), hints: [] };
         made.engine.onHint((hint) => made.hints.push({ hint, atMs: performance.now() }));
         return made;
       });
@@ -446,7 +449,7 @@ export function describeContract(name: string, lab: Lab): void {
       acknowledged.add(lastId);
       session.close();
       expect(await engine.fence(FENCE)).toEqual({ ok: true });
-      await lab.startByHand(member);
+      await lab.database.launch(member, software);
       await until("it answers", async () => ((await engine.observe()).report.state === "running" ? true : null));
       expect((await engine.observe()).report).toEqual(READ_ONLY);
       expect(await engine.adopt(STEP_MS)).toMatchObject({ ok: false, code: "in-recovery" });

@@ -1,6 +1,7 @@
 /** What the engine's contract needs of a database, beside the engine itself: real servers, and clients of them. */
 import type { Engine, EngineHint } from "../../../agent/engine/engine.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
+import type { Database } from "../../support/harness/database.ts";
 
 /** A client's session on one server. */
 export interface LabSession {
@@ -16,9 +17,7 @@ export interface LabSession {
 }
 
 export interface Lab {
-  /** Makes `count` stopped members with the same data, on loopback. */
-  create: (directory: string, count: number) => Promise<RealMember[]>;
-  engineOf: (member: RealMember) => Engine;
+  database: Database;
   connect: (member: RealMember) => Promise<LabSession>;
   /** Makes the table that sessions write to. */
   createTable: (member: RealMember) => Promise<void>;
@@ -27,8 +26,6 @@ export interface Lab {
   /** Has a replica that streams apply each transaction only so many seconds after its commit. */
   setDelay: (member: RealMember, seconds: number) => Promise<void>;
   delayOf: (member: RealMember) => Promise<number>;
-  /** Starts a server as its package would, without an agent; resolves when it answers. */
-  startByHand: (member: RealMember) => Promise<void>;
   /** Writes as an administrator whom a read-only server does not refuse; null where there is none. */
   writeAsAdministrator: ((member: RealMember, id: number) => Promise<void>) | null;
   /** Whether the engine copies servers without a program of others. */

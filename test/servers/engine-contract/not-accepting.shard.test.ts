@@ -14,11 +14,11 @@ import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster
 import { POSTGRES, type SqlSession } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
-import { demoAccount, type RealMember } from "../../support/harness/postgres.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
+import type { RealMember } from "../../support/harness/postgres.ts";
 import { makeDirectory } from "../../support/harness/pristine.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 
 const STEP_MS = 60_000;
 /** The longest pause between two of the agent's connections. */
@@ -34,10 +34,8 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB, MYSQL])("$titl
 
   beforeAll(async () => {
     stage = await Stage.open(() => {}, database);
-    const software = { ...database.prepare(), account: await demoAccount() };
-    const members = (await fixedPorts(1)).map((port) => ({ name: "db1", port }));
-    const directory = makeDirectory(join(stage.tempdir, "one"));
-    [member] = (await database.create({ ...software, directory, members })) as [RealMember];
+    const software = await createServers(database, { directory: makeDirectory(join(stage.tempdir, "one")) });
+    [member] = software.members;
     engine = database.engineOf(member, software);
     const started = await engine.start(STEP_MS);
     const opened = started.ok ? await engine.promote(2, STEP_MS) : started;

@@ -1,17 +1,12 @@
 /** PostgreSQL keeps the engine's contract. */
 import { Client } from "pg";
-import { demoAccount, createCluster, removeLeftovers, sharedMemoryOf } from "../../support/harness/postgres.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import type { RealMember, SharedMemory } from "../../support/harness/postgres.ts";
-import { engineOf, launchServer } from "../../support/harness/server.ts";
+import { removeLeftovers, sharedMemoryOf, type RealMember, type SharedMemory } from "../../support/harness/postgres.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 import { until } from "../../support/harness/until.ts";
-import { server } from "../../support/servers/servers.ts";
 import { describeContract } from "./contract.ts";
 import type { LabSession } from "./lab.ts";
 
-const account = await demoAccount();
 const leftovers: SharedMemory[] = [];
-const { binDirectory } = server;
 
 async function asSuperuser({ host, port }: RealMember): Promise<Client> {
   const client = new Client({ host, port, user: "postgres", database: "postgres" });
@@ -54,18 +49,12 @@ async function connect(member: RealMember): Promise<LabSession> {
 }
 
 describeContract("PostgreSQL", {
-  create: async (directory, count) => {
-    const ports = await fixedPorts(count);
-    const members = ports.map((port, index) => ({ name: `db${index + 1}`, port }));
-    return createCluster({ binDirectory, directory, account, members });
-  },
-  engineOf: (member) => engineOf(member, { binDirectory, account }),
+  database: POSTGRES,
   connect,
   createTable: (member) => run(member, "CREATE TABLE kept (id int PRIMARY KEY)"),
   holdReplay: (member) => run(member, "SELECT pg_wal_replay_pause()"),
   setDelay,
   delayOf,
-  startByHand: (member) => launchServer(member, { binDirectory, account }),
   writeAsAdministrator: null,
   copiesByItself: false,
   cleanUp: async (members) => {

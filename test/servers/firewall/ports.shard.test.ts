@@ -16,7 +16,8 @@ import type { Database } from "../../support/harness/database.ts";
 import { CLIENT, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
+import { removeDirectory } from "../../support/harness/postgres.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
 
 const LEASE_MS = 3_000;
@@ -28,12 +29,12 @@ const whyNot = trial.ok ? "" : ` (not here: ${trial.detail})`;
 
 /** A stopped server, and the configuration of its agent. `others` are two free ports. */
 async function prepare(database: Database) {
-  const [account, directory] = [await demoAccount(), await demoDirectory("interrex-ports-")];
-  const software = { ...database.prepare(), account };
-  const [port = 0, ...others] = await fixedPorts(3);
-  const [member] = (await database.create({ ...software, directory, members: [{ name: "db1", port }] })) as [
-    RealMember,
-  ];
+  const software = await createServers(database);
+  const {
+    directory,
+    members: [member],
+  } = software;
+  const [{ port }, others] = [member, await fixedPorts(2)];
   const lines = [
     'dataservice = "ports"\nhost = "db1"\ncoordinator = "http://127.0.0.1:8790"\ntoken = "secret"',
     `state_directory = "${directory}"\n[server]\nengine = "${database.engine}"\nport = ${port}`,
@@ -54,7 +55,15 @@ async function prepare(database: Database) {
   };
   const server = config.server as ServerConfig;
   const find = () => findFirewall(config, server, { lease: null, log: pino({ level: "silent" }) });
-  return { member, account, directory, others, launch, find, check: () => judgeFirewall(config, server) };
+  return {
+    member,
+    account: software.account,
+    directory,
+    others,
+    launch,
+    find,
+    check: () => judgeFirewall(config, server),
+  };
 }
 
 async function sessionAt(port = 0): Promise<Connection> {

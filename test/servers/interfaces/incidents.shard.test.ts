@@ -6,14 +6,13 @@ import { type Database, POSTGRES } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { runScenario } from "../../support/harness/scenarios/scenario.ts";
-import { Stage } from "../../support/harness/stage.ts";
 import { administer } from "../../support/harness/workload/servers.ts";
 import { rexAt } from "../../support/servers/coordinators.ts";
+import { stageForTest } from "../../support/servers/fixtures.ts";
 import { until } from "../../support/harness/until.ts";
 
 async function start(database: Database) {
-  const stage = await Stage.open(() => {}, database);
-  onTestFinished(async () => expect(await stage.end()).toEqual([]));
+  const stage = await stageForTest(database);
   const cluster = await stage.cluster();
   await cluster.untilOnline();
   await cluster.untilSettled();

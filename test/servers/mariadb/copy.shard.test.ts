@@ -21,9 +21,9 @@ import { PeerChannel } from "../../../agent/member/peer/channel.ts";
 import { fetchCopy } from "../../../agent/member/peer/copy.ts";
 import { lockData, unlockData } from "../../../agent/os/lock.ts";
 import { agentConfig } from "../../support/harness/agent-config.ts";
-import { AGENT, MARIADB, mariadbDirectory, REPLICATOR } from "../../support/harness/mariadb.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
+import { AGENT, MARIADB, REPLICATOR } from "../../support/harness/mariadb.ts";
+import { type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import { KILL, OK, STEP_MS } from "../binlog/pair.ts";
 
 const KEY = "the key of alpha";
@@ -59,10 +59,9 @@ async function sql({ member }: Host, ...statements: string[]): Promise<unknown> 
 }
 
 beforeAll(async () => {
-  const [account, binDirectory] = [await demoAccount(), mariadbDirectory()];
-  directory = await demoDirectory("interrex-mariadb-copy-");
-  const named = (await fixedPorts(3)).map((port, index) => ({ name: `db${index + 1}`, port }));
-  const members = await MARIADB.create({ binDirectory, directory, account, members: named });
+  const servers = await createServers(MARIADB, { count: 3 });
+  const { account, binDirectory, members } = servers;
+  ({ directory } = servers);
   const passwords = join(directory, "passwords");
   writeFileSync(passwords, "", { mode: 0o600 });
   writeFileSync(join(directory, "token"), "rex_agent_alpha_000000000000_secret", { mode: 0o600 });

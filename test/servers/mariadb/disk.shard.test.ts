@@ -9,16 +9,10 @@ import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { serverProcesses, signal } from "../../../agent/os/processes.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import {
-  AGENT,
-  CLIENT,
-  createMariadbCluster,
-  mariadbDirectory,
-  mariadbEngineOf,
-} from "../../support/harness/mariadb.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
+import { AGENT, CLIENT, mariadbEngineOf, MARIADB } from "../../support/harness/mariadb.ts";
+import { type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import { limitWrites } from "../../support/servers/control-groups.ts";
 import { moveToDisk, run } from "../../support/servers/disks.ts";
 import { printedRemedy } from "../check-remedies/printed.ts";
@@ -40,16 +34,12 @@ let member: RealMember;
 let engine: Engine;
 
 beforeAll(async () => {
-  const account = await demoAccount();
-  directory = await demoDirectory("interrex-mariadb-disk-");
-  const binDirectory = mariadbDirectory();
-  const [port = 0] = await fixedPorts(1);
-  [member] = (await createMariadbCluster({ binDirectory, directory, account, members: [{ name: "db1", port }] })) as [
-    RealMember,
-  ];
+  const servers = await createServers(MARIADB);
+  ({ directory } = servers);
+  [member] = servers.members;
   disk = member.dataDirectory;
   if (isRoot) moveToDisk(disk, { mib: 256 });
-  engine = mariadbEngineOf(member, { binDirectory, account }, STALL_MS / 2);
+  engine = mariadbEngineOf(member, servers, STALL_MS / 2);
   await engine.start(STEP_MS);
   await engine.promote(2, STEP_MS);
   const client = await connect();

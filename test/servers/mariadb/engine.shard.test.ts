@@ -24,14 +24,14 @@ import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import {
   AGENT,
   CLIENT,
-  createMariadbCluster,
   launchMariadb,
   mariadbDirectory,
   mariadbEngineOf,
   optionFileOf,
+  MARIADB,
 } from "../../support/harness/mariadb.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
+import { demoAccount, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import { until } from "../../support/harness/until.ts";
 import { printedRemedy } from "../check-remedies/printed.ts";
 import { OUTLASTED_MS, slowTransaction } from "./slow-transaction.ts";
@@ -47,13 +47,9 @@ let engines: Engine[];
 let timeline = 1;
 
 beforeAll(async () => {
-  const account = await demoAccount();
-  directory = await demoDirectory("interrex-mariadb-");
-  const binDirectory = mariadbDirectory();
-  const ports = await fixedPorts(2);
-  const named = ports.map((port, index) => ({ name: `db${index + 1}`, port }));
-  members = await createMariadbCluster({ binDirectory, directory, account, members: named });
-  engines = members.map((member) => mariadbEngineOf(member, { binDirectory, account }));
+  const servers = await createServers(MARIADB, { count: 2 });
+  ({ directory, members } = servers);
+  engines = members.map((member) => MARIADB.engineOf(member, servers));
   for (const engine of engines) await engine.start(STEP_MS);
   await promote(0);
   await sql(0, `CREATE TABLE ${CLIENT}.kept (id INT PRIMARY KEY AUTO_INCREMENT, said TEXT)`);

@@ -5,30 +5,18 @@ import type { Row } from "../../../agent/engine/binlog/connection/connection.ts"
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { readMetadata } from "../../../agent/engine/binlog/server/metadata.ts";
 import { MariadbLogReader } from "../../../agent/engine/mariadb/log-reader.ts";
-import {
-  AGENT,
-  CLIENT,
-  createMariadbCluster,
-  mariadbDirectory,
-  mariadbEngineOf,
-} from "../../support/harness/mariadb.ts";
+import { AGENT, CLIENT, MARIADB } from "../../support/harness/mariadb.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoAccount, demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
+import { createEngines } from "../../support/harness/test-servers.ts";
 
 const STEP_MS = 30_000;
 
 // Spec: CHOOSE-4
 test("a probe during which it is told to follow reports its whole log, and a later write on it is errant", async () => {
-  const [account, directory] = [await demoAccount(), await demoDirectory("interrex-mariadb-")];
-  const [binDirectory, [port = 0, upstreamPort = 0]] = [mariadbDirectory(), await fixedPorts(2)];
-  const [member] = await createMariadbCluster({ binDirectory, directory, account, members: [{ name: "db1", port }] });
-  if (!member) throw new Error("no member");
-  const engine = mariadbEngineOf(member, { binDirectory, account });
-  onTestFinished(async () => {
-    await engine.fence({ fastMs: 0, killMs: 0, deadlineMs: STEP_MS });
-    await engine.close();
-    await removeDirectory(directory);
-  });
+  const { nodes, close } = await createEngines(MARIADB, { fence: { fastMs: 0, killMs: 0, deadlineMs: STEP_MS } });
+  onTestFinished(close);
+  const [{ member, engine }] = nodes;
+  const [upstreamPort = 0] = await fixedPorts(1);
   await engine.start(STEP_MS);
   const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
   onTestFinished(() => connection.end());

@@ -5,16 +5,10 @@ import { expect, onTestFinished, test } from "vitest";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import {
-  AGENT,
-  createMariadbCluster,
-  mariadbDirectory,
-  mariadbEngineOf,
-  REPLICATOR,
-} from "../../support/harness/mariadb.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoAccount, demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
+import { AGENT, mariadbEngineOf, REPLICATOR, MARIADB } from "../../support/harness/mariadb.ts";
+import { removeDirectory } from "../../support/harness/postgres.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
 /** Also the probe timeout, so that a slow machine changes nothing. */
@@ -42,10 +36,8 @@ async function linkTo({ host, port }: Endpoint, loginMs: number): Promise<Endpoi
 test.each([0, 1_200])(
   "a replica changes its login, which takes %i ms, and is not seen without its stream",
   async (ms) => {
-    const software = { binDirectory: mariadbDirectory(), account: await demoAccount() };
-    const directory = await demoDirectory("interrex-new-login-");
-    const named = (await fixedPorts(2)).map((port, index) => ({ name: `db${index + 1}`, port }));
-    const members = await createMariadbCluster({ ...software, directory, members: named });
+    const software = await createServers(MARIADB, { count: 2 });
+    const { directory, members } = software;
     const engines = members.map((member) => mariadbEngineOf(member, software, STEP_MS));
     const [primary, replica] = engines as [Engine, Engine];
     const socketPath = members.map((member) => socketPathOf(member))[1] ?? "";

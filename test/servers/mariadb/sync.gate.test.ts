@@ -12,18 +12,10 @@ import { DEMOTED } from "#shared/domain/messages.ts";
 import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
-import {
-  AGENT,
-  CLIENT,
-  createMariadbCluster,
-  mariadbDirectory,
-  mariadbEngineOf,
-  optionFileOf,
-  REPLICATOR,
-} from "../../support/harness/mariadb.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
+import { AGENT, CLIENT, optionFileOf, REPLICATOR, MARIADB } from "../../support/harness/mariadb.ts";
+import { type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
@@ -42,14 +34,11 @@ let lastId = 0;
 let looking: NodeJS.Timeout;
 
 beforeAll(async () => {
-  const account = await demoAccount();
-  directory = await demoDirectory("interrex-mariadb-sync-");
-  const binDirectory = mariadbDirectory();
-  const named = (await fixedPorts(3)).map((port, index) => ({ name: `db${index + 1}`, port }));
-  members = await createMariadbCluster({ binDirectory, directory, account, members: named });
+  const servers = await createServers(MARIADB, { count: 3 });
+  ({ directory, members } = servers);
   // Applications want such settings. The agents' own statements must not depend on them.
   for (const member of members) appendFileSync(optionFileOf(member), "sql-mode = ANSI_QUOTES,NO_BACKSLASH_ESCAPES\n");
-  engines = members.map((member) => mariadbEngineOf(member, { binDirectory, account })) as typeof engines;
+  engines = members.map((member) => MARIADB.engineOf(member, servers)) as typeof engines;
   for (const engine of engines) await engine.start(STEP_MS);
   await engines[0].promote(2, STEP_MS);
   for (const replica of engines.slice(1)) await follow(replica);

@@ -4,8 +4,7 @@ import { dirname, join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { CLIENT } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoAccount, demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
+import { createEngines } from "../../support/harness/test-servers.ts";
 import { KILL, STEP_MS } from "../binlog/watched.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
 import { comparePersisted } from "../../../agent/engine/mysql/start.ts";
@@ -17,18 +16,8 @@ test(
   "two empty directories are filled at once, and a later copy keeps the persisted variables",
   { timeout: 600_000 },
   async () => {
-    const software = { ...MYSQL.prepare(), account: await demoAccount() };
-    const directory = await demoDirectory("interrex-copy-");
-    const named = (await fixedPorts(3)).map((port, index) => ({ name: `db${index + 1}`, port }));
-    const members = await MYSQL.create({ ...software, directory, members: named });
-    const nodes = members.map((member) => ({ member, engine: MYSQL.engineOf(member, software) }));
-    onTestFinished(async () => {
-      for (const { engine } of nodes) {
-        await engine.fence(KILL);
-        await engine.close();
-      }
-      await removeDirectory(directory);
-    });
+    const { nodes, close } = await createEngines(MYSQL, { count: 3, fence: KILL });
+    onTestFinished(close);
     type Node = (typeof nodes)[number];
     const [primary, first, second] = nodes as [Node, Node, Node];
     const { endpoint } = primary.engine;

@@ -1,43 +1,34 @@
 /** A MySQL server whose clients connect again whenever their session is ended. */
-import { appendFileSync } from "node:fs";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { fenceLimits } from "../../../agent/engine/carry-out.ts";
-import { AGENT, optionFileOf } from "../../support/harness/mariadb.ts";
-import { MYSQL, mysqlDirectory, mysqlEngineOf } from "../../support/harness/mysql.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
+import { AGENT } from "../../support/harness/mariadb.ts";
+import { MYSQL } from "../../support/harness/mysql.ts";
+import type { RealMember } from "../../support/harness/postgres.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
 import { STOP_TIMEOUT_MS } from "../../../shared/core/cluster/failover/handover.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
 const STEP_MS = 30_000;
 const CLIENTS = 4;
 
-let directory: string;
+let servers: TestEngines;
 let member: RealMember;
 let engine: Engine;
 
 beforeAll(async () => {
-  const account = await demoAccount();
-  directory = await demoDirectory("interrex-mysql-");
-  const binDirectory = mysqlDirectory();
-  const [port = 0] = await fixedPorts(1);
-  [member] = (await MYSQL.create({ binDirectory, directory, account, members: [{ name: "db1", port }] })) as [
-    RealMember,
-  ];
-  appendFileSync(optionFileOf(member), "event-scheduler = DISABLED\n");
-  engine = mysqlEngineOf(member, { binDirectory, account });
+  servers = await createEngines(MYSQL, {
+    settings: ["event-scheduler = DISABLED"],
+    fence: { fastMs: 0, killMs: 0, deadlineMs: STEP_MS },
+  });
+  [{ member, engine }] = servers.nodes;
   await engine.start(STEP_MS);
   await engine.promote(2, STEP_MS);
 });
 
-afterAll(async () => {
-  await engine.fence({ fastMs: 0, killMs: 0, deadlineMs: STEP_MS });
-  await engine.close();
-  await removeDirectory(directory);
-});
+afterAll(() => servers.close());
 
 // Spec: SWITCH-4, SWITCH-5
 test("is stopped in good order for a switch, also while administrators connect without a pause", async () => {

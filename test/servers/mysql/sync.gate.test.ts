@@ -1,5 +1,4 @@
 /** Synchronous replication of MySQL. db1 is the primary, db2 and db3 follow it. Their option files give all one server_id. */
-import { appendFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
@@ -9,11 +8,11 @@ import { UNFOUNDED } from "../../../agent/engine/conditions.ts";
 import { compareWithPrimary } from "../../../agent/engine/binlog/errant/find.ts";
 import { MYSQL_GTIDS } from "../../../agent/engine/mysql/errant.ts";
 import { assertOk } from "../../../agent/engine/refusal.ts";
-import { AGENT, CLIENT, optionFileOf, REPLICATOR } from "../../support/harness/mariadb.ts";
+import { AGENT, CLIENT, REPLICATOR } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoAccount, demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
+import { removeDirectory } from "../../support/harness/postgres.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import { POLL_LIMITS, statementsIn, STEP_MS, WatchedServer } from "../binlog/watched.ts";
 
 const OK = { ok: true };
@@ -29,11 +28,9 @@ let version = 0;
 let lastId = 0;
 
 beforeAll(async () => {
-  const software = { ...MYSQL.prepare(), account: await demoAccount() };
-  directory = await demoDirectory("interrex-mysql-sync-");
-  const named = (await fixedPorts(3)).map((port, index) => ({ name: `db${index + 1}`, port }));
-  const members = await MYSQL.create({ ...software, directory, members: named });
-  for (const member of members) appendFileSync(optionFileOf(member), "server-id = 1\nsql-mode = ANSI_QUOTES\n");
+  const software = await createServers(MYSQL, { count: 3, settings: ["server-id = 1", "sql-mode = ANSI_QUOTES"] });
+  const { members } = software;
+  ({ directory } = software);
   Object.assign(members[2] ?? {}, { name: DB3 });
   servers = members.map((member) => new WatchedServer(member, MYSQL.engineOf(member, software)));
   [db1, db2, db3] = servers as [WatchedServer, WatchedServer, WatchedServer];

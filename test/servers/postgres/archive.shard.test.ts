@@ -4,31 +4,26 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { lsnBytes } from "#shared/domain/position.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import {
-  configure,
-  query,
-  reload,
-  replicate,
-  setLogins,
-  setStage,
-  STEP_MS,
-  untilSeen,
-  type Node,
-  type Stage,
-} from "./members.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
+import { configure, query, reload, replicate, setLogins, STEP_MS, untilSeen, type Node } from "./members.ts";
 import { killServer } from "./kill-server.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 
 const RETRY_MS = 1_000;
 
 describe.each(newestOnly)("PostgreSQL $major", (tested) => {
-  let stage: Stage;
+  let stage: TestEngines;
   let primary: Node;
   let replica: Node;
   let archive: string;
 
   beforeAll(async () => {
-    stage = await setStage(tested, 2, ["archive_mode = on", `wal_retrieve_retry_interval = ${RETRY_MS}`]);
+    stage = await createEngines(POSTGRES, {
+      count: 2,
+      binDirectory: tested.binDirectory,
+      settings: ["archive_mode = on", `wal_retrieve_retry_interval = ${RETRY_MS}`],
+    });
     [primary, replica] = stage.nodes as [Node, Node];
     archive = join(primary.member.dataDirectory, "..", "..", "archive");
     mkdirSync(archive);

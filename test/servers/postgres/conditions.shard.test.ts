@@ -7,6 +7,8 @@ import { type Orders, UNFOUNDED } from "../../../agent/engine/conditions.ts";
 import { configuredConninfo, configuredSetting } from "../../../agent/engine/postgres/files/configuration.ts";
 import { engineOf, launchServer, stopServer } from "../../support/harness/server.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 import {
   configure,
   connect,
@@ -15,8 +17,6 @@ import {
   query,
   replicate,
   setOptions,
-  setStage,
-  type Stage,
   STEP_MS,
   untilSeen,
 } from "./members.ts";
@@ -25,13 +25,17 @@ import { server } from "../../support/servers/servers.ts";
 const SET = { version: 1, k: 1, members: ["db2"] };
 const PRIMARY: Orders = { ...UNFOUNDED, role: "primary", sync: SET };
 
-let stage: Stage;
+let stage: TestEngines;
 let primary: Node;
 let replica: Node;
 let following: Orders;
 
 beforeAll(async () => {
-  stage = await setStage(server, 2, ["wal_level = logical"]);
+  stage = await createEngines(POSTGRES, {
+    count: 2,
+    binDirectory: server.binDirectory,
+    settings: ["wal_level = logical"],
+  });
   await replicate(stage);
   // The engine that has promoted would reload the server a second later, in the middle of a test.
   await setOptions(stage, {});

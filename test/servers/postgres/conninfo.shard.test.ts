@@ -10,8 +10,10 @@ import { coversPosition } from "#shared/domain/position.ts";
 import { readSettings } from "../../../agent/engine/postgres/files/configuration.ts";
 import { launchServer, PROBE_TIMEOUT_MS } from "../../support/harness/server.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 import { AUTHORITY, GOOD } from "../../unit/agent/certificates.ts";
-import { mustSucceed, query, setLogins, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
+import { mustSucceed, query, setLogins, STEP_MS, untilSeen, type Node } from "./members.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
@@ -22,14 +24,18 @@ const RULES = ["local all all trust", "hostssl replication replicator 127.0.0.1/
 
 // Spec: FOUND-10
 describe.each(newestOnly)("PostgreSQL $major", (tested) => {
-  let stage: Stage;
+  let stage: TestEngines;
   let nodes: [Node, Node, Node];
   let newest = 1;
 
   beforeAll(async () => {
     // In root's home the servers' account may read nothing, and libpq gives up TLS for that.
     vi.stubEnv("HOME", "/nonexistent");
-    stage = await setStage(tested, 3, ["ssl = on", "password_encryption = 'scram-sha-256'"]);
+    stage = await createEngines(POSTGRES, {
+      count: 3,
+      binDirectory: tested.binDirectory,
+      settings: ["ssl = on", "password_encryption = 'scram-sha-256'"],
+    });
     const home = dirname(dirname(stage.nodes[0]?.member.dataDirectory ?? ""));
     const authority = join(home, "authority.crt");
     writeFileSync(authority, AUTHORITY, { mode: 0o644 });

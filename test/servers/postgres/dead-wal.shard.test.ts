@@ -12,11 +12,7 @@ import { useControldataOf } from "../../../agent/engine/postgres/files/controlda
 import { LogPages, segmentFile } from "../../../agent/engine/postgres/wal/pages.ts";
 import { walkedLsn, walkFrom, walkOn } from "../../../agent/engine/postgres/wal/walk.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
 import {
-  createCluster,
-  demoAccount,
-  demoDirectory,
   removeDirectory,
   removeLeftovers,
   sharedMemoryOf,
@@ -27,6 +23,8 @@ import {
 import { launchServer } from "../../support/harness/server.ts";
 import { withSession } from "../../support/harness/session.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 import { servers } from "../../support/servers/servers.ts";
 import { killServer } from "./kill-server.ts";
 
@@ -44,12 +42,9 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
   const memory: SharedMemory[] = [];
 
   beforeAll(async () => {
-    account = await demoAccount();
-    directory = await demoDirectory("interrex-dead-");
-    binDirectory = server.binDirectory;
-    const [port = 0] = await fixedPorts(1);
-    const plan = { binDirectory, directory, account, members: [{ name: "db1", port }] };
-    [member] = (await createCluster(plan)) as [RealMember];
+    const created = await createServers(POSTGRES, { binDirectory: server.binDirectory });
+    ({ account, directory, binDirectory } = created);
+    [member] = created.members;
     rmSync(join(member.dataDirectory, "standby.signal"));
     await launchServer(member, { binDirectory, account });
     marks = await writeALot();

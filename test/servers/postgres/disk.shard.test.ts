@@ -7,28 +7,20 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { serverProcesses, signal } from "../../../agent/os/processes.ts";
 import { run } from "../../support/servers/disks.ts";
-import {
-  connect,
-  mustSucceed,
-  query,
-  setOptions,
-  setStage,
-  STEP_MS,
-  untilSeen,
-  type Node,
-  type Stage,
-} from "./members.ts";
+import { connect, mustSucceed, query, setOptions, STEP_MS, untilSeen, type Node } from "./members.ts";
 import { server } from "../../support/servers/servers.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 
 /** Longer than any one look takes. */
 const STALL_MS = 2_500;
 const DISK_MIB = 256;
 
-let stage: Stage;
+let stage: TestEngines;
 let node: Node;
 
 async function begin(prepare: (node: Node) => void = () => {}): Promise<void> {
-  stage = await setStage(server, 1);
+  stage = await createEngines(POSTGRES, { count: 1, binDirectory: server.binDirectory });
   [node] = stage.nodes as [Node];
   prepare(node);
   await mustSucceed(node.engine.start(STEP_MS));

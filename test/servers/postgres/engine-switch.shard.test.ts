@@ -15,9 +15,6 @@ import { serverProcesses, signal, titleOf } from "../../../agent/os/processes.ts
 import { remainsOf, type Remains } from "../../../agent/engine/postgres/server/old-processes.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import {
-  createCluster,
-  demoAccount,
-  demoDirectory,
   removeDirectory,
   removeLeftovers,
   sharedMemoryOf,
@@ -27,6 +24,8 @@ import {
 } from "../../support/harness/postgres.ts";
 import { engineOf } from "../../support/harness/server.ts";
 import { until } from "../../support/harness/until.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 import { server } from "../../support/servers/servers.ts";
 import { killServer } from "./kill-server.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
@@ -52,17 +51,9 @@ const leftovers: SharedMemory[] = [];
 const figures: Record<string, number> = {};
 
 beforeAll(async () => {
-  account = await demoAccount();
-  directory = await demoDirectory("interrex-switch-");
-  binDirectory = server.binDirectory;
-  const ports = await fixedPorts(2);
-  const members = await createCluster({
-    binDirectory,
-    directory,
-    account,
-    members: ports.map((port, index) => ({ name: `db${index + 1}`, port })),
-  });
-  [primary, replica] = members.map(makeNode) as [Node, Node];
+  const created = await createServers(POSTGRES, { count: 2, binDirectory: server.binDirectory });
+  ({ account, directory, binDirectory } = created);
+  [primary, replica] = created.members.map(makeNode) as [Node, Node];
 });
 
 afterAll(async () => {

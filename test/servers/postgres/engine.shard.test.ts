@@ -10,11 +10,7 @@ import { comparePositions, type Position } from "#shared/domain/position.ts";
 import type { EngineHint, Observation, Engine } from "../../../agent/engine/engine.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal } from "../../../agent/os/processes.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
 import {
-  createCluster,
-  demoAccount,
-  demoDirectory,
   removeDirectory,
   removeLeftovers,
   sharedMemoryOf,
@@ -23,6 +19,8 @@ import {
   type SharedMemory,
 } from "../../support/harness/postgres.ts";
 import { engineOf } from "../../support/harness/server.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 import { server } from "../../support/servers/servers.ts";
 import { killServer } from "./kill-server.ts";
 import { until } from "../../support/harness/until.ts";
@@ -47,17 +45,9 @@ const leftovers: SharedMemory[] = [];
 const figures: Record<string, number> = {};
 
 beforeAll(async () => {
-  account = await demoAccount();
-  directory = await demoDirectory("interrex-engine-");
-  binDirectory = server.binDirectory;
-  const ports = await fixedPorts(3);
-  const members = await createCluster({
-    binDirectory,
-    directory,
-    account,
-    members: ports.map((port, index) => ({ name: `db${index + 1}`, port })),
-  });
-  nodes = members.map(makeNode);
+  const created = await createServers(POSTGRES, { count: 3, binDirectory: server.binDirectory });
+  ({ account, directory, binDirectory } = created);
+  nodes = created.members.map(makeNode);
 });
 
 afterAll(async () => {

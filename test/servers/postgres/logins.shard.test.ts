@@ -11,14 +11,14 @@ import {
   reload,
   replicate,
   setLogins,
-  setStage,
   STEP_MS,
   takeConnections,
   untilSeen,
   type Node,
-  type Stage,
 } from "./members.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 
 /** Beside whatever else a test says: its own way in. */
 const BACKDOOR = "host all postgres 127.0.0.1/32 trust";
@@ -29,12 +29,16 @@ const seenEnd = ({ applied }: Observation) => applied ?? 0;
 
 // Spec: LOGIN-1
 describe.each(newestOnly)("PostgreSQL $major", (tested) => {
-  let stage: Stage;
+  let stage: TestEngines;
   let primary: Node;
   let replica: Node;
 
   beforeAll(async () => {
-    stage = await setStage(tested, 2, ["max_connections = 100"]);
+    stage = await createEngines(POSTGRES, {
+      count: 2,
+      binDirectory: tested.binDirectory,
+      settings: ["max_connections = 100"],
+    });
     [primary, replica] = stage.nodes as [Node, Node];
     await replicate(stage);
   });

@@ -1,4 +1,4 @@
-/** A few real servers with an engine each, for one file of tests; everything is ended and removed with `close`. */
+/** Helpers for tests on PostgreSQL servers from `createEngines`. */
 import { appendFileSync, chownSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Client, type ClientConfig } from "pg";
@@ -6,25 +6,14 @@ import { pino } from "pino";
 import type { Observation, Engine } from "../../../agent/engine/engine.ts";
 import { codeOf } from "../../../agent/engine/postgres/connection/connection.ts";
 import type { PostgresOptions } from "../../../agent/engine/postgres/options.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import {
-  createCluster,
-  demoAccount,
-  demoDirectory,
-  removeDirectory,
-  removeLeftovers,
-  sharedMemoryOf,
-  type Account,
-  type RealMember,
-} from "../../support/harness/postgres.ts";
-import { engineOf, PROBE_TIMEOUT_MS } from "../../support/harness/server.ts";
+import type { Account, RealMember } from "../../support/harness/postgres.ts";
+import { PROBE_TIMEOUT_MS } from "../../support/harness/server.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import type { TestEngines } from "../../support/harness/test-servers.ts";
 import { STRANGER } from "../../unit/agent/certificates.ts";
-import type { TestedServer } from "../../support/servers/servers.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
 
 export const STEP_MS = 30_000;
-const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: 20_000 };
 const POLL_EVERY_MS = 10;
 
 export interface Node {
@@ -32,44 +21,8 @@ export interface Node {
   engine: Engine;
 }
 
-export interface Stage {
-  nodes: Node[];
-  account: Account;
-  binDirectory: string;
-  close: () => Promise<void>;
-}
-
-/** Makes `count` members, stopped. `settings` go to the end of each one's `postgresql.conf`. */
-export async function setStage(tested: TestedServer, count: number, settings: string[] = []): Promise<Stage> {
-  const account = await demoAccount();
-  const directory = await demoDirectory("interrex-live-");
-  const binDirectory = tested.binDirectory;
-  const ports = await fixedPorts(count);
-  const members = await createCluster({
-    binDirectory,
-    directory,
-    account,
-    members: ports.map((port, index) => ({ name: `db${index + 1}`, port })),
-  });
-  for (const member of members) configure(member, settings);
-  const nodes = members.map((member) => ({
-    member,
-    engine: engineOf(member, { binDirectory, account }),
-  }));
-  const close = async (): Promise<void> => {
-    for (const { engine, member } of nodes) {
-      const memory = sharedMemoryOf(member.dataDirectory);
-      await engine.fence(FENCE);
-      await engine.close();
-      await removeLeftovers(memory);
-    }
-    await removeDirectory(directory);
-  };
-  return { nodes, account, binDirectory, close };
-}
-
 /** Gives each member an engine with these options, in place of its own. */
-export async function setOptions(stage: Stage, options: Partial<PostgresOptions>): Promise<void> {
+export async function setOptions(stage: TestEngines, options: Partial<PostgresOptions>): Promise<void> {
   for (const node of stage.nodes) {
     await node.engine.close();
     const { member } = node;
@@ -91,8 +44,7 @@ export async function setOptions(stage: Stage, options: Partial<PostgresOptions>
 }
 
 /** Starts all of them; the first is promoted and the others stream from it. */
-export async function replicate({ nodes: [primary, ...replicas] }: Stage): Promise<void> {
-  if (!primary) return;
+export async function replicate({ nodes: [primary, ...replicas] }: TestEngines): Promise<void> {
   for (const { engine } of [primary, ...replicas]) await mustSucceed(engine.start(STEP_MS));
   await mustSucceed(primary.engine.promote(2, STEP_MS));
   for (const { engine } of replicas) {

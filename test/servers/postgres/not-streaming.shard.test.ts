@@ -3,18 +3,24 @@ import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { stopServer } from "../../support/harness/server.ts";
-import { mustSucceed, query, replicate, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
+import { mustSucceed, query, replicate, STEP_MS, untilSeen, type Node } from "./members.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 
 describe.each(newestOnly)("PostgreSQL $major", (tested) => {
-  let stage: Stage;
+  let stage: TestEngines;
   let primary: Node;
   let replica: Node;
 
   beforeAll(async () => {
     // So that its receiver tries often.
     const settings = ["wal_retrieve_retry_interval = 20", "max_connections = 100"];
-    stage = await setStage(tested, 2, ["wal_keep_size = 0", "min_wal_size = 32MB", ...settings]);
+    stage = await createEngines(POSTGRES, {
+      count: 2,
+      binDirectory: tested.binDirectory,
+      settings: ["wal_keep_size = 0", "min_wal_size = 32MB", ...settings],
+    });
     [primary, replica] = stage.nodes as [Node, Node];
     await replicate(stage);
     await query(primary.member, "CREATE TABLE kept (id int)");

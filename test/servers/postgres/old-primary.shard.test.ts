@@ -11,6 +11,7 @@ import { Probe } from "../../support/harness/probe.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import { openSession } from "../../support/harness/session.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import {
   configure,
@@ -21,10 +22,8 @@ import {
   reload,
   replicate,
   setLogins,
-  setStage,
   STEP_MS,
   type Node,
-  type Stage,
 } from "./members.ts";
 import { killServer } from "./kill-server.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
@@ -37,12 +36,12 @@ const WATCH_SQL = "SELECT ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid)
 
 // Spec: UPSTREAM-1
 describe.each(newestOnly)("PostgreSQL $major", (tested) => {
-  let stage: Stage;
+  let stage: TestEngines;
   let primary: Node;
   let replica: Node;
 
   beforeAll(async () => {
-    stage = await setStage(tested, 2);
+    stage = await createEngines(POSTGRES, { count: 2, binDirectory: tested.binDirectory });
     [primary, replica] = stage.nodes as [Node, Node];
     await replicate(stage);
     await query(primary.member, "CREATE ROLE client LOGIN");

@@ -1,23 +1,15 @@
 /** An operator's own `synchronous_standby_names`: no member streams under such names, and every commit would wait. */
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { until } from "../../support/harness/until.ts";
-import {
-  connect,
-  mustSucceed,
-  query,
-  replicate,
-  setStage,
-  STEP_MS,
-  untilSeen,
-  type Node,
-  type Stage,
-} from "./members.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
+import { connect, mustSucceed, query, replicate, STEP_MS, untilSeen, type Node } from "./members.ts";
 import { server } from "../../support/servers/servers.ts";
 
-let stage: Stage;
+let stage: TestEngines;
 
 beforeAll(async () => {
-  stage = await setStage(server, 2);
+  stage = await createEngines(POSTGRES, { count: 2, binDirectory: server.binDirectory });
   await replicate(stage);
 });
 

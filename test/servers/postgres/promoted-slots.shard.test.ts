@@ -4,8 +4,10 @@ import { join } from "node:path";
 import { Client } from "pg";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 import { moveToDisk, run } from "../../support/servers/disks.ts";
-import { mustSucceed, query, setOptions, setStage, STEP_MS, type Node, type Stage } from "./members.ts";
+import { mustSucceed, query, setOptions, STEP_MS, type Node } from "./members.ts";
 import { printedRemedy } from "../check-remedies/printed.ts";
 import { server } from "../../support/servers/servers.ts";
 import { statementsIn } from "../binlog/watched.ts";
@@ -19,12 +21,16 @@ const CONSUME_SQL = "SELECT FROM pg_logical_slot_get_changes('cdc', NULL, NULL)"
 
 // Only root may mount a small disk. Slots are copied since PostgreSQL 17.
 const isPossible = process.getuid?.() === 0 && server.major >= 17;
-let stage: Stage;
+let stage: TestEngines;
 
 beforeAll(async () => {
   if (!isPossible) return;
   const log = ["wal_keep_size = 0", "min_wal_size = 32MB", "max_wal_size = 32MB"];
-  stage = await setStage(server, 2, ["wal_level = logical", "sync_replication_slots = on", ...log]);
+  stage = await createEngines(POSTGRES, {
+    count: 2,
+    binDirectory: server.binDirectory,
+    settings: ["wal_level = logical", "sync_replication_slots = on", ...log],
+  });
   await setOptions(stage, { memberSlots: true });
 });
 

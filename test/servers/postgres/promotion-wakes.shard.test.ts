@@ -8,11 +8,13 @@ import { expect, onTestFinished, test } from "vitest";
 import { signal } from "../../../agent/os/processes.ts";
 import { isReceiver } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { until } from "../../support/harness/until.ts";
-import { mustSucceed, postmasterOf, query, replicate, setStage, STEP_MS, type Node } from "./members.ts";
+import { mustSucceed, postmasterOf, query, replicate, STEP_MS, type Node } from "./members.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
+import { createEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 
 test.each(newestOnly)("PostgreSQL $major opens without waiting for its next attempt to stream", async (tested) => {
-  const stage = await setStage(tested, 2, []);
+  const stage = await createEngines(POSTGRES, { count: 2, binDirectory: tested.binDirectory });
   onTestFinished(() => stage.close());
   await replicate(stage);
   const [primary, { member, engine }] = stage.nodes as [Node, Node];

@@ -40,9 +40,7 @@ import {
   type Segment,
   type SegmentHead,
 } from "../../../agent/engine/postgres/wal/segments.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
 import {
-  createCluster,
   demoAccount,
   demoDirectory,
   removeDirectory,
@@ -55,6 +53,8 @@ import {
 import { PROBE_TIMEOUT_MS } from "../../support/harness/server.ts";
 import { withSession } from "../../support/harness/session.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 import { giveCertificate, setLogins, untilSeen } from "./members.ts";
 import { killRewindAtWork } from "./kill-rewind.ts";
 import { killServer } from "./kill-server.ts";
@@ -116,12 +116,8 @@ function engineOfOld(allowed: RebuildOptions | null): Engine {
 }
 
 async function makeScene(binDirectory: string): Promise<Scene> {
-  const ports = await fixedPorts(2);
-  const plan = ports.map((port, index) => ({ name: `db${index + 1}`, port }));
-  const [old, reigning] = (await createCluster({ binDirectory, directory, account, members: plan })) as [
-    RealMember,
-    RealMember,
-  ];
+  const { members } = await createServers(POSTGRES, { count: 2, binDirectory, directory });
+  const [old, reigning] = members as [RealMember, RealMember];
   appendFileSync(join(old.dataDirectory, "postgresql.conf"), "work_mem = '7MB'\n");
   const engines = [old, reigning].map((member) => engineFor(member, binDirectory, null)) as [Engine, Engine];
   const keepDirectory = join(directory, "kept");

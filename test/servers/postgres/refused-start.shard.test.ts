@@ -5,17 +5,19 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { writeDurably } from "../../../agent/os/files.ts";
 import { launchServer, stopServer } from "../../support/harness/server.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 import { takeBaseBackup } from "./base-backup.ts";
 import { until } from "../../support/harness/until.ts";
 import { killServer } from "./kill-server.ts";
-import { configure, connect, mustSucceed, query, setOptions, setStage, STEP_MS, untilSeen } from "./members.ts";
-import type { Node, Stage } from "./members.ts";
+import { configure, connect, mustSucceed, query, setOptions, STEP_MS, untilSeen } from "./members.ts";
+import type { Node } from "./members.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 
 const FENCE = { fastMs: 10_000, killMs: 15_000, deadlineMs: 20_000 };
 
 describe.each(newestOnly)("on PostgreSQL $major", (tested) => {
-  let stage: Stage;
+  let stage: TestEngines;
   let node: Node;
   let timeline = 2;
   const file = (name: string) => join(node.member.dataDirectory, name);
@@ -35,7 +37,11 @@ describe.each(newestOnly)("on PostgreSQL $major", (tested) => {
   const refusal = (words: string) => ({ ok: false, code: "start-refused", detail: expect.stringContaining(words) });
 
   beforeAll(async () => {
-    stage = await setStage(tested, 1, ["wal_keep_size = 64MB", "restore_command = 'false'"]);
+    stage = await createEngines(POSTGRES, {
+      count: 1,
+      binDirectory: tested.binDirectory,
+      settings: ["wal_keep_size = 64MB", "restore_command = 'false'"],
+    });
     [node] = stage.nodes as [Node];
     const stateDirectory = file("../state");
     mkdirSync(stateDirectory);

@@ -8,11 +8,7 @@ import { ServerConnection } from "../../../agent/engine/postgres/connection/conn
 import type { Control } from "../../../agent/engine/postgres/connection/control.ts";
 import { Deadline } from "../../../agent/os/deadline.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
 import {
-  createCluster,
-  demoAccount,
-  demoDirectory,
   removeDirectory,
   removeLeftovers,
   sharedMemoryOf,
@@ -20,8 +16,10 @@ import {
   type RealMember,
   type SharedMemory,
 } from "../../support/harness/postgres.ts";
-import { engineOf, PROBE_TIMEOUT_MS } from "../../support/harness/server.ts";
+import { PROBE_TIMEOUT_MS } from "../../support/harness/server.ts";
 import { until } from "../../support/harness/until.ts";
+import { createEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 import type { TestedServer } from "../../support/servers/servers.ts";
 import { killServer } from "./kill-server.ts";
 
@@ -54,16 +52,10 @@ export class Replicated {
     server: TestedServer,
     plan: { count: number; settings?: (directory: string) => string[] },
   ): Promise<Replicated> {
-    const account = await demoAccount();
-    const directory = await demoDirectory("interrex-replicated-");
-    const binDirectory = server.binDirectory;
-    const members = (await fixedPorts(plan.count)).map((port, index) => ({ name: `db${index + 1}`, port }));
-    const nodes = (await createCluster({ binDirectory, directory, account, members })).map((member) => ({
-      member,
-      engine: engineOf(member, { binDirectory, account }),
-    }));
-    const made = new Replicated({ directory, account, binDirectory, nodes });
-    for (const node of nodes) made.configure(node, plan.settings?.(directory) ?? []);
+    const made = new Replicated(
+      await createEngines(POSTGRES, { count: plan.count, binDirectory: server.binDirectory }),
+    );
+    for (const node of made.nodes) made.configure(node, plan.settings?.(made.directory) ?? []);
     return made;
   }
 

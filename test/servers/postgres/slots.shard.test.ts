@@ -2,18 +2,9 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { stopServer } from "../../support/harness/server.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import {
-  configure,
-  mustSucceed,
-  query,
-  replicate,
-  setOptions,
-  setStage,
-  STEP_MS,
-  untilSeen,
-  type Node,
-  type Stage,
-} from "./members.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
+import { configure, mustSucceed, query, replicate, setOptions, STEP_MS, untilSeen, type Node } from "./members.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 
 const FENCE = { fastMs: 30_000, killMs: 35_000, deadlineMs: 45_000 };
@@ -23,11 +14,15 @@ const CONSUME_SQL =
   "SELECT FROM pg_logical_slot_get_binary_changes('cdc', NULL, NULL, 'proto_version', '1', 'publication_names', 'changes')";
 
 describe.each(newestOnly)("PostgreSQL $major", (tested) => {
-  let stage: Stage;
+  let stage: TestEngines;
   let nodes: [Node, Node, Node];
 
   beforeAll(async () => {
-    stage = await setStage(tested, 3, ["wal_keep_size = 0", "min_wal_size = 32MB", "max_wal_size = 32MB"]);
+    stage = await createEngines(POSTGRES, {
+      count: 3,
+      binDirectory: tested.binDirectory,
+      settings: ["wal_keep_size = 0", "min_wal_size = 32MB", "max_wal_size = 32MB"],
+    });
     await setOptions(stage, { memberSlots: true, foreignSlots: "drop" });
     nodes = stage.nodes as [Node, Node, Node];
     await replicate(stage);
@@ -151,7 +146,11 @@ test.runIf(newestOnly.some(({ major }) => major >= 17))("a logical slot continue
   if (!tested) return;
   // From version 19 on, the slot raises the level.
   const level = tested.major >= 19 ? "replica" : "logical";
-  const stage = await setStage(tested, 2, [`wal_level = ${level}`, "sync_replication_slots = on"]);
+  const stage = await createEngines(POSTGRES, {
+    count: 2,
+    binDirectory: tested.binDirectory,
+    settings: [`wal_level = ${level}`, "sync_replication_slots = on"],
+  });
   try {
     await setOptions(stage, { memberSlots: true });
     const [first, second] = stage.nodes as [Node, Node];

@@ -5,8 +5,10 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { lsnDistance } from "#shared/domain/position.ts";
 import { serverProcesses, signal, titleOf } from "../../../agent/os/processes.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 import { moveToDisk, run } from "../../support/servers/disks.ts";
-import { query, replicate, setOptions, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
+import { query, replicate, setOptions, STEP_MS, untilSeen, type Node } from "./members.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 
 const DISK_MIB = 512;
@@ -17,14 +19,18 @@ const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: STEP_MS };
 
 // Only root may mount a small disk.
 describe.runIf(process.getuid?.() === 0).each(newestOnly)("PostgreSQL $major", (tested) => {
-  let stage: Stage;
+  let stage: TestEngines;
   let primary: Node;
   let replica: Node;
   let receiver: number;
 
   beforeAll(async () => {
     // Without its slot the replica still finds the log, whenever a checkpoint comes.
-    stage = await setStage(tested, 2, ["wal_keep_size = 1GB"]);
+    stage = await createEngines(POSTGRES, {
+      count: 2,
+      binDirectory: tested.binDirectory,
+      settings: ["wal_keep_size = 1GB"],
+    });
     await setOptions(stage, { memberSlots: true });
     [primary, replica] = stage.nodes as [Node, Node];
     moveToDisk(primary.member.dataDirectory, { mib: DISK_MIB });

@@ -3,7 +3,9 @@ import { afterAll, afterEach, beforeAll, describe, expect, test, vi } from "vite
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { stopServer } from "../../support/harness/server.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { mustSucceed, query, replicate, setOptions, setStage, STEP_MS, type Node, type Stage } from "./members.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
+import { mustSucceed, query, replicate, setOptions, STEP_MS, type Node } from "./members.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 
 const FENCE = { fastMs: 30_000, killMs: 35_000, deadlineMs: 45_000 };
@@ -11,12 +13,16 @@ const POLL_LIMITS = { deadlineMs: 10_000, everyMs: 50 };
 const HOUR_MS = 3_600_000;
 
 describe.each(newestOnly)("PostgreSQL $major", (tested) => {
-  let stage: Stage;
+  let stage: TestEngines;
   let first: Node;
   let second: Node;
 
   beforeAll(async () => {
-    stage = await setStage(tested, 2, ["hot_standby_feedback = on", "wal_receiver_status_interval = 1s"]);
+    stage = await createEngines(POSTGRES, {
+      count: 2,
+      binDirectory: tested.binDirectory,
+      settings: ["hot_standby_feedback = on", "wal_receiver_status_interval = 1s"],
+    });
     await setOptions(stage, { memberSlots: true });
     [first, second] = stage.nodes as [Node, Node];
     await replicate(stage);

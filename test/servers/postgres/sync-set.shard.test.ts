@@ -1,30 +1,21 @@
 /** Who must acknowledge a commit, changed while others stream, and while every connection waits for a replica that is gone. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { stopServer } from "../../support/harness/server.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 import { until } from "../../support/harness/until.ts";
-import {
-  connect,
-  mustSucceed,
-  query,
-  replicate,
-  setStage,
-  STEP_MS,
-  takeConnections,
-  untilSeen,
-  type Node,
-  type Stage,
-} from "./members.ts";
+import { connect, mustSucceed, query, replicate, STEP_MS, takeConnections, untilSeen, type Node } from "./members.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
 
 const MEMBERS = ["db2", "db3"];
 
 describe.each(newestOnly)("PostgreSQL $major", (tested) => {
-  let stage: Stage;
+  let stage: TestEngines;
   let primary: Node;
   let replica: Node;
 
   beforeAll(async () => {
-    stage = await setStage(tested, 2);
+    stage = await createEngines(POSTGRES, { count: 2, binDirectory: tested.binDirectory });
     [primary, replica] = stage.nodes as [Node, Node];
     await replicate(stage);
     await query(primary.member, "CREATE TABLE kept (id int)");

@@ -5,17 +5,9 @@ import type { Observation } from "../../../agent/engine/engine.ts";
 import { segmentFile } from "../../../agent/engine/postgres/wal/pages.ts";
 import { stopServer } from "../../support/harness/server.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import {
-  mustSucceed,
-  query,
-  replicate,
-  setOptions,
-  setStage,
-  STEP_MS,
-  untilSeen,
-  type Node,
-  type Stage,
-} from "./members.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
+import { mustSucceed, query, replicate, setOptions, STEP_MS, untilSeen, type Node } from "./members.ts";
 import { killServer } from "./kill-server.ts";
 import { servers } from "../../support/servers/servers.ts";
 
@@ -25,12 +17,16 @@ const LONGEST_HEADER_BYTES = 40;
 const endOf = ({ position }: Observation) => Number(lsnBytes(position?.lsn ?? "0/0"));
 
 describe.each(servers)("PostgreSQL $major", (tested) => {
-  let stage: Stage;
+  let stage: TestEngines;
   let primary: Node;
   let replica: Node;
 
   beforeAll(async () => {
-    stage = await setStage(tested, 2, ["wal_keep_size = 0", "archive_mode = on", "archive_command = '/bin/true'"]);
+    stage = await createEngines(POSTGRES, {
+      count: 2,
+      binDirectory: tested.binDirectory,
+      settings: ["wal_keep_size = 0", "archive_mode = on", "archive_command = '/bin/true'"],
+    });
     [primary, replica] = stage.nodes as [Node, Node];
     await replicate(stage);
     // No checkpoint of the promotion may write into a segment that a test expects to be empty.

@@ -6,15 +6,21 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { readOldestHolder } from "../../../agent/engine/postgres/probe/wraparound.ts";
 import { printedRemedy } from "../check-remedies/printed.ts";
 import { server } from "../../support/servers/servers.ts";
-import { connect, type Node, query, setStage, type Stage, STEP_MS, untilSeen } from "./members.ts";
+import { connect, type Node, query, STEP_MS, untilSeen } from "./members.ts";
+import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
+import { POSTGRES } from "../../support/harness/database.ts";
 
 const WRAP_AGE = 2 ** 31 - 1;
 
-let stage: Stage;
+let stage: TestEngines;
 let db1: Node;
 
 beforeAll(async () => {
-  stage = await setStage(server, 1, ["wal_level = logical", "max_prepared_transactions = 2", "autovacuum_naptime = 1"]);
+  stage = await createEngines(POSTGRES, {
+    count: 1,
+    binDirectory: server.binDirectory,
+    settings: ["wal_level = logical", "max_prepared_transactions = 2", "autovacuum_naptime = 1"],
+  });
   [db1] = stage.nodes as [Node];
   rmSync(join(db1.member.dataDirectory, "standby.signal"), { force: true });
   start();

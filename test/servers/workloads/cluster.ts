@@ -1,11 +1,10 @@
 /** A dataservice for one test of ordinary, heavy work. */
 import { appendFileSync } from "node:fs";
-import { expect, onTestFinished } from "vitest";
+import { onTestFinished } from "vitest";
 import { type CreateOptions, DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
 import type { Database, SqlClient } from "../../support/harness/database.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
-import { Stage } from "../../support/harness/stage.ts";
-import { configFileOf } from "../../support/harness/workload/servers.ts";
+import { stageForTest } from "../../support/servers/fixtures.ts";
 
 export const SYNC_1: CreateOptions = { durability: "sync", sync: { k: 1, onLoss: "block" } };
 
@@ -14,12 +13,11 @@ export async function clusterOf(
   database: Database,
   { lines = [], ...options }: { count?: number; create?: CreateOptions; lines?: string[] },
 ): Promise<RealCluster> {
-  const stage = await Stage.open(() => {}, database);
-  onTestFinished(async () => expect(await stage.end()).toEqual([]));
+  const stage = await stageForTest(database);
   const cluster = await stage.cluster({
     ...options,
     startServers: (members, pristine) => {
-      for (const member of members) appendFileSync(configFileOf(database, member), `\n${lines.join("\n")}\n`);
+      for (const member of members) appendFileSync(database.configFileOf(member), `\n${lines.join("\n")}\n`);
       return startReadOnly(members, pristine);
     },
   });

@@ -6,10 +6,10 @@ import { POSTGRES } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
-import { Stage } from "../../support/harness/stage.ts";
 import { Crowd, Writer } from "../../support/harness/workload/clients.ts";
 import { TENANTS } from "../../support/harness/workload/schema.ts";
 import { administer, clusterForWork } from "../../support/harness/workload/servers.ts";
+import { stageForTest } from "../../support/servers/fixtures.ts";
 import { until } from "../../support/harness/until.ts";
 import { clientAt, eventsOf } from "./cluster.ts";
 
@@ -20,8 +20,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
   "$title: a crowd survives a cancelled switch, and a complete one",
   { timeout: 300_000 },
   async (database) => {
-    const stage = await Stage.open(() => {}, database);
-    onTestFinished(async () => expect(await stage.end()).toEqual([]));
+    const stage = await stageForTest(database);
     const cluster = await clusterForWork(stage, { hasData: false, count: 2 });
     const ask = (sql: string) => administer(database, cluster.member("db1"), sql);
     for (let tenant = 0; tenant < TENANTS; tenant += 1) await ask(`CREATE SCHEMA tenant${tenant}`);
@@ -63,8 +62,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
 );
 
 test.each([1, 2])("writers continue while %i reports have their time", { timeout: 300_000 }, async (count) => {
-  const stage = await Stage.open(() => {}, MARIADB);
-  onTestFinished(async () => expect(await stage.end()).toEqual([]));
+  const stage = await stageForTest(MARIADB);
   const create = { settings: { drainMs: 15_000 } };
   const cluster = await clusterForWork(stage, { hasData: false, count: 2, create });
   const reader = await clientAt(MARIADB, cluster.readOnlyPort);

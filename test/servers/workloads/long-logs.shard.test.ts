@@ -2,32 +2,19 @@
 import { appendFileSync } from "node:fs";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { MariadbLogReader } from "../../../agent/engine/mariadb/log-reader.ts";
-import {
-  createMariadbCluster,
-  MARIADB,
-  mariadbDirectory,
-  mariadbEngineOf,
-  optionFileOf,
-} from "../../support/harness/mariadb.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoAccount, demoDirectory, removeDirectory } from "../../support/harness/postgres.ts";
+import { MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
+import { createEngines } from "../../support/harness/test-servers.ts";
 import { administer } from "../../support/harness/workload/servers.ts";
 import { until } from "../../support/harness/until.ts";
 
 const STEP_MS = 30_000;
 
 async function started() {
-  const [account, directory] = [await demoAccount(), await demoDirectory("interrex-mariadb-")];
-  const [binDirectory, [port = 0]] = [mariadbDirectory(), await fixedPorts(1)];
-  const [member] = await createMariadbCluster({ binDirectory, directory, account, members: [{ name: "db1", port }] });
-  const engine = mariadbEngineOf(member!, { binDirectory, account });
-  onTestFinished(async () => {
-    await engine.fence({ fastMs: 0, killMs: 0, deadlineMs: STEP_MS });
-    await engine.close();
-    await removeDirectory(directory);
-  });
+  const { nodes, close } = await createEngines(MARIADB, { fence: { fastMs: 0, killMs: 0, deadlineMs: STEP_MS } });
+  onTestFinished(close);
+  const [{ member, engine }] = nodes;
   await engine.start(STEP_MS);
-  return { engine, optionFile: optionFileOf(member!), ask: (sql: string) => administer(MARIADB, member!, sql) };
+  return { engine, optionFile: optionFileOf(member), ask: (sql: string) => administer(MARIADB, member, sql) };
 }
 
 // Spec: OPEN-5

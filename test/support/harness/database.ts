@@ -41,6 +41,8 @@ export interface Database {
   /** Finds the server's programs; throws a BinariesError where there are none. */
   prepare: () => { binDirectory: string };
   create: (plan: ClusterPlan) => Promise<RealMember[]>;
+  /** The file with the server's own settings. */
+  configFileOf: (member: RealMember) => string;
   /** Gives a copy of another member what it may not share with it. */
   setApart: (member: RealMember) => void;
   engineOf: (member: RealMember, software: ServerSoftware) => Engine;
@@ -67,6 +69,7 @@ export const POSTGRES: Database = {
   console: (port) => `psql -h 127.0.0.1 -p ${port} -U postgres`,
   prepare: findPostgres,
   create: createCluster,
+  configFileOf: ({ dataDirectory }) => join(dataDirectory, "postgresql.conf"),
   setApart: ({ dataDirectory, port }) => appendFileSync(join(dataDirectory, "postgresql.conf"), `\nport = ${port}\n`),
   engineOf,
   launch: launchServer,

@@ -39,7 +39,7 @@ const MARIADB_CLONE = [
 ].join(" ");
 
 /** Makes a cluster of stopped members with the same data. Starts nothing. */
-export async function createMariadbCluster(plan: ClusterPlan): Promise<RealMember[]> {
+async function createMariadbCluster(plan: ClusterPlan): Promise<RealMember[]> {
   const initialiseFirst = (first: RealMember) => initialise(first, plan);
   const members = await makeMembers(plan, { logName: "mariadb.log", initialise: initialiseFirst });
   for (const member of members) await writeFile(optionFileOf(member), optionFile(member, plan), { mode: 0o644 });
@@ -222,6 +222,7 @@ export const MARIADB: Database = {
   console: (port) => `mariadb -h 127.0.0.1 -P ${port} -u ${CLIENT}`,
   prepare: () => ({ binDirectory: mariadbDirectory() }),
   create: createMariadbCluster,
+  configFileOf: optionFileOf,
   setApart: (member) => appendFileSync(optionFileOf(member), `tmpdir = ${dirname(member.dataDirectory)}\n`),
   engineOf: mariadbEngineOf,
   launch: launchMariadb,

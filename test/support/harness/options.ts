@@ -1,7 +1,6 @@
 /** Options that several benchmarks have. Each function throws an Error that says what to type. */
-import { type Database, POSTGRES } from "./database.ts";
-import { MARIADB } from "./mariadb.ts";
-import { MYSQL } from "./mysql.ts";
+import type { Database } from "./database.ts";
+import { ALL_DATABASES } from "./databases.ts";
 
 /** The version that Debian's packages of Patroni and repmgr are for, unless the environment names another. */
 export function useDebianPostgres(): void {
@@ -10,7 +9,7 @@ export function useDebianPostgres(): void {
 
 /** For `--engine`. */
 export function databaseNamed(name: string): Database {
-  const database = [POSTGRES, MARIADB, MYSQL].find(({ engine }) => engine === name);
+  const database = ALL_DATABASES.find(({ engine }) => engine === name);
   if (!database) throw new Error(`--engine ${name}: use postgres, mariadb or mysql`);
   useDebianPostgres();
   return database;

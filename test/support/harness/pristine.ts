@@ -5,7 +5,8 @@ import { basename, dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { fixedPorts } from "./ports.ts";
 import { type Database, POSTGRES } from "./database.ts";
-import { demoAccount, type Account, type RealMember } from "./postgres.ts";
+import type { Account, RealMember } from "./postgres.ts";
+import { createServers } from "./test-servers.ts";
 
 export const MEMBERS = ["db1", "db2", "db3"] as const;
 
@@ -21,17 +22,9 @@ export interface Pristine {
 
 /** Prepares it in the temporary directory; once for all runs. */
 export async function preparePristine(tempdir: string, database = POSTGRES): Promise<Pristine> {
-  const account = await demoAccount();
-  const { binDirectory } = database.prepare();
-  const ports = await fixedPorts(MEMBERS.length);
-  const members = MEMBERS.map((name, index) => ({ name, port: ports[index] ?? 0 }));
   const directory = makeDirectory(join(tempdir, "pristine"));
-  return {
-    database,
-    binDirectory,
-    account,
-    members: await database.create({ binDirectory, directory, members, account }),
-  };
+  const { binDirectory, account, members } = await createServers(database, { count: MEMBERS.length, directory });
+  return { database, binDirectory, account, members };
 }
 
 /** Copies the members, as they are, into `directory`. */

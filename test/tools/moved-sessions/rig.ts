@@ -13,10 +13,10 @@ import { MYSQL_PROTOCOL } from "../../../agent/connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "../../../agent/connector/protocol/postgres.ts";
 import type { Database } from "../../support/harness/database.ts";
 import { optionFileOf } from "../../support/harness/mariadb.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoAccount, type RealMember } from "../../support/harness/postgres.ts";
+import type { RealMember } from "../../support/harness/postgres.ts";
 import type { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { createServers } from "../../support/harness/test-servers.ts";
 import {
   type ConnectorIdentity,
   operatorFiles,
@@ -34,12 +34,10 @@ export async function startServer(
   database: Database,
   prepare: (member: RealMember) => void = () => {},
 ): Promise<RealMember> {
-  const software = { ...database.prepare(), account: await demoAccount() };
   const directory = mkdtempSync(join(stage.tempdir, "server-"));
   chmodSync(directory, 0o711);
-  const members = (await fixedPorts(1)).map((port) => ({ name: "db", port }));
-  const [member] = await database.create({ ...software, directory, members });
-  if (!member) throw new Error("no server was made");
+  const software = await createServers(database, { directory });
+  const [member] = software.members;
   if (database.engine === "postgres") {
     rmSync(join(member.dataDirectory, "standby.signal"));
     appendFileSync(join(member.dataDirectory, "postgresql.conf"), "fsync = off\n");

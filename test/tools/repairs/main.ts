@@ -4,17 +4,14 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { delimiter, join } from "node:path";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { type Database, POSTGRES } from "../../support/harness/database.ts";
-import { MARIADB } from "../../support/harness/mariadb.ts";
-import { MYSQL } from "../../support/harness/mysql.ts";
+import type { Database } from "../../support/harness/database.ts";
 import { NEWEST_POSTGRES, provide } from "../../support/harness/provide.ts";
 import { BUNDLED_VARIABLE } from "../../support/harness/rex.ts";
+import { ALL_DATABASES } from "../../support/harness/databases.ts";
 import { layOutRex } from "../../support/runner/packaged.ts";
 import type { Case } from "./case.ts";
 import { Checker, loadCases, type Result } from "./checker.ts";
 import type { Shape } from "./shape.ts";
-
-const DATABASES = [POSTGRES, MARIADB, MYSQL];
 
 const ABOUT = `Injects faults into real dataservices, and has each repaired by an operator who types only what \`ls\` prints.
 \`ls\` must name the injected cause. Within three commands every member must be ONLINE, a switch must work, and all
@@ -48,7 +45,7 @@ function parseSeed(text: string): number {
 
 const flags = new Command("npm run -s repairs --")
   .description(ABOUT)
-  .addOption(new Option("--engine <name...>", "only these engines").choices(DATABASES.map(({ engine }) => engine)))
+  .addOption(new Option("--engine <name...>", "only these engines").choices(ALL_DATABASES.map(({ engine }) => engine)))
   .option("--only <text...>", "only the cases whose names contain one of these texts")
   .option("--seed <n>", "draws the number of members, the durability and the archive", parseSeed, 1)
   .addOption(new Option("--members <n>", "instead of the seed's choice").choices(["2", "3"]))
@@ -97,7 +94,7 @@ async function runOn(database: Database, cases: Case[]): Promise<number> {
 }
 
 const chosen = (await loadCases()).filter(({ name }) => flags.only?.some((text) => name.includes(text)) ?? true);
-const plan = DATABASES.filter(({ engine }) => flags.engine?.includes(engine) ?? true)
+const plan = ALL_DATABASES.filter(({ engine }) => flags.engine?.includes(engine) ?? true)
   .map((database) => ({ database, cases: chosen.filter(({ engines }) => engines.includes(database.engine)) }))
   .filter(({ cases }) => cases.length > 0);
 

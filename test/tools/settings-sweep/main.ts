@@ -3,16 +3,14 @@ import { execFileSync } from "node:child_process";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { type Database, POSTGRES } from "../../support/harness/database.ts";
-import { MARIADB } from "../../support/harness/mariadb.ts";
-import { MYSQL } from "../../support/harness/mysql.ts";
+import type { Database } from "../../support/harness/database.ts";
 import { Stage } from "../../support/harness/stage.ts";
+import { ALL_DATABASES } from "../../support/harness/databases.ts";
 import { batchesOf, type Change, type Plan, sampleOf, shown } from "./plan.ts";
 import { type Finding, Sweep, type Verdict, withoutLogs } from "./sweep.ts";
 import { oneMemberPlan, type Outcome, sweepOneMember } from "./one-member.ts";
 import type { Setting } from "./settings.ts";
 
-const DATABASES = [POSTGRES, MARIADB, MYSQL];
 const VERDICTS: Verdict[] = ["works", "ignored", "named", "refused", "broken", "untried"];
 
 const ABOUT = `Tries the settings that a server lists: every value of each boolean and enumerated one, each number at its
@@ -60,7 +58,7 @@ function whole(text: string): number {
 
 const flags = new Command("npm run -s sweep --")
   .description(ABOUT)
-  .addOption(new Option("--engine <name...>", "only these engines").choices(DATABASES.map(({ engine }) => engine)))
+  .addOption(new Option("--engine <name...>", "only these engines").choices(ALL_DATABASES.map(({ engine }) => engine)))
   .option("--seed <n>", "decides which values share a batch", whole, 1)
   .option("--batch <n...>", "only these batches, counted from 1", (text, all?: number[]) => [
     ...(all ?? []),
@@ -166,7 +164,7 @@ async function sweepOnOneMember({ engine, title }: Database, stage: Stage, setti
 // From their sources, agents and consoles take several times as long to start.
 execFileSync(process.execPath, [join(import.meta.dirname, "../../../scripts/build.mjs")], { stdio: "inherit" });
 
-for (const database of DATABASES.filter(({ engine }) => flags.engine?.includes(engine) ?? true)) {
+for (const database of ALL_DATABASES.filter(({ engine }) => flags.engine?.includes(engine) ?? true)) {
   const stage = await Stage.open(say, database);
   const interrupt = () => void stage.end().finally(() => process.exit(130));
   process.once("SIGINT", interrupt).once("SIGTERM", interrupt);

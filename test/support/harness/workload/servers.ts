@@ -8,7 +8,7 @@ import { withConnection } from "../../../../agent/engine/binlog/connection/conne
 import { socketPathOf } from "../../../../agent/engine/binlog/options.ts";
 import type { RealCluster, StartOptions } from "../cluster.ts";
 import { type Database, POSTGRES, withClient } from "../database.ts";
-import { AGENT, CLIENT, optionFileOf } from "../mariadb.ts";
+import { AGENT, CLIENT } from "../mariadb.ts";
 import type { RealMember } from "../postgres.ts";
 import { anotherMember, makeDirectory } from "../pristine.ts";
 import { startReadOnly } from "../server.ts";
@@ -18,10 +18,6 @@ import { SCHEMA, sessionSettings, SETTINGS } from "./schema.ts";
 const TEMPLATES = "/var/tmp/interrex-at-work";
 const LOAD_MS = 3_600_000;
 const STEP_MS = 600_000;
-
-export function configFileOf({ engine }: Database, member: RealMember): string {
-  return engine === "postgres" ? join(member.dataDirectory, "postgresql.conf") : optionFileOf(member);
-}
 
 /** Runs a statement as the server's administrator. */
 export async function administer(
@@ -51,7 +47,7 @@ export async function clusterForWork(
       const { database } = pristine;
       const lines = [...sessionSettings(database.engine), ...(hasData ? SETTINGS[database.engine] : [])];
       for (const member of members) {
-        const file = configFileOf(database, member);
+        const file = database.configFileOf(member);
         const settings = readFileSync(file, "utf8");
         if (template !== null) await replaceBy(template, member.dataDirectory);
         writeFileSync(file, `${settings}${lines.join("\n")}\n`);
@@ -81,7 +77,7 @@ export async function templateFor(stage: Stage): Promise<string> {
     database === POSTGRES
       ? ["fsync = off", "shared_buffers = 256MB"]
       : [...SETTINGS[engine], "read-only = 0", "skip-log-bin"];
-  appendFileSync(configFileOf(database, member), `${loading.join("\n")}\n`);
+  appendFileSync(database.configFileOf(member), `${loading.join("\n")}\n`);
   rmSync(signal, { force: true });
   await database.launch(member, pristine);
   if (database !== POSTGRES) await administer(database, member, `GRANT ALL ON \`tenant%\`.* TO ${CLIENT}@'%'`);

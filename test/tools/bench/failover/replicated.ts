@@ -1,16 +1,16 @@
 /** Three servers that replicate, for systems that take over running ones. */
-import { fixedPorts } from "../../../support/harness/ports.ts";
 import { type RealMember } from "../../../support/harness/postgres.ts";
 import { MEMBERS } from "../../../support/harness/pristine.ts";
 import { POSTGRES } from "../../../support/harness/database.ts";
+import { createServers } from "../../../support/harness/test-servers.ts";
 import { type Plan, type System, untilReady } from "./system.ts";
 
 const STEP_MS = 60_000;
 
 /** Makes the servers without starting them. */
 export async function makeServers(plan: Plan, database = POSTGRES): Promise<RealMember[]> {
-  const ports = await fixedPorts(MEMBERS.length);
-  return database.create({ ...plan, members: MEMBERS.map((name, index) => ({ name, port: ports[index] ?? 0 })) });
+  const { binDirectory, directory } = plan;
+  return (await createServers(database, { count: MEMBERS.length, binDirectory, directory })).members;
 }
 
 export function serversOf(members: readonly RealMember[]): System["servers"] {
