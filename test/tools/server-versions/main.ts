@@ -65,6 +65,11 @@ const ON_RELEASES = [
   "console/switch",
 ].map(pathOf);
 const FILES = [...new Set([...ON_RELEASES, ...ON_PRERELEASE.map(pathOf)])];
+/** `--only` still accepts the names that these folders had before. */
+const FORMER_NAMES = new Map([
+  ["contract", "engine-contract"],
+  ["histories", "moved-sessions"],
+]);
 const SCENARIO = "kill-primary";
 const FILE_TIMEOUT_MS = 1_800_000;
 const SCENARIO_TIMEOUT_MS = 300_000;
@@ -137,7 +142,7 @@ function orderOrExit(): { majors: number[]; binlogs: BinlogVersion[]; names: str
   const every = [...new Set([...FILES, SCENARIO, ...BINLOG_VERSIONS.flatMap(filesOf)].map(nameOf))];
   const versions = [...MAJORS.map(String), ...BINLOG_VERSIONS.map(({ name }) => name)];
   const { values, positionals } = parseArgs({ allowPositionals: true, options: { only: { type: "string" } } });
-  const wanted = values.only?.split(",") ?? every;
+  const wanted = values.only?.split(",").map((name) => FORMER_NAMES.get(name) ?? name) ?? every;
   const unknown = [
     ...positionals.filter((major) => !versions.includes(major)).map((major) => `version ${major}`),
     ...wanted.filter((name) => !every.includes(name)),
