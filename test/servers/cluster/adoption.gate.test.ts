@@ -3,15 +3,17 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, expect } from "vitest";
 import { type RealCluster, FIRST_PRIMARY } from "../../support/harness/cluster.ts";
-import { withSession } from "../../support/harness/session.ts";
+import { withSession, openSession } from "../../support/harness/session.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { KeptSession, startServing } from "../../support/servers/serving-cluster.ts";
+import { Writer } from "../../support/harness/writer.ts";
+import { startServing } from "../../support/servers/serving-cluster.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 const ANSWER_MS = 20_000;
 
 let cluster: RealCluster;
-let session: KeptSession;
+let session: Writer;
+const backends = new Set<unknown>();
 let signalBefore: boolean | null = null;
 
 test.beforeAll(async ({ stage }) => {
@@ -19,8 +21,9 @@ test.beforeAll(async ({ stage }) => {
     startServers: async (members, pristine) => {
       await startServing(members, pristine);
       const [primary] = members;
-      session = new KeptSession(primary?.port ?? 0);
-      await session.start();
+      session = writerOnOneSession(primary?.port ?? 0);
+      await session.connect();
+      session.start();
       signalBefore = existsSync(join(primary?.dataDirectory ?? "", "standby.signal"));
     },
   });
@@ -32,16 +35,17 @@ afterAll(async () => {
 
 test("the session continues through the bootstrap: the same backend, no failed write, no promotion", async () => {
   const { epoch, primary } = await cluster.untilOnline();
-  const writes = session.writes;
+  const writes = session.acks.length;
   await until(
     "writes after the bootstrap",
     { deadlineMs: 30_000, everyMs: 10 },
-    () => session.writes > writes + 20 || session.failure !== null || notYet(`${session.writes - writes} of 20`),
+    () =>
+      session.acks.length > writes + 20 || session.errors.length > 0 || notYet(`${session.acks.length - writes} of 20`),
   );
 
   expect({ epoch, primary }).toEqual({ epoch: 1, primary: FIRST_PRIMARY });
-  expect(session.failure).toBeNull();
-  expect(session.backends.size).toBe(1);
+  expect(session.errors).toEqual([]);
+  expect(backends.size).toBe(1);
   expect(await timelineOf(cluster.connectorPort)).toBe(1);
 });
 
@@ -57,7 +61,7 @@ test("when it is killed, a replica takes over what it had", async () => {
   expect(["db2", "db3"]).toContain(primary);
   expect(epoch).toBe(2);
 
-  await until("the end of the kept session", { deadlineMs: 30_000, everyMs: 10 }, () => session.failure !== null);
+  await until("the end of the kept session", { deadlineMs: 30_000, everyMs: 10 }, () => session.errors.length > 0);
   const rows = await withSession({ port: cluster.connectorPort, deadlineMs: ANSWER_MS }, async (client) => {
     await client.query("insert into kept(n) values (-1)");
     return (await client.query<{ n: string }>("select n from kept")).rows;
@@ -69,6 +73,22 @@ test("when it is killed, a replica takes over what it had", async () => {
   expect(await timelineOf(cluster.connectorPort)).toBe(2);
   await cluster.untilOnline(() => [FIRST_PRIMARY]);
 });
+
+/** It never reconnects, and its rows count from 0. */
+function writerOnOneSession(port: number): Writer {
+  let next = 0;
+  return new Writer({
+    open: () => openSession(port),
+    prepare: (client) => client.query("create table kept(n bigint)"),
+    insert: async (client, n) => {
+      const { rows } = await client.query("insert into kept(n) values ($1) returning pg_backend_pid() as backend", [n]);
+      backends.add(rows[0]?.["backend"]);
+    },
+    nextNumber: () => next++,
+    pauseMs: 5,
+    afterError: "stop",
+  });
+}
 
 function timelineOf(port: number): Promise<number> {
   return withSession({ port, deadlineMs: ANSWER_MS }, async (client) => {

@@ -1,20 +1,22 @@
 /** A dataservice whose primary crashes during a bulk load: its server admits nobody when it starts. */
 import { expect } from "vitest";
 import type { RealCluster } from "../../support/harness/cluster.ts";
+import type { Writer } from "../../support/harness/writer.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import { killServer } from "../postgres/kill-server.ts";
 import { connect, query } from "../postgres/members.ts";
 import { beginLoad } from "../postgres/savepoints.ts";
-import { Writers } from "../../support/servers/writers.ts";
+import { connectorWriter } from "../../support/servers/writers.ts";
 
 const WRITES = 200;
 
 /** Kills the primary's server, and returns when there is another reign. */
-async function crashInLoad(cluster: RealCluster, writers: Writers): Promise<{ former: string; primary: string }> {
+async function crashInLoad(cluster: RealCluster, writers: Writer): Promise<{ former: string; primary: string }> {
   const { primary: former, epoch } = await cluster.untilOnline();
   const member = cluster.host(former ?? "").plan.server?.member;
   if (!former || !member) throw new Error("there is no primary");
-  await writers.start();
+  await writers.createTable();
+  writers.start();
   await beginLoad(await connect(member), "kept");
   await query(member, "CHECKPOINT");
   await writers.more(WRITES);
@@ -27,7 +29,7 @@ async function crashInLoad(cluster: RealCluster, writers: Writers): Promise<{ fo
 // Spec: OPEN-12
 test("a sole member comes back by itself, with every acknowledged write", async ({ ownStage }) => {
   const cluster = await ownStage.cluster({ count: 1 });
-  const writers = new Writers(cluster.connectorPort);
+  const writers = connectorWriter(cluster.connectorPort);
   try {
     const { former, primary } = await crashInLoad(cluster, writers);
     expect(primary).toBe(former);
@@ -41,7 +43,7 @@ test("a sole member comes back by itself, with every acknowledged write", async 
 // Spec: OPEN-12
 test("a former primary is recovered without a rebuild", async ({ ownStage }) => {
   const cluster = await ownStage.cluster();
-  const writers = new Writers(cluster.connectorPort);
+  const writers = connectorWriter(cluster.connectorPort);
   try {
     const { former, primary } = await crashInLoad(cluster, writers);
     expect(primary).not.toBe(former);

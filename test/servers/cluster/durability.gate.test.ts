@@ -6,10 +6,11 @@ import { afterEach, expect } from "vitest";
 import type { RealCluster } from "../../support/harness/cluster.ts";
 import { withSession } from "../../support/harness/session.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { Writers } from "../../support/servers/writers.ts";
+import type { Writer } from "../../support/harness/writer.ts";
+import { connectorWriter } from "../../support/servers/writers.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
-let writers: Writers | null = null;
+let writers: Writer | null = null;
 let running: RealCluster | null = null;
 
 afterEach(async () => {
@@ -44,9 +45,10 @@ test("what is acknowledged from then on outlives a killed primary, and back agai
   running = cluster;
   await cluster.untilOnline();
   expect(await standbyNames(cluster)).toEqual(["", "", ""]);
-  const clients = new Writers(cluster.connectorPort);
+  const clients = connectorWriter(cluster.connectorPort);
   writers = clients;
-  await clients.start();
+  await clients.createTable();
+  clients.start();
   await clients.more(300);
 
   expect(await set(cluster, "sync")).toContain("IS SYNCHRONOUS");

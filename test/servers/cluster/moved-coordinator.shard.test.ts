@@ -10,7 +10,7 @@ import { runRex } from "../../support/harness/rex.ts";
 import { withSession } from "../../support/harness/session.ts";
 import { untilShown } from "../../support/servers/coordinators.ts";
 import { test } from "../../support/servers/fixtures.ts";
-import { Writers } from "../../support/servers/writers.ts";
+import { connectorWriter } from "../../support/servers/writers.ts";
 
 const LOOKING = { deadlineMs: 60_000, everyMs: 100 };
 
@@ -38,8 +38,9 @@ async function split(cluster: RealCluster): Promise<RealCoordinator> {
 test("one of the two decides, and clients write on in the same epoch", async ({ ownStage }) => {
   const cluster = await ownStage.cluster();
   const { epoch } = await cluster.untilOnline();
-  const writers = new Writers(cluster.connectorPort);
-  await writers.start({ count: 2, pauseMs: 20 });
+  const writers = connectorWriter(cluster.connectorPort, { sessions: 2, pauseMs: 20 });
+  await writers.createTable();
+  writers.start();
   onTestFinished(() => writers.abandon());
   const copy = await split(cluster);
   const atCopy = (...words: string[]) =>

@@ -11,7 +11,7 @@ import { fixedPorts } from "../../support/harness/ports.ts";
 import { QUICK_REX, runRex } from "../../support/harness/rex.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
-import { Writers } from "../../support/servers/writers.ts";
+import { connectorWriter } from "../../support/servers/writers.ts";
 
 const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 200 };
 
@@ -90,8 +90,9 @@ test("both get new secrets, and a stolen one is left with the old", { timeout: 2
   const second = coordinatorIn(join(cluster.directory, "second"), otherPort, "--standby", backup);
   await second.start();
   const { epoch } = await first.isWhole(true);
-  const writers = new Writers(cluster.connectorPort);
-  await writers.start({ count: 1, pauseMs: 50 });
+  const writers = connectorWriter(cluster.connectorPort, { sessions: 1, pauseMs: 50 });
+  await writers.createTable();
+  writers.start();
   onTestFinished(() => writers.abandon());
 
   const old = first.held();
@@ -123,5 +124,5 @@ test("both get new secrets, and a stolen one is left with the old", { timeout: 2
   await second.typed("rotate peer-key");
   expect(await second.isWhole(false)).toMatchObject({ epoch });
   await writers.more(10);
-  expect([...writers.failures]).toEqual([]);
+  expect(writers.errors).toEqual([]);
 });

@@ -7,12 +7,13 @@ import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts"
 import { until } from "../../support/harness/until.ts";
 import { clientAt, type Reached, rexAt, untilShown, wranglerDev } from "../../support/servers/coordinators.ts";
 import { test } from "../../support/servers/fixtures.ts";
-import { Writers } from "../../support/servers/writers.ts";
+import { connectorWriter } from "../../support/servers/writers.ts";
 
 async function writing(cluster: RealCluster) {
   const { epoch } = await cluster.untilOnline();
-  const writers = new Writers(cluster.connectorPort);
-  await writers.start({ count: 1, pauseMs: 10 });
+  const writers = connectorWriter(cluster.connectorPort, { sessions: 1, pauseMs: 10 });
+  await writers.createTable();
+  writers.start();
   onTestFinished(() => writers.abandon());
   return { epoch, writers, file: join(cluster.directory, "backup.json") };
 }
@@ -51,7 +52,7 @@ test("the standby takes over, fails over, and is followed by the first", async (
   await first.kill();
   expect(await untilShown(second, "the standby decides", hearsAll)).toMatchObject({ policy: "automatic", epoch });
   await writers.more(50);
-  expect([...writers.failures]).toEqual([]);
+  expect(writers.errors).toEqual([]);
   const both = { url: `${first.url},${second.url}`, adminToken: token };
   expect(await typed(both, "ls")).toContain(`STANDBY[${first.url}:MISSING]`);
   expect(await rexAt(both, "validate", "--cached", "--json")).toMatchObject({
@@ -126,6 +127,6 @@ test("a dataservice moves to Cloudflare and back, and no write fails", { timeout
   expect(restored).toMatchObject({ ...unchanged, policy: "manual" });
   await writers.more(50);
   await writers.stop();
-  expect([...writers.failures]).toEqual([]);
+  expect(writers.errors).toEqual([]);
   expect(await writers.lost()).toEqual([]);
 });

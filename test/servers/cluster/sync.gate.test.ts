@@ -7,11 +7,12 @@ import { afterEach, describe, expect, onTestFinished } from "vitest";
 import { type CreateOptions, type RealCluster, SHORTER_TIMING } from "../../support/harness/cluster.ts";
 import { openSession } from "../../support/harness/session.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { Writers, WRITERS } from "../../support/servers/writers.ts";
+import { WRITERS, connectorWriter } from "../../support/servers/writers.ts";
 import type { Stage } from "../../support/harness/stage.ts";
+import type { Writer } from "../../support/harness/writer.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
-let writers: Writers | null = null;
+let writers: Writer | null = null;
 let running: RealCluster | null = null;
 
 afterEach(async () => {
@@ -24,8 +25,9 @@ async function loaded(stage: Stage, create: CreateOptions): Promise<RealCluster>
   running = cluster;
   await cluster.untilOnline();
   await cluster.untilSettled();
-  writers = new Writers(cluster.connectorPort);
-  await writers.start();
+  writers = connectorWriter(cluster.connectorPort);
+  await writers.createTable();
+  writers.start();
   await writers.more(300);
   return cluster;
 }
@@ -90,7 +92,7 @@ test("with both replicas acknowledging, the one that is left takes over at once"
 test("writes wait when nobody is left to acknowledge, and continue when somebody is back", async ({ stage }) => {
   const cluster = await loaded(stage, { durability: "sync", settings: SHORTER_TIMING });
   await Promise.all(["db2", "db3"].map((name) => cluster.host(name).crash()));
-  const before = writers?.acked.size ?? 0;
+  const before = writers?.acks.length ?? 0;
   await until("the replicas' absence", { deadlineMs: 30_000, everyMs: 100 }, async () => {
     const { datasources } = await cluster.status();
     const failed = datasources.filter(({ state }) => state === "failed").length;
@@ -99,7 +101,7 @@ test("writes wait when nobody is left to acknowledge, and continue when somebody
   const { primary, durability } = await cluster.status();
   expect({ primary, k: durability.k }).toEqual({ primary: "db1", k: 1 });
   // At most those whose acknowledgements were on their way.
-  expect((writers?.acked.size ?? 0) - before).toBeLessThanOrEqual(10 * WRITERS);
+  expect((writers?.acks.length ?? 0) - before).toBeLessThanOrEqual(10 * WRITERS);
   await Promise.all(["db2", "db3"].map((name) => cluster.host(name).start()));
   expect(await theRest()).toEqual([]);
 });

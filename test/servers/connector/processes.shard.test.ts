@@ -10,7 +10,7 @@ import { POSTGRES } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { Crowd, Writer } from "../../support/harness/workload/clients.ts";
+import { Crowd, workloadWriter } from "../../support/harness/workload/clients.ts";
 import { administer, clusterForWork } from "../../support/harness/workload/servers.ts";
 import { clientAt } from "../workloads/cluster.ts";
 import { notYet, until } from "../../support/harness/until.ts";
@@ -58,8 +58,8 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
   test("no client notices a restart, a crash or an upgrade of the agent, or a switch after them", async () => {
     const crowd = new Crowd(cluster, { size: 10, hasTenants: false });
     await crowd.replenish();
-    const writers = [true, true, false].map((reconnects) => new Writer(cluster, { reconnects }));
-    onTestFinished(async () => void (await Promise.all(writers.map((each) => each.stop()))));
+    const writers = [true, true, false].map((reconnects) => workloadWriter(cluster, { reconnects }));
+    onTestFinished(async () => void (await Promise.all(writers.map((each) => each.stop({ isUrgent: true })))));
     const first = pids();
     expect(readFileSync(`/proc/${first[0]}/status`, "utf8")).not.toMatch(/^[UG]id:.*\b0\b/m);
     for (const isKilled of [false, true]) {
@@ -78,7 +78,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     expect(pids()).toHaveLength(3);
     expect((await switchOver()).transcript.join("\n")).toMatch(/MOVED 2[123] SESSIONS/);
     expect([await crowd.replenish(), await later.replenish()]).toEqual([0, 0]);
-    await Promise.all(writers.map((each) => each.longestWaitMs().then(() => each.stop())));
+    await Promise.all(writers.map((each) => each.longestWaitMs().then(() => each.stop({ isUrgent: true }))));
     expect(writers.flatMap(({ errors }) => errors)).toEqual([]);
     for (const each of [crowd, later]) each.close();
     await until("the exit of the old ones", () => pids().length === 1);

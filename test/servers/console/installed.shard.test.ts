@@ -21,8 +21,9 @@ import {
   type Company,
 } from "../../support/servers/company.ts";
 import { BIN, hasPackages, type PackagedServer } from "../postgres/packaged.ts";
-import { Writers } from "../../support/servers/writers.ts";
+import { connectorWriter } from "../../support/servers/writers.ts";
 import { HOLD_TIMEOUT_MS } from "../../support/harness/cluster.ts";
+import type { Writer } from "../../support/harness/writer.ts";
 
 const SHOP = "shop";
 const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 50 };
@@ -33,7 +34,7 @@ const hosts = new Map<string, RealHost>();
 let company: Company;
 let coordinator: RealCoordinator;
 let client: Client;
-let writers: Writers;
+let writers: Writer;
 let connectorPort = 0;
 let restored: PackagedServer | undefined;
 
@@ -89,13 +90,16 @@ describe.skipIf(!hasPackages)("a company's servers", () => {
   test("a backup is made, and whoever writes loses nothing when the primary's server is killed", async () => {
     const [primary] = company.members as [PackagedServer];
     await baseBackup(primary, company.backup);
-    writers = new Writers(connectorPort, {
-      user: "app",
-      password: PASSWORD,
-      database: SHOP,
-      ssl: { rejectUnauthorized: false },
+    writers = connectorWriter(connectorPort, {
+      login: {
+        user: "app",
+        password: PASSWORD,
+        database: SHOP,
+        ssl: { rejectUnauthorized: false },
+      },
     });
-    await writers.start();
+    await writers.createTable();
+    writers.start();
     await writers.more(MORE);
     await hostNamed(primary.name).kill();
     await untilPrimary((name) => name !== primary.name);
@@ -154,7 +158,7 @@ describe.skipIf(!hasPackages)("a company's servers", () => {
     restored = server;
     await until("the restore is done", POLL_LIMITS, () => server.ask("SELECT pg_is_in_recovery()") === "f");
     const present = new Set((await askShop(server, "SELECT n FROM kept")).split("\n").map(Number));
-    expect([...writers.acked].filter((n) => !present.has(n))).toEqual([]);
+    expect(writers.acknowledged.filter((n) => !present.has(n))).toEqual([]);
   });
 });
 

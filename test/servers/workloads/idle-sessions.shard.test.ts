@@ -6,7 +6,7 @@ import { POSTGRES } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
-import { Crowd, Writer } from "../../support/harness/workload/clients.ts";
+import { Crowd, workloadWriter } from "../../support/harness/workload/clients.ts";
 import { TENANTS } from "../../support/harness/workload/schema.ts";
 import { administer, clusterForWork } from "../../support/harness/workload/servers.ts";
 import { stageForTest } from "../../support/servers/fixtures.ts";
@@ -26,8 +26,8 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     for (let tenant = 0; tenant < TENANTS; tenant += 1) await ask(`CREATE SCHEMA tenant${tenant}`);
     if (database !== POSTGRES) await ask("GRANT ALL ON `tenant%`.* TO app@'%'");
     const crowd = new Crowd(cluster, { size: SESSIONS, hasTenants: true });
-    const writers = [true, false].map((reconnects) => new Writer(cluster, { reconnects }));
-    onTestFinished(async () => void (await Promise.all(writers.map((each) => each.stop()))));
+    const writers = [true, false].map((reconnects) => workloadWriter(cluster, { reconnects }));
+    onTestFinished(async () => void (await Promise.all(writers.map((each) => each.stop({ isUrgent: true })))));
     const begin = async () => {
       expect(await crowd.replenish()).toBe(0);
       await pause(IDLE_MS);

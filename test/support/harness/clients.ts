@@ -4,6 +4,7 @@
  */
 import { type Database, POSTGRES, type SqlClient, type SqlSession, withClient } from "./database.ts";
 import type { Ack, ClientError } from "./figures.ts";
+import { Writer } from "./writer.ts";
 
 const EVERY_MS = 10;
 const IN_FLIGHT_MAX = 50;
@@ -19,19 +20,17 @@ export class WritingClients {
   static connectEveryMs = 0;
 
   readonly perWrite: Journal = { acks: [], errors: [] };
-  readonly kept: Journal = { acks: [], errors: [] };
+  readonly kept: Journal;
   readonly #port: number;
   readonly #everyMs: number;
   readonly #deadlineMs: number;
   readonly #underWay = new Set<Promise<void>>();
   #lastNumber = 0;
   #timer: NodeJS.Timeout | null = null;
-  #keeper: Promise<void[]> | null = null;
-  readonly #writers: number | null;
+  readonly #keptWriter: Writer;
   readonly #open = new Set<SqlSession>();
   readonly #database: Database;
   #isStopping = false;
-  #wake: () => void = () => {};
 
   /**
    * `holdTimeoutMs` is the connector's: an attempt waits somewhat longer than the connector may hold it. `writers` is
@@ -45,18 +44,29 @@ export class WritingClients {
     database?: Database;
   }) {
     this.#database = options.database ?? POSTGRES;
-    this.#writers = options.writers ?? null;
     this.#everyMs = options.everyMs ?? EVERY_MS;
     this.#port = options.connectorPort;
     this.#deadlineMs = options.holdTimeoutMs + 5_000;
+    const writers = options.writers ?? null;
+    this.#keptWriter = new Writer({
+      open: () => this.#database.open(this.#port),
+      insert: async (client, n) => this.kept.acks.push(await this.#write(client, n, "kept")),
+      nextNumber: () => this.#nextNumber(),
+      sessions: writers ?? 1,
+      pauseMs: (writeMs) => (writers === null ? this.#everyMs - writeMs : 0),
+      retryPauseMs: RECONNECT_MS,
+      timeoutMs: this.#deadlineMs,
+      connectTimeoutMs: this.#deadlineMs,
+      logsOut: true,
+    });
+    this.kept = { acks: [], errors: this.#keptWriter.errors };
   }
 
   /** Creates the table and begins to write. */
   async start(): Promise<void> {
     await withClient(this.#database, this.#where, (client) => client.query(this.#database.sql.createWrites));
     this.#timer = setInterval(() => this.#attempt(), Math.max(this.#everyMs, WritingClients.connectEveryMs));
-    const everyMs = this.#writers === null ? this.#everyMs : 0;
-    this.#keeper = Promise.all(Array.from({ length: this.#writers ?? 1 }, () => this.#keepWriting(everyMs)));
+    if (!this.#isStopping) this.#keptWriter.start();
   }
 
   get ackCount(): number {
@@ -67,12 +77,12 @@ export class WritingClients {
   async stop(): Promise<void> {
     this.#isStopping = true;
     if (this.#timer) clearInterval(this.#timer);
-    this.#wake();
-    await Promise.all([...this.#underWay, this.#keeper]);
+    await Promise.all([...this.#underWay, this.#keptWriter.stop()]);
   }
 
   /** Stops both clients at once, and cuts what is under way. */
   async abandon(): Promise<void> {
+    this.#keptWriter.abandon();
     const stopped = this.stop();
     for (const session of this.#open) session.cut("the run ends");
     await stopped;
@@ -102,57 +112,6 @@ export class WritingClients {
     } catch (error) {
       this.perWrite.errors.push({ n, openedAtMs, atMs: performance.now(), message: (error as Error).message });
     }
-  }
-
-  async #keepWriting(everyMs: number): Promise<void> {
-    while (!this.#isStopping) {
-      const openedAtMs = performance.now();
-      const session = this.#database.open(this.#port);
-      this.#open.add(session);
-      try {
-        await this.#writeOn(session, everyMs);
-        await session.client.end();
-      } catch (error) {
-        const { message } = session.causeOr(error);
-        this.kept.errors.push({ n: this.#lastNumber, openedAtMs, atMs: performance.now(), message });
-        await this.#rest(RECONNECT_MS);
-      } finally {
-        session.cut("over");
-        this.#open.delete(session);
-      }
-    }
-  }
-
-  async #writeOn(session: SqlSession, everyMs: number): Promise<void> {
-    await this.#within(session, session.client.connect());
-    while (!this.#isStopping) {
-      const began = performance.now();
-      const ack = await this.#within(session, this.#write(session.client, this.#nextNumber(), "kept"));
-      this.kept.acks.push(ack);
-      const restMs = everyMs - (performance.now() - began);
-      if (restMs > 0) await this.#rest(restMs);
-    }
-  }
-
-  /** Runs one step of a kept session, with the deadline of an attempt. */
-  async #within<T>(session: SqlSession, step: Promise<T>): Promise<T> {
-    const timer = setTimeout(() => session.cut(`no answer for ${this.#deadlineMs / 1_000} s`), this.#deadlineMs);
-    try {
-      return await step;
-    } finally {
-      clearTimeout(timer);
-    }
-  }
-
-  async #rest(restMs: number): Promise<void> {
-    if (this.#isStopping) return;
-    await new Promise<void>((resolve) => {
-      const timer = setTimeout(resolve, restMs);
-      this.#wake = () => {
-        clearTimeout(timer);
-        resolve();
-      };
-    });
   }
 
   get #where(): { port: number; deadlineMs: number } {

@@ -71,7 +71,7 @@ async function initialise(member: RealMember, { binDirectory, account }: Cluster
   await rm(join(member.dataDirectory, "auto.cnf"));
 }
 
-export const launchMysql = (member: RealMember, software: ServerSoftware): Promise<void> =>
+const launchMysql = (member: RealMember, software: ServerSoftware): Promise<void> =>
   launchMariadb(member, software, "mysqld");
 
 /** The reign in which a server writes. MySQL returns nothing of what it has inserted. */
@@ -100,6 +100,6 @@ export const MYSQL: Database = {
 };
 
 /** An engine for the member's server; the caller must close it. */
-export function mysqlEngineOf(member: RealMember, software: ServerSoftware): Engine {
+function mysqlEngineOf(member: RealMember, software: ServerSoftware): Engine {
   return mysqlEngine(engineOptionsOf(member, software, ""));
 }

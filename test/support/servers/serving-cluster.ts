@@ -4,10 +4,9 @@ import { join } from "node:path";
 import type { RealMember } from "../harness/postgres.ts";
 import type { Pristine } from "../harness/pristine.ts";
 import { launchServer } from "../harness/server.ts";
-import { openSession, withSession, type Session } from "../harness/session.ts";
+import { withSession } from "../harness/session.ts";
 import { notYet, until } from "../harness/until.ts";
 
-const EVERY_MS = 5;
 const READY_MS = 30_000;
 const POLL_EVERY_MS = 20;
 const ANSWER_MS = 20_000;
@@ -35,46 +34,4 @@ function countStreams(port: number): Promise<number> {
     );
     return rows[0]?.count ?? 0;
   });
-}
-
-/** A session that writes all the time, on one connection, and never reconnects. */
-export class KeptSession {
-  readonly backends = new Set<number>();
-  writes = 0;
-  failure: string | null = null;
-  readonly #session: Session;
-  #timer: NodeJS.Timeout | null = null;
-  #underWay: Promise<void> = Promise.resolve();
-
-  constructor(port: number) {
-    this.#session = openSession(port);
-  }
-
-  async start(): Promise<void> {
-    await this.#session.client.connect();
-    await this.#session.client.query("create table kept(n bigint)");
-    this.#next();
-  }
-
-  async stop(): Promise<void> {
-    if (this.#timer) clearTimeout(this.#timer);
-    await this.#underWay;
-    this.#session.cut("the test is over");
-  }
-
-  #next(): void {
-    this.#underWay = this.#writeOnce();
-  }
-
-  async #writeOnce(): Promise<void> {
-    try {
-      const sql = "insert into kept(n) values ($1) returning pg_backend_pid() as backend";
-      const { rows } = await this.#session.client.query<{ backend: number }>(sql, [this.writes]);
-      this.backends.add(rows[0]?.backend ?? 0);
-      this.writes += 1;
-      this.#timer = setTimeout(() => this.#next(), EVERY_MS);
-    } catch (error) {
-      this.failure = this.#session.causeOr(error).message;
-    }
-  }
 }

@@ -18,7 +18,7 @@ import { until } from "../../support/harness/until.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
 import { recover } from "./failover/interrex.ts";
 import { Load, startLoadedServers } from "./failover/load.ts";
-import { Writer } from "./failover/writer.ts";
+import { DirectApplication } from "./failover/writer.ts";
 import { databaseNamed, wholeNumber } from "../../support/harness/options.ts";
 
 const WARM_UP_MS = { least: 1_200, most: 2_200 };
@@ -45,7 +45,10 @@ async function measure(cluster: RealCluster, strike: (typeof FAULTS)[string]): P
   const primary = cluster.servers.find(({ member }) => member === status.primary);
   if (!primary) throw new Error("no primary");
   const load = new Load();
-  const [writer, probe] = [new Writer(cluster.servers, cluster.database), new Probe(cluster.servers, cluster.database)];
+  const [writer, probe] = [
+    new DirectApplication(cluster.servers, cluster.database),
+    new Probe(cluster.servers, cluster.database),
+  ];
   try {
     if (values.loaded) await load.start(primary.port);
     await writer.start(primary);

@@ -37,7 +37,7 @@ import { Load, LOADED_SETTINGS, startLoadedServers } from "./failover/load.ts";
 import { startPatroni } from "./failover/patroni.ts";
 import { startRepmgr } from "./failover/repmgr.ts";
 import { type Plan, processesOf, type Server, type System, untilReady } from "./failover/system.ts";
-import { Writer } from "./failover/writer.ts";
+import { DirectApplication } from "./failover/writer.ts";
 import { chosen, useDebianPostgres, wholeNumber } from "../../support/harness/options.ts";
 
 const SCENARIOS = ["switchover", "server-killed", "host-crashed", "host-frozen"] as const;
@@ -139,7 +139,7 @@ async function* visit(stage: Stage, name: string, wanted: readonly Scenario[]): 
 
 async function measure(system: System, name: string, scenario: Scenario): Promise<Figures> {
   const database = databaseOf(name);
-  const writer = new Writer(system.servers, database);
+  const writer = new DirectApplication(system.servers, database);
   const probe = new Probe(system.servers, database);
   const load = new Load();
   const isBrief = !systems.some((each) => /^(?:patroni|repmgr)/.test(each));

@@ -5,7 +5,7 @@ import { median } from "../../support/harness/figures.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
-import { Writer } from "./failover/writer.ts";
+import { DirectApplication } from "./failover/writer.ts";
 import { databaseNamed, wholeNumber } from "../../support/harness/options.ts";
 
 const SITES = { east: ["db1", "db2"], west: ["db3", "db4"] } as const;
@@ -38,7 +38,7 @@ function untilAcknowledgedBy(cluster: RealCluster, members: readonly string[]): 
 async function measure(cluster: RealCluster, lost: keyof typeof SITES, next: keyof typeof SITES): Promise<number> {
   const primary = await untilAcknowledgedBy(cluster, SITES[next]);
   const hosts = SITES[lost].map((name) => cluster.host(name));
-  const writer = new Writer(cluster.servers, cluster.database);
+  const writer = new DirectApplication(cluster.servers, cluster.database);
   await writer.start(cluster.servers.find(({ member }) => member === primary)!);
   let tookMs: number;
   try {

@@ -7,7 +7,7 @@ import { median } from "../../support/harness/figures.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { Crowd, Writer } from "../../support/harness/workload/clients.ts";
+import { Crowd, workloadWriter } from "../../support/harness/workload/clients.ts";
 import { Work } from "../../support/harness/workload/jobs.ts";
 import { clusterForWork } from "../../support/harness/workload/servers.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
@@ -110,16 +110,15 @@ async function measure({ cluster, crowd, hasData }: Setup, act: Act, restartsTar
   await work?.dirtyCache();
   await untilCaughtUp(cluster);
   work?.startRoutine();
-  const writers = Array.from(
-    { length: BUSY_CLIENTS + 1 },
-    (_, index) => new Writer(cluster, { reconnects: index === 0 }),
+  const writers = Array.from({ length: BUSY_CLIENTS + 1 }, (_, index) =>
+    workloadWriter(cluster, { reconnects: index === 0 }),
   );
   const longestWaits = () => Promise.all(writers.map(async (each) => (await each.longestWaitMs()) / 1_000));
   await pause(LEAD_MS);
   await longestWaits();
   const wholeS = await carryOut(cluster, act, restartsTarget);
   const [newS = 0, ...busy] = await longestWaits();
-  await Promise.all([work?.stop(), ...writers.map((each) => each.stop())]);
+  await Promise.all([work?.stop(), ...writers.map((each) => each.stop({ isUrgent: true }))]);
   const errors = writers.flatMap((each) => each.errors).length;
   return { act, busyS: Math.max(...busy), newS, wholeS, errors, cut: await crowd.replenish() };
 }

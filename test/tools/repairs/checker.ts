@@ -106,7 +106,7 @@ async function runCase({ inject }: Case, testbed: Testbed, result: Result): Prom
   const { writer } = testbed;
   writer.forget();
   writer.start();
-  await testbed.waitFor("the first write", () => writer.acknowledged.length > 0);
+  await testbed.waitFor("the first write", () => writer.acks.length > 0);
   const identities = readDataIdentities(testbed);
 
   const fault = await inject(testbed);

@@ -11,11 +11,12 @@ import type { Pristine } from "../../support/harness/pristine.ts";
 import { BUNDLED_VARIABLE, type Ended, REX, runToEnd } from "../../support/harness/rex.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import type { Stage } from "../../support/harness/stage.ts";
+import type { Writer } from "../../support/harness/writer.ts";
 import { type AdminSession, openAdminSession, type Rows } from "./admin-session.ts";
 import { type Cleanup, Finding, type Setup } from "./case.ts";
 import { markFiles, MARKS, markRunning } from "./own-configuration.ts";
 import type { Shape } from "./shape.ts";
-import { CREATE_LEDGER, Writer } from "./writer.ts";
+import { CREATE_LEDGER, ledgerWriter } from "./writer.ts";
 
 const WAIT_TIMEOUT_MS = 90_000;
 const POLL_MS = 250;
@@ -50,7 +51,7 @@ export class Testbed {
     this.pristine = pristine;
     this.shape = shape;
     this.engine = pristine.database.engine;
-    this.writer = new Writer(cluster);
+    this.writer = ledgerWriter(cluster);
     this.archiveDirectory = archiveDirectory;
   }
 

@@ -8,6 +8,7 @@ import { DATASERVICE } from "../../support/harness/cluster.ts";
 import { type Fault, Finding } from "./case.ts";
 import { findLostMarks } from "./own-configuration.ts";
 import type { Testbed } from "./testbed.ts";
+import { historyOf } from "./writer.ts";
 
 const CATCH_UP_TIMEOUT_MS = 30_000;
 
@@ -82,7 +83,9 @@ async function verifyReadOnly(testbed: Testbed, replica: string): Promise<void> 
 async function verifyWrites(testbed: Testbed, primary: string, { mayLose = false }: Fault): Promise<void> {
   const { writer, cluster, shape } = testbed;
   const present = new Set((await testbed.sql(primary, "select n from ledger")).map(({ n }) => Number(n)));
-  const [lost, undone] = [writer.acknowledged, writer.inDoubt].map((all) => all.filter((n) => !present.has(n)).length);
+  const [lost, undone] = [writer.acknowledged, [...writer.inDoubt]].map(
+    (all) => all.filter((n) => !present.has(n)).length,
+  );
   const report = (await cluster.status()).problems?.find(({ code }) => code === "writes-lost");
   if (lost && !report) throw new Finding(`${lost} acknowledged writes are lost, and ls does not say so`);
   if (lost && shape.durability === "sync" && !mayLose)
@@ -94,14 +97,15 @@ async function verifyWrites(testbed: Testbed, primary: string, { mayLose = false
 /** Compares the incidents of this case with what its client has seen. */
 async function verifyIncidents({ writer, cluster, members, log }: Testbed, present: Set<number>): Promise<void> {
   const { incidents: all, unobserved } = await cluster.client.incidents(DATASERVICE);
-  const [fromMs = 0, toMs = 0] = [writer.history[0]?.wallMs, writer.history.at(-1)?.wallMs];
+  const history = historyOf(writer);
+  const [fromMs = 0, toMs = 0] = [history[0]?.wallMs, history.at(-1)?.wallMs];
   const incidents = all.filter(({ fromWallMs, toWallMs }) => (toWallMs ?? Infinity) > fromMs && fromWallMs < toMs);
   for (const each of incidents.toReversed())
     log(`incident ${each.id}, ${outageText(each)}: ${each.cause.text}. ${each.loss.text}`);
   const atMs = performance.now();
   const [wrong] = wrongClaims(
-    [...writer.history, { kind: "incidents", atMs, incidents, unobserved }, { kind: "end", atMs, online: members }],
-    writer.history.filter(({ id }) => !present.has(id)),
+    [...history, { kind: "incidents", atMs, incidents, unobserved }, { kind: "end", atMs, online: members }],
+    history.filter(({ id }) => !present.has(id)),
   );
   if (wrong !== undefined) throw new Finding(`a report is wrong: ${wrong}`);
 }

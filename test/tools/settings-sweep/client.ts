@@ -3,6 +3,7 @@ import type { EngineName } from "#shared/domain/position.ts";
 import { ServerConnection as MariadbConnection } from "../../../agent/engine/binlog/connection/connection.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { ServerConnection as PostgresConnection } from "../../../agent/engine/postgres/connection/connection.ts";
+import type { SqlSession } from "../../support/harness/database.ts";
 import { AGENT, CLIENT } from "../../support/harness/mariadb.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import type { Change } from "./plan.ts";
@@ -55,4 +56,14 @@ export function openClient(
     password: () => "",
   });
   return { ask: (sql) => connection.ask(sql, ANSWER_MS), close: () => connection.discard() };
+}
+
+/** Adapts a client for `Writer`. Connecting and the timeout of a query are left to the client. */
+export function asSession({ ask, close }: SweepClient): SqlSession {
+  return {
+    client: { connect: async () => {}, query: async (sql) => ({ rows: await ask(sql) }), end: async () => close() },
+    isUsable: true,
+    cut: close,
+    causeOr: (error) => (error instanceof Error ? error : new Error(String(error))),
+  };
 }

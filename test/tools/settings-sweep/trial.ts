@@ -1,14 +1,15 @@
 /** A dataservice with some settings: bootstrap, kill, recover, switch and provision, while an application writes. */
 import { cpSync, existsSync, mkdirSync, statSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
+import type { EngineName } from "#shared/domain/position.ts";
 import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../support/harness/cluster.ts";
 import { runRex } from "../../support/harness/rex.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import type { Stage } from "../../support/harness/stage.ts";
 import { clearDirectory } from "../../support/harness/tempdir.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { openClient } from "./client.ts";
+import { Writer } from "../../support/harness/writer.ts";
+import { asSession, openClient } from "./client.ts";
 import { type Change, shown } from "./plan.ts";
 import { configure } from "./server.ts";
 import type { CheckJson } from "../../../agent/engine/requirements.ts";
@@ -60,11 +61,11 @@ async function exercise(
   changes: readonly Change[],
   progress: { step: string; checks: CheckJson[] },
 ): Promise<void> {
-  const writer = new Writer(cluster, changes);
+  const writer = sweepWriter(cluster, changes);
   const step = async (name: string, work: () => Promise<unknown>) => {
     progress.step = name;
     await work();
-    await writer.untilWritten();
+    await writer.more(WRITES, WAIT.deadlineMs);
   };
   const command = async (...words: string[]) => {
     const { status, stdout, stderr } = await cluster.rex(words);
@@ -92,10 +93,10 @@ async function exercise(
     // A recovery runs the programs that copy a server only when its log has diverged.
     await step("provision", () => command("datasource", "db3", "provision"));
   } finally {
-    await writer.stop();
+    await writer.stop({ isUrgent: true });
   }
   progress.step = "rows";
-  for (const server of cluster.servers) await writer.untilAllAt(server);
+  for (const server of cluster.servers) await untilAllAt(server, { engine: cluster.database.engine, changes, writer });
   await cluster.untilOnline(undefined, WAIT.deadlineMs);
 }
 
@@ -109,68 +110,36 @@ async function failedChecks(cluster: RealCluster): Promise<CheckJson[]> {
   return failed;
 }
 
-/** Writes numbered rows through the connector, and remembers which were acknowledged. */
-class Writer {
-  readonly #cluster: RealCluster;
-  readonly #changes: readonly Change[];
-  readonly #table: string;
-  readonly #acknowledged: number[] = [];
-  #lastError = "none";
-  #isStopped = false;
-  #running: Promise<void> | null = null;
-  readonly #client;
+function tableOf(engine: EngineName): string {
+  return engine === "postgres" ? "public.swept" : "app.swept";
+}
 
-  constructor(cluster: RealCluster, changes: readonly Change[]) {
-    this.#cluster = cluster;
-    this.#changes = changes;
-    this.#table = cluster.database.engine === "postgres" ? "public.swept" : "app.swept";
-    this.#client = openClient(cluster.database.engine, { port: cluster.connectorPort }, changes);
-  }
+/** Writes through the connector. It creates its table in the same loop, so that a failure of that is retried too. */
+function sweepWriter({ database: { engine }, connectorPort }: RealCluster, changes: readonly Change[]): Writer {
+  const [table, kind] = [tableOf(engine), engine === "postgres" ? "" : " ENGINE = InnoDB"];
+  const writer: Writer = new Writer({
+    open: () => asSession(openClient(engine, { port: connectorPort }, changes)),
+    insert: async (client, n) => {
+      if (writer.acks.length === 0)
+        await client.query(`CREATE TABLE IF NOT EXISTS ${table} (n INT PRIMARY KEY)${kind}`);
+      await client.query(`INSERT INTO ${table} VALUES (${n})`);
+    },
+    pauseMs: WRITE_EVERY_MS,
+    retryPauseMs: WRITE_EVERY_MS,
+  });
+  return writer;
+}
 
-  start(): void {
-    this.#running = this.#write();
-  }
-
-  async stop(): Promise<void> {
-    this.#isStopped = true;
-    this.#client.close();
-    await this.#running;
-  }
-
-  async untilWritten(): Promise<void> {
-    const wanted = this.#acknowledged.length + WRITES;
-    await until(
-      "writes",
-      WAIT,
-      () => this.#acknowledged.length >= wanted || notYet(`the last error is ${this.#lastError}`),
-    );
-  }
-
-  async untilAllAt({ member, port }: { member: string; port: number }): Promise<void> {
-    const { ask, close } = openClient(this.#cluster.database.engine, { port }, this.#changes);
-    await until(`every acknowledged row on ${member}`, WAIT, async () => {
-      const present = new Set((await ask(`SELECT n FROM ${this.#table}`)).map((row) => Number(row["n"])));
-      const lost = this.#acknowledged.filter((n) => !present.has(n));
-      return lost.length === 0 || notYet(`${lost.length} of ${this.#acknowledged.length} are missing`);
-    }).finally(close);
-  }
-
-  async #write(): Promise<void> {
-    const kind = this.#cluster.database.engine === "postgres" ? "" : " ENGINE = InnoDB";
-    for (let n = 1; !this.#isStopped; n += 1) {
-      try {
-        if (this.#acknowledged.length === 0)
-          await this.#client.ask(`CREATE TABLE IF NOT EXISTS ${this.#table} (n INT PRIMARY KEY)${kind}`);
-        await this.#client.ask(`INSERT INTO ${this.#table} VALUES (${n})`);
-        this.#acknowledged.push(n);
-      } catch (error) {
-        this.#lastError = String(error);
-        this.#client.close();
-      }
-      await pause(WRITE_EVERY_MS);
-    }
-    this.#client.close();
-  }
+async function untilAllAt(
+  { member, port }: { member: string; port: number },
+  { engine, changes, writer: { acknowledged } }: { engine: EngineName; changes: readonly Change[]; writer: Writer },
+): Promise<void> {
+  const { ask, close } = openClient(engine, { port }, changes);
+  await until(`every acknowledged row on ${member}`, WAIT, async () => {
+    const present = new Set((await ask(`SELECT n FROM ${tableOf(engine)}`)).map((row) => Number(row["n"])));
+    const lost = acknowledged.filter((n) => !present.has(n));
+    return lost.length === 0 || notYet(`${lost.length} of ${acknowledged.length} are missing`);
+  }).finally(close);
 }
 
 async function keepState(cluster: RealCluster, logDirectory: string): Promise<void> {

@@ -1,79 +1,43 @@
 /** The clients by which a switch or a failover is measured: a few that write, and a crowd that is idle. */
-import { setTimeout as pause } from "node:timers/promises";
 import type { RealCluster } from "../cluster.ts";
-import { POSTGRES, type SqlSession } from "../database.ts";
-import { notYet, until } from "../until.ts";
+import { type Database, POSTGRES, type SqlClient, type SqlSession } from "../database.ts";
+import { Writer } from "../writer.ts";
 import { TENANTS } from "./schema.ts";
 
 const WRITE_EVERY_MS = 10;
 /** On PostgreSQL each new connection costs a process. */
 const CONNECT_EVERY_MS = 50;
-const WRITE_MS = 300_000;
 
 let lastNumber = 0;
 
-async function connect(
-  { database, connectorPort }: RealCluster,
-  session = database.open(connectorPort),
-): Promise<SqlSession> {
+function configureSession(database: Database, client: SqlClient): Promise<unknown> {
+  return client.query(database === POSTGRES ? "SET statement_timeout = 600000" : "SET time_zone = '+01:00'");
+}
+
+async function connect({ database, connectorPort }: RealCluster): Promise<SqlSession> {
+  const session = database.open(connectorPort);
   await session.client.connect();
-  await session.client.query(database === POSTGRES ? "SET statement_timeout = 600000" : "SET time_zone = '+01:00'");
+  await configureSession(database, session.client);
   return session;
 }
 
-/** Writes numbers into the table `direct`, and connects again after an error. */
-export class Writer {
-  readonly acknowledged: number[] = [];
-  readonly errors: string[] = [];
-  readonly #loop: Promise<void>;
-  #session: SqlSession | null = null;
-  #longestMs = 0;
-  #isStopping = false;
-
-  /** `reconnects`: each write has a new connection. */
-  constructor(cluster: RealCluster, { reconnects }: { reconnects: boolean }) {
-    this.#loop = this.#write(cluster, reconnects);
-  }
-
-  /** From a first attempt to its success: since the last call, and until the next success. */
-  async longestWaitMs(): Promise<number> {
-    const before = this.acknowledged.length;
-    await until(
-      "a write",
-      { deadlineMs: WRITE_MS, everyMs: WRITE_EVERY_MS },
-      () => this.acknowledged.length > before || notYet(this.errors.at(-1) ?? "it has no answer"),
-    );
-    const longestMs = this.#longestMs;
-    this.#longestMs = 0;
-    return longestMs;
-  }
-
-  async stop(): Promise<void> {
-    this.#isStopping = true;
-    this.#session?.cut("over");
-    await this.#loop;
-  }
-
-  async #write(cluster: RealCluster, reconnects: boolean): Promise<void> {
-    const { database, connectorPort } = cluster;
-    for (let sinceMs = null; !this.#isStopping; await pause(reconnects ? CONNECT_EVERY_MS : WRITE_EVERY_MS)) {
-      sinceMs ??= performance.now();
-      const number = (lastNumber += 1);
-      try {
-        const { client } = this.#session ?? (await connect(cluster, (this.#session = database.open(connectorPort))));
-        await client.query(database.sql.direct, [number]);
-        this.acknowledged.push(number);
-        this.#longestMs = Math.max(this.#longestMs, performance.now() - sinceMs);
-        sinceMs = null;
-        if (!reconnects) continue;
-        await client.end();
-      } catch (error) {
-        if (!this.#isStopping) this.errors.push(String(error));
-      }
-      this.#session?.cut("over");
-      this.#session = null;
-    }
-  }
+/** Starts a writer on the table `direct`. With `reconnects`, each write has a new connection. */
+export function workloadWriter(
+  { database, connectorPort }: RealCluster,
+  { reconnects }: { reconnects: boolean },
+): Writer {
+  const pauseMs = reconnects ? CONNECT_EVERY_MS : WRITE_EVERY_MS;
+  const writer = new Writer({
+    open: () => database.open(connectorPort),
+    prepare: (client) => configureSession(database, client),
+    insert: (client, n) => client.query(database.sql.direct, [n]),
+    nextNumber: () => (lastNumber += 1),
+    pauseMs,
+    retryPauseMs: pauseMs,
+    connectsPerWrite: reconnects,
+  });
+  writer.start();
+  return writer;
 }
 
 export class Crowd {

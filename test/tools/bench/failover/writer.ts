@@ -2,9 +2,9 @@
  * An application without a proxy, the same for every system: it knows all servers, keeps a connection to the one that
  * accepts writes, and writes every few milliseconds. When that fails it asks the next server.
  */
-import { setTimeout as pause } from "node:timers/promises";
-import { type Database, POSTGRES, type SqlSession, withClient } from "../../../support/harness/database.ts";
+import { type Database, POSTGRES, type SqlClient, withClient } from "../../../support/harness/database.ts";
 import type { Ack } from "../../../support/harness/figures.ts";
+import { Writer } from "../../../support/harness/writer.ts";
 import type { Server } from "./system.ts";
 
 const EVERY_MS = 5;
@@ -12,31 +12,42 @@ const CONNECT_MS = 250;
 const ANSWER_MS = 500;
 const READ_MS = 10_000;
 
-export class Writer {
+export class DirectApplication {
   readonly acks: Ack[] = [];
   readonly #servers: readonly Server[];
   readonly #database: Database;
-  #session: SqlSession | null = null;
-  /** The table may hold the rows of an earlier writer. */
-  #lastNumber = Date.now() * 1_000;
-  #isStopping = false;
-  #loop: Promise<void> = Promise.resolve();
+  readonly #writer: Writer;
+  /** The index of the server that the next connection goes to. */
+  #nextServer = 0;
 
   constructor(servers: readonly Server[], database: Database) {
     this.#database = database;
     this.#servers = servers;
+    // The table may hold the rows of an earlier writer.
+    let lastNumber = Date.now() * 1_000;
+    this.#writer = new Writer({
+      open: () => database.open(servers[this.#nextServer++ % servers.length]?.port ?? 0),
+      prepare: (client) => refuseReplica(client, database),
+      insert: (client, n) => this.#insert(client, n),
+      nextNumber: () => (lastNumber += 1),
+      pauseMs: EVERY_MS,
+      // All servers are asked in a row, and then there is a pause.
+      retryPauseMs: (errorsInRow) => (errorsInRow % servers.length === 0 ? EVERY_MS : 0),
+      timeoutMs: ANSWER_MS,
+      connectTimeoutMs: CONNECT_MS,
+    });
   }
 
   /** Creates its table on the primary, and begins to write. */
   async start(primary: Server): Promise<void> {
     const where = { port: primary.port, deadlineMs: READ_MS };
     await withClient(this.#database, where, (client) => client.query(this.#database.sql.createWrites));
-    this.#loop = this.#write(this.#servers.indexOf(primary));
+    this.#nextServer = this.#servers.indexOf(primary);
+    this.#writer.start();
   }
 
-  async stop(): Promise<void> {
-    this.#isStopping = true;
-    await this.#loop;
+  stop(): Promise<void> {
+    return this.#writer.stop();
   }
 
   /** The numbers that a server holds. */
@@ -47,60 +58,17 @@ export class Writer {
     return new Set(rows.map(({ n }) => Number(n)));
   }
 
-  async #write(first: number): Promise<void> {
-    let server = first;
-    for (let failures = 0; !this.#isStopping;) {
-      try {
-        await this.#writeOnce(this.#servers[server]?.port ?? 0);
-        failures = 0;
-        await pause(EVERY_MS);
-      } catch {
-        this.#session?.cut("over");
-        this.#session = null;
-        server = (server + 1) % this.#servers.length;
-        failures += 1;
-        // All servers are asked in a row, and then there is a pause.
-        if (failures % this.#servers.length === 0) await pause(EVERY_MS);
-      }
-    }
-    this.#session?.cut("over");
-  }
-
-  async #writeOnce(port: number): Promise<void> {
-    const session = (this.#session ??= await open(port, this.#database));
-    this.#lastNumber += 1;
-    const n = this.#lastNumber;
+  async #insert(client: SqlClient, n: number): Promise<void> {
     const sentAtMs = performance.now();
-    const { rows } = await within(session, ANSWER_MS, session.client.query(this.#database.sql.write, [n, "compared"]));
+    const { rows } = await client.query(this.#database.sql.write, [n, "compared"]);
     const { server, timeline } = rows[0] as { server: unknown; timeline: unknown };
     this.acks.push({ n, server: Number(server), timeline: Number(timeline), sentAtMs, ackedAtMs: performance.now() });
   }
 }
 
-/** A connection to a server that accepts writes. Rejects for any other. */
-async function open(port: number, database: Database): Promise<SqlSession> {
-  const session = database.open(port);
-  const ask = async (): Promise<void> => {
-    await session.client.connect();
-    const { rows } = await session.client.query(
-      `SELECT ${database === POSTGRES ? "pg_is_in_recovery()" : "@@read_only"} AS is_replica`,
-    );
-    if (Number(rows[0]?.["is_replica"]) !== 0) throw new Error("a replica");
-  };
-  try {
-    await within(session, CONNECT_MS, ask());
-    return session;
-  } catch (error) {
-    session.cut("of no use");
-    throw error;
-  }
-}
-
-async function within<T>(session: SqlSession, ms: number, work: Promise<T>): Promise<T> {
-  const timer = setTimeout(() => session.cut("no answer"), ms);
-  try {
-    return await work;
-  } finally {
-    clearTimeout(timer);
-  }
+async function refuseReplica(client: SqlClient, database: Database): Promise<void> {
+  const { rows } = await client.query(
+    `SELECT ${database === POSTGRES ? "pg_is_in_recovery()" : "@@read_only"} AS is_replica`,
+  );
+  if (Number(rows[0]?.["is_replica"]) !== 0) throw new Error("a replica");
 }

@@ -8,7 +8,7 @@ import { withClient } from "../../../support/harness/database.ts";
 import { runRex } from "../../../support/harness/rex.ts";
 import { Stage } from "../../../support/harness/stage.ts";
 import { notYet, until } from "../../../support/harness/until.ts";
-import { Crowd, Writer } from "../../../support/harness/workload/clients.ts";
+import { Crowd, workloadWriter } from "../../../support/harness/workload/clients.ts";
 import { Work } from "../../../support/harness/workload/jobs.ts";
 import { administer, clusterForWork } from "../../../support/harness/workload/servers.ts";
 import { type Episode, EPISODES } from "./episodes.ts";
@@ -111,7 +111,7 @@ async function run(cluster: RealCluster): Promise<void> {
   if (delayed) for (const sql of DELAY[database.engine]) await administer(database, cluster.member(delayed), sql);
   const [crowd, work] = [new Crowd(cluster, { size: 1_000, hasTenants: true }), new Work(cluster)];
   await Promise.all([crowd.replenish(), work.dirtyCache()]);
-  const writers = [true, false].map((reconnects) => new Writer(cluster, { reconnects }));
+  const writers = [true, false].map((reconnects) => workloadWriter(cluster, { reconnects }));
   work.startRoutine();
   work.startBatches();
   const endMs = performance.now() + (minutes ?? 0) * 60_000;
@@ -120,7 +120,10 @@ async function run(cluster: RealCluster): Promise<void> {
     const episode = EPISODES[name]!;
     const { wrong, story } = await play(cluster, episode);
     const waitMs = Math.max(...(await Promise.all(writers.map((each) => each.longestWaitMs()))));
-    const [cut, errors] = [await crowd.replenish(), writers.flatMap((each) => each.errors.splice(0))];
+    const [cut, errors] = [
+      await crowd.replenish(),
+      writers.flatMap((each) => each.errors.splice(0).map(({ message }) => message)),
+    ];
     if (episode.ends !== "failover")
       wrong.push(...new Set(errors), ...(cut > 0 ? [`${cut} idle sessions were cut`] : []));
     console.log(
@@ -129,7 +132,7 @@ async function run(cluster: RealCluster): Promise<void> {
     if (wrong.length > 0) console.error(story.join("\n"));
     for (const text of wrong) fail(`${name}: ${text}`);
   }
-  await Promise.all([work.stop(), ...writers.map((each) => each.stop())]);
+  await Promise.all([work.stop(), ...writers.map((each) => each.stop({ isUrgent: true }))]);
   console.log(`jobs done: ${[...work.done].map((entry) => entry.join(" ")).join(", ")}`);
   await checkRows(
     cluster,

@@ -467,8 +467,8 @@ const ARCHIVE: Case[] = [
       handOver(join(testbed.archiveDirectory, file));
       const primary = await waitForSuccessor(testbed, member);
       await testbed.cluster.host(member).crash();
-      const written = testbed.writer.acknowledged.length;
-      const hasWritten = (): boolean => testbed.writer.acknowledged.length > written + 1;
+      const written = testbed.writer.acks.length;
+      const hasWritten = (): boolean => testbed.writer.acks.length > written + 1;
       await testbed.waitFor("a synchronous commit on the successor", hasWritten, { timeoutMs: 30_000 });
       await testbed.cluster.host(member).startAgent();
       return faultOf({ testbed, member, primary }, { forbidsClone: true });

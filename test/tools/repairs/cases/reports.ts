@@ -4,6 +4,7 @@ import type { IncidentLine } from "#shared/protocol/incidents.ts";
 import { DATASERVICE } from "../../../support/harness/cluster.ts";
 import { type Case, type Fault, Finding } from "../case.ts";
 import type { Testbed } from "../testbed.ts";
+import { historyOf } from "../writer.ts";
 
 const COORDINATOR_AWAY_MS = 25_000;
 
@@ -73,7 +74,7 @@ async function killWithoutCoordinator(testbed: Testbed): Promise<Fault> {
   await waitForSuccessor(testbed, primary);
   const verify = async (): Promise<void> => {
     const { fromWallMs = 0 } = (await lastIncident(testbed, primary)) ?? {};
-    const later = writer.history.filter(({ wallMs }) => wallMs > fromWallMs && wallMs < fromWallMs + 5_000);
+    const later = historyOf(writer).filter(({ wallMs }) => wallMs > fromWallMs && wallMs < fromWallMs + 5_000);
     // The client writes five times a second.
     if (later.length > 15) throw new Finding(`${later.length} writes were acknowledged in the incident's first 5 s`);
   };
