@@ -1,4 +1,7 @@
-/** What the guarantees rest on in a PostgreSQL server. `../conditions.ts` compares it; docs/reference/conditions.md lists it. */
+/**
+ * The conditions that a PostgreSQL server must meet for the guarantees to hold. `../conditions.ts` evaluates them, and
+ * docs/reference/conditions.md lists them.
+ */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";
@@ -15,7 +18,7 @@ import { neededOf } from "./probe/foreign-standbys.ts";
 import { isMemberSlot, slotOf } from "./replication/slots.ts";
 import { renderStandbyNames, STANDBY_NAMES } from "./replication/sync.ts";
 
-/** The engine's tasks. Each rejects if it fails. */
+/** The engine tasks that restore a condition. Each rejects if it fails. */
 export interface Means {
   sync(set: SyncSet): Promise<void>;
   follow(upstream: Endpoint): Promise<void>;
@@ -27,7 +30,7 @@ export interface Means {
 }
 
 type Row = Condition<Facts, Means>;
-/** `sources`: the file and line of each setting, which only `rex agent --check` asks for. */
+/** `sources` holds the file and line of each setting. Only `rex agent --check` queries it. */
 type Loaded = { settings: Facts["loaded"]["settings"]; sources?: Facts["loaded"]["settings"] };
 type SettingsRow = Condition<Pick<Facts, "dataDirectory" | "isInRecovery"> & { loaded: Loaded }, Means>;
 
@@ -59,7 +62,7 @@ const STRANGERS_NOT_COUNTED: Row = {
     const found = `commits wait for ${count} instead of ${needed} acknowledgements: ${why}`;
     return { found, remedy: AGENTS_OWN, breaks: count < needed ? ["G2"] : [] };
   },
-  // Not by `sync`, which would end the streams that are being counted.
+  // This does not call `sync`, which would terminate the streams that are being counted.
   async restore(means, { dataDirectory, contested }, { sync }) {
     if (!sync) return;
     const value = renderStandbyNames({ ...sync, k: neededOf(sync, contested) });
@@ -86,7 +89,10 @@ const NO_STRANGER: Row = {
   },
 };
 
-/** With `off` a crash of the server loses commits that no log has. Spec: LOSS-3 */
+/**
+ * Returns `["off"]` if any of the `synchronous_commit` values means off. With that value, a server crash loses commits
+ * that are in no WAL. Spec: LOSS-3
+ */
 function nameOff(values: readonly string[]): string[] {
   return values.some((value) => /^(?:off|false|no|0)$/i.test(value)) ? ["off"] : [];
 }
@@ -97,13 +103,13 @@ const COMMITS_WAIT: Row = {
   must: "`synchronous_commit` is `on` or `remote_apply` for the server, each database and each role",
   judge({ loaded, commitDefaults, isInRecovery }, { role }) {
     const server = loaded.settings["synchronous_commit"] ?? "on";
-    // A replica has the primary's catalogs, and cannot change them.
+    // A replica has the primary's catalogs and cannot change them, so only the primary reports these defaults.
     const isCopy = isInRecovery && role === "replica";
     const others = commitDefaults.filter(({ value }) => !isCopy && !waitsForReplicas(value));
     const places = others.map((each) => ({ found: `${each.value} for ${placeOf(each)}`, remedy: resetOf(each) }));
     if (!waitsForReplicas(server))
       places.unshift({ found: `${server} for the server`, remedy: setting("synchronous_commit", "on") });
-    // So many fit into a poll. The next are named when these are fixed.
+    // Only two fit into a poll. The others are named once these are fixed.
     const named = places.slice(0, 2);
     if (named.length === 0) return null;
     const more = places.length > named.length ? `, and not on in ${places.length - named.length} more places` : "";
@@ -120,7 +126,7 @@ const SESSIONS_WAIT: Row = {
   guarantees: ["G2"],
   must: "no session is older than the reset of such a default for its role or database",
   judge({ keptDefaults: [first, ...others], isInRecovery }) {
-    // A replica's sessions commit nothing, until it is promoted.
+    // A replica's sessions commit nothing until it is promoted.
     if (!first || isInRecovery) return null;
     const more = others.length > 0 ? `, and so may sessions of ${others.length} more roles or databases` : "";
     return {
@@ -175,7 +181,7 @@ const STARTS_READ_ONLY: Row = {
   guarantees: ["G1", "G6"],
   must: "`standby.signal` is in the data directory",
   judge({ dataDirectory }) {
-    // A server that recovers from a backup is no standby, and must not be taken for one.
+    // A server that is recovering from a backup is not a standby, and must not be treated as one.
     if (hasStandbySignal(dataDirectory) || existsSync(join(dataDirectory, "recovery.signal"))) return null;
     return { found: "standby.signal is missing: a start by hand would be writable", remedy: AFTER_MAINTENANCE };
   },
@@ -199,7 +205,7 @@ const OWN_NAME: Row = {
   must: "a replica streams under its own name, and by no other member's slot",
   judge({ conninfo, slot, member, streamTag, isInRecovery }, { upstream }) {
     const configured = endpointOfConninfo(conninfo);
-    // The coordinator sees a replica that follows another server, or none, and decides about it.
+    // If the replica follows another server, or none, the coordinator sees that and decides what to do.
     if (!isInRecovery || !upstream || configured?.host !== upstream.host || configured.port !== upstream.port)
       return null;
     const name = parseConninfo(conninfo).get("application_name") ?? "";
@@ -220,7 +226,7 @@ const NO_TARGET: SettingsRow = {
   judge({ loaded, isInRecovery }) {
     const [name, value] = recoveryTargetOf(loaded) ?? [];
     if (name === undefined) return null;
-    // Only the agent's own starts override it.
+    // The recovery target is overridden only when the agent starts the server.
     const who = isInRecovery ? "the replica" : "if somebody starts it by hand as a replica, it";
     return {
       found: `${name} is '${value}': ${who} stops replaying there, or becomes writable`,
@@ -254,7 +260,7 @@ const FILE_KEPT: Row = {
     const found = "postgresql.auto.conf has lost the sync set, which the server still uses";
     return { found, remedy: AGENTS_OWN, breaks: [] };
   },
-  // Somebody may reload the server at any moment.
+  // This is restored even in MAINTENANCE, because someone may reload the server at any moment.
   restore: async (means, _, { sync }) => (sync ? means.sync(sync) : undefined),
   isRestoredInMaintenance: true,
 };
@@ -290,10 +296,10 @@ const NO_BLOCKING_READER: Row = {
   restore: (means) => means.terminateReaders(),
 };
 
-/** Those that need no probe, but only the server's settings. */
+/** The conditions that need only the server's settings, and no probe. */
 export const OF_SETTINGS = [FSYNC, NO_TARGET, SAME_DIRECTORY];
 
-/** Those that are judged periodically read files, or ask the primary. */
+/** The periodic conditions read files or query the primary, so they are not evaluated at every probe. */
 export const POSTGRES_CONDITIONS: ConditionTable<Facts, Facts, Means> = {
   everyProbe: [
     STANDBY_NAMES_KEPT,
@@ -312,13 +318,18 @@ export const POSTGRES_CONDITIONS: ConditionTable<Facts, Facts, Means> = {
   periodic: [SAME_DIRECTORY, FILE_KEPT, NO_UPSTREAM, NO_BLOCKING_READER],
 };
 
-/** For how many of the set's members `names` waits; 0 if it names others. */
+/**
+ * Returns how many members of the sync set the `synchronous_standby_names` value waits for, or 0 if it names other
+ * standbys.
+ */
 function countIn(names: string, set: SyncSet): number {
   const k = Number(/^ANY (\d+) /.exec(names)?.[1] ?? 0);
   return renderStandbyNames({ ...set, k }) === names ? k : 0;
 }
 
-/** A replica that was taken over gets the agent's settings with its first command. */
+/**
+ * Whether the agent has written its settings to this server. An adopted replica gets them only with its first command.
+ */
 function isConfigured({ role, upstream, isFrozen }: Orders): boolean {
   return role === "primary" || upstream !== null || isFrozen;
 }

@@ -1,4 +1,4 @@
-/** Reads the configuration of this host's server for a host that joins. */
+/** Reads the configuration of the local server, so that a joining host can copy it. */
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
@@ -27,7 +27,7 @@ const SERVER_SQL = `
     ARRAY(SELECT unnest(setconfig) FROM pg_db_role_setting) AS defaults,
     ARRAY(SELECT plugin::text FROM pg_replication_slots WHERE plugin IS NOT NULL) AS plugins`;
 
-/** Its C functions, and the collations of the system that something depends on. */
+/** Lists the libraries of a database's C functions, and the libc collations that some object depends on. */
 const DATABASE_SQL = `
   SELECT ARRAY(SELECT DISTINCT probin FROM pg_proc WHERE prolang = 13 AND oid >= 16384) AS libraries,
     ARRAY(SELECT unnest(ARRAY[collcollate::text, collctype::text]) FROM pg_collation WHERE collprovider = 'c'
@@ -49,7 +49,7 @@ async function read(options: PostgresOptions): Promise<Configuration> {
   const server = await ask(options, options.database, SERVER_SQL);
   const running = server["running"] as Record<string, string>;
   const databases: Row[] = [];
-  // The rules may keep the agent out of a database.
+  // `pg_hba.conf` may keep the agent out of a database, which is then skipped.
   for (const name of server["databases"] as string[])
     databases.push(await ask(options, name, DATABASE_SQL).catch(() => ({})));
   const listed = (column: string) => [server, ...databases].flatMap((row) => (row[column] ?? []) as string[]);
@@ -81,7 +81,7 @@ async function ask(options: PostgresOptions, database: string, sql: string): Pro
   return row;
 }
 
-/** The three files of a server, and all that they name. */
+/** Reads `postgresql.conf`, `pg_hba.conf` and `pg_ident.conf`, and every file that they refer to. */
 async function filesOf(options: PostgresOptions, running: Record<string, string>): Promise<Configuration["files"]> {
   const { config_file: settings = "", hba_file: rules = "", ident_file: maps = "" } = running;
   const wanted: Reference[] = [
@@ -104,7 +104,10 @@ async function filesOf(options: PostgresOptions, running: Record<string, string>
   return [...files.values()];
 }
 
-/** As the server's account: it writes the includes, and they must not get it a file that only root may read. */
+/**
+ * Reads the file as the server's account. That account can edit the include directives, and must not be able to use
+ * them to obtain a file that only root may read.
+ */
 async function textOf(owner: PostgresOptions, path: string): Promise<string> {
   const stdout = new PassThrough();
   const bytes = buffer(stdout);
@@ -115,7 +118,7 @@ async function textOf(owner: PostgresOptions, path: string): Promise<string> {
   return (await bytes).toString("latin1");
 }
 
-/** The settings that the server was started with. */
+/** Formats the settings on the server's command line as lines of a configuration file. */
 function argumentLines(options: PostgresOptions): string {
   const settings = operatorArguments(options).flatMap((word, at, all) => {
     const [name = "", value = ""] = word.split(/=(.*)/s);

@@ -1,4 +1,7 @@
-/** The driver for one PostgreSQL server. */
+/**
+ * The driver for one PostgreSQL server. It carries out the supervisor's tasks, and owns the connections, the probe and
+ * the background watchers.
+ */
 import { MAX_TROUBLES, type Endpoint, type LogNeed, type LogPoint, type SyncSet } from "#shared/domain/messages.ts";
 import { commonPoint, lsnBytes } from "#shared/domain/position.ts";
 import type {
@@ -96,7 +99,10 @@ import type { EngineCheck } from "../requirements.ts";
 
 const POSITION_POLL_MS = 10;
 const POSITION_TIMEOUT_MS = 1_000;
-/** For this long after a promotion, the clients that waited for it have the disk for themselves. */
+/**
+ * The checkpoint after a promotion is delayed this long, so that it does not compete for the disk with the clients that
+ * were waiting.
+ */
 const CHECKPOINT_AFTER_MS = 1_000;
 const CHECKPOINT_DEADLINE_MS = 600_000;
 /** A standby whose settings are too low is restarted at most this often. */
@@ -104,14 +110,20 @@ const ROOM_EVERY_MS = 60_000;
 const ROOM_DEADLINE_MS = 60_000;
 const PASSWORD_TRIAL_MS = 2_000;
 const SLOTS_MS = 5_000;
-/** Most failovers are over by then. Each look at the slots costs the server a process. */
+/**
+ * Slot maintenance pauses this long when the primary is lost. Most failovers finish within that time, and each check of
+ * the slots costs the server a new process.
+ */
 const SLOTS_PAUSE_MS = 600;
 const SEPARATE_AFTER_MS = 5_000;
 const RELOAD_MS = 5_000;
-/** A sync set needs a checkpoint. The other restorations hold up the next task, and must be short. */
+/**
+ * Timeouts for restoring a condition. Applying a sync set needs a checkpoint. The other repairs block the next task, so
+ * they must be short.
+ */
 const RESTORE_MS = { sync: 120_000, other: 2_000 };
 
-/** Throws a RangeError on options that cannot work; touches nothing. */
+/** Creates the engine without touching the server or its files. Throws a RangeError if the options are invalid. */
 export function postgresEngine(options: PostgresOptions): Engine {
   assertOptions(options);
   useControldataOf(options);
@@ -122,7 +134,7 @@ function isMember(orders: Rights["orders"]): boolean {
   return (orders?.()?.role ?? "unfounded") !== "unfounded";
 }
 
-/** In MAINTENANCE a replica is left to its operator. */
+/** Whether the server is ordered to follow an upstream. In MAINTENANCE a replica is left to its operator. */
 function followsByOrder(orders: Rights["orders"]): boolean {
   const { upstream = null, isMaintenance = false } = orders?.() ?? {};
   return upstream !== null && !isMaintenance;
@@ -154,14 +166,14 @@ class PostgresDriver implements Driver {
   readonly #onExit = () => this.#supervisor.hint("server-lost");
   /** Connections to this server that were opened for one task. */
   readonly #shortConnections = new Set<ServerConnection>();
-  /** Until it is over, no standby is restarted for its settings. */
+  /** No standby is restarted to raise its settings until this has expired. */
   #roomPause = new Deadline(0);
   readonly #tornRecords = new TornRecordDetector();
-  /** Whether the last reply knew of another member that continues in the log. */
+  /** Whether the last reply named a position from which another member continues to replicate. */
   #wentOn = false;
   #slotsPause = new Deadline(0);
   #syncing: Promise<unknown> = Promise.resolve();
-  /** The WAL receiver that was seen last after the upstream had ended the watch. */
+  /** The WAL receiver last seen after the upstream closed the watch connection. */
   #receiverPid: number | null = null;
   #settingsStamp = "";
   #checkpointTimer: NodeJS.Timeout | undefined;
@@ -213,8 +225,8 @@ class PostgresDriver implements Driver {
       isInUse: (slot) => this.#probe.slot === slot,
     });
     this.#watch = new UpstreamWatch({
-      // A replication connection that requests nothing. So it needs no right that the stream does not have, it is no
-      // client backend that a session block would wait for or terminate, and it counts for no sync set.
+      // The watch uses an idle replication connection. It needs no privilege beyond those of the stream, it is not a
+      // client backend that a session block would wait for or terminate, and it does not count toward a sync set.
       connectionTo: (upstream, onEnd) => new ServerConnection(this.#remote(upstream, "watch"), onEnd),
       hasReceiverEnded: () => this.#hasReceiverEnded(),
       onLost: () => {
@@ -246,13 +258,16 @@ class PostgresDriver implements Driver {
   async #returnToSlot(observation: Observation, orders: Rights["orders"]): Promise<void> {
     const own = slotOf(this.#options.applicationName);
     const isFree = await this.#slotTrial.isFree(observation, { used: this.#probe.slot, own });
-    // A failover may have begun during the trial.
+    // A failover may have begun while the slot was being tested.
     if (!isFree || !this.#isAtRest || !followsByOrder(orders)) return;
     await assertOk(this.#exclusively(RESTORE_MS.other, (control) => useSlot(control, own)));
     this.#options.log.info({ slot: own }, "this replica streams by its slot again");
   }
 
-  /** After SIGTERM the server refuses new clients, and waits for every session to end: also for the agent's. Spec: FENCE-8 */
+  /**
+   * After SIGTERM (a smart shutdown) the server refuses new clients and waits for every session to end, including the
+   * agent's. Spec: FENCE-8
+   */
   #closeIdleSessions(): void {
     this.#control.discard();
     this.#probe.closeOrdinarySession();
@@ -309,19 +324,20 @@ class PostgresDriver implements Driver {
 
   keepLog(needs: readonly LogNeed[]): void {
     this.#probe.strangers.hear(needs);
-    // When nobody is known to continue, the primary is being replaced, and clients wait for that.
+    // If no member is known to continue replicating, the primary is being replaced. Clients are waiting for that, so
+    // slot maintenance pauses.
     const goesOn = needs.some(({ from }) => from !== null);
     if (this.#wentOn && !goesOn) this.#slotsPause = new Deadline(SLOTS_PAUSE_MS);
     this.#wentOn = goesOn;
     if (this.#isAtRest && this.#slotsPause.isOver) this.#slots.keep(needs);
   }
 
-  /** Whether the server runs and no task is under way. */
+  /** Whether the server is running and no task is in progress. */
   get #isAtRest(): boolean {
     return this.#supervisor.isAtRest && this.isConnected;
   }
 
-  /** Whether the server is a standby that answers no query, and is steered by files and signals. */
+  /** Whether the server is a standby that cannot answer queries, and must be controlled through files and signals. */
   get #isWithoutSql(): boolean {
     return this.#probe.isBehindLock || awaitsSnapshot(this.#options.dataDirectory);
   }
@@ -362,7 +378,7 @@ class PostgresDriver implements Driver {
 
   async promote(task: Task, timeline: number, mayOpen: MayOpen): Promise<void> {
     const control = this.#controlOf(task);
-    // From the last look, where there was one: clients are waiting, and each query costs time.
+    // Use the position from the last probe if there is one, because clients are waiting and every query takes time.
     const known = this.#probe.reached ?? (await this.observe()).position;
     const isPaused = this.#probe.isReplayPaused;
     this.#keepConninfo();
@@ -393,7 +409,7 @@ class PostgresDriver implements Driver {
     if (!isWithoutSql) await untilAnswering(control);
     await this.#prepareLogin(upstream);
     const { memberSlots, applicationName } = this.#options;
-    // The slot usually exists already, so the stream does not wait for the answer.
+    // The slot usually exists already, so streaming starts without waiting for its creation.
     const slot =
       memberSlots === true ? makeSlot(new ServerConnection(this.#remote(upstream, "slot")), applicationName) : null;
     const own = slot === null ? null : slotOf(applicationName);
@@ -410,9 +426,9 @@ class PostgresDriver implements Driver {
     const { dataDirectory } = this.#options;
     this.#keepConninfo();
     if (this.#isWithoutSql) return freezeWithoutSql({ ...control, onExit: this.#onExit });
-    // A server that is down receives nothing. It must only not begin to when it starts.
+    // A stopped server receives no WAL. It only has to be kept from streaming when it starts.
     if (possibleWriters(dataDirectory).length === 0) {
-      // A restore needs its `restore_command`.
+      // A server that is being restored needs its `restore_command`, which freezing would hide.
       assertStartable(control.options);
       writeConfiguration(dataDirectory, { kind: "frozen" });
     } else {
@@ -428,14 +444,15 @@ class PostgresDriver implements Driver {
     if (checkpoint) this.#probe.shutdownCheckpoint = checkpoint;
     const outcome = await fenceServer(this.#options.dataDirectory, limits, successorPid, checkpoint);
     if (!outcome.ok) return outcome;
-    // If no process was seen and the socket still answers, the server runs in a namespace that the agent cannot see.
+    // If no process was found but the socket still accepts connections, the server runs in a namespace that the agent
+    // cannot see.
     const socket = socketPathOf(this.#options);
     if (await isListening(socket))
       throw new Refusal("server-still-answers", `${socket} answers, but no process was seen`);
     return { ...outcome, ...this.#keptReadOnly() };
   }
 
-  /** Makes every later start read-only, also one by hand. The server counts as fenced even if this fails. */
+  /** Makes every later start read-only, including a manual one. The server counts as fenced even if this fails. */
   #keptReadOnly(): { detail?: string } {
     try {
       ensureStandbySignal(this.#options.dataDirectory);
@@ -504,11 +521,12 @@ class PostgresDriver implements Driver {
     await restoreAfterRewind(this.#options.keepDirectory, this.#options.dataDirectory);
     await this.#prepareLogin(task.upstream);
     const options = { ...this.#options, ...sourceLogin(task.upstream, this.#options) };
-    // That was done before the rewind, which may have left half a segment of its source.
+    // After an unfinished rewind, the WAL was already saved, and `pg_wal` may now hold a partial segment from the
+    // source.
     const saved = this.#isHalfRewound ? Promise.resolve() : saveWhatIsLeft({ ...task, options }, fork);
     await saved.catch(({ message }: Error) => {
       const found = `WAL that the archive lacks cannot be kept (${message})`;
-      // A clone leaves the old directory.
+      // A clone keeps the old data directory, so the WAL is not lost.
       if (!fork || options.rebuild?.kind !== "rewind") return options.log.warn(`${found}: it stays in the old pg_wal`);
       throw new Refusal("log-not-kept", `${found}: repair the archive or make room, then recover the member again`);
     });
@@ -520,12 +538,13 @@ class PostgresDriver implements Driver {
     return how;
   }
 
-  /** Up to where this server's WAL is known to be the source's. */
+  /** Returns the point up to which this server's WAL is known to match the source's, or null if unknown. */
   async #findFork(source: Endpoint, options: PostgresOptions): Promise<LogPoint | null> {
     const { position, receiver } = await this.observe();
     const theirs = position && (await readSourcePosition(source, options));
     const common = theirs && commonPoint(position, theirs);
-    // A server that was started writable by hand has WAL of its own on the source's timeline.
+    // A shared timeline proves nothing unless the server is streaming: a server that was started writable by hand has
+    // its own WAL on the source's timeline.
     return common && (receiver.streaming || common.timeline < theirs.timeline) ? common : null;
   }
 
@@ -590,7 +609,7 @@ class PostgresDriver implements Driver {
     for (const connection of this.#shortConnections) connection.discard();
   }
 
-  /** Beside no other task, because it may restart the server. */
+  /** This runs exclusively, because it may restart the server. */
   async #syncWithoutSql(set: SyncSet, { remainingMs }: Deadline): Promise<void> {
     const work = (control: Control) => syncWithoutSql({ ...control, onExit: this.#onExit }, set);
     await assertOk(this.#exclusively(remainingMs, work));
@@ -603,8 +622,8 @@ class PostgresDriver implements Driver {
   }
 
   /**
-   * Waits until the server has read its log, if that is short, so that the first report after the start is complete.
-   * This connects the probe, too.
+   * Waits briefly for the server to replay its WAL and report a position, so that the first report after the start is
+   * complete. This also connects the probe.
    */
   async #untilPositioned(): Promise<void> {
     const deadline = new Deadline(POSITION_TIMEOUT_MS);
@@ -612,8 +631,8 @@ class PostgresDriver implements Driver {
   }
 
   /**
-   * Restarts a standby whose settings are too low for its primary's log. Never waits for another task, because after
-   * that the server may be one that must not be restarted.
+   * Restarts a standby whose settings are too low to replay its primary's WAL. It never queues behind another task,
+   * because after that task a restart may no longer be allowed.
    */
   async #raiseLimitsOnce(): Promise<void> {
     if (!this.#supervisor.isAtRest || !this.#roomPause.isOver) return;
@@ -622,7 +641,10 @@ class PostgresDriver implements Driver {
     await assertOk(this.#exclusively(ROOM_DEADLINE_MS, work));
   }
 
-  /** Restarts a standby that waits for the rest of a record which its upstream has discarded. The start removes the cause. */
+  /**
+   * Restarts a standby that is waiting for the rest of a WAL record that its upstream has discarded. The start
+   * procedure removes the cause.
+   */
   async #leaveTornRecord({ applied }: Observation): Promise<void> {
     if (!this.#tornRecords.isRestartDue(this.#options.dataDirectory, applied)) return;
     this.#options.log.warn(
@@ -633,7 +655,10 @@ class PostgresDriver implements Driver {
     await assertOk(this.#exclusively(ROOM_DEADLINE_MS, work));
   }
 
-  /** Saves the words of `primary_conninfo`. They are needed again, and each step writes another one or none. */
+  /**
+   * Saves the parameters of `primary_conninfo`. They are needed again later, and every task overwrites or clears the
+   * setting.
+   */
   #keepConninfo(): void {
     const { dataDirectory, memberSlots } = this.#options;
     const conninfo = this.#probe.conninfo || (configuredConninfo(dataDirectory) ?? "");
@@ -642,11 +667,11 @@ class PostgresDriver implements Driver {
     if (memberSlots === true && upstream) this.#formerSlots.leave(this.#probe.slot, upstream);
   }
 
-  /** Has `work` ask about the slots over a connection of its own. */
+  /** Runs `work` with dedicated connections for its slot queries. */
   async #withSlots(work: (server: SlotServer) => Promise<void>): Promise<void> {
     const target = this.#local("interrex-slots");
     const connection = new ServerConnection(target);
-    // It is opened only when it is asked something.
+    // This connection is opened only if it is used.
     const replication = new ServerConnection({ ...target, replication: "database" });
     const both = [connection, replication];
     for (const each of both) this.#shortConnections.add(each);
@@ -660,13 +685,16 @@ class PostgresDriver implements Driver {
     }
   }
 
-  /** Stops what would continue in the background. */
+  /** Cancels the pending checkpoint and the session block, which would otherwise continue in the background. */
   #abandon(): void {
     clearTimeout(this.#checkpointTimer);
     this.#sessionBlock.abandon();
   }
 
-  /** Asks over a new connection: a kept one may be busy, or lead to a process of a server that has ended. */
+  /**
+   * Runs a query on a new connection. An existing one may be busy, or lead to a leftover backend of a server that has
+   * exited.
+   */
   async #askApart(applicationName: string, sql: string, ms: number): Promise<Row[]> {
     const connection = new ServerConnection(this.#local(applicationName));
     this.#shortConnections.add(connection);
@@ -677,7 +705,7 @@ class PostgresDriver implements Driver {
     }
   }
 
-  /** The agent's own sessions, which no switch terminates. */
+  /** The agent's own sessions, which a switch never terminates. */
   #own(): ServerConnection[] {
     return [...this.#probe.connections, this.#control, this.#checkpoint, ...this.#shortConnections];
   }
@@ -686,7 +714,10 @@ class PostgresDriver implements Driver {
     if (!this.#supervisor.isClosed) this.#watch.watch(upstream);
   }
 
-  /** In a switch this is asked until the primary has stopped. A look at the process costs less than a query. */
+  /**
+   * During a switch this is called repeatedly until the primary has stopped. Checking the process is cheaper than a
+   * query.
+   */
   async #hasReceiverEnded(): Promise<boolean> {
     if (this.#receiverPid !== null && isReceiver(this.#receiverPid)) return false;
     const [row] = await this.#control.ask("SELECT pid FROM pg_stat_activity WHERE backend_type = 'walreceiver'");
@@ -695,12 +726,14 @@ class PostgresDriver implements Driver {
   }
 
   /**
-   * pg_rewind and a quick next start need the checkpoint. It comes later, so that no client has to wait for it, and after
-   * `isKept`: its connection holds the log until then (`archive/hold.ts`).
+   * Schedules the checkpoint that pg_rewind and a fast next start need. It is delayed so that no client has to wait for
+   * it. It also waits for `walSecured`, because until then its connection must retain the WAL (see
+   * `archive/received.ts`).
    */
   #checkpointSoon({ signal }: Task, isKept: Promise<void>): void {
     const checkpoint = async () => {
-      // The promotion has changed a setting that no primary uses. Every process of the server reads all of them again.
+      // The promotion changed a setting that a primary does not use. The reload was put off, because it makes every
+      // server process reread all settings.
       await this.#control.askWithin("SELECT pg_reload_conf()", RELOAD_MS).catch(() => {});
       await isKept;
       if (!signal.aborted && !this.#supervisor.isClosed) this.#checkpointNow();
@@ -730,8 +763,8 @@ class PostgresDriver implements Driver {
   }
 
   /**
-   * For every connection to this server but the session block's own. It is opened between two looks of the block, so
-   * that the block does not terminate it.
+   * The target for every local connection except the session block's own. The connection is opened between two scans of
+   * the block, so that the block does not terminate it.
    */
   #local(applicationName: string): ConnectionTarget {
     return { ...this.#target(applicationName), entry: () => this.#sessionBlock.betweenLooks() };
@@ -745,8 +778,8 @@ class PostgresDriver implements Driver {
     const words = operatorsOptions(this.#options.dataDirectory, this.#probe.conninfo);
     return {
       ...remoteTarget(upstream, this.#options, { words, purpose }),
-      // The password file and `pg_hba.conf` have lines for the stream's pseudo-database, which also let this connection
-      // in.
+      // The password file and `pg_hba.conf` have entries for the `replication` pseudo-database, and those also admit
+      // this connection.
       database: "replication",
       replication: "true",
     };

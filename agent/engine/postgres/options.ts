@@ -1,10 +1,10 @@
-/** What an engine must know about its server. */
+/** The options of the PostgreSQL engine, which describe its server. */
 import { join } from "node:path";
 import type { Logger } from "pino";
 import type { RunAs } from "../../os/account.ts";
 import type { ServerDirectories } from "../space.ts";
 
-/** How a data directory may be rebuilt whose log has diverged. */
+/** How a data directory whose WAL has diverged may be rebuilt. */
 export type RebuildOptions = { keepDirectory: string } & (
   | { kind: "rewind" }
   /** `command` is run by `/bin/sh -c` as the server's account. */
@@ -14,8 +14,9 @@ export type RebuildOptions = { keepDirectory: string } & (
 const MAX_LETTERS = 63;
 
 /**
- * The `application_name` of a session that is no stream of the member. The server cuts off longer names, and one without
- * its purpose would count as the member's stream: synchronous commits would wait for a base backup.
+ * Returns the `application_name` for a session that is not the member's replication stream. The server truncates long
+ * names, so the member's name is shortened instead of the suffix. Without the suffix the session would count as the
+ * member's stream, and synchronous commits would wait for a base backup.
  */
 export function nameFor(applicationName: string, purpose: string): string {
   return `${applicationName.slice(0, MAX_LETTERS - purpose.length - 1)}-${purpose}`;
@@ -23,21 +24,21 @@ export function nameFor(applicationName: string, purpose: string): string {
 
 export interface PostgresOptions {
   dataDirectory: string;
-  /** Where the agent keeps its own state: the room on that disk is watched as well. */
+  /** Where the agent keeps its own state. The free space on that disk is monitored too. */
   stateDirectory?: string | undefined;
-  /** Where rebuilds keep WAL and configuration, also if the host permits none any more. */
+  /** Where rebuilds save WAL and configuration. It is set even if the host no longer permits rebuilds. */
   keepDirectory?: string;
-  /** Where WAL waits that the archive has not taken, and that would not last in `pg_wal`. */
+  /** Where unarchived WAL is kept if it would otherwise be removed from `pg_wal`. */
   spoolDirectory?: string;
-  /** Whether the backup tool lists the archive, which shows more than `restore_command` can. */
+  /** Whether the backup tool can list the archive, which reveals more than `restore_command` can. */
   isArchiveListed?: boolean;
-  /** Where `postgres` itself is located. The wrappers (`pg_ctl`) are not used. */
+  /** The directory of the `postgres` executable. Wrappers such as `pg_ctl` are not used. */
   binDirectory: string;
   /** The directory of the server's Unix socket, over which the agent connects. */
   socketDirectory: string;
   /**
-   * All directories in which the server listens, this one included, as the operator had them when the agent started.
-   * Left out, this one alone.
+   * All socket directories of the server, including `socketDirectory`, as configured when the agent started. The
+   * default is `socketDirectory` alone.
    */
   socketDirectories?: readonly string[];
   /** Where clients and replicas reach this server. `listen_addresses` stays the operator's own setting. */
@@ -50,7 +51,7 @@ export interface PostgresOptions {
   replicationUser: string;
   /** A libpq password file that the server's account can read; null where none is needed. */
   passwordFile: string | null;
-  /** The member's name, which its stream has on its upstream, with `streamTag`. */
+  /** The member's name. Together with `streamTag`, it names the member's stream on its upstream. */
   applicationName: string;
   streamTag?: string | undefined;
   /** The account that the server runs as when the agent runs as root; null for the agent's own. */
@@ -58,17 +59,23 @@ export interface PostgresOptions {
   probeTimeoutMs: number;
   /** The server's stdout and stderr are appended to this file. */
   logFile: string;
-  /** Where `postgresql.conf` is located outside the data directory. Null or absent: where the server's last start had it. */
+  /**
+   * The path of `postgresql.conf` if it is outside the data directory. If null or absent, the path from the server's
+   * last start is used.
+   */
   configFile?: string | null;
-  /** Whether slots keep the log that other members still need. */
+  /** Whether replication slots retain the WAL that other members still need. */
   memberSlots?: boolean;
-  /** What becomes of other consumers' slots on a former primary. */
+  /** What happens to other consumers' replication slots on an old primary. */
   foreignSlots?: "keep" | "drop";
   /** How a diverged data directory may be rebuilt; null or absent to refuse that. */
   rebuild?: RebuildOptions | null;
-  /** Copies another server, run by `/bin/sh -c` as the server's account; absent for `pg_basebackup`. */
+  /**
+   * A command that copies another server, run by `/bin/sh -c` as the server's account. If absent, `pg_basebackup` is
+   * used.
+   */
   cloneCommand?: string;
-  /** What `rex config` may set here although it runs code or names a path. */
+  /** The settings that `rex config` may change here even though they run code or name a path. */
   configAllow?: readonly string[] | undefined;
   log: Logger;
 }

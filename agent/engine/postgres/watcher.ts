@@ -1,4 +1,4 @@
-/** Watches a PostgreSQL server that somebody else manages. */
+/** Watches a PostgreSQL server that another tool manages, without changing it. */
 import { SpaceWatch } from "../space.ts";
 import { Conditions, UNFOUNDED } from "../conditions.ts";
 import type { Engine } from "../engine.ts";
@@ -40,7 +40,7 @@ export function postgresWatcher(options: PostgresOptions): Engine {
     const space = new SpaceWatch(stateDirectory);
     const observe = async () => {
       const seen = space.after(await probe.observe(), serverDirectories(dataDirectory));
-      // Its manager names the synchronous standbys.
+      // The tool that manages the server sets `synchronous_standby_names`, so that is not a problem here.
       const troubles = seen.health.troubles.filter(({ code }) => code !== "own-standby-names");
       return { ...seen, health: { ...seen.health, troubles } };
     };
@@ -49,7 +49,7 @@ export function postgresWatcher(options: PostgresOptions): Engine {
       observe: () => conditions.observe(observe, () => UNFOUNDED),
       forget: () => probe.forget(),
       check: (among) => checkServer(options, readOnly(forCheck), among),
-      // It compares the defaults of sessions, and so must have them.
+      // The profile compares session defaults, so this connection must not override them with read-only mode.
       readProfile: (ms) => readProfile(forCheck, { options, major: majorOfCluster(dataDirectory), ms }),
       close: () => probe.close(),
     };

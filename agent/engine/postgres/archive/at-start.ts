@@ -1,7 +1,8 @@
 /**
- * A server that starts must first read its own log. It asks the archive for each segment before it looks on its own
- * disk, so an archive that hangs or is down would keep every server down. So the agent shuts the archive until the
- * server has read its own log, and opens it earlier if the server cannot continue without it.
+ * Keeps a starting server away from its WAL archive until it has replayed its local WAL. PostgreSQL runs
+ * `restore_command` for each segment before it looks in `pg_wal`, so an archive that hangs or is down would keep every
+ * server from starting. The agent therefore blocks access to the archive during startup, and unblocks it early if the
+ * server cannot continue without it.
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
@@ -13,10 +14,10 @@ import { recoveringProcesses } from "../host/recovery-progress.ts";
 import { endLeftRestoring, isArchiveShut, markShut, openArchive } from "./restore-command.ts";
 import { until } from "../../../os/wait.ts";
 
-/** A startup process that stays at one segment for this long waits for log that its disk does not have. */
+/** A startup process that stays on one segment for this long is waiting for WAL that is not on its disk. */
 const STANDSTILL_MS = 3_000;
 const POLL_EVERY_MS = 20;
-/** After this time the server reads the rest of its own log with the archive open. */
+/** After this time the archive is unblocked, even if the server has not replayed all of its local WAL yet. */
 const OWN_LOG_TIMEOUT_MS = 1_000;
 
 export class ArchiveAtStart {
@@ -31,8 +32,8 @@ export class ArchiveAtStart {
   }
 
   /**
-   * Shuts the archive, if the server has one. Where a freeze or a promotion has shut it before, it stays shut until the
-   * server is told to follow.
+   * Blocks the archive, if the server has one. If a freeze or a promotion has already blocked it, it stays blocked
+   * until the server is told to follow a primary.
    */
   shut(settings: string[]): void {
     if (!settings.some((setting) => setting.startsWith("restore_command="))) return;
@@ -43,11 +44,13 @@ export class ArchiveAtStart {
     this.#sinceMs = performance.now();
   }
 
-  /** To be called while the server is not ready: opens the archive when the server cannot continue without it. */
+  /**
+   * Call this repeatedly until the server is ready. It unblocks the archive if the startup process makes no progress.
+   */
   look(): void {
     if (!this.#isOurs || performance.now() - this.#lookedMs < POLL_EVERY_MS) return;
     this.#lookedMs = performance.now();
-    // A receiver that is refused its WAL starts again and again, which is no progress.
+    // Only the startup process shows progress: a WAL receiver whose request is refused restarts again and again.
     const startup =
       recoveringProcesses(this.#dataDirectory).find(({ title }) => /\bstartup\b/.test(title))?.title ?? "";
     const doing = /\b[0-9A-F]{24}\b/.exec(startup)?.[0] ?? startup;
@@ -55,7 +58,10 @@ export class ArchiveAtStart {
     if (this.#lookedMs - this.#sinceMs >= STANDSTILL_MS) this.open();
   }
 
-  /** To be called when the server is ready: waits until it has read its own log, then opens the archive. */
+  /**
+   * Call this once the server is ready. It waits until the server has replayed its local WAL, then unblocks the
+   * archive.
+   */
   async untilRead(connection: ServerConnection, deadline: Deadline): Promise<void> {
     if (!this.#isOurs) return;
     const patience = new Deadline(Math.min(OWN_LOG_TIMEOUT_MS, deadline.remainingMs));
@@ -63,19 +69,22 @@ export class ArchiveAtStart {
     const isOver = async () =>
       patience.isOver ||
       waitsAtTheEnd(String((await connection.askWithin(sql, patience.remainingMs))[0]?.["wait_event"]));
-    // If the server does not answer, the archive opens without the wait.
+    // If the server does not respond, the archive is unblocked without further waiting.
     await until({ everyMs: POLL_EVERY_MS }, isOver).catch(() => {});
     this.open();
   }
 
-  /** Opens the archive if this object has shut it. */
+  /** Unblocks the archive, but only if this object blocked it. */
   open(): void {
     if (this.#isOurs) openArchive(this.#dataDirectory);
     this.#isOurs = false;
   }
 }
 
-/** A restored backup may have no WAL of its own. */
+/**
+ * Whether the segment at which `backup_label` starts is missing from `pg_wal`. A restored backup may contain no WAL,
+ * and then needs the archive from the start.
+ */
 function lacksFirstSegment(dataDirectory: string): boolean {
   const label = readIfExists(join(dataDirectory, "backup_label")) ?? "";
   const segment = /^START WAL LOCATION: .*\(file (\w+)\)/.exec(label)?.[1];

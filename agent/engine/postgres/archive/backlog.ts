@@ -1,4 +1,7 @@
-/** Finds a primary whose WAL is not archived. `pg_stat_archiver` would miss a command that hangs or does not exist. */
+/**
+ * Detects a primary whose WAL is not being archived, by the age of its `.ready` files. `pg_stat_archiver` would miss an
+ * `archive_command` that hangs or does not exist.
+ */
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import type { ProblemReport } from "#shared/domain/messages.ts";
@@ -6,14 +9,14 @@ import { utcSecond } from "#shared/domain/utc.ts";
 import { problemReport } from "../../engine.ts";
 
 const LOOK_EVERY_MS = 5_000;
-/** So that it is a problem within a minute. */
+/** Short enough that the problem is reported within a minute. */
 const STUCK_MS = 45_000;
 const READY = ".ready";
 
 export class ArchiveBacklog {
   readonly #directory: string;
   #nextLookMs = 0;
-  /** The file that the archiver has to copy next, when it came to it, and whether others wait behind it. */
+  /** The file that the archiver must copy next, when it became the next one, and whether other files wait behind it. */
   #next: { file: string; reachedWallMs: number; isBacklog?: boolean } | null = null;
   #trouble: ProblemReport | null = null;
 
@@ -21,13 +24,13 @@ export class ArchiveBacklog {
     this.#directory = join(dataDirectory, "pg_wal", "archive_status");
   }
 
-  /** What the last look has found. Never waits. */
+  /** Returns the result of the last check, and starts a new check in the background if one is due. */
   trouble(isArchiving: boolean): ProblemReport | null {
     if (!isArchiving) return (this.#next = this.#trouble = null);
     if (performance.now() >= this.#nextLookMs) {
       this.#nextLookMs = Infinity;
       void this.#look()
-        // The file was archived meanwhile.
+        // The check fails if the file was archived in the meantime.
         .catch(() => (this.#trouble = null))
         .finally(() => (this.#nextLookMs = performance.now() + LOOK_EVERY_MS));
     }
@@ -42,7 +45,8 @@ export class ArchiveBacklog {
       return;
     }
     const { mtimeMs } = await stat(join(this.#directory, file));
-    // An archiver that works off a backlog has only just come to this file.
+    // An archiver that is working through a backlog has only just reached this file, so the file's age does not show
+    // that it is stuck.
     if (this.#next?.file !== file) this.#next = { file, reachedWallMs: this.#next?.isBacklog ? Date.now() : 0 };
     this.#next.isBacklog = ready.length > 1;
     const sinceWallMs = Math.max(mtimeMs, this.#next.reachedWallMs);

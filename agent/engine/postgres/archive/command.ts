@@ -1,7 +1,8 @@
 /**
- * Runs the operator's own archive commands as the server would run them, but on a copy of one file in a directory of its
- * own. Tools such as pgBackRest and WAL-G also archive whatever else is marked as ready beside that file, which may be WAL
- * from beyond a fork, and `archive-push-queue-max` drops the file if too much is.
+ * Runs the operator's `archive_command` and `restore_command` as the server would, but on a copy of one file in a
+ * temporary directory. The directory matters: tools such as pgBackRest and WAL-G also archive any other file marked
+ * `.ready` next to the given one, which may be WAL from after a timeline fork, and `archive-push-queue-max` drops the
+ * file if too much WAL is marked `.ready`.
  */
 import { createHash } from "node:crypto";
 import { existsSync } from "node:fs";
@@ -21,32 +22,39 @@ const BUFFER_BYTES = 256 * 1_024;
 const FILE_MS = 60_000;
 /** A file in the archive that has not changed for this long is no longer being copied. */
 const STEADY_MS = 1_000;
-/** Base backups skip such a name. */
+/** Base backups skip names that start with `pgsql_tmp`. */
 const WORKPLACE = "pgsql_tmp.interrex.archive-";
-/** A command may delete all segments older than `%r`. This value is the oldest of all, so nothing is deleted. */
+/**
+ * A `restore_command` may delete all segments older than `%r`. This is the lowest possible segment name, so nothing is
+ * deleted.
+ */
 const KEEP_ALL = { "%r": "0".repeat(24) };
 const ON = /^(?:on|true|yes|1)$/i;
 
 /**
- * What the archive has under a file's name. A `piece` is shorter than the file, as after a crash in mid-copy. A file that
- * is gone from this disk cannot be compared, and counts as the same.
+ * How the archived file of the same name compares with the local file. A `piece` is shorter than the local file, as
+ * after a crash during the copy. If the local file is gone, nothing can be compared, and the result is `same`.
  */
 export type Stored = "same" | "piece" | "different" | "absent";
 
-/** `path` is that of a file on this host, under the name that it has in the archive. */
+/** Access to the WAL archive. `path` is the path of a local file whose base name is also its name in the archive. */
 export interface Archive {
-  /** Returns why the command has failed, or null. */
+  /** Archives the file. Returns an error message, or null on success. */
   store: (path: string) => Promise<string | null>;
-  /** These three are null without a `restore_command`. An archive that does not answer seems to lack everything. */
+  /**
+   * `has`, `fetch` and `find` are null without a `restore_command`. If the archive is unreachable, every file appears
+   * to be missing.
+   */
   has: ((file: string) => Promise<boolean>) | null;
-  /** For a small file: it is read into memory. */
+  /** Reads the file into memory, so use it only for small files. */
   fetch: ((file: string) => Promise<Buffer | null>) | null;
   find: ((path: string) => Promise<Stored>) | null;
 }
 
 /**
- * Null where the server archives nothing, archives as a standby too, or by a library, which only the server itself can run.
- * It reads the files: `postgres -C` would look like a process of the server to a fence or a start.
+ * Returns null if the server does not archive, also archives as a standby (`archive_mode = always`), or uses an
+ * `archive_library`, which only the server can run. The settings are read from the configuration files, because a fence
+ * or a start would mistake `postgres -C` for a server process.
  */
 export function archiveOf(options: PostgresOptions, signal?: AbortSignal): Archive | null {
   const names = ["archive_mode", "archive_command", "archive_library", "restore_command", KEPT_RESTORE_COMMAND];
@@ -97,8 +105,9 @@ export function archiveOf(options: PostgresOptions, signal?: AbortSignal): Archi
 }
 
 /**
- * Whether `restore_command` finds a file, also if a freeze has hidden the command; null without one. Unlike `archiveOf` it
- * works within `withoutCommands`, and its caller must wait for each answer.
+ * Returns a function that checks whether `restore_command` finds a file, even if a freeze has hidden the command.
+ * Returns null if there is no command. Unlike `getArchive`, this works inside `withoutArchiveCommands`, so the caller
+ * must wait for each result.
  */
 export function archiveLookup(options: PostgresOptions, ending: AbortSignal): Archive["has"] {
   const restore = operatorRestoreCommand(options);
@@ -124,7 +133,7 @@ async function runCommand(
     args: ["-c", text.replaceAll(/%[pfr%]/g, (placeholder) => words[placeholder] ?? placeholder)],
     owner: options,
     workingDirectory: options.dataDirectory,
-    // Its spool belongs to the server, and remembers a segment that was dropped as archived.
+    // pgBackRest's asynchronous spool belongs to the server, and records a dropped segment as archived.
     environment: { PGBACKREST_ARCHIVE_ASYNC: "n" },
     signal: signal ? AbortSignal.any([signal, ending]) : ending,
     deadline: new Deadline(FILE_MS),
@@ -136,7 +145,7 @@ interface Workplace {
   ending: AbortSignal;
 }
 
-/** The commands under way for each data directory, and what ends them. */
+/** The running commands of each data directory, and the controller that aborts them. */
 const uses = new Map<string, { ending: AbortController; running: Set<Promise<unknown>> }>();
 
 function usesOf(dataDirectory: string) {
@@ -145,7 +154,10 @@ function usesOf(dataDirectory: string) {
   return found;
 }
 
-/** Ends all commands, and begins none until `work` has settled: pg_rewind fails if a file vanishes under it. */
+/**
+ * Aborts all archive commands, and starts no new ones until `work` has settled. pg_rewind fails if a file vanishes
+ * while it runs.
+ */
 export async function withoutCommands<T>(dataDirectory: string, work: () => Promise<T>): Promise<T> {
   const { ending, running } = usesOf(dataDirectory);
   ending.abort(new Error("the data directory is being replaced"));
@@ -174,7 +186,10 @@ async function inTemporaryDirectory<T>(dataDirectory: string, use: (directory: s
   }
 }
 
-/** Removes what a process that was killed has left. The backup process has such directories too. */
+/**
+ * Removes the temporary directories that killed processes left behind. Those of live processes stay, because the backup
+ * process creates such directories too.
+ */
 export async function removeWorkplaces(dataDirectory: string): Promise<void> {
   const left = (await readdir(dataDirectory)).filter((name) => name.startsWith(WORKPLACE));
   for (const name of left) {
@@ -189,7 +204,9 @@ async function giveToServer(dataDirectory: string, paths: string[]): Promise<voi
   for (const path of paths) await lchown(path, uid, gid);
 }
 
-/** Reads through one small buffer: a segment has up to 1 GB, and the agent would keep that memory. */
+/**
+ * Hashes the file through one small buffer, because a segment can be 1 GB and the agent would not release that memory.
+ */
 function contentOf(path: string): Promise<{ bytes: number; digest: string }> {
   return withFile(path, async (file) => {
     const [hash, buffer] = [createHash("sha256"), Buffer.allocUnsafe(BUFFER_BYTES)];

@@ -1,6 +1,7 @@
 /**
- * A segment under whose name the archive has another file. An `archive_command` that never overwrites a file fails for
- * it for ever: nothing would be archived after it, and the log would fill its disk. So it is left out.
+ * Handles a segment whose name is already taken in the archive by a different file. An `archive_command` that never
+ * overwrites a file would fail for that segment forever: nothing after it would be archived, and WAL would fill the
+ * disk. So the segment is skipped.
  */
 import { existsSync, readdirSync } from "node:fs";
 import { basename, join } from "node:path";
@@ -9,13 +10,16 @@ import type { Archive } from "./command.ts";
 import { copyDurably } from "./segment-file.ts";
 
 const PREFIX = "interrex.unarchived.";
-/** A crash leaves one piece. An archive whose disk is full leaves one of every segment, and archiving must wait for room. */
+/**
+ * A crash leaves only one truncated file. A full archive disk truncates every segment, and archiving must then wait for
+ * free space instead of skipping them all.
+ */
 const MAX_LEFT_OUT = 3;
 
 /**
- * What the archive has of a file. A piece is replaced, if the operator's command does such a thing; a whole file never is.
- * Another file is `dealt-with` only once there is a copy for the operator, because the server deletes a segment that counts
- * as archived. Until then it is `in-the-way`.
+ * Looks the file up in the archive, and resolves a name conflict. A truncated file is replaced if the operator's
+ * command overwrites files; a complete file never is. Otherwise the result is `dealt-with` only once a copy is saved
+ * for the operator, because the server deletes a segment that counts as archived. Until then it is `in-the-way`.
  * Spec: SLOT-2
  */
 export async function findOrLeaveOut(
@@ -37,13 +41,13 @@ export async function findOrLeaveOut(
   } catch (error) {
     options.log.warn(
       { file, error: String(error) },
-      `${found}, and archiving waits: see to its room, and delete that file`,
+      `${found}, and archiving waits: check the archive's free space, and delete that file`,
     );
     return "in-the-way";
   }
 }
 
-/** Archives a file unless its name is taken. Returns why that has failed, or null. */
+/** Archives a file unless its name is already taken. Returns an error message, or null on success. */
 export async function storeOnce(options: PostgresOptions, archive: Archive, path: string): Promise<string | null> {
   const stored = await findOrLeaveOut(options, archive, path);
   if (stored === "in-the-way") return "the archive has another file under this name";
@@ -51,8 +55,8 @@ export async function storeOnce(options: PostgresOptions, archive: Archive, path
 }
 
 /**
- * Calls `store` for one file after the other, and returns the first failure. Without a `restore_command` a file may fail
- * only because the archive has it, and must not hold up the rest.
+ * Calls `store` for each file in order, and returns the first failure. Without a `restore_command`, a file may fail
+ * only because it is already archived, so a few failures must not hold up the remaining files.
  */
 export async function storeEach(
   { find }: Archive,
@@ -68,7 +72,7 @@ export async function storeEach(
   return failures[0] ?? null;
 }
 
-/** In the state directory, which outlives a rebuild. Returns the path. */
+/** Saves a copy of the segment in the state directory, which survives a rebuild. Returns the path of the copy. */
 async function keepCopy(
   { dataDirectory, stateDirectory = dataDirectory }: PostgresOptions,
   path: string,

@@ -1,4 +1,7 @@
-/** What every member does for the operator's archive, by `archive_command` and `restore_command`, whatever the tool is. */
+/**
+ * Periodic maintenance of the operator's WAL archive, which every member runs. It uses only `archive_command` and
+ * `restore_command`, so it works with any archiving tool.
+ */
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
@@ -16,7 +19,7 @@ import { inLog, markDone, readyFiles, wakeArchiver } from "./status.ts";
 import { ArchivedTimelines } from "./timelines.ts";
 
 const LOOK_EVERY_MS = 15_000;
-/** After a promotion or a start, clients have the host for themselves. */
+/** The first check after a promotion or a start waits this long, so that it does not compete with clients. */
 const SETTLE_MS = 2_000;
 const HISTORY_EVERY_MS = 200;
 
@@ -29,19 +32,25 @@ export class ArchiveKeeper {
   #nextLookMs = 0;
   #isLooking = false;
   #standing = "";
-  /** The file that a primary's archiver had to copy next at the last look. */
+  /** The file that the primary's archiver had to copy next at the last check. */
   #next: string | undefined;
   #spoolFault: string | null = null;
-  /** A timeline above this primary's that the archive had at a look in its reign. */
+  /** A timeline higher than this primary's that a check found in the archive during this reign. */
   #foreign: number | null = null;
 
-  /** `isDamaged`: whether pg_rewind has left the data directory unfinished, perhaps with half a segment. */
+  /**
+   * `isDamaged` returns whether an unfinished pg_rewind has left the data directory inconsistent, perhaps with a
+   * half-written segment.
+   */
   constructor(options: PostgresOptions, isDamaged: () => boolean) {
     this.#options = options;
     this.#isDamaged = isDamaged;
   }
 
-  /** `mayLook`: whether the server is a member, and no task is under way. Never waits, and never throws. */
+  /**
+   * Returns the archive's known problems, and starts a check in the background if one is due. Never blocks or throws.
+   * `mayCheck` is true if the server is a member and no task is running.
+   */
   after(seen: Observation, mayLook: boolean): { troubles: ProblemReport[]; archivedTimeline: number } {
     const standing = `${roleOf(seen)} ${seen.position?.timeline}`;
     if (standing !== this.#standing) [this.#nextLookMs, this.#foreign] = [performance.now() + SETTLE_MS, null];
@@ -50,7 +59,9 @@ export class ArchiveKeeper {
       this.#isLooking = true;
       this.#nextLookMs = performance.now() + LOOK_EVERY_MS;
       this.#look(seen)
-        .catch((error: unknown) => this.#options.log.debug({ error: String(error) }, "the archive was not looked at"))
+        .catch((error: unknown) =>
+          this.#options.log.debug({ error: String(error) }, "the check of the WAL archive failed"),
+        )
         .finally(() => (this.#isLooking = false));
     }
     const troubles: ProblemReport[] = [];
@@ -61,13 +72,16 @@ export class ArchiveKeeper {
     return { troubles, archivedTimeline: this.#timelines.highest };
   }
 
-  /** A restore cannot reach a new timeline until the numbers before it are archived. Never rejects. */
+  /**
+   * Archives the history files after a promotion. A restore cannot reach the new timeline until the history files of
+   * all lower numbers are archived. Never rejects.
+   */
   async promoted(fence: AbortSignal): Promise<void> {
     const { dataDirectory, log } = this.#options;
     const signal = AbortSignal.any([fence, this.#closing.signal]);
     try {
       const archive = archiveOf(this.#options, signal);
-      // An archive that cannot be asked gets them all.
+      // Without a `restore_command` the archive cannot be queried, so all reserved timelines are archived.
       if (!archive?.fetch) return archiveReservedTimelines(dataDirectory);
       const timeline = newestTimeline(dataDirectory);
       const line = { timeline, history: new TimelineHistories(dataDirectory).before(timeline) };
@@ -88,7 +102,8 @@ export class ArchiveKeeper {
     const { dataDirectory } = options;
     const { signal } = this.#closing;
     const [role, standing] = [roleOf(seen), this.#standing];
-    // An operator may be at work in the directory of a server that is down.
+    // An operator may be working in the data directory of a stopped server, so it is left alone unless WAL waits to be
+    // archived.
     if (role === "down" && readyFiles(dataDirectory).length === 0) return;
     if (role === "down" && this.#isDamaged()) return;
     const archive = archiveOf(options, signal);
@@ -100,7 +115,8 @@ export class ArchiveKeeper {
     await this.#timelines.look(archive, timeline);
     if (standing !== this.#standing) return;
     const { later } = this.#timelines;
-    // A server that does not stream may have diverged. The history of its successor says where.
+    // A standby that is not streaming may have diverged, so its own position cannot be trusted. The history of the
+    // later timeline in the archive shows where it forked.
     const position = role === "primary" || role === "streaming" ? seen.position : null;
     const surviving = position ?? later;
     if (!surviving) return;
@@ -114,12 +130,16 @@ export class ArchiveKeeper {
     } else if (!isArchivingWhatIsLeft(dataDirectory) && readyFiles(dataDirectory).some(survives)) {
       archiveWhatIsLeft({ options, signal }, survives);
     }
-    // A server that has not passed the spooled timelines yet, as a restored one, cannot tell what has survived.
+    // A server that is not past the spooled timelines yet, such as a restored one, cannot tell which segments belong to
+    // the surviving history.
     if (position && spooled(options).every((file) => Number.parseInt(file.slice(0, 8), 16) < timeline))
       this.#spoolFault = await drainSpool(options, archive, { systemId: position.systemId, survives });
   }
 
-  /** Another member may have archived a file. A command that never overwrites one would fail for it for ever. */
+  /**
+   * If the archiver is stuck, marks as done the files that another member has already archived. A command that never
+   * overwrites a file would fail for them forever.
+   */
   async #unblock({ find }: Archive): Promise<void> {
     const { dataDirectory } = this.#options;
     const ready = readyFiles(dataDirectory);
@@ -139,7 +159,7 @@ function roleOf({ report, receiver }: Observation): "primary" | "streaming" | "a
   return receiver.streaming ? "streaming" : "apart";
 }
 
-/** The rest is for the primary's own archiver. */
+/** Selects the segments before the last timeline fork. The primary's own archiver handles the later ones. */
 function beforeLastFork(line: Line): Survives {
   const fork = line.history.at(-1);
   return (file) => fork !== undefined && isOn(line, file) && numberOf(file, line) < numberAt(fork.endLsn, line);

@@ -1,4 +1,6 @@
-/** One line of timelines, and which of its segments an archive holds. No IO. */
+/**
+ * Pure functions on a lineage (a timeline with its ancestors) and on the ranges of its segments that an archive holds.
+ */
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes, type Lsn, type TimelineEnd } from "#shared/domain/position.ts";
 import { segmentFile } from "../wal/pages.ts";
@@ -11,7 +13,7 @@ export interface Line {
   segmentBytes: number;
 }
 
-/** Consecutive segments by their numbers, both included. */
+/** A range of consecutive segment numbers. Both ends are inclusive. */
 export interface Run {
   first: number;
   last: number;
@@ -21,14 +23,14 @@ export function numberAt(lsn: Lsn, { segmentBytes }: Pick<Line, "segmentBytes">)
   return Number(lsnBytes(lsn) / BigInt(segmentBytes));
 }
 
-/** NaN for a file that is no segment. */
+/** Returns NaN if the file is not a WAL segment. */
 export function numberOf(file: string, { segmentBytes }: Pick<Line, "segmentBytes">): number {
   return Number(parseSegment(file, segmentBytes)?.number);
 }
 
 /**
- * Which segments are read from which timeline. The segment that holds a fork belongs to the newer one: its namesake on
- * the older timeline may continue with WAL that did not survive.
+ * Returns the range of segments that recovery reads from each timeline. The segment that contains a fork belongs to the
+ * newer timeline, because the same segment on the older timeline may continue with WAL that did not survive.
  */
 export function stretchesOf(line: Line): (Run & { timeline: number })[] {
   const forks = line.history.map(({ endLsn }) => numberAt(endLsn, line));
@@ -42,19 +44,19 @@ export function fileOn(line: Line, number: number): string {
   return segmentFile(timeline, number, line.segmentBytes);
 }
 
-/** Whether a recovery along the line reads this file. */
+/** Whether a recovery along the lineage reads this file. */
 export function isOn(line: Line, file: string): boolean {
   const number = numberOf(file, line);
   return !Number.isNaN(number) && fileOn(line, number) === file;
 }
 
-/** Whether the WAL before `point` is that of the line. */
+/** Whether all WAL before `point` is part of the lineage. */
 export function passes({ timeline, history }: Omit<Line, "segmentBytes">, point: LogPoint): boolean {
   const left = history.find((entry) => entry.timeline === point.timeline);
   return left ? lsnBytes(point.lsn) <= lsnBytes(left.endLsn) : point.timeline === timeline;
 }
 
-/** In order, without overlaps, and as long as they can be. */
+/** Sorts the ranges, and merges those that overlap or touch. */
 export function joined(runs: readonly Run[]): Run[] {
   const result: Run[] = [];
   for (const { first, last } of runs.toSorted((a, b) => a.first - b.first)) {
@@ -72,7 +74,7 @@ export function clipped(runs: readonly Run[], range: Run): Run[] {
     .filter(({ first, last }) => first <= last);
 }
 
-/** The parts of `range` that are in none of the joined `runs`. */
+/** Returns the parts of `range` that `runs` do not cover. `runs` must be sorted and merged. */
 export function holesIn(runs: readonly Run[], range: Run): Run[] {
   const lasts = [-1, ...runs.map(({ last }) => last)];
   const between = lasts.map((last, index) => ({ first: last + 1, last: (runs[index]?.first ?? Infinity) - 1 }));
@@ -83,13 +85,16 @@ export function runWith(runs: readonly Run[], { first, last }: Run): Run | undef
   return runs.find((run) => run.first <= first && last <= run.last);
 }
 
-/** What a backup says of the WAL that makes it consistent. */
+/** The range of WAL that a backup needs to become consistent, as the backup reports it. */
 export interface BackupWal {
   wal: { start: string; stop: string } | null;
   lsn: { stop: string } | null;
 }
 
-/** The segments that a backup needs; null if it was made on a branch that the line does not continue. */
+/**
+ * Returns the segments that a backup needs, or null if the backup was taken on a branch that is not part of the
+ * lineage.
+ */
 export function neededBy({ wal, lsn }: BackupWal, line: Line): Run | null {
   const timeline = wal && parseSegment(wal.stop, line.segmentBytes)?.timeline;
   if (!wal || !timeline || !(lsn ? passes(line, { timeline, lsn: lsn.stop }) : isOn(line, wal.stop))) return null;

@@ -1,4 +1,7 @@
-/** Lets whoever can list the archive fill its gaps from a data directory that is about to be rebuilt. Spec: SLOT-2 */
+/**
+ * A hook that runs before a data directory is rebuilt. It lets the component that can list the archive fill the
+ * archive's gaps with WAL from that directory. Spec: SLOT-2
+ */
 import { once } from "node:events";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import type { Control } from "../connection/control.ts";
@@ -7,7 +10,7 @@ import { pause } from "../../../os/wait.ts";
 /** A rebuild waits no longer than this for the listing, or for one segment. */
 const STEP_TIMEOUT_MS = 10_000;
 
-/** Archives the whole segments before `fork` that the archive lacks. */
+/** Archives the complete segments before `fork` that are missing from the archive. */
 export type GapCloser = (fork: LogPoint, progress: { signal: AbortSignal; onStored: () => void }) => Promise<void>;
 
 const closers = new Map<string, GapCloser>();
@@ -16,7 +19,10 @@ export function closeGapsBy(dataDirectory: string, closer: GapCloser): void {
   closers.set(dataDirectory, closer);
 }
 
-/** Never rejects: an archive that fails must not keep a member away. `findFork` returns null if no WAL is known to have survived. */
+/**
+ * Never rejects, because a failing archive must not keep a member from rejoining. `findFork` returns null if no WAL is
+ * known to have survived.
+ */
 export async function closeGapsBefore(
   { options, signal, deadline }: Pick<Control, "options" | "signal" | "deadline">,
   findFork: () => Promise<LogPoint | null>,
@@ -38,7 +44,7 @@ export async function closeGapsBefore(
     ),
   );
   await Promise.race([closed, once(ending, "abort")]);
-  // Its files must be gone before pg_rewind lists the directory.
+  // The gap closer's temporary files must be gone before pg_rewind lists the directory.
   await Promise.race([closed, pause(STEP_TIMEOUT_MS, { signal, ref: false })]);
   clearTimeout(slow);
   deadline.beginAgain();

@@ -1,4 +1,4 @@
-/** What a standby does about its archive right before it is promoted. */
+/** Prepares a standby's use of the WAL archive just before its promotion. */
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
@@ -10,19 +10,23 @@ import { Deadline } from "../../../os/deadline.ts";
 import { createEmpty, isInterruptible, shutArchive } from "./restore-command.ts";
 import { segmentBytesOf } from "../wal/extent.ts";
 
-// Keeps a standby that is about to be promoted from its archive, so that it opens with the log on its own disk.
+// A standby that is about to be promoted is kept away from its archive, so that it finishes recovery with its local
+// WAL.
 //
-// At the end of recovery the server reads the last segment once more, from the archive if that has any of it. A file of
-// the wrong size ends the server then, and a slow command delays the promotion.
+// At the end of recovery the server reads the last segment again, and prefers the archive's copy even if that is
+// incomplete. A file of the wrong size then terminates the server, and a slow command delays the promotion.
 
-/** If `restore_command` takes longer, the promotion fails. The server's next start can do without the command. */
+/**
+ * If a running `restore_command` takes longer than this, the promotion fails. The server's next start then omits the
+ * command.
+ */
 const COMMAND_TIMEOUT_MS = 2_000;
 
 /**
- * `command`: the running server's `restore_command`. If it is the agent's wrapper, it gives up at once. Otherwise the
- * setting is emptied in the files, which the server reads only between two commands; version 13 keeps the old value.
- * `untilReadByAll` waits until every process of the server has read the files. Fails with `restore-command-active`.
- * Spec: CHOOSE-8
+ * Stops the standby from using its archive. `command` is the running server's `restore_command`. If that is the agent's
+ * wrapper, it is interrupted at once. Otherwise the setting is cleared in the configuration files, which the server
+ * rereads only between two commands; PostgreSQL 13 keeps the old value. `waitForReload` waits until every server
+ * process has reloaded the files. Fails with `restore-command-active`. Spec: CHOOSE-8
  */
 export async function leaveArchive(
   control: Control,
@@ -42,7 +46,10 @@ const STARTUP_SQL = `
   SELECT (SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup' LIMIT 1) AS waits_for,
     pg_last_wal_replay_lsn()::text AS replayed`;
 
-/** A startup process that waits for something else, or replays, reads its settings before it asks the archive again. */
+/**
+ * Waits until no `restore_command` is running. A startup process that replays WAL, or waits for something else, reloads
+ * its settings before it uses the archive again.
+ */
 async function untilBetweenCommands(control: Control): Promise<void> {
   const patience = new Deadline(COMMAND_TIMEOUT_MS);
   const first = await askOne(control, STARTUP_SQL);
@@ -59,16 +66,16 @@ async function untilBetweenCommands(control: Control): Promise<void> {
   });
 }
 
-// Marks received segments as archived. A standby marks each one when its receiver begins the next, but not if the
-// receiver was restarted between the two. When such a standby is promoted, it archives the segment once more. An
-// `archive_command` that never overwrites a file, as in the manual, then fails for it for ever, and nothing is archived
-// after it.
+// Received segments must be marked as archived. A standby marks each one when its WAL receiver begins the next, but not
+// if the receiver restarted in between. After a promotion it would archive that segment again. An `archive_command`
+// that never overwrites a file, like the manual's example, would then fail forever, and nothing later would be
+// archived.
 
 const SEGMENT = /^[0-9A-F]{8}([0-9A-F]{8})([0-9A-F]{8})$/;
 
 /**
- * For a standby that is about to be promoted, and archives nothing while it is a standby. `end`: where its log ends.
- * Spec: SLOT-2
+ * Creates the missing `.done` files for the complete segments before `end`, the end of the standby's WAL. Call it only
+ * for a standby that is about to be promoted and does not archive during recovery. Spec: SLOT-2
  */
 export function markReceived(dataDirectory: string, end: LogPoint): void {
   const bytes = segmentBytesOf(dataDirectory, end.timeline);

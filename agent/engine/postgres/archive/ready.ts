@@ -1,9 +1,9 @@
 /**
- * Archives what a former primary has left. A standby with `archive_mode = on` archives nothing, and removes segments
- * that were never archived: the archive would have a hole where the reign ended.
+ * Archives the WAL that an old primary left unarchived. A standby with `archive_mode = on` archives nothing and removes
+ * segments that were never archived, so the archive would have a gap at the end of the reign.
  *
- * The agent runs the server's own command, file by file in the server's order, beside whatever else the server does. When
- * the server is promoted again, its own archiver continues.
+ * The agent runs the server's `archive_command` in the background, one file at a time in the server's order. If the
+ * server is promoted again, its own archiver takes over.
  */
 import { once } from "node:events";
 import { existsSync } from "node:fs";
@@ -24,15 +24,15 @@ const RETRY_MS = 10_000;
 const REBUILD_FILE_MS = 10_000;
 
 type Archiving = Pick<Control, "options" | "signal">;
-/** Whether a file of this server's `pg_wal` is of the history that has survived. */
+/** Whether a file in this server's `pg_wal` belongs to the surviving timeline history. */
 export type Survives = (file: string) => boolean;
 
-/** The archiving under way for each data directory. A newer one replaces an older one. */
+/** The running archiving job of each data directory. A new job replaces the previous one. */
 const current = new Map<string, AbortController>();
 
 /**
- * Begins in the background; never waits, and never throws. All WAL of a server that may follow the primary has survived.
- * Spec: FENCE-1, SLOT-2
+ * Starts archiving in the background, and never blocks or throws. By default every file is archived, because all WAL of
+ * a server that may follow the primary has survived. Spec: FENCE-1, SLOT-2
  */
 export function archiveWhatIsLeft(archiving: Archiving, survives: Survives = () => true): void {
   const { dataDirectory, log } = archiving.options;
@@ -40,7 +40,9 @@ export function archiveWhatIsLeft(archiving: Archiving, survives: Survives = () 
   leaveArchiving(dataDirectory);
   current.set(dataDirectory, own);
   archiveAll({ ...archiving, signal: AbortSignal.any([archiving.signal, own.signal]) }, survives)
-    .catch((error: unknown) => log.warn({ error: String(error) }, "what the former primary has left is not archived"))
+    .catch((error: unknown) =>
+      log.warn({ error: String(error) }, "the old primary's remaining WAL could not be archived"),
+    )
     .finally(() => current.get(dataDirectory) === own && current.delete(dataDirectory));
 }
 
@@ -48,7 +50,10 @@ export function isArchivingWhatIsLeft(dataDirectory: string): boolean {
   return current.has(dataDirectory);
 }
 
-/** From now on the server archives by itself. A command under way is not interrupted: it would leave a piece. */
+/**
+ * Stops the background job, because the server archives by itself from now on. A running command is not interrupted,
+ * since that would leave a truncated file.
+ */
 export function leaveArchiving(dataDirectory: string): void {
   current.get(dataDirectory)?.abort();
   current.delete(dataDirectory);
@@ -60,12 +65,12 @@ async function archiveAll({ options, signal }: Archiving, survives: Survives): P
   await until({ everyMs: RETRY_MS, signal, ref: false }, async () => {
     const archive = left().length === 0 ? null : archiveOf(options);
     if (!archive) return true;
-    // An archive that hangs would outlast the server's next restartpoint.
+    // If the archive hangs, the next restartpoint could remove the segments first, so they are copied to the spool.
     const keep = async (): Promise<void> => {
       try {
         await spool(options, left());
       } catch (error) {
-        // Also when the data directory has gone: a timer must not throw.
+        // This runs from a timer, so it must not throw, even if the data directory is gone.
         log.warn(String(error));
       }
     };
@@ -74,7 +79,7 @@ async function archiveAll({ options, signal }: Archiving, survives: Survives): P
       () => clearTimeout(slow),
     );
     if (failure === null) return true;
-    log.warn(failure, "archive_command fails for what the former primary has left");
+    log.warn(failure, "archive_command fails for the old primary's remaining WAL");
     await keep();
     return false;
   });
@@ -97,18 +102,21 @@ function archiveEach(
   });
 }
 
-/** The segments that end at or before `fork`, where the surviving history has left this server's. */
+/**
+ * Selects the segments that end at or before the given fork point, where the surviving history diverges from this
+ * server's.
+ */
 function before(dataDirectory: string, { timeline, lsn }: LogPoint): Survives {
   const segmentBytes = segmentBytesOf(dataDirectory, timeline);
   const history = [...new TimelineHistories(dataDirectory).before(timeline), { timeline, endLsn: lsn }];
-  // No file is of the timeline that this line continues on.
+  // Timeline 0 does not exist, so no file after the fork matches.
   return (file) => segmentBytes !== null && isOn({ timeline: 0, history, segmentBytes }, file);
 }
 
 /**
- * To be called before the data directory is replaced. Archives what is left for as long as that goes quickly, and spools
- * the rest. Without a `fork` it is not known yet what has survived, and all is spooled. Rejects if that fails.
- * Spec: SLOT-2
+ * Call this before the data directory is replaced. It archives the remaining WAL as long as that makes quick progress,
+ * and spools the rest. Without a `fork` it is not known yet which WAL has survived, so everything is spooled. Rejects
+ * if spooling fails. Spec: SLOT-2
  */
 export async function saveWhatIsLeft(
   { options, signal, deadline }: Pick<Control, "options" | "signal" | "deadline">,

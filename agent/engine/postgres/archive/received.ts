@@ -1,12 +1,13 @@
 /**
- * Has a new primary archive what a dead one did not. A standby takes each segment that it has received for archived, and
- * so does the primary that it becomes: its next checkpoint would delete what the dead primary's archiver had not reached.
- * So these segments are marked as ready, and the server keeps them until its own archiver has copied them.
+ * Makes a new primary archive the segments that the failed primary did not. A standby treats every segment that it
+ * receives as archived, and still does so after its promotion: its next checkpoint would delete segments that the old
+ * primary's archiver never reached. These segments are therefore marked `.ready`, so that the server keeps them until
+ * its own archiver has copied them.
  *
- * An archiver works in the order of the log. So the newest segments are looked up first, and the search ends at the
- * first one that the archive has whole. A `restore_command` that always fails finds nothing either, and an archiver that
- * cannot store a file again would stop at it for ever. So where nothing is found, the command must first find what the
- * server itself has archived by now: the history of its timeline, which is always the first.
+ * An archiver works in WAL order. So the search goes from the newest segment backward, and ends at the first one that
+ * is complete in the archive. A broken `restore_command` also finds nothing, and an archiver that cannot overwrite
+ * files would then be stuck forever. So if no segment is found, the command must first prove that it works: it must
+ * find the new timeline's history file, which the server always archives first.
  */
 import { existsSync } from "node:fs";
 import { lsnBytes } from "#shared/domain/position.ts";
@@ -22,12 +23,15 @@ import { pause, until } from "../../../os/wait.ts";
 
 const LOOK_MS = 200;
 const LOOK_AGAIN_MS = { first: 1_000, most: 10_000 };
-/** The search takes long where the archive hangs, and until its end the server keeps all its log. */
+/** The search is slow if the archive hangs, and the server retains all its WAL until the search ends. */
 const SEARCH_MS = 600_000;
 
 type Archiving = Pick<Control, "options" | "signal">;
 
-/** For a server that was just promoted. Settles when the segments are marked; never throws. Spec: SLOT-2 */
+/**
+ * Call this right after a promotion. Resolves once the missing segments are marked `.ready`, and never rejects.
+ * Spec: SLOT-2
+ */
 export async function archiveReceived(archiving: Archiving): Promise<void> {
   const { log } = archiving.options;
   const warn = (error: unknown) =>
@@ -44,7 +48,9 @@ export async function archiveReceived(archiving: Archiving): Promise<void> {
   }
 }
 
-/** The server's archiver must not try a file whose name is taken in the archive. */
+/**
+ * Marks the file as done if its name is already taken in the archive, because the server's archiver would fail on it.
+ */
 async function unmarkIfStored({ options }: Archiving, archive: Archive, file: string) {
   const found = await findOrLeaveOut(options, archive, inLog(options.dataDirectory, file));
   const stored = found === "in-the-way" ? "absent" : found;
@@ -79,8 +85,8 @@ async function markMissing(archiving: Archiving, archive: Archive): Promise<stri
 }
 
 /**
- * An archive that does not answer seems to lack everything. A command that never overwrites a file would then fail for
- * ever for what is there, and nothing would be archived after it.
+ * Keeps checking whether the marked files are in the archive after all, since an unreachable archive appears to have no
+ * files. A command that never overwrites a file would fail forever on such a file, and nothing later would be archived.
  */
 async function unmarkStored(archiving: Archiving, marked: string[], archive: Archive): Promise<void> {
   const left = () => marked.filter((file) => isReady(archiving.options.dataDirectory, file));
@@ -94,11 +100,14 @@ async function unmarkStored(archiving: Archiving, marked: string[], archive: Arc
 
 interface Segment {
   file: string;
-  /** Whether it is still on this disk. */
+  /** Whether the segment is still in `pg_wal`. */
   isHere: boolean;
 }
 
-/** The whole segments before the one in which this reign began, newest first, and the first that is gone from here. */
+/**
+ * Lists the complete segments before the one in which this reign began, newest first. The list ends with the first
+ * segment that is no longer in `pg_wal`.
+ */
 function receivedSegments(dataDirectory: string): Segment[] {
   const timeline = newestTimeline(dataDirectory);
   const history = new TimelineHistories(dataDirectory).before(timeline);
@@ -116,18 +125,21 @@ function receivedSegments(dataDirectory: string): Segment[] {
   return segments;
 }
 
-// Keeps the log of a standby that is being promoted, until it is known what of it the archive lacks. PostgreSQL itself
-// begins a checkpoint right after a promotion, which deletes all log that counts as archived.
+// A standby that is being promoted must retain its WAL until it is known which segments the archive is missing.
+// PostgreSQL starts a checkpoint right after a promotion, which deletes all WAL that counts as archived.
 
-/** Clients wait for the promotion. But a slot that comes after the first checkpoint has begun holds nothing of the last primary's. */
+/**
+ * How long the promotion waits for the slot. Clients are waiting, but a slot created after the first checkpoint has
+ * begun retains none of the old primary's WAL.
+ */
 const TIMEOUT_MS = 2_000;
 const HOLD_MS = 5_000;
-/** No member's slot has such a name (`slotOf`). */
+/** This cannot collide with the name of a member's slot. */
 const SLOT = "log_for_archive";
 
 /**
- * Holds all log from the newest restart point on, until `connection` is discarded: a temporary slot ends with its
- * session. Never rejects, because a server without a free slot is promoted all the same.
+ * Retains all WAL from the latest restartpoint on, until `connection` is discarded: a temporary slot ends with its
+ * session. Never rejects, because a server without a free slot must still be promoted.
  */
 export async function holdLog(connection: ServerConnection): Promise<void> {
   const held = connection

@@ -1,13 +1,14 @@
 /**
- * The operator's `restore_command`, and how a standby is kept from running it.
+ * Wraps the operator's `restore_command`, so that the agent can keep a standby from running it.
  *
- * A server looks for each segment in the archive first, even if it is whole on its own disk, and waits for the command
- * without a limit. So half a segment in the archive would make a promotion fail, and a command that hangs would block
- * it. PostgreSQL 13 cannot even change the setting while it runs.
+ * A server looks for each segment in the archive first, even if it has the complete segment locally, and waits for the
+ * command without a timeout. So a truncated segment in the archive would make a promotion fail, and a hanging command
+ * would block it. PostgreSQL 13 cannot even change the setting without a restart.
  *
- * Therefore the agent starts a server with the command in a wrapper. While the file `interrex.archive-shut` is in the
- * data directory, the wrapper reports at once that the segment is missing. On SIGUSR1 it gives up a command under way.
- * Only the process has this setting: the operator's files keep theirs.
+ * The agent therefore starts the server with the command inside a wrapper. While the file `interrex.archive-shut`
+ * exists in the data directory, the archive is blocked: the wrapper reports at once that the segment is missing. On
+ * SIGUSR1 it abandons a running command. Only the server process has this setting; the operator's files keep the
+ * original.
  */
 import { closeSync, constants, existsSync, openSync, readdirSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -22,16 +23,19 @@ import { recoveringProcesses } from "../host/recovery-progress.ts";
 import { until } from "../../../os/wait.ts";
 
 const SHUT = "interrex.archive-shut";
-/** In the environment of everything that the wrapper starts, and in the wrapper's own text. */
+/**
+ * An environment variable that marks every process that the wrapper starts. It also appears in the wrapper's command
+ * line.
+ */
 const MARK = "INTERREX_RESTORES";
-/** SIGUSR1 in the signal masks of `/proc/PID/status`. */
+/** The bit for SIGUSR1 in the signal masks of `/proc/PID/status`. */
 const USR1 = 1n << 9n;
 const WRAPPER_TIMEOUT_MS = 1_000;
 const POLL_EVERY_MS = 1;
 
 /**
- * The wrapper around `command`, for the server of `dataDirectory`. It sets the trap first: a wrapper without one has
- * yet to look for the file.
+ * Wraps `command` for the server of `dataDirectory`. The trap is set first, so a wrapper that cannot catch SIGUSR1 yet
+ * will still see the marker file.
  */
 export function interruptible(command: string, dataDirectory: string): string {
   const quoted = `'${command.replaceAll("'", `'\\''`)}'`;
@@ -44,7 +48,8 @@ export function isInterruptible(command: string): boolean {
 }
 
 /**
- * From now on the server finds nothing in its archive, and commands under way are ended. A freeze syncs the directory.
+ * Blocks the archive: from now on the server finds nothing in it, and running commands are killed. This does not sync
+ * the directory; a freeze does.
  */
 export async function shutArchive(dataDirectory: string): Promise<void> {
   markShut(dataDirectory);
@@ -53,16 +58,20 @@ export async function shutArchive(dataDirectory: string): Promise<void> {
   const commands = commandsFor(dataDirectory);
   for (const pid of wrappers) signal(pid, "SIGUSR1");
   const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(WRAPPER_TIMEOUT_MS) };
-  // Only after the wrappers: they would report that a signal ended their command, and that ends the server.
+  // The commands are killed only after the wrappers have exited. A wrapper would otherwise report that its command died
+  // from a signal, which terminates the server.
   if (await until(patience, () => !wrappers.some(isAlive))) endAll(commands);
 }
 
-/** The same for a server that is down, where no command is under way. */
+/** Blocks the archive of a stopped server, which has no running commands. */
 export function markShut(dataDirectory: string): void {
   createEmpty(join(dataDirectory, SHUT), dataDirectory);
 }
 
-/** The file belongs to the server's account, because pg_rewind stops at one that it cannot read. So root must not follow a link there. */
+/**
+ * Creates an empty file that belongs to the server's account, because pg_rewind fails on a file that it cannot read.
+ * Since root changes the owner, it must not follow a symbolic link.
+ */
 export function createEmpty(path: string, dataDirectory: string): void {
   const file = openSync(path, constants.O_WRONLY | constants.O_CREAT | constants.O_NOFOLLOW, 0o600);
   try {
@@ -83,7 +92,7 @@ export function openArchive(dataDirectory: string): void {
   syncDirectory(dataDirectory);
 }
 
-/** Kills commands that a dead server has left running: they would write into the directory of the log. */
+/** Kills restore commands that a dead server left running, because they would write into `pg_wal`. */
 export function endLeftRestoring(dataDirectory: string): void {
   endAll([...wrappersFor(dataDirectory), ...commandsFor(dataDirectory)]);
 }
@@ -92,7 +101,10 @@ function endAll(pids: number[]): void {
   for (const pid of pids) signal(pid, "SIGKILL");
 }
 
-/** The wrappers that can take SIGUSR1. The server's own process has the text among its arguments, too. */
+/**
+ * Finds the wrappers that can already catch SIGUSR1. The match starts at `sh -c`, because the postmaster's arguments
+ * contain the same text.
+ */
 function wrappersFor(dataDirectory: string): number[] {
   const mark = `${markOf(dataDirectory)} sh -c`;
   return processes().filter((pid) => {
@@ -101,7 +113,7 @@ function wrappersFor(dataDirectory: string): number[] {
   });
 }
 
-/** Everything that the wrappers have started, in whatever directory it works. */
+/** Finds all processes that the wrappers started, whatever their working directory. */
 function commandsFor(dataDirectory: string): number[] {
   const mark = markOf(dataDirectory);
   return processes().filter((pid) => fileOf(pid, "environ").split("\0").includes(mark));
@@ -116,7 +128,10 @@ function catchesUsr1(pid: number): boolean {
   return caught !== undefined && (BigInt(`0x${caught}`) & USR1) !== 0n;
 }
 
-/** Empty for a process that is gone or may not be read: it does not belong to this server. */
+/**
+ * Reads `/proc/PID/<name>`. Returns an empty string if the process is gone or unreadable, in which case it does not
+ * belong to this server.
+ */
 function fileOf(pid: number, name: string): string {
   return readOrEmpty(`/proc/${pid}/${name}`, "latin1");
 }
@@ -126,16 +141,16 @@ function markOf(dataDirectory: string): string {
   return `${MARK}=${dev}-${ino}`;
 }
 
-// Finds a `restore_command` that hangs. A standby asks its archive before it starts a stream, and waits for the command
-// without a limit. So it follows no new primary, and its log says nothing.
+// A hanging `restore_command` must be detected. A standby tries its archive before it starts streaming, and waits for
+// the command without a timeout. It then follows no new primary, and logs nothing.
 
 const HANGS_MS = 5_000;
 const CHECK_EVERY_MS = 1_000;
 
-/** Spec: CHOOSE-8 */
+/** Reports a `restore_command` that hangs. Spec: CHOOSE-8 */
 export class RestoreWatch {
   readonly #dataDirectory: string;
-  /** Null while the server needs no archive. */
+  /** Null while the server does not need the archive. */
   #nextCheck: Deadline | null = null;
   #command: { pid: number; timeout: Deadline } | null = null;
 
@@ -143,10 +158,11 @@ export class RestoreWatch {
     this.#dataDirectory = dataDirectory;
   }
 
-  /** `mayRestore`: whether the server is in recovery, has an archive and does not stream. Never throws. */
+  /** `mayRestore` is true if the server is in recovery, has an archive and is not streaming. Never throws. */
   after(mayRestore: boolean): ProblemReport | null {
     if (!mayRestore) [this.#nextCheck, this.#command] = [null, null];
-    // Not at once: a stream that has just ended may be a failover, for which clients wait.
+    // The first check is delayed, because streaming may have just ended in a failover, and clients are waiting for that
+    // to finish.
     else this.#nextCheck ??= new Deadline(CHECK_EVERY_MS);
     if (this.#nextCheck?.isOver === true) {
       this.#nextCheck.beginAgain();
@@ -154,7 +170,7 @@ export class RestoreWatch {
       if (pid !== this.#command?.pid) this.#command = pid === null ? null : { pid, timeout: new Deadline(HANGS_MS) };
     }
     if (this.#command?.timeout.isOver !== true) return null;
-    // The command's text may hold a password.
+    // The message omits the command's text, which may contain a password.
     const detail = `it waits for its WAL archive, and does not stream meanwhile: restore_command (process ${this.#command.pid}) has been running for more than ${HANGS_MS / 1_000} s.`;
     const remedy =
       "Restore access to the archive: the replica then continues automatically. Give the command a timeout.";
@@ -162,7 +178,10 @@ export class RestoreWatch {
   }
 }
 
-/** The child of the startup process. Servers before version 15 have no wait event for it. */
+/**
+ * Returns the pid of the startup process's child, or null. Before PostgreSQL 15 there is no wait event for
+ * `restore_command`.
+ */
 function runningCommand(dataDirectory: string): number | null {
   try {
     const startup = recoveringProcesses(dataDirectory).find(({ title }) => /\bstartup\b/.test(title));

@@ -1,6 +1,6 @@
 /**
- * Finds gaps in an archive that cannot be listed. `restore_command` can only fetch a segment whole, so the primary asks for
- * samples: the last segment that a failover may have lost, and the newest that counts as archived.
+ * Detects gaps in an archive that cannot be listed. `restore_command` can only fetch entire segments, so the primary
+ * checks samples: the last segment that a failover may have lost, and the newest segment that counts as archived.
  */
 import { existsSync } from "node:fs";
 import type { ProblemReport } from "#shared/domain/messages.ts";
@@ -12,10 +12,16 @@ import type { Archive } from "./command.ts";
 import { fileOn, type Line, numberAt } from "./line.ts";
 import { inLog, lastDue } from "./status.ts";
 
-/** A former primary may be about to close the gap. Barman delivers a segment only after its next run, once a minute. */
+/**
+ * How long a segment may be missing before it is reported. After a fork, the old primary may be about to fill the gap.
+ * Barman delivers a new segment only after its next run, once a minute.
+ */
 const PATIENCE_MS = { fork: 25_000, newest: 90_000 };
 const SAMPLE_EVERY_MS = 60_000;
-/** The agent does not learn of a backup that others make. Most make one a day. */
+/**
+ * How long a gap is reported. A new base backup makes it harmless, but the agent does not see backups that other tools
+ * take. Most sites take one a day.
+ */
 const REPORT_MS = 26 * 3_600_000;
 
 type Has = NonNullable<Archive["has"]>;
@@ -40,7 +46,7 @@ export class ArchiveSamples {
       if (!isFound && patience.isOver) this.#missing = { file, wallMs: Date.now() };
       if (isFound || patience.isOver) this.#suspect = null;
     } else if (this.#timeline !== line.timeline) {
-      // The archive is known to answer once it has the timeline's history.
+      // The archive is known to be reachable once it returns the timeline's history file.
       if (line.timeline > 1 && !(await has(historyFile(line.timeline)))) return this.#sample(has, dataDirectory, line);
       const file = await lostBeforeFork(has, dataDirectory, line);
       this.#timeline = line.timeline;
@@ -51,7 +57,7 @@ export class ArchiveSamples {
   async #sample(has: Has, dataDirectory: string, line: Line & Pick<Position, "lsn">): Promise<void> {
     const due = lastDue(dataDirectory, line);
     const file = fileOn(line, Math.max(0, due));
-    // What is before the fork may be from a time without archiving.
+    // Segments before the fork may date from a time when archiving was off.
     const isOwn = due >= Math.max(1, numberAt(line.history.at(-1)?.endLsn ?? "0/0", line));
     if (!isOwn || file === this.#sampled || !this.#nextSample.isOver) return;
     [this.#sampled, this.#nextSample] = [file, new Deadline(SAMPLE_EVERY_MS)];
@@ -60,8 +66,9 @@ export class ArchiveSamples {
 }
 
 /**
- * The new primary archives what it still has, and the old one has archived in order. So a gap ends where this server's own
- * WAL begins. If the archive has nothing before that either, archiving has only begun later.
+ * Returns the last segment of a gap before the fork, or null. The new primary archives the WAL that it still has, and
+ * the old primary archived in order, so a gap ends where this server's local WAL begins. If the archive has no earlier
+ * segment either, archiving simply started later.
  */
 async function lostBeforeFork(has: Has, dataDirectory: string, line: Line): Promise<string | null> {
   let last = numberAt(line.history.at(-1)?.endLsn ?? "0/0", line) - 1;

@@ -1,16 +1,19 @@
-/** Reads and copies a segment beside a server that may recycle it. */
+/** Reads and copies a WAL segment while the server may recycle it. */
 import { constants } from "node:fs";
 import { copyFile, type FileHandle, open, stat, rename, rm } from "node:fs/promises";
 import { basename, dirname } from "node:path";
 import { HEAD_BYTES, isWritten, parseHead, parseSegment, type SegmentHead } from "../wal/segments.ts";
 
-/** The server renames a segment before it writes into it again. So the copy is right if the name is still there. */
+/**
+ * The server renames a segment before it reuses it, so the copy is valid if the original name still exists afterward.
+ * Otherwise this rejects.
+ */
 export async function copyUnrecycled(path: string, copy: string): Promise<void> {
   await copyFile(path, copy, constants.COPYFILE_FICLONE);
   await stat(path);
 }
 
-/** The copy is whole or absent, also after a crash. */
+/** Copies atomically: even after a crash, the copy is either complete or absent. */
 export async function copyDurably(path: string, copy: string): Promise<void> {
   const partial = `${copy}.${crypto.randomUUID()}`;
   try {
@@ -23,7 +26,7 @@ export async function copyDurably(path: string, copy: string): Promise<void> {
   }
 }
 
-/** Null unless the file holds the part of the log that its name says. */
+/** Reads the segment's header. Returns null unless the file contains the WAL that its name indicates. */
 export async function headOf(path: string): Promise<SegmentHead | null> {
   const { buffer } = await withFile(path, (file) => file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0));
   const head = parseHead(buffer);

@@ -1,6 +1,6 @@
 /**
- * Copies of the WAL that a former primary has not archived, for as long as the archive does not take it. The originals do
- * not last: a standby removes them at a restartpoint, and a rebuild replaces them. Spec: SLOT-2
+ * Keeps copies of an old primary's unarchived WAL until the archive accepts them. The originals do not last: a standby
+ * removes them at a restartpoint, and a rebuild replaces them. Spec: SLOT-2
  */
 import { existsSync, readdirSync } from "node:fs";
 import { mkdir, rm, stat, statfs } from "node:fs/promises";
@@ -15,7 +15,10 @@ import { inLog, isReady } from "./status.ts";
 
 const SEGMENT = /^[0-9A-F]{24}$/;
 
-/** Copies the segments among `files`. Rejects if the disk lacks room; those before that are kept. */
+/**
+ * Copies the segments among `files` to the spool. Rejects if the disk runs low on space; the copies made until then are
+ * kept.
+ */
 export async function spool(options: PostgresOptions, files: readonly string[], onCopied?: () => void): Promise<void> {
   const { dataDirectory, spoolDirectory: directory } = options;
   const wanted = files.filter((file) => SEGMENT.test(file) && !existsSync(join(directory ?? "", file)));
@@ -42,8 +45,8 @@ export function spooled({ spoolDirectory: directory }: PostgresOptions): string[
 }
 
 /**
- * Archives the copies in order, and removes each after that. One that is not of the surviving history is only removed: the
- * rebuild has kept it elsewhere. Returns why it has stopped, or null.
+ * Archives the spooled segments in order, and removes each one afterward. A segment that is not part of the surviving
+ * history is only removed, because the rebuild has saved it elsewhere. Returns an error message, or null on success.
  */
 export async function drainSpool(
   options: PostgresOptions,
@@ -51,7 +54,7 @@ export async function drainSpool(
   { systemId, survives }: { systemId: string; survives: (file: string) => boolean },
 ): Promise<string | null> {
   const pathOf = (file: string) => join(options.spoolDirectory ?? "", file);
-  // Whoever archives an original is still at it.
+  // An original that is still marked `.ready` is being archived from `pg_wal`.
   const files = spooled(options).filter((file) => !isReady(options.dataDirectory, file));
   const failure = await storeEach(archive, files, async (file) => {
     const path = pathOf(file);

@@ -1,4 +1,4 @@
-/** The files in `pg_wal/archive_status`, by which a server knows what it has yet to archive. */
+/** Reads and changes the files in `pg_wal/archive_status`, in which a server tracks what it still has to archive. */
 import { existsSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { writeDurably } from "../../../os/files.ts";
@@ -13,7 +13,10 @@ export function inLog(dataDirectory: string, file: string): string {
   return join(dataDirectory, "pg_wal", file);
 }
 
-/** Timeline histories first, then segments in the order of the log. Skips files that the server has removed. */
+/**
+ * Lists the files that wait to be archived: timeline history files first, then segments in WAL order. Skips files that
+ * the server has removed.
+ */
 export function readyFiles(dataDirectory: string): string[] {
   const names = new Set(readdirSync(inLog(dataDirectory, "")));
   const files = readdirSync(inLog(dataDirectory, "archive_status"))
@@ -24,7 +27,7 @@ export function readyFiles(dataDirectory: string): string[] {
   return files.toSorted((a, b) => rank(a) - rank(b) || (a < b ? -1 : 1));
 }
 
-/** The segment up to which a primary that has written to `lsn` takes all for archived. */
+/** Returns the segment number up to which a primary that has written up to `lsn` considers everything archived. */
 export function lastDue(dataDirectory: string, line: Line & { lsn: Lsn }): number {
   const next = readyFiles(dataDirectory).find((file) => isOn(line, file));
   return Math.min(numberAt(line.lsn, line), next === undefined ? Infinity : numberOf(next, line)) - 1;
@@ -45,8 +48,9 @@ export function markDone(dataDirectory: string, file: string): void {
 }
 
 /**
- * Has the server's own archiver copy a file. False if it waits for that already, or is gone. The status is a new file:
- * the archiver must be able to open it, and the old one may be missing or belong to the agent's account.
+ * Queues a file for the server's archiver. Returns false if the file is already queued, or is gone. The status file is
+ * created anew instead of renamed: the archiver must be able to open it, and the `.done` file may be missing or belong
+ * to the agent's account.
  */
 export function markReady(dataDirectory: string, file: string): boolean {
   const status = statusOf(dataDirectory, file);
@@ -56,7 +60,7 @@ export function markReady(dataDirectory: string, file: string): boolean {
   return true;
 }
 
-/** By itself it looks for files once a minute, or when the server has filled a segment. */
+/** Without this signal, the archiver checks for files only once a minute, or when the server has filled a segment. */
 export function wakeArchiver(dataDirectory: string): void {
   const archivers = serverProcesses(dataDirectory).filter((pid) => /^postgres: (?:.*: )?archiver\b/.test(titleOf(pid)));
   for (const pid of archivers) signal(pid, "SIGUSR1");

@@ -1,7 +1,8 @@
 /**
- * The timeline histories in the archive, as `restore_command` finds them. A restore that somebody has promoted with
- * archiving on puts one there, and a promotion does not ask the archive (Spec: CHOOSE-8). So every member asks beforehand,
- * and the coordinator gives out no number that one has found. Spec: OPEN-9
+ * Tracks the timeline history files that `restore_command` finds in the archive. A restored backup that someone
+ * promotes with archiving on adds a history file there, and our promotions do not consult the archive (Spec: CHOOSE-8).
+ * So every member checks in advance, and the coordinator never assigns a timeline number that a member has found.
+ * Spec: OPEN-9
  */
 import { TIMELINE_LEEWAY } from "#shared/domain/reign.ts";
 import type { TimelineEnd } from "#shared/domain/position.ts";
@@ -14,14 +15,14 @@ import { inLog, isDone, isReady, markReady, wakeArchiver } from "./status.ts";
 const LAST_REIGNS = 4;
 
 export class ArchivedTimelines {
-  /** The highest that was ever found. */
+  /** The highest timeline ever found in the archive. */
   highest = 0;
-  /** The highest with entries that the last look has found above the server's own. */
+  /** The highest timeline above the server's own, with a non-empty history, that the last check found. */
   later: { timeline: number; history: TimelineEnd[] } | null = null;
-  /** The timeline below which the archive has been given all histories. */
+  /** All history files below this timeline have been archived or queued. */
   #completeBelow = 0;
 
-  /** Asks for one number after the other from `own` on, as a server does. At rest that is one command. */
+  /** Probes consecutive timeline numbers above `own`, as a server does. Normally that takes one command. */
   async look({ fetch }: Archive, own: number): Promise<void> {
     let later: typeof this.later = null;
     for (let timeline = own + 1; timeline <= own + TIMELINE_LEEWAY; timeline += 1) {
@@ -35,10 +36,10 @@ export class ArchivedTimelines {
   }
 
   /**
-   * Has a primary archive the histories below its own that the archive lacks: a restore of the latest timeline stops at
-   * the first number without one. A number that was only reserved here may be a real timeline there, and pgBackRest would
-   * overwrite its history. So this waits until the archive has taken the primary's own, and is known to answer.
-   * Returns whether it is done.
+   * Makes a primary archive the missing history files below its own timeline, because a restore to the latest timeline
+   * stops at the first number without one. A number that was only reserved here may be a real timeline in the archive,
+   * and pgBackRest would overwrite its history. So nothing is done until the primary's own history file is archived,
+   * which shows that the archive is reachable. Returns whether the work is done.
    */
   async complete(
     { fetch }: Archive,
@@ -48,7 +49,7 @@ export class ArchivedTimelines {
     if (!fetch || this.#completeBelow === own) return true;
     if (isReady(dataDirectory, historyFile(own))) return false;
     const isAnswering = own > 2 && (await fetch(historyFile(own))) !== null;
-    // The last primaries may have died before they came to it.
+    // The last few primaries may have died before they archived their history files.
     const oldest = history.at(-LAST_REIGNS)?.timeline ?? 1;
     for (let timeline = own - 1; timeline > oldest; timeline -= 1) {
       const file = historyFile(timeline);

@@ -1,6 +1,7 @@
 /**
- * The ways to log in to a server. After a refusal, another way may work: rules may require TLS or forbid it, or require
- * the server's own account. And when all client connections are taken, those for replication are counted apart.
+ * Chooses how to log in to a server. If one method is rejected, another may work: `pg_hba.conf` may require or forbid
+ * TLS, or require the server's own account. And when all client connections are in use, replication connections still
+ * have their own limit.
  */
 import { Socket } from "node:net";
 import type { Tls } from "./tls.ts";
@@ -9,7 +10,7 @@ import { startProcess } from "../../../os/programs.ts";
 export interface Way {
   tls: boolean;
   replication: "database" | "true" | undefined;
-  /** The account that enters the Unix socket; null for this process's own. */
+  /** The account that connects to the Unix socket, or null for this process's own. */
   account: ServerAccount | null;
 }
 
@@ -23,12 +24,12 @@ export interface ServerAccount {
 interface Destination {
   host: string;
   replication?: Way["replication"];
-  /** With and without TLS, in the order of the attempts. */
+  /** Whether to try with TLS, without it or both, in the order of the attempts. */
   order: Tls["order"];
   account?: ServerAccount | null;
 }
 
-/** SQL states: refused by a rule of `pg_hba.conf`, and no connection free. */
+/** The SQLSTATE codes for a rejection by `pg_hba.conf`, and for too many connections. */
 const NOT_AUTHORISED = "28000";
 const TOO_MANY_CONNECTIONS = "53300";
 
@@ -36,16 +37,16 @@ export function firstWay({ replication, order, account = null }: Destination): W
   return { tls: order[0] === "tls", replication, account: account?.isWanted === true ? account : null };
 }
 
-/** The way to try after `error`; null when no other can help. Spec: LOGIN-1 */
+/** Returns the method to try after `error`, or null if no other method can help. Spec: LOGIN-1 */
 export function nextWay(destination: Destination, way: Way, error: unknown): Way | null {
   const { code = "" } = error as { code?: string };
   const account = destination.account ?? null;
   const isRefused = code === NOT_AUTHORISED;
-  // No server listens. It may come back with other rules.
+  // No server is listening. It may restart with different rules, so forget which account it required.
   if (account && (code === "ENOENT" || code === "ECONNREFUSED")) account.isWanted = false;
   const other = destination.order[destination.order.indexOf(way.tls ? "tls" : "plain") + 1];
   if (other !== undefined && (isRefused || isWithoutTls(error))) return { ...way, tls: other === "tls" };
-  // This does not look at `isWanted`, because another connection may have set it meanwhile.
+  // This does not check `isRequired`, because another connection may have set it in the meantime.
   if (account && isRefused && way.account === null) {
     account.isWanted = true;
     return { ...way, account };
@@ -55,8 +56,9 @@ export function nextWay(destination: Destination, way: Way, error: unknown): Way
 }
 
 /**
- * Which of two errors says more. The earlier one, if it says that every connection is taken, or if a rule was there for that
- * attempt and none for the later one: a rule that wants a certificate admits nobody without TLS. Otherwise the later one.
+ * Returns the more informative of two errors, which is normally the later one. The earlier one wins if it says that all
+ * connections are in use, or if a `pg_hba.conf` rule matched that attempt and none matched the later one. For example,
+ * a rule that requires a certificate never matches an attempt without TLS.
  */
 export function moreTelling(earlier: unknown, later: unknown): unknown {
   const codeOf = (error: unknown) => (error as { code?: string } | undefined)?.code ?? "";
@@ -64,22 +66,22 @@ export function moreTelling(earlier: unknown, later: unknown): unknown {
   return codeOf(earlier) === NOT_AUTHORISED && !namesRules(earlier) && namesRules(later) ? earlier : later;
 }
 
-/** In every language the server names that file when no rule admits a client. */
+/** When no rule matches a client, the server's message names `pg_hba.conf`, in every language. */
 function namesRules(error: unknown): boolean {
   return error instanceof Error && error.message.includes("pg_hba.conf");
 }
 
-/** Whether the server speaks no TLS, or none that the agent understands. */
+/** Whether the server does not support TLS, or no version of it that the agent supports. */
 function isWithoutTls(error: unknown): boolean {
   const { code = "", message = "" } = error as { code?: string; message?: string };
   return /\bSSL\b/.test(message) || /^(EPROTO|ERR_SSL_|ERR_TLS_)/.test(code);
 }
 
-// Connects to a Unix socket as another account. The server's peer rules check which account connects, not which one
-// sends.
+// The code below connects to a Unix socket as another account. Peer authentication checks which account connected, not
+// which one sends data.
 //
-// This process changes its account while the kernel connects. Some builds of Node refuse that, Debian's among them.
-// There a child process, which has that account from its start, connects and hands the open socket over.
+// This process changes its effective uid for the duration of the connect call. Some builds of Node, including Debian's,
+// refuse to do that. There, a child process started under that account connects, and passes the open socket back.
 
 const CHILD_DEADLINE_MS = 10_000;
 const CHILD = `
@@ -88,8 +90,8 @@ const CHILD = `
   socket.on("error", () => process.disconnect());`;
 
 /**
- * A socket for `path` whose `connect` uses the account `uid`, or this process's own where that is impossible.
- * Spec: LOGIN-1
+ * Returns a socket for `path` whose `connect` uses the account `uid`, or this process's own account if that is
+ * impossible. Spec: LOGIN-1
  */
 export async function socketAs(uid: number, path: string): Promise<Socket> {
   if (!mayChangeAccount()) return (await handedOver(uid, path)) ?? new Socket();
@@ -107,7 +109,10 @@ function mayChangeAccount(): boolean {
   }
 }
 
-/** The whole process has the other account while the kernel connects. This thread does nothing else meanwhile. */
+/**
+ * The whole process has the other uid during the connect call. The call is synchronous, so this thread runs nothing
+ * else meanwhile.
+ */
 function connectAs(socket: Socket, uid: number): void {
   const connect = socket.connect.bind(socket) as (...to: unknown[]) => Socket;
   const connectAsOther = (...to: unknown[]): Socket => {
@@ -115,7 +120,7 @@ function connectAs(socket: Socket, uid: number): void {
     try {
       process.seteuid?.(uid);
     } catch {
-      // A process that may not change its account connects as it is.
+      // A process that may not change its uid connects under its own.
       return connect(...to);
     }
     try {
@@ -128,7 +133,8 @@ function connectAs(socket: Socket, uid: number): void {
 }
 
 /**
- * A socket that a child process has connected, so that its `connect` only emits the event. Null where the child failed.
+ * Returns a socket that a child process has already connected, so its `connect` only emits the event. Returns null if
+ * the child failed.
  */
 function handedOver(uid: number, path: string): Promise<Socket | null> {
   return new Promise((resolve) => {

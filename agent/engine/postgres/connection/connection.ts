@@ -1,4 +1,4 @@
-/** One connection to a server. It is opened when it is needed, kept, and closed at once when it hangs. */
+/** A connection to a PostgreSQL server. It is opened on demand, reused, and closed at once if it hangs. */
 import { Socket } from "node:net";
 import { homedir } from "node:os";
 import { join } from "node:path";
@@ -10,22 +10,28 @@ import { socketPathOf } from "../options.ts";
 import type { Tls } from "./tls.ts";
 
 export interface ConnectionTarget {
-  /** A host, or the directory of a Unix socket. */
+  /** A host name or address, or the directory of a Unix socket. */
   host: string;
   port: number;
   user: string;
   database: string;
   passwordFile: string | null;
-  /** A password that is known without a file. */
+  /** A password that does not come from a file. */
   password?: string | null;
   applicationName: string;
-  /** `database`: speaks SQL and replication commands; `true`: replication commands only. */
+  /** With `database` the session accepts both SQL and replication commands; with `true`, only replication commands. */
   replication?: "database" | "true";
-  /** How TLS is used; not at all without it. */
+  /** How TLS is used. If omitted, the connection is unencrypted. */
   tls?: Tls;
-  /** The server's own account, where this process has another: a peer rule for the Unix socket may require it. */
+  /**
+   * The server's account, if this process runs under another one. Peer authentication on the Unix socket may require
+   * it.
+   */
   account?: ServerAccount | null;
-  /** The settings of the session, which override those of its database and role. Read when the session begins. */
+  /**
+   * Returns the session's settings, which override the defaults of its database and role. It is called when the session
+   * starts.
+   */
   options?: () => string;
   /** Awaited before the connection is opened. Must not reject. */
   entry?: () => Promise<void>;
@@ -33,7 +39,10 @@ export interface ConnectionTarget {
 
 export type Row = Record<string, unknown>;
 
-/** What the driver also has, although its types do not say so. It knows the backend's pid from the greeting on. */
+/**
+ * Members of the driver that its type declarations omit. `processID` is the backend's pid, known once the login has
+ * succeeded.
+ */
 type Driver = Client & {
   processID?: number | null;
   connection: { sendCopyFromChunk: (data: Buffer) => void; endCopyFrom: () => void };
@@ -42,17 +51,20 @@ type Driver = Client & {
 interface Open {
   client: Driver;
   socket: Socket;
-  /** The names of the prepared questions. */
+  /** The names of the prepared statements, by SQL text. */
   prepared: Map<string, string>;
 }
 
-/** A system or SQL error's code: `ECONNREFUSED`, `57P03`; empty when it has none. */
+/**
+ * Returns the code of a system error or SQL error, such as `ECONNREFUSED` or `57P03`, or an empty string if it has
+ * none.
+ */
 export function codeOf(error: unknown): string {
   const { code } = (error ?? {}) as { code?: unknown };
   return typeof code === "string" ? code : "";
 }
 
-/** Whether the server itself refused, rather than being out of reach. */
+/** Whether the error is a response from the server (it has an SQLSTATE), rather than a failure to reach it. */
 export function isServerRefusal(error: unknown): boolean {
   return /^[0-9A-Z]{5}$/.test(codeOf(error)) && /^\d/.test(codeOf(error));
 }
@@ -66,19 +78,22 @@ export class ServerConnection {
   #opening: Promise<Open> | null = null;
   #current: Open | null = null;
   #isUp = false;
-  /** Replaced whenever the connection ends, so that attempts from before recognise that they are void. */
+  /**
+   * A token that is replaced whenever the connection ends, so that earlier connection attempts can tell that they are
+   * obsolete.
+   */
   #life = {};
-  /** The socket of the newest attempt, even if that has ended. */
+  /** The socket of the latest connection attempt, even if that attempt has ended. */
   #socket: Socket | null = null;
 
-  /** `onLost` is called when an open connection ends without `discard`. */
+  /** `onLost` is called when an open connection ends other than by `discard`. */
   constructor(target: ConnectionTarget, onLost: () => void = () => {}) {
     this.#target = target;
     this.#tls = target.tls ?? NO_TLS;
     this.#onLost = onLost;
   }
 
-  /** Another connection to the same server, under the same login. */
+  /** Returns a new connection to the same server, with the same login. */
   another(database = this.#target.database): ServerConnection {
     return new ServerConnection({ ...this.#target, database });
   }
@@ -87,42 +102,42 @@ export class ServerConnection {
     return this.#isUp;
   }
 
-  /** Whether the connection is being opened, so that its backend's pid may be unknown yet. */
+  /** Whether the connection is still being opened, in which case its backend's pid may not be known yet. */
   get isOpening(): boolean {
     return this.#opening !== null && !this.#isUp;
   }
 
-  /** The pid of the server's backend; null while there is none. */
+  /** The pid of the server's backend process, or null if there is none. */
   get backendPid(): number | null {
     return this.#current?.client.processID ?? null;
   }
 
   /**
-   * Whether the server has sent anything since the last attempt to connect. Its host's kernel alone accepts
-   * connections, too.
+   * Whether the server has sent any data since the last connection attempt. An accepted connection proves nothing,
+   * because the kernel accepts connections even if the server hangs.
    */
   get hasSpoken(): boolean {
     return (this.#socket?.bytesRead ?? 0) > 0;
   }
 
-  /** Connects, if necessary. Rejects with the error of the system or the server. Has no deadline of its own. */
+  /** Connects if not connected yet. Rejects with the system's or the server's error. It has no timeout. */
   async connect(): Promise<void> {
     await this.#open();
   }
 
-  /** Asks without a deadline: for the one probe that may hang as long as the server does. */
+  /** Runs a query without a timeout. This is for the probe, which may hang for as long as the server does. */
   async ask(sql: string): Promise<Row[]> {
     const { client } = await this.#open();
     return (await client.query<Row>(sql)).rows;
   }
 
-  /** Like `ask`, for several statements: the rows of the last. */
+  /** Like `query`, but for several statements. Returns the rows of the last one. */
   async askLast(sql: string): Promise<Row[]> {
     const { client } = await this.#open();
     return [await client.query<Row>(sql)].flat().at(-1)?.rows ?? [];
   }
 
-  /** Like `ask`, for what is asked again and again: the server plans it only once for each connection. */
+  /** Like `query`, but prepares the statement, so that the server plans a repeated query only once per connection. */
   async askOften(sql: string): Promise<Row[]> {
     const { client, prepared } = await this.#open();
     const name = prepared.get(sql) ?? `interrex_${prepared.size + 1}`;
@@ -131,7 +146,7 @@ export class ServerConnection {
     return (await client.query<Row>(`EXECUTE ${name}`)).rows;
   }
 
-  /** Asks, and closes the connection when no answer comes within `ms`. */
+  /** Runs a query, and closes the connection if there is no response within `ms`. */
   async askWithin(sql: string, ms: number): Promise<Row[]> {
     try {
       return await within(this.ask(sql), ms, "the server");
@@ -142,7 +157,8 @@ export class ServerConnection {
   }
 
   /**
-   * Asks one question, then closes the connection: kept open, it might lead to a process of a server that has ended.
+   * Runs one query, then closes the connection. If it stayed open, it could lead to a leftover backend of a server that
+   * has exited.
    */
   async askOnce(sql: string, ms: number): Promise<Row[]> {
     try {
@@ -152,7 +168,9 @@ export class ServerConnection {
     }
   }
 
-  /** Requests a stream, then closes the connection. Rejects if the server refuses the stream within `ms`. */
+  /**
+   * Requests a replication stream, then closes the connection. Rejects if the server refuses the stream within `ms`.
+   */
   async tryStream(sql: string, ms: number): Promise<void> {
     const { client, socket } = await this.#open();
     const refused = client.query(sql);
@@ -168,7 +186,10 @@ export class ServerConnection {
     }
   }
 
-  /** Requests a stream, gives the server one answer to it, and ends it. By then the server has read the answer. */
+  /**
+   * Starts a replication stream, sends the server one message on it, and ends the stream. When this resolves, the
+   * server has read the message.
+   */
   async answerStream(sql: string, answer: Buffer, ms: number): Promise<void> {
     const { client } = await within(this.#open(), ms, "the server");
     const { connection } = client;
@@ -185,7 +206,7 @@ export class ServerConnection {
     }
   }
 
-  /** Closes the connection in whatever state it is. The next question opens a new one. */
+  /** Closes the connection, whatever its state. The next query opens a new one. */
   discard(): void {
     const current = this.#current;
     this.#forget();
@@ -204,7 +225,7 @@ export class ServerConnection {
     return this.#opening;
   }
 
-  /** Tries one way in after the other, as long as the answer says that another may help. */
+  /** Tries one login method after another, as long as the error suggests that another may work. */
   async #start(): Promise<Open> {
     const life = this.#life;
     try {
@@ -285,7 +306,10 @@ export class ServerConnection {
   }
 }
 
-/** For where no file is configured: looks in the places that libpq knows. Throws with the remedy when it finds none. */
+/**
+ * Looks for the password where libpq does, for when no password file is configured. Throws an error that includes the
+ * remedy if there is none.
+ */
 function usualPassword(query: PasswordQuery): string {
   const { PGPASSWORD: given, PGPASSFILE: path = join(homedir(), ".pgpass") } = process.env;
   const found = given || (whyIgnored(path, process.getuid?.() ?? 0) === null ? findPassword(path, query) : undefined);
@@ -296,7 +320,8 @@ function usualPassword(query: PasswordQuery): string {
 }
 
 /**
- * Called when the server wants a password. Throws with the remedy, because the driver's own error would name no file.
+ * Called when the server requests a password. Throws an error that includes the remedy, because the driver's own error
+ * would not name the file.
  */
 function passwordFrom(path: string, query: PasswordQuery): string {
   let found: string | undefined;

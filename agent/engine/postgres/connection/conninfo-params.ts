@@ -1,4 +1,7 @@
-/** Reads a libpq connection string, in either of its two forms, as the words that it consists of, and writes one. */
+/**
+ * Parses a libpq connection string, in keyword/value or URI form, into its parameters, and formats parameters as a
+ * string.
+ */
 
 export type ConninfoParams = Map<string, string>;
 
@@ -37,7 +40,7 @@ function paramsOfUri(uri: string): ConninfoParams {
   return new Map(given.flatMap(([key, value]) => (key && value ? [[key, decoded(value)]] : [])));
 }
 
-/** Text that is no valid percent-encoding stands for itself. */
+/** Text that is not valid percent-encoding is returned unchanged. */
 function decoded(text: string): string {
   try {
     return decodeURIComponent(text);

@@ -1,4 +1,4 @@
-/** The connection string by which a replica streams. */
+/** Builds the connection string that a standby uses to stream from its upstream. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { streamNameOf } from "#shared/domain/successor.ts";
 import { parseConninfo, renderConninfo, type ConninfoParams } from "./conninfo-params.ts";
@@ -11,7 +11,10 @@ import {
   type StreamIdentity,
 } from "./upstream-login.ts";
 
-/** With these a dead path is noticed within seconds, not after the kernel's hours. */
+/**
+ * With these parameters a broken network path is detected within seconds, instead of the hours that the kernel's
+ * defaults take.
+ */
 const PATIENCE = {
   connect_timeout: "2",
   keepalives: "1",
@@ -21,13 +24,16 @@ const PATIENCE = {
   tcp_user_timeout: "4000",
 };
 
-/** Only for the members' streams. Other consumers may be slower, and keep the operator's own timeout. */
+/**
+ * This is set per connection, so that it applies only to members. Other WAL consumers may be slower, and keep the
+ * operator's timeout.
+ */
 const SENDER_PATIENCE = "-c wal_sender_timeout=5s";
 
 /**
- * The value of `primary_conninfo` for `upstream`: the operator's words, and the agent's where the operator gave none.
- * `slotDatabase`: the database through which the server copies its upstream's logical slots; null where it does not.
- * Spec: FOUND-10
+ * Returns the `primary_conninfo` for `upstream`: the operator's parameters, with the agent's defaults for those that
+ * the operator did not set. `slotDatabase` is the database through which the server synchronizes its upstream's logical
+ * slots, or null if it does not. Spec: FOUND-10
  */
 export function primaryConninfo(
   upstream: Endpoint,
@@ -41,8 +47,8 @@ export function primaryConninfo(
 }
 
 /**
- * The same for a program that copies `upstream`. Its disk may hang for longer than a replica may be silent, and
- * the copy would have to begin again.
+ * Returns the connection string for a program that copies `upstream`. It omits the short `wal_sender_timeout`: the
+ * program's disk may stall for longer than that, and the copy would have to start over.
  */
 export function copyConninfo(upstream: Endpoint, identity: StreamIdentity): string {
   return renderConninfo(paramsFor(upstream, identity));
@@ -58,13 +64,16 @@ function paramsFor(upstream: Endpoint, identity: StreamIdentity): ConninfoParams
     ["user", user],
   ]);
   if (passwordFile !== null) words.set("passfile", passwordFile);
-  // Unique among the members, because synchronous replication counts its standbys by this name.
+  // This name is unique among the members, because synchronous replication identifies standbys by it.
   words.set("application_name", identity.applicationName);
   for (const [key, value] of [...Object.entries(PATIENCE), ...others]) words.set(key, value);
   return words;
 }
 
-/** The same login for a rebuild from `upstream`, for the agent and for programs that take no connection string. */
+/**
+ * Returns the same login for a rebuild from `upstream`, for use by the agent and by programs that take no connection
+ * string.
+ */
 export function sourceLogin(
   upstream: Endpoint,
   identity: StreamIdentity,
@@ -81,15 +90,15 @@ function withSenderPatience(options: string): string {
   return options === "" ? SENDER_PATIENCE : `${options} ${SENDER_PATIENCE}`;
 }
 
-/** Saves the words of the server's `primary_conninfo` before another replaces it. */
+/** Saves the operator's parameters from the server's `primary_conninfo` before it is replaced. */
 export function keepConninfo(dataDirectory: string, conninfo: string): void {
   const words = parseConninfo(conninfo);
   if (isOperators(words, dataDirectory)) saveConninfoParams(dataDirectory, words);
 }
 
 /**
- * The operator's words for other members' servers: those in `conninfo`, which the server has now, or else the saved
- * ones.
+ * Returns the operator's parameters for connecting to other members: those in the server's current `conninfo` if the
+ * operator wrote it, otherwise the saved ones.
  */
 export function operatorsOptions(dataDirectory: string, conninfo: string): ConninfoParams {
   const words = parseConninfo(conninfo);
@@ -97,8 +106,8 @@ export function operatorsOptions(dataDirectory: string, conninfo: string): Conni
 }
 
 /**
- * Whether an operator has written or changed the words. If the agent composed them, they say nothing new: their user
- * and password file may come from an older configuration of the agent.
+ * Whether an operator has written or changed the parameters. Parameters that the agent composed add nothing new, and
+ * their user and password file may come from an older agent configuration.
  */
 function isOperators(words: ConninfoParams, dataDirectory: string): boolean {
   if (words.size === 0) return false;
@@ -119,7 +128,10 @@ function operatorsPart(words: ConninfoParams): string {
   return renderConninfo(new Map(left.toSorted(([a], [b]) => (a < b ? -1 : 1))));
 }
 
-/** Where a connection string leads, and to the first place of several; null when it names no host. */
+/**
+ * Returns the host and port of a connection string, or the first pair if it lists several. Returns null if it names no
+ * host.
+ */
 export function endpointOfConninfo(conninfo: string): Endpoint | null {
   const words = parseConninfo(conninfo);
   const first = (key: string) => words.get(key)?.split(",")[0];

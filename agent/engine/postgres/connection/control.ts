@@ -1,4 +1,4 @@
-/** What every operation on a running server is given, and how it asks and waits. */
+/** The context that every operation on a running server receives, with helpers to query and to poll. */
 import type { Task } from "../../driver.ts";
 import { codeOf, type Row, type ServerConnection } from "./connection.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
@@ -23,12 +23,15 @@ export async function askOne(control: Control, sql: string): Promise<Row> {
   return row;
 }
 
-/** Without the task's signal: a step that has changed the server's settings is seen to its end, and a fence ends the server. */
+/**
+ * The task's abort signal is left out on purpose: a step that has changed the server's settings must run to completion,
+ * and a fence stops the server anyway.
+ */
 export function patienceOf({ deadline }: Pick<Control, "deadline">): Patience {
   return { everyMs: POLL_EVERY_MS, deadline };
 }
 
-/** Waits for a server that is just starting. Throws every other error. */
+/** Waits while the server is starting up (SQLSTATE 57P03). Any other error is thrown. */
 export async function untilAnswering(control: Control): Promise<void> {
   await waitFor("the start of the server", patienceOf(control), () =>
     ask(control, "SELECT 1").catch((error: unknown) => {

@@ -1,7 +1,7 @@
 /**
- * Settings for the agent's own sessions, whatever is set for a database or a role: a time limit or another default for
- * clients must not end a promotion, a checkpoint or a probe, nor change an answer. None needs a superuser, because the
- * replication role uses them too.
+ * Settings for the agent's own sessions, which override the defaults of the database and the role. A timeout or another
+ * default meant for clients must not abort a promotion, a checkpoint or a probe, or change a result. None of them needs
+ * a superuser, because the replication role uses them too.
  */
 
 const SETTINGS: { name: string; value: string; since?: number }[] = [
@@ -13,16 +13,16 @@ const SETTINGS: { name: string; value: string; since?: number }[] = [
   { name: "default_transaction_read_only", value: "off" },
   // A standby refuses `serializable`.
   { name: "default_transaction_isolation", value: "read committed" },
-  // The owner of a database must not have a superuser call his functions.
+  // The owner of a database must not be able to make a superuser call the owner's functions.
   { name: "search_path", value: "pg_catalog" },
   { name: "client_encoding", value: "UTF8" },
   { name: "role", value: "none" },
   { name: "synchronous_commit", value: "local" },
-  // What a statement means.
+  // These change the meaning of a statement.
   { name: "standard_conforming_strings", value: "on" },
   { name: "array_nulls", value: "on" },
   { name: "transform_null_equals", value: "off" },
-  // How an answer is written.
+  // These change the format of a result.
   { name: "DateStyle", value: "ISO,MDY" },
   { name: "IntervalStyle", value: "postgres" },
   { name: "bytea_output", value: "hex" },
@@ -31,30 +31,34 @@ const SETTINGS: { name: string; value: string; since?: number }[] = [
   { name: "client_min_messages", value: "notice" },
   // The agent expects some errors, and keeps its session after them.
   { name: "exit_on_error", value: "off" },
-  // With low cost limits each probe would be compiled, or start a worker.
+  // With low cost thresholds, every probe would be JIT-compiled or start a parallel worker.
   { name: "jit", value: "off" },
   { name: "max_parallel_workers_per_gather", value: "0" },
-  // With less, a query of the catalogs needs temporary files, which a limit or a full disk refuses.
+  // With less memory, a catalog query needs temporary files, which `temp_file_limit` or a full disk may refuse.
   { name: "work_mem", value: "4MB" },
 ];
 
 /**
- * The `options` of a connection's start, which override what is set for a database or a role. `major`: the server's
- * version; null when it is not known. A server refuses settings that it does not know.
+ * Returns the `options` startup parameter, which overrides the defaults of a database or role. `major` is the server's
+ * major version, or null if unknown. It is needed because a server rejects settings that it does not know.
  * Spec: LOGIN-1
  */
 export function sessionOptions(major: number | null): string {
   return optionsOf(SETTINGS, major);
 }
 
-/** The others as statements, for a session that asks for the server's own values: options would hide these. */
+/**
+ * Returns the settings other than the timeouts as SET statements. This is for a session that reads the server's own
+ * values, which startup options would hide.
+ */
 export function sessionStatements(): string {
-  // The client library chooses the encoding as an option, and after a SET nothing would show that.
+  // The client library sets `client_encoding` as a startup option, and after a SET nothing would show that the value
+  // came from the client.
   const others = SETTINGS.filter(({ name }) => !name.endsWith("_timeout") && name !== "client_encoding");
   return others.map(({ name, value }) => `SET ${name} = '${value}'`).join("; ");
 }
 
-/** The timeouts alone, for a command of the operator's. */
+/** Returns options that only disable the timeouts, for a command that the operator runs. */
 export function withoutTimeouts(major: number | null): string {
   const timeouts = SETTINGS.filter(({ name }) => name.endsWith("_timeout"));
   return optionsOf(timeouts, major);

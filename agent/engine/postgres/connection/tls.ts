@@ -1,4 +1,4 @@
-/** How the agent uses TLS with another server: as libpq does with the same words. */
+/** Derives the agent's TLS settings for another server from libpq connection parameters, following libpq's rules. */
 import { existsSync, readFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { join } from "node:path";
@@ -6,9 +6,9 @@ import { checkServerIdentity, type ConnectionOptions, type PeerCertificate } fro
 import type { ConninfoParams } from "./conninfo-params.ts";
 
 export interface Tls {
-  /** Without TLS, with it, or one after the other was refused. */
+  /** Whether to connect without TLS, with TLS, or with the second after the first is rejected. */
   order: ("plain" | "tls")[];
-  /** Reads the certificates. One that cannot be read is left out: the server then says what is missing. */
+  /** Reads the certificates. An unreadable one is omitted, and the server then reports what is missing. */
   options: () => ConnectionOptions;
 }
 
@@ -18,7 +18,9 @@ const ORDERS: Record<string, Tls["order"]> = {
   prefer: ["tls", "plain"],
 };
 
-/** `home`: that of the server's account, for certificates that no word names. */
+/**
+ * `home` is the home directory of the server's account, where certificates are looked up if no parameter names them.
+ */
 export function tlsOf(words: ConninfoParams, home: string | null): Tls {
   const mode = words.get("sslmode") ?? "prefer";
   return { order: ORDERS[mode] ?? ["tls"], options: () => optionsOf(words, { mode, home }) };
@@ -35,7 +37,7 @@ function optionsOf(words: ConninfoParams, { mode, home }: { mode: string; home: 
   const passphrase = words.get("sslpassword");
   const hasRoot = root !== undefined && (root === "system" || existsSync(root));
   return {
-    // A root certificate counts wherever there is one, whatever the mode.
+    // As in libpq, a root certificate is verified whenever there is one, whatever `sslmode` says.
     rejectUnauthorized: hasRoot || mode.startsWith("verify-"),
     ...(root !== "system" && contentOf("ca", root)),
     ...contentOf("cert", cert),
@@ -53,7 +55,7 @@ function contentOf(name: "ca" | "cert" | "key", path: string | undefined): Conne
   }
 }
 
-/** As in libpq, an address may also stand where a name would. */
+/** As in libpq, an IP address may also appear as the common name or as a DNS name of the certificate. */
 function identityError(host: string, certificate: PeerCertificate): Error | undefined {
   const error = checkServerIdentity(host, certificate);
   const names = [

@@ -1,9 +1,9 @@
 /**
- * How this server logs in to those of the other members: with the words of the `primary_conninfo` that its operator
- * wrote.
+ * How this server logs in to the other members' servers: with the parameters of the `primary_conninfo` that its
+ * operator wrote.
  *
- * On a primary that setting is empty, so the words are kept in a file that only the server's account may read. In a
- * setting with a name of its own, any session could see them.
+ * That setting is empty on a primary, so the parameters are saved in a file that only the server's account can read. In
+ * a custom setting, any session could see them.
  */
 import { basename, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
@@ -14,11 +14,11 @@ import { codeOf } from "./connection.ts";
 import type { PostgresOptions } from "../options.ts";
 import { findPassword, whyIgnored } from "../files/password-file.ts";
 
-/** Both endings count as configuration, which a rebuild carries over. */
+/** Both names end in `.conf`, so a rebuild preserves them as configuration files. */
 export const WORDS = "interrex.upstream.conf";
 export const PASSWORDS = "interrex.passwords.conf";
 
-/** Parameters that are true of one upstream only, or that the agent sets itself. */
+/** Parameters that apply to only one upstream, or that the agent sets itself. */
 export const PLACE = ["host", "hostaddr", "port", "target_session_attrs", "load_balance_hosts", "application_name"];
 
 export type StreamIdentity = Pick<
@@ -28,24 +28,25 @@ export type StreamIdentity = Pick<
 
 const INVALID_PASSWORD = "28P01";
 
-/** By data directory: the password from the operator's files that an upstream has refused at the last trial. */
+/** For each data directory, the password from the operator's files that an upstream rejected at the last attempt. */
 const refusedPasswords = new Map<string, string>();
 
 interface UpstreamLogin {
   user: string;
   passwordFile: string | null;
-  /** Set where no file has a line for this upstream, but one has a line for the last upstream. */
+  /** Set if no password file has a line for this upstream, but one has a line for the previous upstream. */
   password: string | null;
-  /** The operator's other words: TLS, time limits, options. */
+  /** The operator's other parameters, such as TLS settings, timeouts and `options`. */
   others: ConninfoParams;
 }
 
-/** Saves the words of a connection string that an operator wrote. */
+/** Saves the parameters of a connection string that an operator wrote. */
 export function saveConninfoParams(dataDirectory: string, operators: ConninfoParams): void {
   const words = new Map(operators);
   const password = words.get("password");
   if (password !== undefined) {
-    // Not in the words, because pg_rewind gets them on its command line, which every account on the host may read.
+    // The password goes into a file, because pg_rewind gets the parameters on its command line, which every account on
+    // the host can read.
     words.delete("password");
     words.set("passfile", keepPassword(dataDirectory, password));
   }
@@ -56,7 +57,7 @@ export function savedConninfoParams(dataDirectory: string): ConninfoParams {
   return parseConninfo(readIfExists(join(dataDirectory, WORDS)) ?? "");
 }
 
-/** Saves a password for all servers in a file that libpq reads. Returns the file's path. */
+/** Saves a password, valid for all hosts, in a libpq password file. Returns the file's path. */
 export function keepPassword(dataDirectory: string, password: string): string {
   const path = join(dataDirectory, PASSWORDS);
   writeIfOther(path, `*:*:*:*:${password.replaceAll(/([\\:])/g, String.raw`\$1`)}\n`);
@@ -68,8 +69,8 @@ function writeIfOther(path: string, content: string): void {
 }
 
 /**
- * How this member's server, and its agent on the server's behalf, log in to `upstream` with an operator's `words`.
- * Spec: FOUND-10
+ * Returns the login that this member's server, and the agent on its behalf, uses for `upstream`, given the operator's
+ * `params`. Spec: FOUND-10
  */
 export function loginTo(upstream: Endpoint, identity: StreamIdentity, words: ConninfoParams): UpstreamLogin {
   const user = words.get("user") ?? identity.replicationUser;
@@ -82,9 +83,8 @@ export function loginTo(upstream: Endpoint, identity: StreamIdentity, words: Con
 }
 
 /**
- * Where the operator's files have another password than the agent has kept, finds out which one counts. `logIn` must use
- * `loginTo`. Never rejects.
- * Spec: FOUND-10
+ * If the password in the operator's files differs from the one that the agent saved, tries it to find out which one is
+ * valid. `logIn` must use `resolveUpstreamLogin`. Never rejects. Spec: FOUND-10
  */
 export async function tryPassword(
   upstream: Endpoint,
@@ -104,15 +104,17 @@ export async function tryPassword(
 }
 
 interface Passwords {
-  /** In the operator's files, where a changed password is written. */
+  /** The password in the operator's files, which is where a changed password would be written. */
   written: string | undefined;
-  /** In the words, or in the agent's copy of that word. */
+  /** The password in the connection parameters, or the agent's saved copy of it. */
   kept: string | undefined;
-  /** With the first of the two that exists. */
+  /** The login that uses `written` if there is one, and `kept` otherwise. */
   login: Pick<UpstreamLogin, "passwordFile" | "password">;
 }
 
-/** A role has the same password on all members, so the one for the last upstream is also right for the next. */
+/**
+ * A role has the same password on all members, so the password for the previous upstream is also valid for the next.
+ */
 function passparamsFor(upstream: Endpoint, identity: StreamIdentity, words: ConninfoParams): Passwords {
   const { passwordFile: configured, runAs } = identity;
   const user = words.get("user") ?? identity.replicationUser;
@@ -135,7 +137,9 @@ function passparamsFor(upstream: Endpoint, identity: StreamIdentity, words: Conn
   return { written, kept, login: { passwordFile: password === null ? (copy ?? configured ?? own) : null, password } };
 }
 
-/** Where the server's own libpq looks for passwords and certificates that no word names. */
+/**
+ * Returns the home directory in which the server's libpq looks for passwords and certificates that no parameter names.
+ */
 export function homeOf(runAs: PostgresOptions["runAs"]): string | null {
   return (runAs === null ? process.env["HOME"] : runAs.home) ?? null;
 }

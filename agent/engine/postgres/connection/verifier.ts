@@ -1,7 +1,10 @@
-/** A password as `pg_authid` stores it (RFC 5802), so that no log of the server gets the password itself. */
+/**
+ * Computes the SCRAM verifier that `pg_authid` stores (RFC 5802), so that the password itself never reaches a server
+ * log.
+ */
 import { createHash, createHmac, pbkdf2Sync } from "node:crypto";
 
-/** The same for the same password. */
+/** The salt is derived from the password, so the same password always gives the same verifier. */
 export function verifierOf(password: string): string {
   const salt = createHash("sha256").update(`salt ${password}`).digest().subarray(0, 16);
   const salted = pbkdf2Sync(password, salt, 4_096, 32, "sha256");

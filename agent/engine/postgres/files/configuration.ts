@@ -1,10 +1,10 @@
 /**
- * The settings that Interrex owns. They belong to `postgresql.auto.conf`, which the server reads last, and which is in the data
- * directory even where the rest of the configuration is not.
+ * Reads and writes the settings that Interrex owns. They belong in `postgresql.auto.conf`, which the server reads last,
+ * and which is in the data directory even when the rest of the configuration is not.
  *
- * Those that make the server a member are in a file that its first line includes, and that no base backup holds. Both files are read
- * and written here as one list. `ALTER SYSTEM` also reads them as one, and writes all of it to `postgresql.auto.conf`: no value is
- * lost, and the agent separates them again.
+ * The settings that make the server a member are in a separate file, which the first line includes and which base
+ * backups skip. This module treats both files as one list. `ALTER SYSTEM` also reads both, but writes everything to
+ * `postgresql.auto.conf`. No value is lost that way, and the agent separates the settings again later.
  */
 import { join } from "node:path";
 import { existsSync, statSync } from "node:fs";
@@ -16,15 +16,15 @@ export const SETTINGS_FILE = "postgresql.auto.conf";
 export const MEMBER_FILE = "pgsql_tmp.interrex.conf";
 const INCLUDE: Setting = { name: "include_if_exists", value: MEMBER_FILE };
 
-/** The same for every member at all times. Spec: OPEN-5 */
+/** The settings that are the same on every member at all times. Spec: OPEN-5 */
 export const FIXED_SETTINGS: Record<string, string> = {
-  // Otherwise a primary restarts itself, into recovery, when one backend is killed.
+  // Otherwise a primary would restart itself, in recovery, when a single backend is killed.
   restart_after_crash: "off",
   hot_standby: "on",
   recovery_target_timeline: "latest",
   wal_retrieve_retry_interval: "500ms",
   wal_receiver_timeout: "5s",
-  // Not a setting of PostgreSQL: the version of the settings that Interrex has written to the file.
+  // This is not a PostgreSQL setting, but the version of the settings that Interrex has written to the file.
   "interrex.settings": "2",
 };
 
@@ -36,18 +36,21 @@ const OF_A_MEMBER: ReadonlySet<string> = new Set([
   "synchronized_standby_slots",
 ]);
 
-/** Holds the operator's `restore_command` while a freeze has it switched off. */
+/** A custom setting that holds the operator's `restore_command` while a freeze has disabled it. */
 export const KEPT_RESTORE_COMMAND = "interrex.restore_command";
 
 const DELAY = "recovery_min_apply_delay";
-/** Set while the delay is ended for a failover. Holds the operator's own line of this file; empty if there was none. */
+/**
+ * A custom setting that exists while the replay delay is suspended for a failover. It holds the operator's value from
+ * this file, or is empty if there was none.
+ */
 const KEPT_DELAY = `interrex.${DELAY}`;
 
-/** Where a member receives its log from. */
+/** Where a member receives its WAL from. */
 export type Feed =
   /**
-   * Keeps `primary_conninfo`, and restores a hidden `restore_command`. For a server that is down: the file
-   * `interrex.archive-shut` keeps its next start from the archive.
+   * Keeps `primary_conninfo`, and restores a hidden `restore_command`. This is for a stopped server, whose next start
+   * is kept from the archive by the file `interrex.archive-shut`.
    */
   | { kind: "unchanged" }
   /** No upstream: for a primary, or a standby about to be promoted. */
@@ -55,9 +58,13 @@ export type Feed =
   /** No upstream and no archive. */
   | { kind: "frozen" }
   /**
-   * `slot`: the replication slot to stream by. Absent means none: a rebuilt server must stream before it is consistent,
-   * and its slot may be gone. Null keeps the operator's `primary_slot_name`. `copiesSlots`: whether the server copies
-   * its upstream's logical slots, which needs `hot_standby_feedback`. `hidesArchive`: until `revealRestoreCommand`.
+   * Streams from an upstream.
+   *
+   * `slot` is the replication slot to use. If omitted, none is used: a rebuilt server must stream before it is
+   * consistent, and its slot may be gone. Null keeps the operator's `primary_slot_name`.
+   *
+   * `copiesSlots` is whether the server synchronizes its upstream's logical slots, which needs `hot_standby_feedback`.
+   * `hidesArchive` disables `restore_command` until `revealRestoreCommand` is called.
    */
   | { kind: "stream"; conninfo: string; slot?: string | null; copiesSlots?: boolean; hidesArchive?: boolean };
 
@@ -66,7 +73,7 @@ export interface Setting {
   value: string;
 }
 
-/** Reads the settings in the text of a configuration file. Skips comments and lines that are no setting. */
+/** Parses the text of a configuration file. Skips comments and any other line that is not a setting. */
 export function parseSettings(text: string): Setting[] {
   const settings: Setting[] = [];
   for (const line of text.split("\n")) {
@@ -78,7 +85,10 @@ export function parseSettings(text: string): Setting[] {
   return settings;
 }
 
-/** The text of the file, one setting a line. Throws on a value with a line break, which no setting of Interrex has. */
+/**
+ * Formats the file's text, one setting per line. Throws if a value contains a line break, which none of Interrex's
+ * settings does.
+ */
 export function renderSettings(settings: Setting[]): string {
   const lines = settings.map(({ name, value }) => {
     if (/[\r\n]/.test(value)) throw new RangeError(`${name}: a value must not hold a line break: remove it`);
@@ -89,7 +99,7 @@ export function renderSettings(settings: Setting[]): string {
   );
 }
 
-/** Puts Interrex's settings over those in `before`. Spec: OPEN-5, FREEZE-3 */
+/** Returns the settings in `before` with Interrex's settings applied on top. Spec: OPEN-5, FREEZE-3 */
 export function settle(before: Setting[], feed: Feed): Setting[] {
   const settings = mapOf(before);
   removeFormer(settings);
@@ -119,7 +129,8 @@ export function settle(before: Setting[], feed: Feed): Setting[] {
 }
 
 /**
- * Removes the `wal_sender_timeout` that the first version of Interrex wrote. In a newer file the operator has set it.
+ * Removes the `wal_sender_timeout` that the first version of Interrex wrote. In a file from a later version, the value
+ * is the operator's.
  */
 function removeFormer(settings: Map<string, string>): void {
   const isFirst = settings.has("restart_after_crash") && !settings.has("interrex.settings");
@@ -139,7 +150,7 @@ function restoreRestoreCommand(settings: Map<string, string>): void {
   else if (settings.get("restore_command") === "") settings.delete("restore_command");
 }
 
-/** True when the file has changed and a running server must reload it. */
+/** Restores a hidden `restore_command`. Returns true if the file changed, so that a running server must reload it. */
 export function revealRestoreCommand(dataDirectory: string): boolean {
   return rewrite(dataDirectory, (before) => {
     const settings = mapOf(before);
@@ -148,7 +159,10 @@ export function revealRestoreCommand(dataDirectory: string): boolean {
   });
 }
 
-/** Has a standby replay without its delay, from its next reload until it follows or starts again. Spec: CHOOSE-10 */
+/**
+ * Suspends `recovery_min_apply_delay`, from the standby's next reload until it follows a primary or restarts.
+ * Spec: CHOOSE-10
+ */
 export function endDelay(dataDirectory: string): void {
   rewrite(dataDirectory, (before) => {
     const settings = mapOf(before);
@@ -157,7 +171,7 @@ export function endDelay(dataDirectory: string): void {
   });
 }
 
-/** A delay that the operator has set meanwhile stays. */
+/** Restores the suspended delay, unless the operator has set a new one in the meantime. */
 function restoreDelay(settings: Map<string, string>): void {
   const kept = settings.get(KEPT_DELAY);
   settings.delete(KEPT_DELAY);
@@ -176,12 +190,14 @@ export function writeFixedSettings(dataDirectory: string): void {
   rewrite(dataDirectory, (before) => listOf(new Map([...mapOf(before), ...Object.entries(FIXED_SETTINGS)])));
 }
 
-/** Writes one setting. True when the file has changed and a running server must reload it. */
+/** Writes one setting. Returns true if the file changed, so that a running server must reload it. */
 export function writeSetting(dataDirectory: string, { name, value }: Setting): boolean {
   return rewrite(dataDirectory, (before) => listOf(mapOf(before).set(name, value)));
 }
 
-/** Writes Interrex's settings. True when the file has changed and a running server must reload it. Spec: OPEN-6 */
+/**
+ * Writes Interrex's settings. Returns true if the file changed, so that a running server must reload it. Spec: OPEN-6
+ */
 export function writeConfiguration(dataDirectory: string, feed: Feed): boolean {
   return rewrite(dataDirectory, (before) => settle(before, feed));
 }
@@ -195,9 +211,10 @@ function rewrite(dataDirectory: string, change: (before: Setting[]) => Setting[]
 }
 
 /**
- * Moves the member's settings out of `postgresql.auto.conf`, where `ALTER SYSTEM` or an earlier version has put them. No value changes.
- * A file that was written within `quietMs` is left alone: the next `ALTER SYSTEM` may be under way, and would be lost.
- * Returns a stamp of the file. With that as `known`, the next call does not read a file that has not changed.
+ * Moves the member's settings out of `postgresql.auto.conf`, where `ALTER SYSTEM` or an earlier version has put them.
+ * No value changes. A file modified within the last `quietMs` is left alone, because another `ALTER SYSTEM` may be
+ * running and its change would be lost. Returns a stamp of the file: pass it as `known` to the next call, to avoid
+ * rereading an unchanged file.
  */
 export function separateSettings(dataDirectory: string, quietMs: number, known = ""): string {
   const path = join(dataDirectory, SETTINGS_FILE);
@@ -209,12 +226,15 @@ export function separateSettings(dataDirectory: string, quietMs: number, known =
   return stamp;
 }
 
-/** An empty `restore_command` is a freeze's. */
+/** An empty `restore_command` was written by a freeze, so it belongs in the member file. */
 function isOfMember({ name, value }: Setting): boolean {
   return OF_A_MEMBER.has(name) || (name === "restore_command" && value === "");
 }
 
-/** The included file comes first, so that after a crash in between each setting has its old value or its new one. */
+/**
+ * The included file is written first, so that after a crash between the two writes each setting has either its old or
+ * its new value.
+ */
 function store(dataDirectory: string, settings: Setting[]): void {
   const files = [
     [MEMBER_FILE, renderSettings(settings.filter(isOfMember))],
@@ -226,7 +246,7 @@ function store(dataDirectory: string, settings: Setting[]): void {
   }
 }
 
-/** In the order in which the server reads them. */
+/** Returns the settings of both files, in the order in which the server reads them. */
 export function readSettings(dataDirectory: string): Setting[] {
   return settingsIn(join(dataDirectory, SETTINGS_FILE)).flatMap((each) =>
     each.name === INCLUDE.name && each.value === INCLUDE.value ? settingsIn(join(dataDirectory, MEMBER_FILE)) : [each],
@@ -261,7 +281,7 @@ export function ensureStandbySignal(dataDirectory: string): void {
   if (!existsSync(path)) writeDurably(path, WHY_ON_A_PRIMARY);
 }
 
-/** The server does not read the file. */
+/** The content of `standby.signal`. The server ignores it; it is an explanation for operators. */
 const WHY_ON_A_PRIMARY =
   "Interrex keeps this file on the primary too, so that every start is read-only. pg_lsclusters therefore says 'recovery' on every host: `rex ls` names the primary.\n";
 

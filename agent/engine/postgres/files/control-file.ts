@@ -1,6 +1,7 @@
 /**
- * What `global/pg_control` says of a server that is down. Its first fields have had the same offsets from PostgreSQL 13 to 18. The
- * checksum behind them reveals a torn or foreign file. Later formats are read by `controldata.ts`.
+ * Reads `global/pg_control`, which describes a server even when it is down. The leading fields have the same offsets
+ * from PostgreSQL 13 to 18, and the checksum after them reveals a torn or foreign file. Newer formats are read by
+ * `controldata.ts`.
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -14,9 +15,12 @@ export interface ControlFile {
   state: "stopped" | "stopped-in-recovery" | "other";
   /** The role of a running server; null while it starts or stops, and when it is down. */
   runsAs: "standby" | "primary" | null;
-  /** The newest checkpoint. For a `stopped` server it is the last record of the log. */
+  /** The latest checkpoint. For a `stopped` server it is the last WAL record. */
   checkpoint: LogPoint;
-  /** How far a standby must replay to be consistent. Its log reaches at least this point. Null for a primary. */
+  /**
+   * The minimum recovery point: how far a standby must replay to be consistent. Its WAL reaches at least this far. Null
+   * for a primary.
+   */
   minRecovery: LogPoint | null;
   /** Whether the data is a base backup whose end has not been reached yet. */
   isBackup: boolean;
@@ -46,7 +50,7 @@ export function isInShutdownCheckpoint(dataDirectory: string): boolean {
   return readControldata(dataDirectory)?.state === "shutting down";
 }
 
-/** The newest checkpoint or restartpoint: where it is located, when it began, and which transaction came next. */
+/** The latest checkpoint or restartpoint: its LSN, its start time, and the next transaction ID. */
 export type Checkpoint = Omit<Controldata["checkpoint"], "timeline">;
 
 /** Null when the file is missing or invalid. */
@@ -54,7 +58,10 @@ export function readCheckpoint(dataDirectory: string): Checkpoint | null {
   return readControldata(dataDirectory)?.checkpoint ?? null;
 }
 
-/** The settings that may not be lower on a standby than on its primary, with the primary's values. Null as above. */
+/**
+ * Returns the primary's values of the settings that must not be lower on a standby. Returns null if the file is missing
+ * or invalid.
+ */
 export function requiredSettings(dataDirectory: string): Controldata["limits"] | null {
   return readControldata(dataDirectory)?.limits ?? null;
 }

@@ -1,7 +1,6 @@
 /**
- * Reads a control file whose format the agent does not know with the server's own `pg_controldata`. The fields move between major
- * versions, and that program's names for them stay.
- * Spec: FOUND-7
+ * Uses the server's `pg_controldata` to read a control file whose format the agent does not know. Field offsets change
+ * between major versions, but the labels in that program's output do not. Spec: FOUND-7
  */
 import { join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
@@ -10,7 +9,7 @@ import { commandAs } from "../../../os/account.ts";
 import { runSync } from "../../../os/programs.ts";
 import type { PostgresOptions } from "../options.ts";
 
-/** The settings that may not be lower on a standby than on its primary, by their names in `pg_controldata`. */
+/** The settings that must not be lower on a standby than on its primary, mapped to their labels in `pg_controldata`. */
 const LIMITS = {
   max_connections: "max_connections",
   max_worker_processes: "max_worker_processes",
@@ -19,7 +18,7 @@ const LIMITS = {
   max_locks_per_transaction: "max_locks_per_xact",
 };
 
-/** In the order of their numbers in the file. */
+/** The cluster states, indexed by their numeric value in the file. */
 export const STATES = [
   "starting up",
   "shut down",
@@ -44,19 +43,22 @@ const ANSWER_MS = 2_000;
 let server: Pick<PostgresOptions, "binDirectory" | "runAs"> | null = null;
 let last: { bytes: Buffer; data: Controldata } | null = null;
 
-/** A process has one server. */
+/** Sets which `pg_controldata` to run, and as whom. This is module state, because a process manages only one server. */
 export function useControldataOf({ binDirectory, runAs }: Pick<PostgresOptions, "binDirectory" | "runAs">): void {
   server = { binDirectory, runAs };
 }
 
-/** `bytes`: the file as it was just read. The program runs only if they have changed. Null if it does not tell. */
+/**
+ * `bytes` is the current content of the file; the program runs only if it has changed. Returns null if the program
+ * gives no valid result.
+ */
 export function askControldata(dataDirectory: string, bytes: Buffer): Controldata | null {
   if (last?.bytes.equals(bytes)) return last.data;
   if (server === null) return null;
   const program = { path: join(server.binDirectory, "pg_controldata"), args: ["-D", dataDirectory] };
   const command = commandAs(server.runAs, { ...program, usual: {}, given: {}, own: { LC_ALL: "C", TZ: "UTC0" } });
   const { status, stdout, stderr } = runSync(command, { timeoutMs: ANSWER_MS, cwd: "/" });
-  // It only warns of a wrong checksum, as of a file of another version, and prints what it finds.
+  // On a wrong checksum or a file of another version, `pg_controldata` only warns, and still prints the fields.
   const data =
     status === 0 && !/^(?:pg_controldata: )?warning:/im.test(stdout + stderr) ? parseControldata(stdout) : null;
   if (data) last = { bytes, data };

@@ -2,10 +2,13 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 
-/** `$libdir` beside the directory of the programs, in the packages of Debian, of PostgreSQL itself and of Red Hat. */
+/**
+ * The location of `$libdir` relative to the bin directory, in the packages of Debian, of PostgreSQL itself and of Red
+ * Hat.
+ */
 const LIBDIRS = ["../lib", "../lib/postgresql", "../lib64/pgsql"];
 
-/** `searched`: the setting `dynamic_library_path`. Undefined if the library is not installed. */
+/** `searchPath` is the value of `dynamic_library_path`. Returns undefined if the library is not installed. */
 export function libraryFile(name: string, binDirectory: string, searched = "$libdir"): string | undefined {
   const names = name.includes("/") ? [name] : searched.split(":").map((directory) => `${directory}/${name}`);
   return names

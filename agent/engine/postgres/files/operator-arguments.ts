@@ -1,7 +1,7 @@
 /**
- * The arguments of a server's start besides the agent's own: the place of a configuration outside the data directory,
- * and what the operator's last start passed. The server records its arguments in `postmaster.opts`, which
- * `pg_ctl restart` uses, too.
+ * Works out which arguments to start a server with besides the agent's own: the location of a configuration outside the
+ * data directory, and whatever the operator passed at the last start. The server records its arguments in
+ * `postmaster.opts`, which `pg_ctl restart` also uses.
  */
 import { existsSync } from "node:fs";
 import { dirname, isAbsolute, join } from "node:path";
@@ -11,7 +11,7 @@ import type { PostgresOptions } from "../options.ts";
 import { isSameDirectory, packagedCluster } from "./packaging.ts";
 import { settingIn, settingsFiles, type SettingsFile } from "./setting-files.ts";
 
-/** The agent's own settings begin with this one in each of its starts. No operator passes an empty target. */
+/** Marks where the agent's own settings begin on the command line. No operator would pass an empty recovery target. */
 export const FIRST_OWN_SETTING = "recovery_target=";
 
 /** Options that take a value (`postgres --help`). */
@@ -20,9 +20,12 @@ const TAKES_VALUE = /^-[BcCDdfhkNprStW]/;
 const AGENTS = ["port", "data_directory"];
 const RULES = { hba_file: "pg_hba.conf", ident_file: "pg_ident.conf" };
 
-/** What a package passes to its server where the files do not set it. */
+/** Settings that a distribution's package passes to its server when the configuration files do not set them. */
 const PACKAGES = [...Object.keys(RULES), "external_pid_file", "unix_socket_directories"];
-/** Patroni passes settings such as `max_connections` that stand in its `postgresql.conf` too. */
+/**
+ * This file shows that Patroni managed the server. Patroni passes settings such as `max_connections` on the command
+ * line, and also writes them to `postgresql.conf`.
+ */
 const LEFT_BY_PATRONI = "patroni.dynamic.json";
 
 type Server = Pick<PostgresOptions, "dataDirectory" | "configFile">;
@@ -30,13 +33,13 @@ type Settings = Map<string, string>;
 
 interface Started {
   settings: Settings;
-  /** Arguments that are no named settings. */
+  /** The arguments that are not named settings. */
   others: string[];
 }
 
 /**
- * Arguments for any call of `postgres -D`. Empty for a server that keeps its configuration in the data directory and
- * gets no others.
+ * Returns the arguments for any call of `postgres -D`. The list is empty if the configuration is in the data directory
+ * and the operator passed no arguments.
  */
 export function operatorArguments(server: Server): string[] {
   const { settings, others } = operatorSettings(server);
@@ -48,7 +51,7 @@ export function operatorSetting(server: Server, wanted: string): string | null {
   return operatorValues(server, [wanted])[0]?.value ?? null;
 }
 
-/** The same for several settings. Those with the server's default are left out. */
+/** Like `operatorSetting`, for several settings. Those that have the server's default are omitted. */
 export function operatorValues(server: Server, wanted: string[]): Setting[] {
   const { settings } = operatorSettings(server);
   const files = settingsFiles(settings.get("config_file") ?? join(server.dataDirectory, "postgresql.conf"));
@@ -58,7 +61,7 @@ export function operatorValues(server: Server, wanted: string[]): Setting[] {
   });
 }
 
-/** The operator's `restore_command`, also while a freeze hides it; empty for none. */
+/** Returns the operator's `restore_command`, even while a freeze hides it, or an empty string if there is none. */
 export function operatorRestoreCommand(server: Server): string {
   const shown = operatorSetting(server, "restore_command");
   if (shown !== "") return shown ?? "";
@@ -79,7 +82,10 @@ function operatorSettings({ dataDirectory, configFile }: Server): Started {
   return started;
 }
 
-/** Who started the server passed these as well. If the files set them, they apply: their operator may change them. */
+/**
+ * Drops the named command-line settings that the files also set. The files must win, because that is where the operator
+ * changes them.
+ */
 function leaveToFiles(settings: Settings, files: SettingsFile[], names: string[]): void {
   for (const name of names) if (settingIn(files, name) !== null) settings.delete(name);
 }
@@ -100,20 +106,24 @@ function startedWith(dataDirectory: string): Started {
       const letter = word.charAt(1);
       if (letter === "c") addSetting(settings, value);
       else if (letter === "D") placeDirectory(settings, value, dataDirectory);
-      // In an agent's start, `-k` is from the first version of the agent and names the agent's own directory.
+      // If the agent started the server, `-k` comes from its first version and names the agent's own directory, so it
+      // is dropped.
       else if (letter === "k" && ownFrom === -1) settings.set("unix_socket_directories", value);
       else if (!"kpC".includes(letter)) others.push(`-${letter}`, value);
     }
   }
   for (const name of AGENTS) settings.delete(name);
   for (const name of ["config_file", ...Object.keys(RULES)]) {
-    // The file was moved since that start.
+    // The file has been moved since that start.
     if (!existsSync(settings.get(name) ?? "/")) settings.delete(name);
   }
   return isUpgrade(others) ? { settings: filesIn(settings), others: [] } : { settings, others };
 }
 
-/** `pg_upgrade` starts servers only for itself, and with settings such as `fsync=off`. */
+/**
+ * pg_upgrade starts servers only for its own use (`-b`), with settings such as `fsync=off` that must not be carried
+ * over.
+ */
 function isUpgrade(others: string[]): boolean {
   return others.includes("-b");
 }
@@ -135,8 +145,8 @@ function placeDirectory(settings: Settings, directory: string, dataDirectory: st
 }
 
 /**
- * The server looks for `pg_hba.conf` and `pg_ident.conf` in the directory of `-D`. The agent passes the data directory
- * there, so it must name files that are beside `postgresql.conf`.
+ * The server looks for `pg_hba.conf` and `pg_ident.conf` in the `-D` directory. The agent passes the data directory as
+ * `-D`, so it must explicitly name the files next to `postgresql.conf`.
  */
 function placeConfiguration(settings: Settings, file: string): void {
   settings.set("config_file", file);
@@ -147,7 +157,7 @@ function placeConfiguration(settings: Settings, file: string): void {
   }
 }
 
-/** `postmaster.opts` holds the program's path as it is, then each argument in double quotes, without escapes. */
+/** `postmaster.opts` holds the unquoted program path, then each argument in double quotes, without escapes. */
 function wordsOf(text: string): string[] {
   const from = text.indexOf(' "');
   return from === -1 ? [] : text.slice(from + 2, text.lastIndexOf('"')).split('" "');

@@ -1,7 +1,7 @@
 /**
- * Where a distribution's packages keep what belongs to a data directory. Debian and Ubuntu have a directory for each
- * cluster, `/etc/postgresql/VERSION/NAME`, with the configuration and the server's environment. Other packages leave
- * the configuration in the data directory.
+ * Finds the files that a distribution's packages keep outside the data directory. Debian and Ubuntu have a directory
+ * for each cluster, `/etc/postgresql/VERSION/NAME`, with the configuration and the server's environment. Other packages
+ * leave the configuration in the data directory.
  */
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -16,7 +16,7 @@ export interface PackagedCluster {
   version: string;
   name: string;
   configFile: string;
-  /** Null where there is none. */
+  /** Null if the cluster has no `environment` file. */
   environmentFile: string | null;
 }
 

@@ -17,7 +17,7 @@ export function findPassword(path: string, query: PasswordQuery): string | undef
   return passwordIn(readFileSync(path, "utf8"), query);
 }
 
-/** The same in the file's content. */
+/** Like `findPassword`, given the file's content. */
 export function passwordIn(content: string, query: PasswordQuery): string | undefined {
   // libpq looks up its default socket directory as `localhost`, and every other one by its path.
   const hosts = query.host.startsWith("/") ? [query.host, "localhost"] : [query.host];
@@ -30,7 +30,7 @@ export function passwordIn(content: string, query: PasswordQuery): string | unde
   return undefined;
 }
 
-/** The numbers of lines that are neither empty nor comments, but in which libpq finds no password. */
+/** Returns the numbers of the lines that are neither empty nor comments, but in which libpq finds no password. */
 export function uselessLines(path: string): number[] {
   const lines = linesOf(readFileSync(path, "utf8")).filter(
     ({ fields }) => fields.length < 5 || fields[0]?.raw.startsWith("\uFEFF") === true,
@@ -51,7 +51,7 @@ function linesOf(content: string): { number: number; fields: Field[] }[] {
     .map(({ number, line }) => ({ number, fields: fieldsOf(line) }));
 }
 
-/** A backslash escapes the next character. At the end of a line it stands for itself. */
+/** A backslash escapes the next character. At the end of a line it is a literal backslash. */
 function fieldsOf(line: string): Field[] {
   const fields: Field[] = [];
   for (const [, raw = "", end] of line.matchAll(/((?:[^:\\]|\\.|\\$)*)(:|$)/g)) {
@@ -61,7 +61,10 @@ function fieldsOf(line: string): Field[] {
   return fields;
 }
 
-/** Why the server's libpq ignores the file; null when it does not. `uid`: the account that the server runs as. */
+/**
+ * Returns why the server's libpq would ignore the file, or null if it would use it. `uid` is the account that the
+ * server runs as.
+ */
 export function whyIgnored(path: string, uid: number): Fault | null {
   try {
     const file = statSync(path);

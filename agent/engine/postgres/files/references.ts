@@ -1,21 +1,27 @@
-/** The files that PostgreSQL's configuration names: includes, and the lists of names in `pg_hba.conf`. */
+/**
+ * Finds and rewrites references to other files in PostgreSQL's configuration: include directives, and `@file` lists in
+ * `pg_hba.conf`.
+ */
 import { dirname, resolve } from "node:path";
 import { parseSettings } from "./configuration.ts";
 
 export interface Reference {
   path: string;
-  /** Whether it has the form of `postgresql.conf`, or that of `pg_hba.conf`, `pg_ident.conf` and the lists that they name. */
+  /**
+   * `settings` has the syntax of `postgresql.conf`. `rules` has that of `pg_hba.conf`, `pg_ident.conf` and the lists
+   * that they refer to.
+   */
   kind: "settings" | "rules";
-  /** All files in it whose names end with `.conf` are meant. */
+  /** If true, the reference stands for all `.conf` files in the directory. */
   isDirectory: boolean;
 }
 
 const INCLUDE = /^include(?:_if_exists|_dir)?$/;
 const RULES_INCLUDE = /^([ \t]*(include(?:_if_exists|_dir)?)[ \t]+)("[^"]*"|[^\s#"]+)(?=\s*(?:#|$))/;
-/** Text in quotes and comments come first, because they name no file. */
+/** Quoted text and comments are matched first, so that an `@` inside them is not taken for a file name. */
 const LIST = /"[^"]*"|#.*|(?<=^|[\s,])@("[^"]*"|[^\s,#"]+)/g;
 
-/** Calls `rename` for each file that a text names, and returns the text with the names that it has returned. */
+/** Calls `rename` for each file that the text refers to, and returns the text with the new names. */
 export function withReferences(
   { path, kind }: Pick<Reference, "path" | "kind">,
   text: string,
@@ -51,7 +57,7 @@ export function isIncluded(name: string): boolean {
   return name.endsWith(".conf") && !name.startsWith(".");
 }
 
-/** A value as `postgresql.conf` has it. */
+/** Quotes a value for `postgresql.conf`. */
 export function quoted(value: string): string {
   return `'${value.replaceAll("\\", "\\\\").replaceAll("'", "''").replaceAll("\n", "\\n")}'`;
 }

@@ -1,5 +1,6 @@
 /**
- * The files of a server's configuration, in the server's order: an included file takes the place of its include line.
+ * Reads a server's configuration files in the server's order: an included file takes the place of its include
+ * directive.
  */
 import { dirname, join, resolve } from "node:path";
 import { readIfReadable } from "#shared/io/read-file.ts";
@@ -34,12 +35,12 @@ export function settingsFiles(path: string, depth = 0): SettingsFile[] {
   return [...files, { path, settings: own }];
 }
 
-/** The value that applies; null where the files do not set it. `postgresql.auto.conf` is not one of them. */
+/** Returns the effective value, or null if the files do not set it. The files do not include `postgresql.auto.conf`. */
 export function settingIn(files: readonly SettingsFile[], wanted: string): string | null {
   return files.flatMap(({ settings }) => settings).findLast(({ name }) => name === wanted)?.value ?? null;
 }
 
-/** The files that a line includes; null when it is a setting. */
+/** Returns the files that a line includes, or null if the line is an ordinary setting. */
 function includedBy({ name, value }: Setting, base: string): string[] | null {
   const path = resolve(base, value);
   switch (name) {

@@ -1,9 +1,9 @@
-/** Whom `pg_hba.conf` lets in by a Unix socket, which the lease firewall does not filter. */
+/** Checks whom `pg_hba.conf` admits over a Unix socket, which the lease firewall does not filter. */
 import { readFileSync } from "node:fs";
 import { resolve } from "node:path";
 import { operatorSetting } from "./operator-arguments.ts";
 
-/** False also if the file cannot be read. */
+/** Whether only `administrator` can log in over a Unix socket. Returns false if the file cannot be read. */
 export function admitsOnly(server: Parameters<typeof operatorSetting>[0], administrator: string): boolean {
   try {
     const file = resolve(server.dataDirectory, operatorSetting(server, "hba_file") ?? "pg_hba.conf");
@@ -13,7 +13,10 @@ export function admitsOnly(server: Parameters<typeof operatorSetting>[0], admini
   }
 }
 
-/** Whether nobody else gets in by a socket, except to replicate. What is not plain, such as an include, counts as open. */
+/**
+ * Whether the rules admit nobody else over a socket, except for replication. Anything that this cannot parse, such as
+ * an include, counts as admitting others.
+ */
 export function isOnlyFor(rules: string, administrator: string): boolean {
   for (const line of rules.split(/\r?\n/)) {
     if (line.endsWith("\\") || /^[^#]*"[^"]*#/.test(line)) return false;

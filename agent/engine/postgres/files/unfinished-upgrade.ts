@@ -1,4 +1,4 @@
-/** Recognises a cluster into which `pg_upgrade` has begun to restore, and not finished. */
+/** Detects a new cluster that pg_upgrade has begun to fill but has not finished. */
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { UPGRADE_UNFINISHED } from "#shared/domain/engines.ts";
@@ -6,9 +6,9 @@ import type { ProblemReport } from "#shared/domain/messages.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 
 /**
- * From version 15 on, a run that fails leaves its logs in the new data directory. They list its commands, in every language. Its
- * first change of the cluster is a `pg_resetwal`, and the one with `-o` follows when all data has been transferred.
- * Spec: UPGRADE-1
+ * From PostgreSQL 15 on, a failed run leaves its logs in the new data directory. They list the commands that it ran,
+ * whatever the language. Its first change to the cluster is a `pg_resetwal`, and `pg_resetwal -o` follows once all data
+ * has been transferred. Spec: UPGRADE-1
  */
 export function unfinishedUpgrade(dataDirectory: string): ProblemReport | null {
   const runs = join(dataDirectory, "pg_upgrade_output.d");

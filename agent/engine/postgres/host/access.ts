@@ -21,8 +21,9 @@ export async function findFiles(owner: Owner, kind: keyof typeof TESTS, deadline
   const roots = [dataDirectory, join(dataDirectory, "pg_wal"), ...tablespaces];
   const expression = `-name pgsql_tmp* -prune -o ! -type l ${TESTS[kind]} -print0`.split(" ");
   const command = commandOf(owner, "find", ["-H", ...roots, ...expression]);
-  // In the data directory it would be taken for the server. It fails at each directory that it cannot enter, and continues.
+  // `find` runs in `/`, because a process in the data directory would be mistaken for the server. Its exit status is
+  // ignored: it reports each directory that it cannot enter, and continues.
   const { stdout } = await askProgram(command, { timeoutMs: deadline.remainingMs, cwd: "/" });
-  // A file that has just been removed is neither readable nor writable.
+  // A file that was just removed also looks unreadable and unwritable, so it is filtered out.
   return [...new Set(stdout.split("\0").slice(0, -1))].filter((path) => existsSync(path));
 }

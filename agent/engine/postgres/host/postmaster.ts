@@ -1,18 +1,18 @@
-/** The postmaster of a PostgreSQL server, from its lock file, and the titles of its children. */
+/** Finds a server's postmaster from its lock file, and identifies its child processes by their titles. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { readOrEmpty } from "#shared/io/read-file.ts";
 import { CannotSeeProcesses, isGone, isServerOf, titleOf } from "../../../os/processes.ts";
 
 /**
- * Whether a server process is a postmaster's child with a purpose, which its title names. A postmaster has no title,
- * nor has a process that is about to become one, or a child that has only just started.
+ * Whether a server process has a `postgres: ` title, which marks a child of the postmaster. The postmaster has no such
+ * title, nor does a process that is about to become the postmaster, or a child that has only just started.
  */
 export function hasTitle(pid: number): boolean {
   return titleOf(pid).startsWith("postgres: ");
 }
 
-/** Whether a process is a living WAL receiver. False also when its title cannot be read. */
+/** Whether a process is a running WAL receiver. Also false if its title cannot be read. */
 export function isReceiver(pid: number): boolean {
   try {
     return /^postgres: (?:.*: )?walreceiver\b/.test(titleOf(pid));
@@ -29,8 +29,8 @@ export interface LockFile {
 }
 
 /**
- * Reads `postmaster.pid`; null when it is missing, or the server has not written its pid yet. Throws when it cannot be
- * read, which does not prove that no server lives. Only the server itself may delete the file.
+ * Reads `postmaster.pid`. Returns null if it is missing, or the server has not written its pid yet. Throws if it is
+ * unreadable, because that does not prove that no server is running. Only the server itself may delete the file.
  */
 export function readLockFile(dataDirectory: string): LockFile | null {
   try {
@@ -43,7 +43,10 @@ export function readLockFile(dataDirectory: string): LockFile | null {
   }
 }
 
-/** Where a running server listens, by its lock file: line 4 is its port, line 5 the directory of its first socket. */
+/**
+ * Returns where a running server listens, according to its lock file: line 4 is the port, and line 5 the directory of
+ * the first socket.
+ */
 export function lockFileSocket(dataDirectory: string): { port: number; socketDirectory: string } | null {
   const lines = readOrEmpty(join(dataDirectory, "postmaster.pid")).split("\n");
   const [port, socketDirectory] = [Number(lines[3]), (lines[4] ?? "").trim()];
@@ -51,8 +54,8 @@ export function lockFileSocket(dataDirectory: string): { port: number; socketDir
 }
 
 /**
- * The living postmaster of `dataDirectory`; null when none lives, whatever the lock file says. Throws when this is
- * unclear.
+ * Returns the running postmaster of `dataDirectory`, or null if none is running, even if a stale lock file exists.
+ * Throws if that cannot be determined.
  */
 export function livingPostmaster(dataDirectory: string): LockFile | null {
   const lock = readLockFile(dataDirectory);
@@ -60,13 +63,17 @@ export function livingPostmaster(dataDirectory: string): LockFile | null {
   try {
     return isServerOf(lock.pid, dataDirectory) ? lock : null;
   } catch (error) {
-    // The server's own file names it, and it runs the server's program. So it lives, though it cannot be examined.
+    // The process cannot be inspected, but the lock file names it and it runs the server's executable, so it counts as
+    // running.
     if (error instanceof CannotSeeProcesses && error.pid === lock.pid) return lock;
     throw error;
   }
 }
 
-/** The same, for callers that can continue without it: null also when this is unclear. */
+/**
+ * Like `findRunningPostmaster`, but returns null instead of throwing, for callers that can continue without the
+ * postmaster.
+ */
 export function postmasterSeen(dataDirectory: string): LockFile | null {
   try {
     return livingPostmaster(dataDirectory);

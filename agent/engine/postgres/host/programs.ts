@@ -13,7 +13,7 @@ export interface Owner {
   runAs: RunAs | null;
 }
 
-/** A program as its owner runs it. `own`: variables that override all others. */
+/** Builds the command that runs a program under the server's account. The variables in `own` override all others. */
 export function commandOf(
   { dataDirectory, runAs }: Owner,
   path: string,
@@ -21,15 +21,15 @@ export function commandOf(
   own: Record<string, string> = {},
 ): ReturnType<typeof commandAs> {
   const usual = {
-    // Commands in the configuration may use it, because `pg_ctl` sets it, too.
+    // `pg_ctl` sets this too, so commands in the configuration may rely on it.
     PGDATA: dataDirectory,
-    // With it the postmaster's children reset their own OOM score.
+    // This makes the postmaster's children reset their own OOM score.
     PG_OOM_ADJUST_FILE: "/proc/self/oom_score_adj",
   };
   return commandAs(runAs, { path, args, usual, given: givenVariables(dataDirectory), own });
 }
 
-/** The variables from the package's file for this cluster. */
+/** Returns the variables from the cluster's `environment` file, if its package has one. */
 function givenVariables(dataDirectory: string): Record<string, string> {
   const file = packagedCluster(dataDirectory)?.environmentFile ?? null;
   const variables = file === null ? {} : readEnvironment(file);
@@ -39,19 +39,19 @@ function givenVariables(dataDirectory: string): Record<string, string> {
 export interface Program extends Omit<Run, "command"> {
   path: string;
   args: readonly string[];
-  /** The server that the program runs for, as that server's account. */
+  /** The server that the program runs for. The program runs under that server's account. */
   owner: Owner;
-  /** Added to the variables that the server itself has. */
+  /** Variables to add to the server's own environment. */
   environment?: Record<string, string>;
 }
 
 /** Never rejects. */
 export function runProgram({ path, args, owner, environment, ...how }: Program): Promise<ProgramEnd> {
-  // In English, because the agent looks for some messages.
+  // Messages must be in English, because the agent searches for some of them.
   return run({ ...how, command: () => commandOf(owner, path, args, { LC_ALL: "C", ...environment }) });
 }
 
-/** The value of a setting by the server's files; null when they cannot be read. */
+/** Returns the value of a setting according to `postgres -C`, or null if the configuration cannot be read. */
 export async function configured(options: PostgresOptions, name: string, deadline: Deadline): Promise<string | null> {
   const { binDirectory, dataDirectory } = options;
   const words = ["-D", dataDirectory, ...operatorArguments(options), "-C", name];

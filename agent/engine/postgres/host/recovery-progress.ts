@@ -1,6 +1,6 @@
 /**
- * Whether a server that starts makes progress. How long it reads its log after a crash depends on the log and the disk,
- * so no fixed time fits: the agent waits as long as something moves.
+ * Detects whether a starting server is making progress. The duration of crash recovery depends on the amount of WAL and
+ * on the disk, so no fixed timeout fits: the agent waits as long as there is progress.
  */
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 import type { Deadline } from "../../../os/deadline.ts";
@@ -19,16 +19,16 @@ export class RecoveryProgress {
     this.#dataDirectory = dataDirectory;
   }
 
-  /** What the server was doing at the last look, by the titles of its processes. */
+  /** What the server was doing at the last check, according to its process titles. */
   get doing(): string {
     return this.#doing || "no activity reported";
   }
 
-  /** Restarts `deadline` whenever something has moved since the last look. */
+  /** Restarts `deadline` if there has been any progress since the last check. */
   look(deadline: Deadline): void {
     if (performance.now() - this.#lookedMs < POLL_EVERY_MS) return;
     this.#lookedMs = performance.now();
-    // A receiver without an upstream starts and ends again and again. That is no progress.
+    // A WAL receiver without an upstream starts and exits repeatedly, which is not progress.
     const moving = recoveringProcesses(this.#dataDirectory).filter(({ title }) => !/ walreceiver *$/.test(title));
     const seen = moving.map(({ pid, title }) => `${title} ${isReceiving(title) ? "" : workOf(pid)}`).join("\n");
     if (seen === this.#seen) return;
@@ -38,7 +38,10 @@ export class RecoveryProgress {
   }
 }
 
-/** A server that only waits reads the same again and again, but from memory. */
+/**
+ * Returns the bytes that the recovery processes have read from and written to disk. Only disk I/O counts, because a
+ * waiting server rereads the same data from the page cache.
+ */
 export function recoveryBytes(dataDirectory: string): number {
   try {
     return recoveringProcesses(dataDirectory).reduce(
@@ -46,7 +49,7 @@ export function recoveryBytes(dataDirectory: string): number {
       0,
     );
   } catch {
-    // The probe reports processes that cannot be seen.
+    // If the processes cannot be inspected, the probe reports that.
     return 0;
   }
 }
@@ -55,7 +58,7 @@ function isReceiving(title: string): boolean {
   return title.includes(" walreceiver ");
 }
 
-/** The processes of recovery. Their titles name the segment that they read or receive. */
+/** Lists the startup process and the WAL receiver. Their titles name the segment that they are reading or receiving. */
 export function recoveringProcesses(dataDirectory: string): { pid: number; title: string }[] {
   return serverProcesses(dataDirectory)
     .map((pid) => ({ pid, title: titleOf(pid) }))
@@ -63,9 +66,9 @@ export function recoveringProcesses(dataDirectory: string): { pid: number; title
 }
 
 /**
- * Which files a process has open, and how much it has read from the disk and written to it. This also shows a server
- * that syncs each file of its data directory before it reads the log. One that only waits may read the same again and
- * again, but from memory.
+ * Returns a fingerprint of a process's I/O: its open files, and the bytes that it has read from and written to disk.
+ * The open files also show progress while a server syncs its data directory before recovery. A waiting process may
+ * reread the same data, but from the page cache, which does not count.
  */
 export function workOf(pid: number): string {
   try {
@@ -73,7 +76,7 @@ export function workOf(pid: number): string {
     const files = readdirSync(`/proc/${pid}/fd`).map((each) => readlinkSync(`/proc/${pid}/fd/${each}`));
     return [...(used ?? []), ...files].join();
   } catch {
-    // A file was closed meanwhile, or the agent may not read this.
+    // A file was closed in the meantime, or the agent has no permission to read this.
     return "";
   }
 }

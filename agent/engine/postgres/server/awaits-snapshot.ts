@@ -1,10 +1,11 @@
 /**
- * Recognises a standby that has read its whole log and still admits nobody.
+ * Detects a standby that has replayed all its WAL and still accepts no connections.
  *
- * Before a standby answers queries it must know which transactions were under way on its primary. The log says so with
- * each checkpoint, and every 15 seconds, but it names no more than 64 subtransactions of each. After a longer list the
- * standby waits for a newer one, which only a running primary writes. So a primary that has crashed during a bulk load
- * with savepoints admits nobody until it is promoted, or streams from its successor. It can do both.
+ * Before a standby can answer queries, it must know which transactions were running on its primary. The primary logs
+ * that snapshot at each checkpoint and every 15 seconds, but lists at most 64 subtransactions per transaction. If the
+ * list overflowed, the standby waits for a newer snapshot, which only a running primary writes. So a primary that
+ * crashed during a bulk load with savepoints accepts no connections until it is promoted or streams from its successor.
+ * Both remain possible.
  */
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
@@ -17,10 +18,10 @@ import { segmentBytesOf } from "../wal/extent.ts";
 import { parseSegment, segmentAt, startOf } from "../wal/segments.ts";
 
 const POLL_EVERY_MS = 100;
-/** For this long a server that has just started may find its upstream, whose log lets it open. */
+/** A server that has just started gets this long to reach its upstream, whose WAL would let it accept connections. */
 const TIMEOUT_MS = 500;
 
-/** For a start: whether it is over, although the server admits nobody. */
+/** Decides during a start whether the start is complete, even though the server accepts no connections. */
 export class SnapshotWait {
   readonly #dataDirectory: string;
   readonly #log: DeadLog;
@@ -32,7 +33,7 @@ export class SnapshotWait {
     this.#log = new DeadLog(dataDirectory);
   }
 
-  /** To be called again and again. */
+  /** Whether the server has been waiting for a snapshot for `TIMEOUT_MS`. Call this repeatedly. */
   hasLasted(): boolean {
     const nowMs = performance.now();
     if (nowMs - this.#lookedMs < POLL_EVERY_MS) return false;
@@ -43,34 +44,38 @@ export class SnapshotWait {
   }
 }
 
-/** The same for a single look. */
+/** Whether the server is waiting for a snapshot right now. */
 export function awaitsSnapshot(dataDirectory: string): boolean {
   return endAwaitingSnapshot(dataDirectory, new DeadLog(dataDirectory)) !== null;
 }
 
 /**
- * Where the log of such a standby ends; null for every other server. One that streams is none: its upstream's next list
- * opens it. Spec: OPEN-12
+ * Returns the end of WAL of a standby that waits for a snapshot, or null for any other server. A streaming standby does
+ * not count, because it will receive its upstream's next snapshot. Spec: OPEN-12
  */
 export function endAwaitingSnapshot(dataDirectory: string, log: DeadLog): LogPoint | null {
   return postmasterSeen(dataDirectory)?.status === "starting" ? endAtRest(dataDirectory, log, null) : null;
 }
 
 /**
- * The same for a standby whose sessions wait for a lock of its primary's. If that dies during a `VACUUM FULL` of a catalog, its
- * standbys keep the lock, and answer no login until they are promoted, or stream again. `known`: its last position, because
- * the control file may still name an earlier timeline.
- * Spec: OPEN-12
+ * Returns the end of WAL of a standby whose sessions wait for a lock that its primary took, or null for any other
+ * server. If the primary dies during a `VACUUM FULL` of a catalog, its standbys keep the lock, and logins hang until
+ * they are promoted or stream again. `known` is the standby's last known position, because the control file may still
+ * name an earlier timeline. Spec: OPEN-12
  */
 export function endBehindLock(dataDirectory: string, log: DeadLog, known: LogPoint | null): LogPoint | null {
   const end = postmasterSeen(dataDirectory)?.status === "ready" ? endAtRest(dataDirectory, log, known) : null;
   return end && serverProcesses(dataDirectory).some((pid) => titleOf(pid).trimEnd().endsWith(" waiting")) ? end : null;
 }
 
-/** Where the log ends of a standby that has replayed it, and receives nothing. */
+/**
+ * Returns the end of WAL of a standby that has replayed all of it and is receiving nothing, or null for any other
+ * server.
+ */
 function endAtRest(dataDirectory: string, log: DeadLog, known: LogPoint | null): LogPoint | null {
   const file = readControlFile(dataDirectory);
-  // A crashed primary counts as a standby once it has read its log. Any other standby must reach `minRecovery` first.
+  // A crashed primary counts as a standby once it has replayed its WAL. Any other standby must first reach
+  // `minRecovery`.
   if (file?.runsAs !== "standby" || file.minRecovery === null || file.isBackup) return null;
   const segment = segmentAtRest(dataDirectory);
   const end = segment === null ? null : log.end(known ?? file.minRecovery);
@@ -78,7 +83,7 @@ function endAtRest(dataDirectory: string, log: DeadLog, known: LogPoint | null):
   return isEndOf(segment, end, segmentBytesOf(dataDirectory, end.timeline)) ? end : null;
 }
 
-/** The segment at which a startup process rests that receives nothing. */
+/** Returns the segment at which the startup process is sleeping, or null if it is busy or the server is streaming. */
 function segmentAtRest(dataDirectory: string): string | null {
   try {
     const processes = recoveringProcesses(dataDirectory);
@@ -87,12 +92,15 @@ function segmentAtRest(dataDirectory: string): string | null {
     if (!startup || processState(startup.pid) !== "S") return null;
     return / recovering ([0-9A-F]{24})$/.exec(startup.title)?.[1] ?? null;
   } catch {
-    // An agent that may not see the server's processes cannot tell what they do.
+    // An agent that cannot inspect the server's processes cannot tell what they are doing.
     return null;
   }
 }
 
-/** Whether the log ends in `segment`, or with it. What an archive has delivered is behind the end of the own log. */
+/**
+ * Whether the WAL ends inside `segment`, or exactly at its end. A segment restored from the archive lies beyond the end
+ * of the local WAL, and does not match.
+ */
 function isEndOf(segment: string, { lsn }: LogPoint, segmentBytes: number | null): boolean {
   const read = segmentBytes === null ? null : parseSegment(segment, segmentBytes);
   if (segmentBytes === null || read === null) return false;

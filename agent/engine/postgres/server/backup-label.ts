@@ -1,10 +1,10 @@
 /**
- * The `backup_label` that `pg_start_backup` writes into the data directory of a running primary, up to PostgreSQL 14.
- * If the server is killed before `pg_stop_backup`, its next start takes the directory for a base backup, and as a standby
- * waits for ever for that backup's end.
+ * Handles the `backup_label` that an exclusive `pg_start_backup` writes into the data directory of a running primary,
+ * up to PostgreSQL 14. If the server is killed before `pg_stop_backup`, its next start mistakes the directory for a
+ * base backup, and as a standby it waits forever for the end of that backup.
  *
- * A copy of the directory has the same label, and would be corrupt without it. So the agent puts aside only the very
- * file that it has seen beside the running primary. It knows that file by inode and change time, which no copy keeps.
+ * A copy of the directory has the same label, and would be corrupt without it. So the agent renames only the exact file
+ * that it saw while the primary was running. It identifies that file by inode and ctime, which no copy preserves.
  */
 import { existsSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -17,7 +17,7 @@ type Server = Pick<PostgresOptions, "dataDirectory" | "stateDirectory">;
 
 const LABEL = "backup_label";
 export const LABEL_ASIDE = "backup_label.interrupted";
-/** In the agent's state directory. */
+/** The file in the agent's state directory that records the label's identity. */
 const RECORD = "backup-label";
 
 /** Identifies the label in the data directory; empty if there is none. */
@@ -26,7 +26,7 @@ export function labelIdentity(dataDirectory: string): string {
   return stat ? `${stat.ino}:${stat.ctimeNs}` : "";
 }
 
-/** Stores which label the running primary has; an empty `identity` for none. */
+/** Records which label the running primary has. An empty `identity` means that it has none. */
 export function recordLabel({ stateDirectory }: Server, identity: string): void {
   if (stateDirectory === undefined) return;
   if (identity === "") rmSync(join(stateDirectory, RECORD), { force: true });
@@ -38,7 +38,10 @@ function isRecorded({ dataDirectory, stateDirectory }: Server): boolean {
   return recorded !== null && recorded === labelIdentity(dataDirectory);
 }
 
-/** Puts the label of an interrupted backup aside, while the server is down. True if there was one. Spec: OPEN-4 */
+/**
+ * Renames the label of an interrupted backup. The server must be down. Returns true if there was such a label.
+ * Spec: OPEN-4
+ */
 export function putLabelAside(server: Server): boolean {
   if (!isRecorded(server)) return false;
   const { dataDirectory } = server;
@@ -48,7 +51,10 @@ export function putLabelAside(server: Server): boolean {
   return true;
 }
 
-/** Whether the directory may be a killed server's as well as a restored copy, which should hold no `postmaster.pid`. */
+/**
+ * Whether it is unclear if the label belongs to a killed server or to a restored copy. A restored copy should contain
+ * no `postmaster.pid`.
+ */
 export function isLabelInDoubt(server: Server): boolean {
   const { dataDirectory } = server;
   const isExclusive = /^BACKUP METHOD: pg_start_backup$/m.test(readIfExists(join(dataDirectory, LABEL)) ?? "");

@@ -1,8 +1,9 @@
 /**
- * The operator's `archive_cleanup_command`. A standby's checkpointer runs it after each restartpoint, and waits for it
- * without a limit. Meanwhile it makes no checkpoint and reads no setting, also after a promotion.
+ * Keeps the operator's `archive_cleanup_command` from blocking a checkpoint. A standby's checkpointer runs the command
+ * after each restartpoint, and waits for it without a timeout. Meanwhile it performs no checkpoint and reloads no
+ * settings, even after a promotion.
  *
- * The server only logs a warning if the command is killed, and the next restartpoint runs it again.
+ * Killing the command is harmless: the server only logs a warning, and runs it again at the next restartpoint.
  */
 import { readdirSync } from "node:fs";
 import { parentOf, serverProcesses, signal } from "../../../os/processes.ts";
@@ -12,7 +13,7 @@ import { isCheckpointer } from "./shutdown-checkpoint.ts";
 const LOOK_EVERY_MS = 1_000;
 
 /**
- * Awaits `work`, which needs the checkpointer, and kills a command that holds that up for more than a second.
+ * Awaits `work`, which needs the checkpointer, and kills any cleanup command that blocks it for more than a second.
  * Spec: SYNC-3
  */
 export async function despiteCleanup<T>(
@@ -29,7 +30,7 @@ export async function despiteCleanup<T>(
       }
       [before] = pids;
     } catch (error) {
-      log.debug({ error: String(error) }, "archive_cleanup_command cannot be looked for");
+      log.debug({ error: String(error) }, "cannot check for a running archive_cleanup_command");
     }
   }, LOOK_EVERY_MS);
   try {

@@ -1,4 +1,4 @@
-/** Ends a server for certain. */
+/** Fences a server: stops it, and verifies that no process is left that could write. */
 import { readFileSync } from "node:fs";
 import type { EngineOutcome } from "../../engine.ts";
 import { readControlFile } from "../files/control-file.ts";
@@ -15,9 +15,9 @@ const LOOK_AT_ALL_EVERY_MS = 60;
 const MAX_HURRIED = 32;
 
 export interface FenceLimits {
-  /** After this time, an immediate stop. */
+  /** After this time, the fast shutdown escalates to an immediate shutdown. */
   fastMs: number;
-  /** After this time, SIGKILL. */
+  /** After this time, every process gets SIGKILL. */
   killMs: number;
   deadlineMs: number;
 }
@@ -25,10 +25,10 @@ export interface FenceLimits {
 type Stage = "fast" | "immediate" | "kill";
 
 /**
- * Fast stop, immediate stop, SIGKILL of every process; ok only when no process is left that could write. The fast stop
- * comes first because it turns clients away at once and lets the replicas receive the rest of the log. An archiver in
- * the middle of a copy is never killed. `successor`: the WAL sender of a switch's target. No stream extends `limits`.
- * Spec: PROOF-2, FENCE-1
+ * Escalates from a fast shutdown to an immediate shutdown to SIGKILL, and succeeds only when no process is left that
+ * could write. The fast shutdown comes first because it disconnects clients at once and lets the replicas receive the
+ * rest of the WAL. An archiver in the middle of a copy is never killed. `successor` is the pid of the WAL sender for a
+ * switch's target. Waiting for a stream never extends `limits`. Spec: PROOF-2, FENCE-1
  */
 export async function fenceServer(
   dataDirectory: string,
@@ -37,25 +37,26 @@ export async function fenceServer(
   checkpoint: ShutdownCheckpoint | null = null,
 ): Promise<EngineOutcome> {
   const deadline = new Deadline(limits.deadlineMs);
-  // Before the first scan, because clients are waiting for the end.
+  // The signal is sent before the first process scan, because clients are waiting for the fence to finish.
   let signalled = stageAt(0, limits) === "fast" ? stopFast(dataDirectory) : null;
   let emptyScans = 0;
   let pids: number[] = [];
   let streams: LastStreams | null = null;
   let { fastMs } = limits;
-  // The exit of many processes needs the processor time that a scan of them takes.
+  // Scans are less frequent when there are many processes, because those need the CPU time to exit.
   const everyMs = () => (emptyScans > 0 ? 0 : Math.min(LOOK_AT_ALL_EVERY_MS, Math.max(POLL_EVERY_MS, pids.length / 4)));
   const outcome = await until<EngineOutcome>({ everyMs, asLongAs: () => !deadline.isOver }, async () => {
     try {
-      // A clean shutdown ends with the postmaster. Until then, scans of all processes would only take time from it.
+      // In a clean shutdown the postmaster exits last. Until then, scanning all processes would only take CPU time from
+      // the shutdown.
       if (signalled === "fast") await untilPostmasterEnds(dataDirectory, checkpoint);
       pids = possibleWriters(dataDirectory);
     } catch (error) {
       if (error instanceof CannotSeeProcesses) return stopUnseen(dataDirectory, error);
       throw error;
     }
-    // One scan of the process table is no snapshot: it can miss a new child whose parent ends before the scan reaches
-    // it.
+    // Two empty scans are required, because a scan of the process table is not atomic: it can miss a new child whose
+    // parent exits before the scan reaches it.
     emptyScans = pids.length === 0 ? emptyScans + 1 : 0;
     if (emptyScans > 0) return emptyScans === 2 && { ok: true };
     const elapsedMs = limits.deadlineMs - deadline.remainingMs;
@@ -77,7 +78,7 @@ export async function fenceServer(
   );
 }
 
-/** Sends the fast stop to a postmaster that can act on it. */
+/** Requests a fast shutdown, if there is a postmaster that can act on the signal. */
 function stopFast(dataDirectory: string): Stage | null {
   const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
   if (postmaster === null || processState(postmaster) === "T") return null;
@@ -87,13 +88,16 @@ function stopFast(dataDirectory: string): Stage | null {
   return "fast";
 }
 
-/** Clients wait for their end. Many of them could keep the agent itself from the processor. */
+/**
+ * Raises the priority of the server's processes, because clients are waiting for them to exit. If there are many, this
+ * is skipped, since they could starve the agent of CPU time.
+ */
 function hurryOthers(dataDirectory: string): void {
   try {
     const pids = serverProcesses(dataDirectory);
     if (pids.length <= MAX_HURRIED) for (const pid of pids) raisePriority(pid);
   } catch {
-    // The next scan reports what cannot be seen.
+    // The next scan reports processes that cannot be inspected.
   }
 }
 
@@ -104,14 +108,14 @@ async function untilPostmasterEnds(dataDirectory: string, checkpoint: ShutdownCh
   await until({ everyMs: POLL_EVERY_MS }, () => !isAlive(pid) || deadline.isOver || checkpoint?.probe());
 }
 
-/** Whether the shutdown checkpoint is written. After it the server only sends the rest of its log. */
+/** Whether the shutdown checkpoint is complete. After that the server only sends its remaining WAL. */
 function hasWrittenItsLast(dataDirectory: string): boolean {
   return readControlFile(dataDirectory)?.state === "stopped";
 }
 
 /**
- * Stops the postmaster that the lock file names. This never counts as a fence, because other processes may be left
- * unseen.
+ * Stops the postmaster that the lock file names, for when processes cannot be inspected. This never counts as a
+ * successful fence, because other processes may remain unseen.
  */
 function stopUnseen(dataDirectory: string, { message }: CannotSeeProcesses): EngineOutcome {
   const postmaster = postmasterSeen(dataDirectory);
@@ -119,19 +123,23 @@ function stopUnseen(dataDirectory: string, { message }: CannotSeeProcesses): Eng
   return { ok: false, code: "cannot-see-processes", detail: message };
 }
 
-/** Spec: FENCE-1 */
+/** Returns the shutdown stage that applies after `elapsedMs`. Spec: FENCE-1 */
 function stageAt(elapsedMs: number, { fastMs, killMs }: FenceLimits): Stage {
   if (elapsedMs < fastMs) return "fast";
   return elapsedMs < killMs ? "immediate" : "kill";
 }
 
-/** Sends the signals of the stage, each stop only once. Returns the stage that was sent. */
+/**
+ * Sends the signals of the given stage, requesting each shutdown mode only once. Returns the stage that was actually
+ * applied.
+ */
 function press(dataDirectory: string, at: { pids: number[]; stage: Stage; signalled: Stage | null }): Stage | null {
   const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
-  // Orphans have no postmaster to signal, and a stopped one passes no signal on: there is nothing to wait for.
+  // Orphans have no postmaster to signal, and a suspended postmaster forwards no signals, so there is no point in
+  // waiting.
   const isDeaf = postmaster === null || processState(postmaster) === "T";
   const others = at.pids.filter((pid) => !isArchiving(pid));
-  // An immediate stop would also end the archive command.
+  // An immediate shutdown would also kill the running `archive_command`.
   const sparesArchiver = at.stage === "immediate" && others.length < at.pids.length;
   if (isDeaf || sparesArchiver || at.stage === "kill") {
     killAll(others, postmaster);
@@ -142,22 +150,23 @@ function press(dataDirectory: string, at: { pids: number[]; stage: Stage; signal
   return at.stage;
 }
 
-/** The postmaster is frozen first, so that it starts no new process. */
+/** The postmaster is suspended first, so that it cannot start new processes. */
 export function killAll(pids: number[], postmaster: number | null): void {
   if (postmaster !== null) signal(postmaster, "SIGSTOP");
   for (const pid of pids) if (pid !== postmaster) signal(pid, "SIGKILL");
   if (postmaster !== null) signal(postmaster, "SIGKILL");
 }
 
-// How long the streams to replicas may continue after a stopping primary has written its shutdown checkpoint. Much may be
-// left to send: with `archive_mode` the server first fills its WAL segment with zeros, 16 MB by default.
+// The code below decides how long replication streams may continue after a stopping primary has written its shutdown
+// checkpoint. There may be a lot left to send: with `archive_mode` on, the server first fills its WAL segment with
+// zeros, 16 MB by default.
 
 /** A replica that hangs delays a fence by no more than this. */
 const STREAMS_GRACE_MS = 500;
-/** Without its successor's stream a switch is undone. So that one may pause for this much longer. */
+/** A switch is undone if the successor's stream is cut off, so that stream may stall for this much longer. */
 const SUCCESSOR_PAUSE_MS = 1_000;
 
-/** Spec: FENCE-1 */
+/** Tracks the progress of the WAL senders during a shutdown. Spec: FENCE-1 */
 export class LastStreams {
   readonly #successor: number | null;
   readonly #grace = new Deadline(STREAMS_GRACE_MS);
@@ -165,15 +174,15 @@ export class LastStreams {
   readonly #pause: Deadline;
   #seen = "";
 
-  /** `successor`: the WAL sender of a switch's target, if that is known. */
+  /** `successor` is the pid of the WAL sender for a switch's target, if known. */
   constructor(successor: number | null) {
     this.#successor = successor;
     this.#pause = new Deadline(successor === null ? 0 : SUCCESSOR_PAUSE_MS);
   }
 
   /**
-   * Whether the server's processes `pids` are still worth waiting for. In a switch only the successor's stream is. After
-   * the grace the others are terminated, so that it has the link for itself.
+   * Whether the server's processes `pids` are still worth waiting for. In a switch only the successor's stream is. The
+   * other streams are terminated after the grace period, so that it gets all the bandwidth.
    */
   goOn(pids: number[]): boolean {
     const senders = pids.filter(isSender);
@@ -189,15 +198,15 @@ export class LastStreams {
 }
 
 /**
- * The title says how much a sender has handed to the kernel. While that is on its way, each reply of the replica wakes
- * the sender.
+ * Returns a fingerprint of a WAL sender's progress. Its title shows how much it has passed to the kernel. While that
+ * data is in transit, each reply from the replica wakes the sender, which increases its context switch count.
  */
 function progressOf(pid: number): string {
   try {
     const wakes = /^voluntary_ctxt_switches:.*$/m.exec(readFileSync(`/proc/${pid}/status`, "latin1"))?.[0];
     return `${titleOf(pid)} ${wakes}`;
   } catch {
-    // It has exited.
+    // The process has exited.
     return "";
   }
 }

@@ -1,4 +1,6 @@
-/** Waits until a server's old processes have ended, kills orphans, and leaves a server alone that starts again. */
+/**
+ * Waits until a server's old processes have exited. It kills orphans, and leaves alone a server that is starting again.
+ */
 import type { EngineOutcome } from "../../engine.ts";
 import type { Deadline } from "../../../os/deadline.ts";
 import { hasStandbySignal } from "../files/configuration.ts";
@@ -13,7 +15,7 @@ const POLL_EVERY_MS = 5;
 export interface OldProcessesContext {
   dataDirectory: string;
   deadline: Deadline;
-  /** Asks the server over a new connection: on an old one an orphan might answer. */
+  /** Queries the server on a new connection, because an orphaned backend might answer on an old one. */
   isInRecovery: () => Promise<boolean>;
 }
 
@@ -23,14 +25,13 @@ export interface Remains {
   postmaster: LockFile | null;
   /** Processes whose postmaster is dead. */
   orphans: number[];
-  /** All others: a postmaster that has yet to write its lock file, or has none. */
+  /** All other processes, such as a postmaster that has not written its lock file yet, or has lost it. */
   strangers: number[];
 }
 
 /**
- * ok when two scans in a row find no process, or only those of one postmaster that was in recovery between them. Fails
- * with `writable`, `not-in-time`, `cannot-see-processes`.
- * Spec: POLICY-5
+ * Succeeds when two consecutive scans find no process, or only the processes of one postmaster that was in recovery
+ * between the scans. Fails with `writable`, `not-in-time` or `cannot-see-processes`. Spec: POLICY-5
  */
 export async function awaitOldProcesses(context: OldProcessesContext): Promise<EngineOutcome> {
   const { dataDirectory, deadline } = context;
@@ -64,7 +65,10 @@ export async function awaitOldProcesses(context: OldProcessesContext): Promise<E
   );
 }
 
-/** Descendants of a living postmaster belong to it. An orphan's parent is no process of this server. */
+/**
+ * Classifies the server's processes. The descendants of a running postmaster belong to it. An orphan is a process whose
+ * parent is not a process of this server.
+ */
 export function remainsOf(dataDirectory: string): Remains | CannotSeeProcesses {
   try {
     const pids = new Set(possibleWriters(dataDirectory));
@@ -84,7 +88,10 @@ function descends(pid: number, { from, pids }: { from: number; pids: Set<number>
   return parent !== null && (parent === from || pids.has(parent)) && descends(parent, { from, pids });
 }
 
-/** A server that starts or stops is `unknown`, and waited for. Without `standby.signal` it would start writable. */
+/**
+ * A server that is starting or stopping is `unknown`, and the caller waits. One without `standby.signal` counts as
+ * `writable`, because it would start that way.
+ */
 async function natureOf(
   { status }: LockFile,
   { dataDirectory, isInRecovery }: OldProcessesContext,

@@ -1,6 +1,7 @@
 /**
- * Tells a point-in-time restore that is under way from a recovery target that a finished one has left in the files. The
- * agent starts every server as a standby without a target, which would replay what the restore is meant to undo.
+ * Distinguishes a point-in-time restore in progress from a recovery target that a finished restore left in the
+ * configuration. The agent starts every server as a standby without a target, which would replay the very changes that
+ * the restore is meant to undo.
  */
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
@@ -15,10 +16,9 @@ const TIMELINE = "recovery_target_timeline";
 const TARGETS = ["recovery_target", ...["time", "lsn", "xid", "name"].map((kind) => `recovery_target_${kind}`)];
 
 /**
- * The target of an unfinished restore; null if there is none. The server deletes `recovery.signal` when a restore ends.
- * Without that file a target counts if it is after the last checkpoint: a base backup of a member holds
- * `standby.signal`, with which a restore works, too.
- * Spec: OPEN-4
+ * Returns the target of an unfinished restore, or null if there is none. The server deletes `recovery.signal` when a
+ * restore ends. Without that file, a target still counts if it lies after the last checkpoint, because a base backup of
+ * a member contains `standby.signal`, and a restore works with that too. Spec: OPEN-4
  */
 export function pendingTarget(server: Pick<PostgresOptions, "dataDirectory" | "configFile">): Setting | null {
   const targets = operatorValues(server, [...TARGETS, TIMELINE]).filter(({ name, value }) => {
@@ -31,11 +31,11 @@ export function pendingTarget(server: Pick<PostgresOptions, "dataDirectory" | "c
   return targets.find((target) => checkpoint !== null && isAfter(target, checkpoint, timezone)) ?? null;
 }
 
-/** Where a restore point or `immediate` is located is not known. */
+/** Returns false for a named restore point and for `immediate`, because their position is unknown. */
 function isAfter({ name, value }: Setting, checkpoint: Checkpoint, timezone: string): boolean {
   switch (name) {
     case "recovery_target_time":
-      // The checkpoint's time is cut to whole seconds.
+      // The checkpoint's time is truncated to whole seconds.
       return instantOf(value, timezone) >= checkpoint.wallMs + 1_000;
     case "recovery_target_lsn":
       return /^[0-9a-f]{1,8}\/[0-9a-f]{1,8}$/i.test(value) && lsnBytes(value.toUpperCase()) > lsnBytes(checkpoint.lsn);
@@ -47,23 +47,29 @@ function isAfter({ name, value }: Setting, checkpoint: Checkpoint, timezone: str
   }
 }
 
-/** For a server that accepts writes. If its restore ran with both signal files, the server has deleted only the other. */
+/**
+ * Removes `recovery.signal` from a server that accepts writes. If its restore ran with both signal files, the server
+ * deleted only `standby.signal`.
+ */
 export function endRestore(dataDirectory: string): void {
   rmSync(join(dataDirectory, SIGNAL), { force: true });
 }
 
 const LOCAL_TIME = /^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?(?: +([a-z][\w/+-]*))?$/i;
 
-/** Milliseconds since 1970; NaN if it cannot be read. A time without a zone is one in `timezone`, not in the agent's. */
+/**
+ * Returns milliseconds since 1970, or NaN if the text cannot be parsed. A time without a zone is interpreted in
+ * `timezone`, not in the agent's zone.
+ */
 export function instantOf(text: string, timezone: string): number {
   const [, date, time = "00:00", zone = timezone] = LOCAL_TIME.exec(text.trim()) ?? [];
   if (date === undefined) return Date.parse(text);
   const asUtc = Date.parse(`${date}T${time}Z`);
   try {
-    // Twice, because the offset may change between the two instants.
+    // The offset is looked up twice, because it may change between the two instants.
     return asUtc - offsetMs(zone, asUtc - offsetMs(zone, asUtc));
   } catch {
-    // An abbreviation, or a zone in POSIX style.
+    // The zone is an abbreviation or in POSIX style.
     return Date.parse(`${date} ${time} ${zone}`);
   }
 }

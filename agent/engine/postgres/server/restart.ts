@@ -1,4 +1,6 @@
-/** Restarts a read-only server for an operator: for a new minor version, or for settings that wait for a restart. */
+/**
+ * Restarts a read-only server at an operator's request, for a new minor version or for settings that need a restart.
+ */
 import { assertNotCancelled, Refusal } from "../../refusal.ts";
 import { despiteCleanup } from "./cleanup-command.ts";
 import type { Control } from "../connection/control.ts";
@@ -11,22 +13,21 @@ const CHECKPOINT_MS = 30_000;
 const ANSWER_MS = 5_000;
 
 /**
- * Stops the server in good order, and starts it again. Also starts one that is down. Throws a Refusal; the server may
- * then be down.
- * Spec: RESTART-1
+ * Shuts the server down cleanly and starts it again, or just starts it if it is down. Throws a Refusal on failure,
+ * after which the server may be down. Spec: RESTART-1
  */
 export async function restart(control: Control & { onExit: () => void }): Promise<void> {
   const { connection, options, deadline } = control;
   await mustBeReadOnly(control);
   assertStartable(options);
-  // The stop is then short. Without it the stop only takes longer.
+  // A checkpoint shortens the shutdown. If it fails, the shutdown only takes longer.
   const checkpoint = connection.askWithin("CHECKPOINT", Math.min(CHECKPOINT_MS, deadline.remainingMs));
   await despiteCleanup(options, checkpoint).catch(() => {});
   await stopAndStart(control);
   await mustBeReadOnly(control);
 }
 
-/** The same for a server that is known to be a standby, without a query. */
+/** Restarts a server that is known to be a standby, without running any query. */
 export async function stopAndStart(control: Control & { onExit: () => void }): Promise<void> {
   const { options, deadline } = control;
   assertStartable(options);
@@ -37,7 +38,10 @@ export async function stopAndStart(control: Control & { onExit: () => void }): P
   if (!started.ok) throw new Refusal(started.code, started.detail);
 }
 
-/** A server that does not answer is restarted all the same: a start by an agent is always read-only. */
+/**
+ * Throws if the server accepts writes. One that does not respond is restarted anyway, because the agent always starts
+ * it read-only.
+ */
 async function mustBeReadOnly({ connection, deadline }: Control): Promise<void> {
   const waitMs = Math.min(ANSWER_MS, deadline.remainingMs);
   const rows = await connection.askWithin("SELECT pg_is_in_recovery() AS in_recovery", waitMs).catch(() => []);

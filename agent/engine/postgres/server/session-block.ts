@@ -1,9 +1,10 @@
 /**
- * The session block of a switch: while it lasts, the server's client sessions are terminated, and replication continues.
+ * The session block of a switch. While it lasts, the server's client sessions are terminated, and replication
+ * continues.
  *
- * It is a loop in the agent and leaves nothing in the server: a rule in a file or a catalog would outlive an agent that
- * dies, or reach the replicas. No query is ever cancelled, because a cancelled wait for a synchronous replica reports
- * success. A transaction under way may finish until the drain time is over.
+ * The block is a loop in the agent, and leaves nothing behind in the server: a rule in a file or a catalog would
+ * outlive a crashed agent, or be replicated. Queries are never cancelled, because a commit whose wait for a synchronous
+ * standby is cancelled reports success. An open transaction may finish until the drain time is over.
  */
 import { blockResultValue } from "#shared/domain/session-block.ts";
 import { reportOf, type Transaction } from "#shared/domain/transactions.ts";
@@ -14,35 +15,40 @@ import { openTransactions } from "./transactions.ts";
 import { until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 2;
-/** How long the successor's stream is watched. What it has not confirmed by then, the coordinator waits for. */
+/**
+ * How long to wait for the successor to confirm all WAL. The coordinator waits for whatever is unconfirmed after that.
+ */
 const SUCCESSOR_TIMEOUT_MS = 150;
-/** Until this age, a session that began during the block does not count as left: it is being terminated. */
+/**
+ * A session that began during the block does not count as remaining until it reaches this age, because it is already
+ * being terminated.
+ */
 const NEW_SESSION_MS = 100;
 /**
- * A client that opens a connection for each of its tasks soon closes it again, so a young session that was active a moment
- * ago is given as long again as it has lasted, and `MIN_GRACE_S` at least. A session of a pool is older.
+ * A client that opens a connection per task soon closes it by itself. So a session younger than this that was active a
+ * moment ago gets a grace period as long as its age, and at least `MIN_GRACE_S`. Pooled sessions are older.
  */
 const YOUNG_S = 0.5;
 const MIN_GRACE_S = 0.1;
 const IDLE_S = 0.1;
 /**
- * Hundreds of backends take a second to exit. So each look terminates only this many, those that have been idle longest.
- * Busy clients write on meanwhile, and no session is judged by a state that it has long left.
+ * Hundreds of backends take a second to exit, so each scan terminates at most this many, starting with those idle the
+ * longest. Busy clients keep writing meanwhile, and no session is terminated on the basis of an outdated state.
  */
 const MAX_AT_A_LOOK = 32;
 
 export interface SessionBlockOptions {
-  /** Used for the session block alone. */
+  /** A connection used only for the session block. */
   connection: ServerConnection;
   /** The agent's other connections to the server, over its Unix socket. */
   own: () => ServerConnection[];
-  /** The postmaster's pid; null when none lives. */
+  /** Returns the postmaster's pid, or null if none is running. */
   postmaster: () => number | null;
 }
 
 type Failure = Extract<EngineOutcome, { ok: false }>;
 
-/** One session block, from beginning to end. */
+/** The state of one session block. */
 interface Block {
   postmaster: number;
   drain: Deadline;
@@ -51,19 +57,19 @@ interface Block {
   /** When the block began, by the server's clock. A session that began later may be terminated at any time. */
   sinceSeconds: number;
   ended: Set<number>;
-  /** Those that were open when the drain was over. */
+  /** The transactions that were still open when the drain time ended. */
   overdue?: Transaction[];
 }
 
 type Look =
   | { kind: "seen"; left: number }
-  /** No answer, but the server lives: the next look may get one. */
+  /** The server is running but did not respond, so the next scan may succeed. */
   | { kind: "unanswered"; detail: string }
   | { kind: "over"; failure: Failure };
 
 export class SessionBlock {
   readonly #options: SessionBlockOptions;
-  /** Grows with every request to begin or end a block. Only the newest request counts. */
+  /** Incremented by every request to begin or end a block. Only the latest request counts. */
   #request = 0;
   #loop: Promise<unknown> = Promise.resolve();
   #looking: Promise<unknown> = Promise.resolve();
@@ -73,22 +79,23 @@ export class SessionBlock {
     this.#options = options;
   }
 
-  /** The successor's WAL sender, from the beginning of a block until it is ended. */
+  /** The pid of the successor's WAL sender, from the start of a block until it is ended. */
   get successorPid(): number | null {
     return this.#successorPid;
   }
 
-  /** Makes the first look quick: opens the connection, and has its session read the catalogs it needs. Rejects. */
+  /** Speeds up the first scan by opening the connection and loading the catalogs that it needs. Rejects on failure. */
   async prepare(deadlineMs: number): Promise<void> {
     await this.#options.connection.askWithin("SELECT FROM pg_stat_activity", deadlineMs);
   }
 
   /**
-   * ok when two looks in a row have found no client session, and the successor has confirmed the log or its time for
-   * that is over. New sessions that are being terminated do not count, because clients that reconnect at once would
-   * delay the end for ever. The value comes from `blockResultValue`. The block lasts until `end`, the server's end, or
-   * the deadline. Fails with `sessions-left`, `stopped`, `called-off`, `refused-by-server`.
-   * Spec: SWITCH-1
+   * Starts the block. Succeeds once two consecutive scans have found no client session, and the successor has confirmed
+   * all WAL or has run out of time to do so. New sessions that are being terminated do not count, because clients that
+   * reconnect at once would delay the result forever. The value comes from `blockResultValue`.
+   *
+   * The block lasts until `end` is called, the server stops, or the deadline passes. Fails with `sessions-left`,
+   * `stopped`, `called-off` or `refused-by-server`. Spec: SWITCH-1
    */
   async begin({ drainMs, successor, deadlineMs }: BlockTask): Promise<EngineOutcome> {
     const isCancelled = this.#newRequest();
@@ -116,14 +123,14 @@ export class SessionBlock {
   }
 
   /**
-   * Settles when every look that began before this call is over. Later looks know a connection that the agent opens
-   * now, and spare it.
+   * Resolves when every scan that began before this call has finished. Later scans know about a connection that the
+   * agent opens now, and spare it.
    */
   async betweenLooks(): Promise<void> {
     await this.#looking.catch(() => {});
   }
 
-  /** Ends the block without waiting for the look under way. */
+  /** Ends the block without waiting for the running scan. */
   abandon(): void {
     this.#newRequest();
     this.#options.connection.discard();
@@ -157,8 +164,8 @@ export class SessionBlock {
   }
 
   /**
-   * Whether the successor confirms in time that it has flushed all log of this server. New sessions are terminated
-   * meanwhile.
+   * Whether the successor confirms in time that it has flushed all of this server's WAL. New sessions are still
+   * terminated meanwhile.
    */
   async #watchSuccessor(block: Block, successor: string): Promise<boolean> {
     const patience = new Deadline(Math.min(SUCCESSOR_TIMEOUT_MS, block.deadline.remainingMs));
@@ -191,8 +198,8 @@ export class SessionBlock {
   }
 
   /**
-   * Terminates the sessions that are due, and counts those that are left. Rejects only if the postmaster cannot be
-   * looked up.
+   * Terminates the sessions that are due, and counts those that remain. Rejects only if the postmaster cannot be looked
+   * up.
    */
   async #look(block: Block): Promise<Look> {
     const { connection, own, postmaster } = this.#options;
@@ -203,7 +210,8 @@ export class SessionBlock {
       if (isDrained) block.overdue ??= await openTransactions(this.#options, deadline).list();
       const sql = sessionsSql(own(), { sinceSeconds: block.sinceSeconds, isDrained, ended });
       const sessions = await connection.askWithin(sql, deadline.remainingMs);
-      // The backend of a connection that the agent has just closed may still be there. It is no client's session.
+      // The backend of a connection that the agent has just closed may still exist, and must not be counted as a client
+      // session.
       const ofClients = sessions.filter((session) => session["is_agent"] !== true);
       for (const session of ofClients) if (session["ended"] === true) ended.add(Number(session["pid"]));
       return { kind: "seen", left: sessions.filter((session) => session["lasts"] === true).length };
@@ -219,12 +227,15 @@ export class SessionBlock {
 const STOPPED: Failure = { ok: false, code: "stopped", detail: "the server has no clients: it has ended" };
 const CANCELLED: Failure = { ok: false, code: "called-off", detail: "a newer request came" };
 
-/** The agent's own connection was terminated, or none is free: the next look may succeed. */
+/**
+ * The SQLSTATE classes of transient errors: the agent's own connection was terminated, or no connection is free. The
+ * next scan may succeed.
+ */
 const PASSING = /^(57|53)/;
 
 const CLOCK_SQL = "SELECT extract(epoch FROM clock_timestamp())::float8 AS now";
 
-/** Only flushed log is compared: the stop sends the rest. */
+/** Only flushed WAL is compared, because the shutdown sends the rest. */
 function successorSql(successor: string): string {
   return `
     SELECT pid, flush_lsn >= pg_current_wal_flush_lsn() AS has_all FROM pg_stat_replication
@@ -233,9 +244,9 @@ function successorSql(successor: string): string {
 }
 
 /**
- * Lists all client sessions, and terminates those that are due. A session without a state has only just begun. While
- * the agent opens a connection of its own, that may be any session that has just come through the Unix socket, so these
- * are spared. The streams of replicas are no client backends.
+ * Builds the query that lists all client sessions and terminates those that are due. A session without a state has only
+ * just begun. While the agent is opening a connection, any new session on the Unix socket could be that connection, so
+ * those are spared. Replication streams are not client backends, and are not affected.
  */
 function sessionsSql(
   own: ServerConnection[],

@@ -1,16 +1,19 @@
 /**
- * Only the shutdown checkpoint writes the pages of unlogged tables, so `CHECKPOINT` cannot shorten it. In a switch they
- * are written in vain: no replica has them, and the next start as a standby empties these tables.
+ * Detects a shutdown checkpoint that is not worth waiting for. Only the shutdown checkpoint writes the pages of
+ * unlogged tables, so an earlier `CHECKPOINT` cannot shorten it. In a switch that work is wasted: no replica has these
+ * tables' data, and the next start as a standby empties them.
  */
 import { existsSync, readdirSync, readlinkSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { serverProcesses, titleOf } from "../../../os/processes.ts";
 import { isInShutdownCheckpoint } from "../files/control-file.ts";
 
-/** Less is written sooner than a crash recovery would end. */
+/**
+ * Below this size, finishing the checkpoint is faster than the crash recovery that would follow an immediate shutdown.
+ */
 const MIN_UNLOGGED_BYTES = 8 * 1_024 * 1_024;
 
-/** Watches the stop of a switch. Spec: SWITCH-4 */
+/** Watches the shutdown checkpoint during a switch. Spec: SWITCH-4 */
 export class ShutdownCheckpoint {
   readonly #dataDirectory: string;
   #checkpointer: number | undefined;
@@ -21,21 +24,21 @@ export class ShutdownCheckpoint {
   }
 
   /**
-   * Whether it was seen writing large unlogged tables. No session is left then, and every commit is in the WAL files: a
-   * checkpoint writes `pg_xact` before any table, and that flushes the WAL of asynchronous commits.
+   * Whether the checkpointer was seen writing large unlogged tables. By then no session is left, and every commit is in
+   * the WAL files: a checkpoint writes `pg_xact` before any table, which flushes the WAL of asynchronous commits.
    */
   get isNeedless(): boolean {
     return this.#isNeedless;
   }
 
-  /** Looks at the checkpointer, and returns `isNeedless`. */
+  /** Inspects the checkpointer, and returns `isNeedless`. */
   probe(): boolean {
     try {
       if (this.#isNeedless || !isInShutdownCheckpoint(this.#dataDirectory)) return this.#isNeedless;
       this.#checkpointer ??= serverProcesses(this.#dataDirectory).find(isCheckpointer);
       this.#isNeedless = this.#checkpointer !== undefined && unloggedBytes(this.#checkpointer) >= MIN_UNLOGGED_BYTES;
     } catch {
-      // A file was just closed, or cannot be examined. The stop continues as any other.
+      // A file was just closed, or cannot be inspected. The shutdown continues normally.
     }
     return this.#isNeedless;
   }
@@ -45,7 +48,10 @@ export function isCheckpointer(pid: number): boolean {
   return /^postgres: (?:.*: )?checkpointer\b/.test(titleOf(pid));
 }
 
-/** The size of the open files that have an initialization fork. The checkpointer closes all after each checkpoint. */
+/**
+ * Returns the total size of the open files that have an initialization fork, which marks an unlogged relation. The
+ * checkpointer closes all files after each checkpoint.
+ */
 function unloggedBytes(pid: number): number {
   const directory = `/proc/${pid}/fd`;
   return readdirSync(directory)

@@ -1,6 +1,6 @@
 /**
- * The directories of the server's Unix sockets: the operator's and the agent's. They are usually in `/run`, which is
- * empty after a reboot. Then they are created again as Debian's package creates them.
+ * The directories of the server's Unix sockets, both the operator's and the agent's. They are usually in `/run`, which
+ * is empty after a reboot, so the agent recreates them the way Debian's package does.
  */
 import { chmodSync, existsSync, lchownSync, mkdirSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -32,8 +32,8 @@ export function socketDirectories(server: Server): string[] {
 }
 
 /**
- * The default that the server's program was built with; empty where the program does not answer. It runs as the owner
- * of the data directory.
+ * Returns the server's compiled-in default, or an empty string if `postgres -C` fails. The program runs as the owner of
+ * the data directory.
  */
 function byDefault(server: Server): string {
   const { dataDirectory, binDirectory } = server;
@@ -49,7 +49,7 @@ function byDefault(server: Server): string {
   }
 }
 
-/** The arguments that make a server listen in all of them. */
+/** Returns the arguments that make the server listen in all of its socket directories. */
 export function listeningArguments(options: PostgresOptions): string[] {
   const words = directoriesOf(options).map((each) => (/[,\s]/.test(each) ? `"${each}"` : each));
   return ["-c", `unix_socket_directories=${words.join(", ")}`];
@@ -73,8 +73,9 @@ export function makeRunDirectories(options: PostgresOptions): void {
 }
 
 /**
- * The server's account creates its directories itself, so that its configuration cannot make root create any. Root
- * creates only what the agent's own configuration names, and the package's directory in `/run`.
+ * The directory is created under the server's account, so that the server's configuration cannot make root create
+ * arbitrary directories. Root creates only those that the agent's own configuration names, and the package's directory
+ * in `/run`.
  */
 function makeDirectory(options: PostgresOptions, directory: string, mode: number): void {
   const command = commandOf(options, "/bin/mkdir", ["-m", mode.toString(8), "--", directory]);
@@ -86,7 +87,7 @@ function makeDirectory(options: PostgresOptions, directory: string, mode: number
   mkdirSync(directory);
   const { uid, gid } = statSync(dataDirectory);
   lchownSync(directory, uid, gid);
-  // Set apart from mkdir, because the agent's umask would reduce its mode.
+  // The mode is set separately from mkdir, because the agent's umask would reduce it.
   chmodSync(directory, mode);
 }
 

@@ -1,4 +1,4 @@
-/** Starts that the agent refuses, because they would ruin a restore or never end. */
+/** Decides when the agent must refuse to start a server, because the start would ruin a restore or never finish. */
 import { join } from "node:path";
 import type { ServerReport, ProblemReport } from "#shared/domain/messages.ts";
 import { START_REFUSED } from "#shared/domain/engines.ts";
@@ -9,12 +9,16 @@ import type { PostgresOptions } from "../options.ts";
 import { isLabelInDoubt, LABEL_ASIDE, labelIdentity, recordLabel } from "./backup-label.ts";
 import { endRestore, pendingTarget } from "./recovery-target.ts";
 
-/** The files of a server that has just died are not read: clients wait for its successor. */
+/**
+ * The files of a server that has just died are not read for this long, because clients are waiting for the failover.
+ */
 const FIRST_CHECK_MS = 1_000;
-/** Nobody restores a backup within this time. */
+/**
+ * A label that appears this soon after the server was primary is its own, because nobody restores a backup that fast.
+ */
 const JUST_NOW_MS = 2_000;
 
-/** Why the agent does not start this server, and what to do; null if nothing stands in the way. Spec: OPEN-4 */
+/** Returns why the agent must not start this server, and the remedy, or null if it may start. Spec: OPEN-4 */
 export function whyNoStart(options: PostgresOptions): { detail: string; remedy: string } | null {
   const target = pendingTarget(options);
   if (target) {
@@ -30,16 +34,22 @@ export function whyNoStart(options: PostgresOptions): { detail: string; remedy: 
   };
 }
 
-/** Throws the Refusal `start-refused`. Also to be called before the stop of a restart. */
+/**
+ * Throws the Refusal `start-refused` if the server must not be started. A restart must call this before it stops the
+ * server.
+ */
 export function assertStartable(options: PostgresOptions): void {
   const why = whyNoStart(options);
   if (why) throw new Refusal(START_REFUSED, `${why.detail}. ${why.remedy}`);
 }
 
-/** Follows the probes: notes a running primary's `backup_label`, and says why a stopped server is not started. */
+/**
+ * Runs after each probe. It records a running primary's `backup_label`, and reports why a stopped server is not being
+ * started.
+ */
 export class StartWatch {
   readonly #options: PostgresOptions;
-  /** The label that was recorded last; null before the first probe of a primary. */
+  /** The identity of the last recorded label, or null before the first probe of a primary. */
   #label: string | null = null;
   #wasPrimary = new Deadline(0);
   #firstCheck: Deadline | null = null;
@@ -48,11 +58,11 @@ export class StartWatch {
     this.#options = options;
   }
 
-  /** Never throws: a start reports what cannot be read. */
+  /** Never throws. A start reports any file that cannot be read. */
   after(report: ServerReport): ProblemReport | null {
     try {
       const isPrimary = report.state === "running" && report.writable;
-      // Earlier versions have adopted servers without this.
+      // Earlier versions of the agent adopted servers without removing `recovery.signal`.
       if (isPrimary && this.#wasPrimary.isOver) endRestore(this.#options.dataDirectory);
       if (isPrimary) this.#wasPrimary = new Deadline(JUST_NOW_MS);
       // A backup may have begun between the last probe and the kill.

@@ -27,7 +27,7 @@ import { startProcess, type ChildProcess } from "../../../os/programs.ts";
 
 const POLL_EVERY_MS = 5;
 const RETRY_EVERY_MS = 100;
-/** How long a start waits for the last copy of the previous server's archiver. */
+/** How long a start waits for the previous server's archiver to finish its last copy. */
 const ARCHIVER_TIMEOUT_MS = 10_000;
 const LOG_TAIL_BYTES = 2_000;
 
@@ -35,19 +35,19 @@ export interface StartContext extends Task {
   options: PostgresOptions;
   /** A connection to the server, used once it is ready. */
   connection: ServerConnection;
-  /** Called when the server's process ends, at any time from now on. */
+  /** Called when the server's process exits, whenever that happens. */
   onExit: () => void;
-  /** Each `NAME=VALUE`, for this start alone. */
+  /** Extra settings in the form `NAME=VALUE`, for this start only. */
   settings?: string[];
-  /** The server may use its archive from its first segment on. */
+  /** If true, the archive is not blocked during startup. */
   keepsArchiveOpen?: boolean;
 }
 
 const CANCELLED: EngineOutcome = { ok: false, code: "called-off", detail: "the server is being fenced" };
 
 /**
- * ok when the server reports that it is ready, or awaits a snapshot (`awaits-snapshot.ts`). The caller checks whether it
- * is in recovery. Throws the Refusal `start-refused`, before any file is changed.
+ * Succeeds when the server reports that it is ready, or is waiting for a snapshot (see `awaits-snapshot.ts`). The
+ * caller must check whether it is in recovery. Throws the Refusal `start-refused` before it changes any file.
  * Spec: OPEN-7
  */
 export async function startServer(context: StartContext): Promise<EngineOutcome> {
@@ -71,7 +71,11 @@ export async function startServer(context: StartContext): Promise<EngineOutcome>
       raised = await raisedSettings(options, deadline);
       if (!attempt.retry && raised.join() === before.join()) return refusal;
     } else {
-      refusal = { ok: false, code: "predecessor-lives", detail: `${predecessor} of the server before is not gone yet` };
+      refusal = {
+        ok: false,
+        code: "predecessor-lives",
+        detail: `${predecessor} of the previous server is not gone yet`,
+      };
     }
     return null;
   });
@@ -87,8 +91,9 @@ function endLeftArchiver(dataDirectory: string): void {
 }
 
 /**
- * What would make the server refuse to start: a process of the previous server, or its postmaster as a zombie, which
- * the server takes for alive. Both end by themselves. The agent never touches the lock file.
+ * Describes what would make the server refuse to start, or returns null: a process of the previous server, or its
+ * postmaster as a zombie, which PostgreSQL considers alive. Both go away by themselves. The agent never touches the
+ * lock file.
  */
 function predecessorOf(dataDirectory: string): string | null {
   const [left] = serverProcesses(dataDirectory);
@@ -133,7 +138,7 @@ async function startOnce(context: StartContext, raised: string[]): Promise<{ out
   }
 }
 
-/** For steps that help a start, but that a streaming server can do without: a failure is only logged. */
+/** Runs a step that helps a start but that a streaming server can do without, so a failure is only logged. */
 function tryTo({ log }: PostgresOptions, what: string, act: () => void): void {
   try {
     act();
@@ -142,7 +147,7 @@ function tryTo({ log }: PostgresOptions, what: string, act: () => void): void {
   }
 }
 
-/** Spec: OPEN-4 */
+/** Prepares the data directory, so that the server starts as a standby. Spec: OPEN-4 */
 function prepare(options: PostgresOptions): void {
   const { dataDirectory } = options;
   assertStartable(options);
@@ -150,16 +155,16 @@ function prepare(options: PostgresOptions): void {
   tryTo(options, "a directory that the server needs in /run cannot be made", () => makeRunDirectories(options));
   if (hidesRestoreCommand(dataDirectory)) markShut(dataDirectory);
   writeConfiguration(dataDirectory, { kind: "unchanged" });
-  // This may forget a timeline, and leave reserved numbers above all real ones. So those are deleted after it.
+  // This may remove a timeline and leave reserved numbers above all real ones, so the reserved timelines are deleted
+  // afterward.
   tryTo(options, "forks cannot be fixed", () => repairForksAtRest(dataDirectory));
   deleteReservedTimelines(dataDirectory);
   ensureStandbySignal(dataDirectory);
 }
 
 /**
- * The server gets a session of its own, because what ends the agent must not end the database. Its working directory
- * lets a fence find it at once. The agent's settings come last, so that they win.
- * Spec: FENCE-5
+ * The server runs in its own session, so that whatever kills the agent does not kill the database. Its working
+ * directory lets a fence find it at once. The agent's settings come last, so that they take precedence. Spec: FENCE-5
  */
 function spawnServer(options: PostgresOptions, settings: string[], log: number): ChildProcess {
   const { dataDirectory, binDirectory, port } = options;
@@ -170,7 +175,9 @@ function spawnServer(options: PostgresOptions, settings: string[], log: number):
   return child;
 }
 
-/** Reads the server's lock file, which says when it accepts connections. Attempts to connect would fill its log. */
+/**
+ * Polls the server's lock file, which shows when it accepts connections. Connection attempts would fill the server log.
+ */
 async function untilReady(
   { options: { dataDirectory, log }, deadline }: StartContext,
   { hasEnded, look }: { hasEnded: () => boolean; look: () => void },
@@ -209,7 +216,7 @@ function lockHolderLives(dataDirectory: string): boolean {
   return lock !== null && existsSync(`/proc/${lock.pid}`);
 }
 
-/** The server's last errors before it ended, or its last lines where it logged no error. */
+/** Returns the last errors that the server logged before it exited, or its last lines if it logged no error. */
 function lastLines(log: number, fromByte: number): string {
   const sizeBytes = fstatSync(log).size;
   const startByte = Math.max(fromByte, sizeBytes - LOG_TAIL_BYTES);
@@ -218,13 +225,16 @@ function lastLines(log: number, fromByte: number): string {
   const lines = buffer.toString("utf8").trim().split("\n");
   const complaints = lines.filter((line) => /\b(FATAL|PANIC|DETAIL|HINT|error):/.test(line));
   const last = complaints.length > 0 ? complaints.slice(-3) : lines.slice(-3);
-  return last.join(" | ") || "the server's process ended without a word";
+  return last.join(" | ") || "the server's process exited without logging anything";
 }
 
-// What the agent passes a server on its command line. It overrides every file, and no copy of the data directory
-// contains it: a restored backup uses its own files.
+// The code below builds the settings that the agent passes on the server's command line. They override every file, and
+// no copy of the data directory contains them, so a restored backup uses its own files.
 
-/** Clears recovery targets that a restore has left in the files: a standby would promote itself or stop there. */
+/**
+ * Clears any recovery target that a restore has left in the files, because a standby would stop or promote itself
+ * there.
+ */
 const NO_TARGET = [
   FIRST_OWN_SETTING,
   "recovery_target_lsn=",
@@ -234,23 +244,22 @@ const NO_TARGET = [
 ];
 
 /**
- * The arguments of a start. No program is run for them, because a former primary starts just when its clients reconnect
- * to its successor.
- * Spec: OPEN-4
+ * Returns the arguments for a start. This runs no program, because an old primary starts just when its clients are
+ * reconnecting to its successor. Spec: OPEN-4
  */
 export function startArguments(options: PostgresOptions): string[] {
   const restore = operatorSetting(options, "restore_command");
   const end = operatorSetting(options, "recovery_end_command");
   const settings = [...NO_TARGET];
   if (restore) settings.push(`restore_command=${interruptible(restore, options.dataDirectory)}`);
-  // In the background, so that the promotion does not wait for the command.
+  // The command runs in the background, so that the promotion does not wait for it.
   if (end) settings.push(`recovery_end_command=(${end}\n) &`);
   return settings.flatMap((setting) => ["-c", setting]);
 }
 
 /**
- * Arguments that raise a standby's limits for connections and locks to its primary's: with lower ones it does not
- * start. Empty where its own settings suffice.
+ * Returns the arguments that raise a standby's connection and lock limits to its primary's, because it cannot start
+ * with lower ones. The list is empty if its own settings suffice.
  */
 export async function raisedSettings(options: PostgresOptions, deadline: Deadline): Promise<string[]> {
   const required = Object.entries(requiredSettings(options.dataDirectory) ?? {});

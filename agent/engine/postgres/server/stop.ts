@@ -1,4 +1,4 @@
-/** Clean stops of a server, and the checkpoint that shortens them. */
+/** Clean shutdown of a server, and the checkpoints that shorten it. */
 import { Deadline } from "../../../os/deadline.ts";
 import type { EngineOutcome } from "../../engine.ts";
 import { isAlive, processState, serverProcesses, signal, titleOf } from "../../../os/processes.ts";
@@ -13,10 +13,9 @@ const PROGRESS_EVERY_MS = 200;
 const FORCE = { fastMs: 0, killMs: 5_000, deadlineMs: 10_000 };
 
 /**
- * A fast shutdown, and a fence once the server has done nothing for `idleMs`. Its last restartpoint can take minutes. If
- * that were cut short, the next start would replay the same WAL again, and `pg_rewind` could never begin. The task's
- * `deadline` begins again with each progress.
- * Spec: RESTART-1
+ * Requests a fast shutdown, and fences the server once it has made no progress for `idleMs`. Its last restartpoint can
+ * take minutes. If that were interrupted, the next start would replay the same WAL again, and pg_rewind could never
+ * begin. Any progress restarts the task's `deadline`. Spec: RESTART-1
  */
 export async function stopInOrder(
   dataDirectory: string,
@@ -42,15 +41,16 @@ function isWriter(pid: number): boolean {
   return /^postgres: (?:.*: )?(?:checkpointer|startup)\b/.test(titleOf(pid));
 }
 
-/** After one that is shorter, the last checkpoint takes a moment. */
+/** After a checkpoint shorter than this, the shutdown checkpoint takes only a moment. */
 const SHORT_MS = 200;
-/** The stop of a server in a switch may take no longer (SWITCH-5). */
+/** The longest that the shutdown in a switch may take (SWITCH-5). */
 const LONGEST_MS = 3_000;
 const CLEARLY_SHORTER = 0.8;
 
 /**
- * Each checkpoint has to write only what was changed during the one before, so they become shorter. Fails with
- * `checkpoint-too-long` before any client has noticed: the stop would be cut short, and the switch undone.
+ * Runs checkpoints until the shutdown checkpoint will be short. Each one writes only the pages that changed during the
+ * previous one, so they get shorter. If they stay too long, the shutdown would be cut short and the switch undone, so
+ * this fails with `checkpoint-too-long` before any client is affected.
  */
 export async function writeAhead(
   checkpoint: (withinMs: number) => Promise<unknown>,

@@ -1,20 +1,23 @@
 /**
- * Which processes may finish their work while a server stops, and which may not delay it.
+ * Classifies the processes of a stopping server: which may finish their work, and which must not delay the shutdown.
  *
- * The archiver only reads the log and runs a command: it writes nothing that was ever acknowledged to a client. When
- * its postmaster is gone, it finishes the copy under way, marks it as done, and begins no other. Killing it would leave
- * part of a segment in the archive. So a server whose last process is such an archiver can write no more.
+ * The archiver only reads WAL and runs a command; it writes nothing that is acknowledged to a client. When its
+ * postmaster is gone, it finishes the current copy, marks it as done, and starts no other. Killing it would leave a
+ * truncated segment in the archive. So a server whose only remaining process is such an archiver can no longer write.
  */
 import { readdirSync, readlinkSync } from "node:fs";
 import { join } from "node:path";
 import { parentOf, serverProcesses, titleOf } from "../../../os/processes.ts";
 
-/** The title ends with the name of a file. No session's title does, because it continues with the client's address. */
+/** The title ends with a file name. A session's title never does, because it continues with the client's address. */
 const ARCHIVING = /^postgres: (?:.*: )?archiver archiving [0-9A-F]{8}(?:[0-9A-F]{16})?(?:\.[0-9A-Za-z]+)*$/;
 const HAS_CLIENT = /^postgres: .* (?:\S+\(\d+\)|\[local\])(?: |$)/;
 const SENDER = /^postgres: (?:.*: )?walsender (.+?)(?: \S+\(\d+\)| \[local\]) (\S.*)$/;
 
-/** Whether a process is an archiver in the middle of a copy. False for all where the server shows no titles. */
+/**
+ * Whether a process is an archiver in the middle of a copy. Always false if the server does not update its process
+ * titles.
+ */
 export function isArchiving(pid: number): boolean {
   return ARCHIVING.test(titleOf(pid));
 }
@@ -29,7 +32,7 @@ export function possibleWriters(dataDirectory: string): number[] {
   return pids.filter((pid) => pids.includes(parentOf(pid) ?? 0) || !isArchiving(pid));
 }
 
-/** The number of ordinary sessions, for all of which a smart shutdown waits. Throws CannotSeeProcesses. */
+/** Counts the client sessions, all of which a smart shutdown waits for. Throws CannotSeeProcesses. */
 export function countSessions(dataDirectory: string): number {
   return serverProcesses(dataDirectory).filter((pid) => HAS_CLIENT.test(titleOf(pid)) && !isSender(pid)).length;
 }
@@ -39,10 +42,10 @@ export function isSender(pid: number): boolean {
 }
 
 /**
- * Whether a process sends log to a base backup or a logical consumer, and not to a replica. The server sends a logical
- * consumer all there is before it writes its last record. The title of a replica's stream shows its position, or that
- * it has just begun. That of a logical stream always looks as if it had just begun. It names a database, or up to
- * version 15 only the open files reveal one.
+ * Whether a process is a WAL sender for a base backup or a logical consumer, rather than for a replica. The server
+ * sends a logical consumer all remaining WAL before it writes the shutdown checkpoint. A physical sender's title shows
+ * its position, or `START_REPLICATION` if it has just begun. A logical sender's title always shows `START_REPLICATION`,
+ * but also names a database; up to PostgreSQL 15, only its open files reveal the database.
  */
 export function servesNoReplica(pid: number): boolean {
   const [, who = "", activity = ""] = SENDER.exec(titleOf(pid)) ?? [];

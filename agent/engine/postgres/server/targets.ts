@@ -15,7 +15,11 @@ export function localTarget(options: PostgresOptions, applicationName: string): 
   return { host, port, user, database, passwordFile, applicationName, account, options: settings };
 }
 
-/** As this server would stream, with an operator's `words`. Servers that stream from each other are of one version. */
+/**
+ * Logs in to another member's server the way this server's WAL receiver would, with the operator's connection
+ * parameters. The session options use the local major version, because servers that stream from each other have the
+ * same one.
+ */
 export function remoteTarget(
   { host, port }: Endpoint,
   options: PostgresOptions,
@@ -33,7 +37,7 @@ export function remoteTarget(
   };
 }
 
-/** The operator's `options`, and after them those of the agent's sessions. */
+/** Returns the operator's `options`, followed by the agent's session options. */
 export function withSessionOptions(words: ConninfoParams, dataDirectory: string): string {
   return [words.get("options"), sessionOptions(majorOfCluster(dataDirectory))].filter(Boolean).join(" ");
 }

@@ -1,4 +1,4 @@
-/** The open transactions of a server's clients. */
+/** Lists and terminates the open transactions of a server's clients. */
 import type { Deadline } from "../../../os/deadline.ts";
 import type { OpenTransactions } from "../../driver.ts";
 import type { ServerConnection } from "../connection/connection.ts";
@@ -11,7 +11,7 @@ const LIST_SQL = `
   WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
     AND (xact_start IS NOT NULL OR state = 'idle in transaction (aborted)')`;
 
-/** `own`: the agent's other connections, which are left out. */
+/** `own` returns the agent's other connections, whose transactions are excluded. */
 export function openTransactions(
   { connection, own }: { connection: ServerConnection; own: () => ServerConnection[] },
   deadline: Deadline,

@@ -10,13 +10,13 @@ export const OLDEST_MAJOR = 13;
 export const TOO_OLD = `before ${OLDEST_MAJOR} a standby needs a restart to follow another primary`;
 export const UNREADABLE = "its pg_controldata is missing, or does not tell what the agent needs of the control file";
 
-/** The major version of a data directory; null when it does not say. */
+/** Returns the major version from `PG_VERSION`, or null if that is missing or invalid. */
 export function majorOfCluster(dataDirectory: string): number | null {
   const major = Number.parseInt(readOrEmpty(join(dataDirectory, "PG_VERSION")), 10);
   return Number.isInteger(major) ? major : null;
 }
 
-/** Whether a data directory is missing, or holds no cluster: that of a new host, or of one whose disk is not mounted. */
+/** Whether a data directory is missing or holds no cluster, as on a new host or when its disk is not mounted. */
 export function isWithoutCluster(dataDirectory: string): boolean {
   try {
     readFileSync(join(dataDirectory, "PG_VERSION"));
@@ -27,8 +27,8 @@ export function isWithoutCluster(dataDirectory: string): boolean {
 }
 
 /**
- * Throws a Refusal (`unsupported-version`) for a data directory that is too old, or of an untried version whose control file cannot
- * be read. A directory without a version fails at its start.
+ * Throws the Refusal `unsupported-version` if the data directory is too old, or is from an untested version whose
+ * control file cannot be read. A directory without a version passes here, and fails when the server starts.
  * Spec: FOUND-7
  */
 export function mustBeSupported(dataDirectory: string): void {

@@ -1,14 +1,14 @@
-/** Finds the end of a dead server's log, and remembers how far it has read while the server stays dead. */
+/** Finds the end of a dead server's WAL, and remembers how far it has read for as long as the server stays down. */
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { newestTimeline } from "./history.ts";
 import { withPages } from "./pages.ts";
 import { walkedLsn, walkFrom, walkOn, type WalkedTo } from "./walk.ts";
 
-/** How much log one look reads. That takes some tens of milliseconds, in which the agent does nothing else. */
+/** How much WAL one call reads. That blocks the agent for some tens of milliseconds. */
 const LOOK_BYTES = 16 * 1_024 * 1_024;
 
-/** Spec: CHOOSE-10 */
+/** Scans the WAL files incrementally for their end. Spec: CHOOSE-10 */
 export class DeadLog {
   readonly #dataDirectory: string;
   #walked: { timeline: number; to: WalkedTo } | null = null;
@@ -18,9 +18,10 @@ export class DeadLog {
   }
 
   /**
-   * Where the log ends now. `known`: a position in it, as near to its end as is known; null for its newest checkpoint.
-   * Each look continues where the last one ended, so that it finds what a leftover process has written since. Null
-   * until the end is reached, and where the log cannot be read or continues in a newer timeline.
+   * Returns the current end of the WAL. `known` is the latest position known to be in it, or null to start at the
+   * latest checkpoint. Each call continues where the previous one stopped, so it also finds what a leftover process has
+   * written since. Returns null until the end is reached, and if the WAL is unreadable or continues on a newer
+   * timeline.
    */
   end(known: LogPoint | null): LogPoint | null {
     try {
@@ -29,12 +30,12 @@ export class DeadLog {
       if (this.#walked?.timeline !== from.timeline) this.#walked = null;
       return this.#walk(from);
     } catch {
-      // The end of a log that cannot be read is unknown.
+      // If the WAL cannot be read, its end is unknown.
       return null;
     }
   }
 
-  /** To be called when the server lives again, because its log will end elsewhere. */
+  /** Call this when the server is running again, because its WAL will then end elsewhere. */
   forget(): void {
     this.#walked = null;
   }

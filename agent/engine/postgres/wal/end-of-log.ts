@@ -1,11 +1,11 @@
 /**
- * Where a server's log ends, as the server itself reports it.
+ * Determines where a server's WAL ends, from what the server itself reports.
  *
- * No SQL function returns a standby's timeline: the control file's lags until the next restart point, and the
- * receiver's row disappears when the stream ends. `IDENTIFY_SYSTEM` returns it, together with the end of the log at the
- * same moment. On a primary that is the flushed log. On a standby it is the timeline of the replay, and the received
- * log if that is of the same timeline, else the replayed log. It reports too little in one case: a standby that
- * receives a new timeline before its replay has reached the fork.
+ * No SQL function returns a standby's timeline: the control file lags until the next restartpoint, and the row in
+ * `pg_stat_wal_receiver` disappears when the stream ends. `IDENTIFY_SYSTEM` returns the timeline together with the end
+ * of WAL at the same moment. On a primary, that is the flush position. On a standby, it is the timeline being replayed,
+ * with the receive position if that is on the same timeline, and the replay position otherwise. It reports too little
+ * in one case: a standby that receives a new timeline before replay has reached the fork.
  */
 import { lsnBytes, type Lsn } from "#shared/domain/position.ts";
 
@@ -14,31 +14,32 @@ export interface LogPoint {
   lsn: Lsn;
 }
 
-/** What one probe reads. */
+/** The WAL state that one probe reads. */
 export interface LogFacts {
   inRecovery: boolean;
-  /** From `IDENTIFY_SYSTEM`; null where the server grants no replication connection, and where `current` is enough. */
+  /**
+   * The result of `IDENTIFY_SYSTEM`. Null if the server refuses a replication connection, or if `current` is enough.
+   */
   identified: LogPoint | null;
-  /** A primary's flushed log. */
+  /** A primary's WAL flush position. */
   current: LogPoint | null;
   /**
-   * Of a standby: what it has received since its start, what it has replayed, and the newest timeline in its control
-   * file.
+   * This and the next two fields describe a standby: the WAL received since its start, the WAL replayed, and the newest
+   * timeline in its control file.
    */
   received: Lsn | null;
   replayed: Lsn | null;
   controlTimeline: number;
-  /** From the receiver's row, while there is one. */
+  /** The position from `pg_stat_wal_receiver`, while a WAL receiver is running. */
   stream: LogPoint | null;
   /** The wait event of a standby's startup process; null while it is working. */
   startupWaitsFor: string | null;
 }
 
 /**
- * Whether a server has read its own log to the end since it started. A standby accepts connections long before that,
- * above all after a crash. Until then its replay position says nothing about how much log it has. Where the replay is
- * paused, the end may never be reached: then the replay position is all that can be known.
- * Spec: FREEZE-2
+ * Whether a server has replayed its local WAL to the end since it started. A standby accepts connections long before
+ * that, especially after a crash, and until then its replay position says nothing about how much WAL it has. If replay
+ * is paused, the end may never be reached, so the replay position is all that can be known. Spec: FREEZE-2
  */
 export function hasReadItsLog({ inRecovery, received, startupWaitsFor }: LogFacts): boolean {
   if (!inRecovery || received !== null) return true;
@@ -46,10 +47,10 @@ export function hasReadItsLog({ inRecovery, received, startupWaitsFor }: LogFact
 }
 
 /**
- * Whether `end` is certainly the end of a server's log, and no earlier place in it. False for a standby whose replay
- * was paused before the end of its own log, even if it has continued since; for one whose receiver has brought log of a
- * later timeline than it replays; and for one that grants no replication connection. `hasReachedTheEnd`: whether the
- * standby was seen waiting for more log since the agent connected to it.
+ * Whether `end` is certainly the end of a server's WAL, and not an earlier position. It is not certain for a standby
+ * whose replay was paused before the end of its local WAL (even if it has since resumed), that has received WAL of a
+ * later timeline than it is replaying, or that refuses a replication connection. `hasReachedTheEnd` is whether the
+ * standby was seen waiting for more WAL since the agent connected to it.
  */
 export function isLogWhole(facts: LogFacts, end: LogPoint | null, hasReachedTheEnd = false): boolean {
   const { inRecovery, received, startupWaitsFor, identified } = facts;
@@ -58,34 +59,38 @@ export function isLogWhole(facts: LogFacts, end: LogPoint | null, hasReachedTheE
   return received === null ? hasReachedTheEnd || waitsAtTheEnd(startupWaitsFor) : !isPast(received, end.lsn);
 }
 
-/** Whether a startup process has read all log that there is, and waits for more. */
+/** Whether a startup process has replayed all available WAL, and is waiting for more. */
 export function waitsAtTheEnd(startupWaitsFor: string | null): boolean {
   return startupWaitsFor === "RecoveryRetrieveRetryInterval" || startupWaitsFor === "RecoveryWalStream";
 }
 
-/** What decides whether a standby may still receive log. */
+/** The inputs that decide whether a standby may still receive WAL. */
 export interface Reception {
-  /** Whether the receiver streams. */
+  /** Whether the WAL receiver is streaming. */
   streams: boolean;
   hasArchive: boolean;
-  /** Whether the archive is shut only until the agent sees that it is safe: then it will still be asked. */
+  /**
+   * Whether the archive is blocked only until the agent has verified that it is safe, so that the standby will still
+   * use it.
+   */
   isArchiveHeld?: boolean;
   startupWaitsFor: string | null;
-  /** How long the standby pauses at most before it tries its sources again. */
+  /** The longest that the standby sleeps before it retries its WAL sources. */
   retryMs: number;
-  /** For how long it has replayed all that it has, while its archive answers; null otherwise. */
+  /** How long the standby has had nothing left to replay while its archive responds. Null if that is not the case. */
   restMs: number | null;
 }
 
-/** An archive that has answered for this long, and delivered nothing, has no more. */
+/** An archive that has responded for this long without delivering anything has no more WAL. */
 const ARCHIVE_EMPTY_MS = 10_000;
-/** On a busy host a pause ends late, and an observation is older than its arrival. */
+/** A margin for a busy host, where a sleep ends late and an observation is already old when it arrives. */
 const LATENESS_MS = 1_000;
 
 /**
- * Whether a standby may still receive log. If it has an archive, it asks that when its stream has ended, after a pause
- * if the archive has failed a moment ago. So it counts as receiving until it is seen pausing more than `retryMs` after
- * the end of its stream: by then it has tried all its sources. With a slow archive it never pauses, and its rest counts.
+ * Tracks whether a standby may still receive WAL. A standby with an archive turns to it when its stream ends, after a
+ * sleep if the archive failed a moment ago. So it counts as receiving until it is seen sleeping more than `retryMs`
+ * after the end of its stream, by which time it has tried all its sources. With a slow archive it never sleeps, so the
+ * time that its replay has been idle decides instead.
  */
 export class ArchiveWatch {
   #state: "idle" | "streaming" | { endedMs: number } = "idle";
@@ -101,19 +106,19 @@ export class ArchiveWatch {
     return this.#state !== "idle";
   }
 
-  /** To be called when the server has ended, or is told of another upstream. */
+  /** Call this when the server has stopped, or is given another upstream. */
   forget(): void {
     this.#state = "idle";
   }
 }
 
-/** The end of the log; null when the server cannot say. */
+/** Returns the end of the WAL, or null if the server cannot report it. */
 export function endOfLog(facts: LogFacts): LogPoint | null {
   if (!facts.inRecovery) return facts.current ?? facts.identified;
   const known = facts.identified ?? withoutIdentification(facts);
   const { stream } = facts;
-  // The stream's log joins the local log without a gap. So its end is the end of this log, even before the replay has
-  // changed timelines.
+  // Streamed WAL continues the local WAL without a gap, so its end is the end of this server's WAL, even before replay
+  // has switched timelines.
   if (stream && (!known || (stream.timeline > known.timeline && isPast(stream.lsn, known.lsn)))) return stream;
   return known;
 }

@@ -1,4 +1,7 @@
-/** Where the log on a server's disk begins, and how much of its last whole segments is padding. */
+/**
+ * Finds where the WAL on a server's disk begins, and how much of its last complete segments is padding after a WAL
+ * switch.
+ */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Padding, ServerHealth } from "#shared/domain/messages.ts";
@@ -7,24 +10,26 @@ import { type LogPages, segmentFile, withPages } from "./pages.ts";
 import { partialBytesBefore, walkFrom, walkOn } from "./walk.ts";
 
 /**
- * The header of a segment's first page. A log that ends with a segment may be reported to end behind the next header.
+ * The size of the header of a segment's first page. WAL that ends at a segment boundary may be reported as ending after
+ * the next header.
  */
 const FIRST_HEADER_BYTES = 40;
 const PAGE_HEADER_BYTES = 24;
-/** A log switch, the record that ends a segment early, is the only record without a body. */
+/** A WAL switch (`XLOG_SWITCH`), the record that ends a segment early, is the only record without a body. */
 const BARE_RECORD_BYTES = 24;
-/** The offset at which a record names the beginning of the previous one. */
+/** The offset of `xl_prev`, the start of the previous record, in a record header. */
 const PREVIOUS_AT = 8;
-/** How many segments' padding is added up at most. Each costs a read while the agent waits. */
+/** The padding of at most this many segments is added up. Each one costs a read that blocks the agent. */
 const MAX_SEGMENTS = 8;
-/** How many bytes of records may be between them. A loss is overstated by that much at most. */
+/** The most bytes of records that may lie between those paddings. A loss is overstated by at most this much. */
 const MAX_BETWEEN_BYTES = 128 * 1_024;
 
 /**
- * The padding of consecutive segments, and the records between the first padding and the last.
+ * The total padding of consecutive segments, and the size of the records between the first padding and the last.
  *
- * A report names one stretch without records. So all padding is reported as if it followed the first at once, and those
- * records came after it. Then no position has more padding ahead of it in the report than in the log.
+ * A report can describe only one range without records. So all padding is reported as if it directly followed the
+ * first, with those records after it. That way no position has more padding ahead of it in the report than in the
+ * actual WAL.
  */
 interface Paddings {
   bytes: number;
@@ -34,7 +39,7 @@ interface Paddings {
 export class LogExtent {
   readonly #dataDirectory: string;
   #segmentBytes: number | null = null;
-  /** The number of the oldest segment at the last look. */
+  /** The number of the oldest segment at the last check. */
   #oldest: number | null = null;
   #padding: (Paddings & { timeline: number; boundary: number }) | null = null;
   #partial: { timeline: number; lsn: Lsn; bytes: number } | null = null;
@@ -43,7 +48,7 @@ export class LogExtent {
     this.#dataDirectory = dataDirectory;
   }
 
-  /** `end`: where the log ends. Cheap while nothing has changed. */
+  /** `end` is the end of the WAL. This is cheap as long as nothing has changed. */
   of(end: Position | null): Pick<ServerHealth, "logStart"> & Padding {
     try {
       this.#segmentBytes ??= end && segmentBytesOf(this.#dataDirectory, end.timeline);
@@ -53,7 +58,7 @@ export class LogExtent {
         ...this.#paddingBefore(end, this.#segmentBytes),
       };
     } catch {
-      // Nothing is known of a directory that cannot be read.
+      // If the directory cannot be read, the extent is unknown.
       return UNKNOWN;
     }
   }
@@ -73,12 +78,12 @@ export class LogExtent {
     try {
       return withPages(this.#dataDirectory, timeline, measure) ?? 0;
     } catch {
-      // WAL that cannot be read counts as whole records.
+      // Unreadable WAL is assumed to end with a complete record.
       return 0;
     }
   }
 
-  /** To be called when the data directory was replaced. */
+  /** Call this when the data directory has been replaced. */
   forget(): void {
     this.#segmentBytes = null;
     this.#oldest = null;
@@ -87,7 +92,8 @@ export class LogExtent {
   }
 
   /**
-   * The beginning of the oldest segment from which the log has no gap. The server deletes the oldest segments first.
+   * Returns the start of the oldest segment from which the WAL has no gap. The server deletes the oldest segments
+   * first.
    */
   #start(end: Position, segmentBytes: number): Lsn | null {
     const isThere = (number: number) => this.#isThere(end, number, segmentBytes);
@@ -115,7 +121,7 @@ export class LogExtent {
     return { paddingBytes: bytes + headerBytes, ...(paddingEnd < at && { paddingEnd: lsnOf(BigInt(paddingEnd)) }) };
   }
 
-  /** Spec: CHOOSE-6 */
+  /** Adds up the padding of the consecutive segments before `boundary`. Spec: CHOOSE-6 */
   #addUp(end: Position, boundary: number, segmentBytes: number): Paddings {
     const last = boundary / segmentBytes - 1;
     let sum = { bytes: last < 0 ? 0 : this.#measure(end, boundary), betweenBytes: 0 };
@@ -144,24 +150,25 @@ export function segmentBytesOf(dataDirectory: string, timeline: number): number 
   return withPages(dataDirectory, timeline, (pages) => pages.segmentBytes);
 }
 
-/** How much of the segment before `boundary` is behind a log switch; 0 when no switch ended it. */
+/** Returns how many bytes of the segment before `boundary` follow a WAL switch, or 0 if no switch ended it. */
 function measurePadding(pages: LogPages, boundary: number): number {
   const last = recordBefore(pages, boundary);
   if (last === null || last >= boundary || last < boundary - pages.segmentBytes) return 0;
   const length = pages.raw(last, last + 4);
-  // If a stop has deleted the segment, a log switch is assumed. That is wrong only where the segment was filled to
-  // its last byte, and then by one record.
+  // If a shutdown has deleted the segment, a WAL switch is assumed. That is wrong only if the segment was filled to its
+  // last byte, and then only by one record.
   if (length.length === 4 && length.readUInt32LE(0) !== BARE_RECORD_BYTES) return 0;
   const isSplit = (last % pages.pageBytes) + BARE_RECORD_BYTES > pages.pageBytes;
   return boundary - last - BARE_RECORD_BYTES - (isSplit ? PAGE_HEADER_BYTES : 0);
 }
 
 /**
- * Where the last record before `boundary` begins. The next record names it; where there is none, it is searched for.
+ * Returns where the last record before `boundary` begins. The next record points to it; if there is none, the segment
+ * is searched.
  */
 function recordBefore(pages: LogPages, boundary: number): number | null {
   const next = pages.page(boundary);
-  // A record that continues in the next segment is no log switch.
+  // A record that continues in the next segment is not a WAL switch.
   if (next && next.continuedBytes > 0) return null;
   if (next && next.bytes.readUInt32LE(next.headerBytes) > 0) {
     return Number(next.bytes.readBigUInt64LE(next.headerBytes + PREVIOUS_AT));
@@ -172,7 +179,7 @@ function recordBefore(pages: LogPages, boundary: number): number | null {
   return walked?.end === boundary ? walked.previous : null;
 }
 
-/** Pages are written in order, and none behind a log switch. So a binary search finds the last one. */
+/** Pages are written in order, and none after a WAL switch, so a binary search finds the last one. */
 function lastWrittenPage(pages: LogPages, boundary: number): number | null {
   const first = boundary - pages.segmentBytes;
   if (!pages.page(first)) return null;
@@ -185,12 +192,12 @@ function lastWrittenPage(pages: LogPages, boundary: number): number | null {
   return first + written * pages.pageBytes;
 }
 
-/** A segment in which the log changes timelines has the newer one in its name. */
+/** A segment that contains a timeline switch is named after the newer timeline. */
 export function fileOf(end: Position, number: number, segmentBytes: number): string {
   return segmentFile(timelineAt(end, (number + 1) * segmentBytes), number, segmentBytes);
 }
 
-/** The timeline of the log before `address`. */
+/** Returns the timeline of the WAL just before `address`. */
 function timelineAt({ timeline, history }: Position, address: number): number {
   return history.find(({ endLsn }) => Number(lsnBytes(endLsn)) >= address)?.timeline ?? timeline;
 }

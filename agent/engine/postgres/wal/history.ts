@@ -14,7 +14,7 @@ export function parseHistory(text: string): TimelineEnd[] {
   });
 }
 
-/** A cache of histories: a timeline's past never changes while its server runs. */
+/** A cache of timeline histories. A timeline's history never changes while the server runs. */
 export class TimelineHistories {
   readonly #directory: string;
   readonly #known = new Map<number, TimelineEnd[]>();
@@ -23,7 +23,7 @@ export class TimelineHistories {
     this.#directory = join(dataDirectory, "pg_wal");
   }
 
-  /** The timelines before `timeline`; empty for the first one, and while the history file has not arrived. */
+  /** Returns the ancestors of `timeline`. The list is empty for timeline 1, and until the history file has arrived. */
   before(timeline: number): TimelineEnd[] {
     if (timeline === 1) return [];
     const known = this.#known.get(timeline);
@@ -34,20 +34,21 @@ export class TimelineHistories {
     return history;
   }
 
-  /** To be called after the server was down, because it may have been rewound or cloned. */
+  /** Call this after the server was down, because it may have been rewound or cloned. */
   forget(): void {
     this.#known.clear();
   }
 }
 
-/** Each number costs a file on the disk before the promotion. A coordinator that asks for more is at fault. */
+/**
+ * Each reserved number costs a file write before the promotion. A coordinator that requests more than this is faulty.
+ */
 const MAX_RESERVED = 10_000;
 
 /**
- * Takes the timeline numbers between the server's own and `below` out of use, by history files without entries: a
- * promotion takes the first number that has no file. The files stay, because a standby that changes timelines asks for
- * each number in between. Throws when there are more than can have been used.
- * Spec: OPEN-9
+ * Reserves the timeline numbers between the server's own and `below` by writing empty history files, because a
+ * promotion takes the first number that has no file. The files stay, because a standby that switches timelines requests
+ * every number in between. Throws if the gap is larger than can plausibly have been used. Spec: OPEN-9
  */
 export function reserveTimelines(dataDirectory: string, { above, below }: { above: number; below: number }): void {
   const directory = join(dataDirectory, "pg_wal");
@@ -59,9 +60,9 @@ export function reserveTimelines(dataDirectory: string, { above, below }: { abov
 }
 
 /**
- * Has the server archive the reserved numbers below its own timeline. A restore of the latest timeline looks for one
- * history after the other, and stops at the first gap. This waits until a real timeline has passed the numbers, because
- * the last file must be a real one.
+ * Makes the server archive the reserved numbers below its own timeline. A restore to the latest timeline probes one
+ * history file after another, and stops at the first gap. Only numbers below a real timeline are archived, because the
+ * last file must be a real one.
  */
 export function archiveReservedTimelines(dataDirectory: string): void {
   const directory = join(dataDirectory, "pg_wal");
@@ -74,8 +75,8 @@ export function archiveReservedTimelines(dataDirectory: string): void {
 }
 
 /**
- * Deletes reserved numbers that no real timeline has passed. A promotion that never came has left them, and they would
- * stop the next start. The server itself never writes a history without entries.
+ * Deletes the reserved numbers above the newest real timeline. They are left over from a promotion that never happened,
+ * and would make the next start fail. The server itself never writes an empty history file.
  */
 export function deleteReservedTimelines(dataDirectory: string): void {
   const directory = join(dataDirectory, "pg_wal");

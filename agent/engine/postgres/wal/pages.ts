@@ -1,9 +1,9 @@
-/** The write-ahead log in the files of `pg_wal`, page by page. A page counts only if its header fits its place. */
+/** Reads the WAL in `pg_wal` page by page. A page is valid only if its header matches its position. */
 import { closeSync, openSync, readdirSync, readSync } from "node:fs";
 import { join } from "node:path";
 import { HEAD_BYTES, parseHead, parseSegment, type SegmentHead } from "./segments.ts";
 
-/** How much is read at a time: a walk goes from page to page, and in a failover mostly over a few. */
+/** The size of one read. A scan goes from page to page, and in a failover it usually covers only a few. */
 const READ_BYTES = 64 * 1_024;
 const SHORT_HEADER_BYTES = 24;
 const LONG_HEADER_BYTES = 40;
@@ -19,12 +19,16 @@ export interface LogPage {
   headerBytes: number;
   timeline: number;
   /**
-   * How many bytes of a record from an earlier page are still to come, on this page and after it; 0 when there is none.
+   * How many bytes of a record that began on an earlier page remain, on this page and after it (`xlp_rem_len`). It is 0
+   * if there is no such record.
    */
   continuedBytes: number;
 }
 
-/** Positions in the log are byte numbers: exact up to 2^53, which no server reaches. */
+/**
+ * Reads the pages of one timeline. WAL positions are byte offsets held in numbers, which are exact up to 2^53. No
+ * server gets that far.
+ */
 export class LogPages {
   readonly timeline: number;
   readonly segmentBytes: number;
@@ -43,7 +47,7 @@ export class LogPages {
     this.pageBytes = head.pageBytes;
   }
 
-  /** Null where the timeline has no segment that shows the format. The caller closes the result. */
+  /** Returns null if the timeline has no valid segment to take the format from. The caller must close the result. */
   static open(dataDirectory: string, timeline: number): LogPages | null {
     const directory = join(dataDirectory, "pg_wal");
     for (const file of readdirSync(directory)) {
@@ -62,11 +66,11 @@ export class LogPages {
   }
 
   /**
-   * The page that begins at `address`; null when it was never written, or belongs to another place, another server or a
-   * later timeline.
+   * Returns the page that begins at `address`, or null if it was never written, or belongs to another position, another
+   * cluster or a later timeline.
    */
   page(address: number): LogPage | null {
-    // A walk asks for the same page for each of its records.
+    // The last page is cached, because a scan requests it again for each of its records.
     if (this.#last?.address !== address) this.#last = { address, page: this.#checkedPage(address) };
     return this.#last.page;
   }
@@ -84,7 +88,10 @@ export class LogPages {
     return { bytes, headerBytes: isFirst ? LONG_HEADER_BYTES : SHORT_HEADER_BYTES, timeline, continuedBytes };
   }
 
-  /** The bytes of the log from `from` to before `until`, unchecked; fewer where a file is missing or short. */
+  /**
+   * Returns the unvalidated WAL bytes from `from` up to, but not including, `until`. The result is shorter if a file is
+   * missing or truncated.
+   */
   raw(from: number, until: number): Buffer {
     const parts: Buffer[] = [];
     let at = from;
@@ -149,7 +156,7 @@ export function segmentFile(timeline: number, number: number, segmentBytes: numb
   return `${hex(timeline)}${hex(Math.floor(number / perLog))}${hex(number % perLog)}`;
 }
 
-/** Null also when the server has just recycled the file. */
+/** Returns null if the header is invalid, or if the server has just recycled the file. */
 function readHead(path: string): (SegmentHead & { magic: number; pageBytes: number }) | null {
   const fd = openIfThere(path);
   if (fd === null) return null;

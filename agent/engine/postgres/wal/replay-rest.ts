@@ -1,8 +1,9 @@
 /**
- * Finds a standby that has replayed all WAL on its disk, by reading that WAL.
+ * Detects a standby that has replayed all WAL on its disk, by reading that WAL.
  *
- * Usually the startup process shows it, by pausing before it tries its sources again. But it pauses only for what is left of
- * `wal_retrieve_retry_interval`. With a `restore_command` that takes longer, as object storage does, it never pauses.
+ * Usually the startup process shows this by sleeping before it retries its WAL sources. But it sleeps only for the
+ * remainder of `wal_retrieve_retry_interval`. If `restore_command` takes longer than that, as it does with object
+ * storage, it never sleeps.
  */
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
@@ -12,7 +13,7 @@ import { withPages } from "./pages.ts";
 import { parseSegment } from "./segments.ts";
 import { walkedLsn, walkFrom, walkOn } from "./walk.ts";
 
-/** Spec: FREEZE-2 */
+/** Measures how long a standby's replay has been idle at the end of its WAL. Spec: FREEZE-2 */
 export class ReplayRest {
   readonly #dataDirectory: string;
   #last: { lsn: string | null; sinceMs: number } | null = null;
@@ -22,8 +23,8 @@ export class ReplayRest {
   }
 
   /**
-   * For how long the replay has been at the end of the WAL on disk; null if it is not, or that is unknown. Files are read only
-   * when two probes in a row find the same position.
+   * Returns how long replay has been at the end of the WAL on disk, or null if it is not there or that is unknown.
+   * Files are read only when two consecutive probes find the same position.
    */
   after({ replayed, identified, controlTimeline }: LogFacts, nowMs = performance.now()): number | null {
     if (replayed === null || this.#last?.lsn !== replayed) {
@@ -34,13 +35,15 @@ export class ReplayRest {
     return endsAt(this.#dataDirectory, { timeline, lsn: replayed }) ? nowMs - this.#last.sinceMs : null;
   }
 
-  /** To be called when the server streams, is promoted, or has ended. */
+  /** Call this when the server streams, is promoted, or has stopped. */
   forget(): void {
     this.#last = null;
   }
 }
 
-/** Whether a whole record ends at this point, and neither a record nor a segment of a later timeline follows. */
+/**
+ * Whether a complete record ends at this point, and neither another record nor a segment of a later timeline follows.
+ */
 function endsAt(dataDirectory: string, { timeline, lsn }: LogPoint): boolean {
   try {
     const files = readdirSync(join(dataDirectory, "pg_wal"));
@@ -48,7 +51,7 @@ function endsAt(dataDirectory: string, { timeline, lsn }: LogPoint): boolean {
     const isEnd = withPages(dataDirectory, timeline, (pages) => {
       const start = walkFrom(pages, lsn);
       if (!start) return false;
-      // The walk stops early at the first record behind the point.
+      // The limit stops the scan at the first record after the point.
       const end = walkOn(pages, start, Number(lsnBytes(lsn)) - start.end + 1);
       return end.isEnd && walkedLsn(end) === lsn;
     });

@@ -1,4 +1,4 @@
-/** The segments of a server's log as files: what their names and first pages say. No IO. */
+/** Pure functions that interpret the names and first-page headers of WAL segment files. */
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes, type Lsn } from "#shared/domain/position.ts";
 
@@ -6,27 +6,30 @@ import { lsnBytes, type Lsn } from "#shared/domain/position.ts";
 export interface Segment {
   file: string;
   timeline: number;
-  /** The number of the segment, counted from the very beginning of the log. */
+  /** The number of the segment, counted from the very beginning of the WAL. */
   number: bigint;
 }
 
-/** What the first page of a segment says. */
+/** The header of a segment's first page. */
 export interface SegmentHead {
-  /** The page's position in the log. A recycled segment that is not written yet still has its old one. */
+  /** The page's WAL position. A recycled segment that has not been written yet still has its old position. */
   address: bigint;
   systemId: string;
   segmentBytes: number;
 }
 
-/** How much of a segment `parseHead` needs. */
+/** How many bytes of a segment `parseSegmentHeader` needs. */
 export const HEAD_BYTES = 40;
 
 const LOG_BYTES = 1n << 32n;
-/** The high byte of the page's magic number, from server 9.3 on. */
+/** The high byte of a WAL page's magic number, since PostgreSQL 9.3. */
 const MAGIC_HIGH = 0xd1;
 const LONG_HEADER = 0x0002;
 
-/** Reads a file name of `pg_wal`; null when it is no segment. A `.partial` segment ends where its timeline was left. */
+/**
+ * Parses a file name in `pg_wal`. Returns null if it is not a segment. A `.partial` segment ends where its timeline
+ * ended.
+ */
 export function parseSegment(file: string, segmentBytes: number): Segment | null {
   const match = /^([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})(?:\.partial)?$/.exec(file);
   if (!match) return null;
@@ -38,7 +41,7 @@ export function parseSegment(file: string, segmentBytes: number): Segment | null
   };
 }
 
-/** Reads the first page of a segment; null when none was ever written there. */
+/** Parses the header of a segment's first page. Returns null if none was ever written. */
 export function parseHead(page: Buffer): SegmentHead | null {
   if (page.length < HEAD_BYTES || page.readUInt16LE(0) >> 8 !== MAGIC_HIGH) return null;
   if ((page.readUInt16LE(2) & LONG_HEADER) === 0) return null;
@@ -49,7 +52,7 @@ export function parseHead(page: Buffer): SegmentHead | null {
   };
 }
 
-/** Whether a segment's file holds the part of the log that its name says. */
+/** Whether a segment file contains the WAL that its name indicates, and not recycled content. */
 export function isWritten({ number }: Segment, { address, segmentBytes }: SegmentHead): boolean {
   return address === number * BigInt(segmentBytes);
 }
@@ -67,8 +70,8 @@ export function startOf({ number }: Segment, segmentBytes: number): Lsn {
 }
 
 /**
- * The written segments that hold the log from `fork` on, in the order of the log, or the number of one that is missing.
- * `end`: how far the log is known to reach; it may reach further.
+ * Returns the written segments that hold the WAL from `fork` on, in WAL order, or the number of a segment that is
+ * missing. `end` is how far the WAL is known to reach; it may reach further.
  */
 export function segmentsFrom<T extends Segment>(
   written: readonly T[],
@@ -91,7 +94,7 @@ function lastNeeded(
   if (end === null || lsnBytes(end) === 0n) return first;
   // Nothing was written after the fork, and the segment that would begin there was never created.
   if (lsnBytes(end) <= lsnBytes(fork.lsn) && lsnBytes(fork.lsn) % BigInt(segmentBytes) === 0n) return first - 1n;
-  // A log that ends with a segment has not begun the next one.
+  // WAL that ends exactly at a segment boundary has not begun the next segment.
   return larger(first, (lsnBytes(end) - 1n) / BigInt(segmentBytes));
 }
 

@@ -1,15 +1,15 @@
 /**
- * Fixes the log of a standby that was cut off from its stream while it changed to another timeline.
+ * Repairs the WAL of a standby that lost its stream while it was switching to another timeline.
  *
- * Its receiver asks for the new timeline from the beginning of the segment that holds the fork, although the standby
- * has everything before the fork, under the old timeline's name. PostgreSQL reads each position of the log from the newest
- * timeline that has a file for it. So until that part has come again, the server cannot be promoted (PANIC: invalid
- * magic number 0000 in WAL segment) and cannot be started without a stream. What is before a fork is the same on both
- * timelines, so it is copied.
+ * The WAL receiver requests the new timeline from the start of the segment that contains the fork, although the standby
+ * already has everything before the fork under the old timeline's name. PostgreSQL reads each WAL position from the
+ * newest timeline that has a file for it. So until that part has been received again, the server cannot be promoted
+ * (PANIC: invalid magic number 0000 in WAL segment) or started without a stream. The WAL before a fork is the same on
+ * both timelines, so this module copies it.
  *
- * Also, a server knows of a timeline as soon as its history has come, however far its own log is from the fork. If it
- * were promoted before its log reaches the fork, it would write a history whose forks go backwards, and another
- * server's log would count as its own.
+ * A server also knows a timeline as soon as the history file has arrived, however far its own WAL is from the fork. If
+ * it were promoted before its WAL reached the fork, it would write a history whose switch points go backward, and
+ * another server's WAL would count as its own.
  */
 import { closeSync, existsSync, fsyncSync, openSync, renameSync } from "node:fs";
 import { join } from "node:path";
@@ -22,25 +22,24 @@ import { segmentFile, withPages } from "./pages.ts";
 import { bypassTornRecord } from "./torn-record.ts";
 import { endNear } from "./walk.ts";
 
-/** Hides a history file from the server. The stream brings the file again. */
+/** This suffix hides a history file from the server. Streaming fetches the file again. */
 const SET_ASIDE = ".unreached";
 
 /** A timeline that the server knows of. */
 interface Fork {
   timeline: number;
-  /** Where it begins, in bytes. */
+  /** Where the timeline begins, as a byte position. */
   at: number;
-  /** The timeline whose log leads there: the oldest of those that end there. */
+  /** The timeline whose WAL leads to the fork: the oldest of those that end there. */
   parent: number;
-  /** The timelines between the two, in which nothing was written. */
+  /** The timelines between `parent` and `timeline`, on which nothing was written. */
   between: number[];
 }
 
 /**
- * Makes a server's log readable up to the fork of the newest timeline that it knows of. `known`: a position that its
- * log has reached. The server may run, as a standby that receives nothing. Returns that timeline when its fork is
- * beyond the log's end; else null.
- * Spec: OPEN-10
+ * Makes a server's WAL readable up to the fork of the newest timeline that it knows. `known` is a position that its WAL
+ * has reached. The server may be running, as a standby that receives nothing. Returns that timeline if its fork is
+ * beyond the end of the WAL, and null otherwise. Spec: OPEN-10
  */
 export function repairFork(dataDirectory: string, known: LogPoint): { unreached: number } | null {
   const fork = newestFork(dataDirectory, known);
@@ -48,16 +47,15 @@ export function repairFork(dataDirectory: string, known: LogPoint): { unreached:
   const isThere = Number(lsnBytes(known.lsn)) === fork.at;
   const end = isThere ? fork.at : (endNear(dataDirectory, fork.parent, fork.at) ?? 0);
   if (end < fork.at) return { unreached: fork.timeline };
-  // A log that continues beyond the fork has diverged. The server will not change timelines by itself, so nothing is
+  // WAL that continues beyond the fork has diverged. The server will not switch timelines by itself, so nothing is
   // copied.
   if (end === fork.at) for (const timeline of [...fork.between, fork.timeline]) complete(dataDirectory, fork, timeline);
   return null;
 }
 
 /**
- * The same for a server that is down. It also hides the histories of timelines whose forks are beyond the log's end,
- * and of those that do not continue the log.
- * Spec: OPEN-10
+ * Like `repairFork`, for a stopped server. It also hides the history files of timelines that fork beyond the end of the
+ * WAL, or that do not descend from it. Spec: OPEN-10
  */
 export function repairForksAtRest(dataDirectory: string): void {
   const known = reachedAtRest(dataDirectory);
@@ -73,8 +71,9 @@ export function repairForksAtRest(dataDirectory: string): void {
 }
 
 /**
- * A standby keeps each history that it finds in its archive, also that of somebody's test restore. It would refuse to start
- * with it: "requested timeline is not a child of this server's history".
+ * Returns the newest timeline if it does not descend from this server's WAL. A standby keeps every history file that it
+ * finds in its archive, including one from someone's test restore, and would then refuse to start: "requested timeline
+ * is not a child of this server's history".
  */
 function foreignTimeline(dataDirectory: string, known: LogPoint): number | undefined {
   const timeline = newestTimeline(dataDirectory);
@@ -83,7 +82,7 @@ function foreignTimeline(dataDirectory: string, known: LogPoint): number | undef
   return left && lsnBytes(known.lsn) <= lsnBytes(left.endLsn) ? undefined : timeline;
 }
 
-/** The later of the two positions in the control file. */
+/** Returns the later of the checkpoint and the minimum recovery point in the control file. */
 function reachedAtRest(dataDirectory: string): LogPoint | null {
   const file = readControlFile(dataDirectory);
   if (!file?.minRecovery) return file?.checkpoint ?? null;
@@ -91,7 +90,9 @@ function reachedAtRest(dataDirectory: string): LogPoint | null {
   return lsnBytes(minRecovery.lsn) > lsnBytes(checkpoint.lsn) ? minRecovery : checkpoint;
 }
 
-/** Null when the log is already beyond the fork, and when the newest timeline does not descend from the log's. */
+/**
+ * Returns null if the WAL is already past the fork, or if the newest timeline does not descend from the WAL's timeline.
+ */
 function newestFork(dataDirectory: string, known: LogPoint): Fork | null {
   const timeline = newestTimeline(dataDirectory);
   const history = new TimelineHistories(dataDirectory).before(timeline);
@@ -109,7 +110,7 @@ function leadsThrough(history: readonly TimelineEnd[], known: number, timeline: 
   return known === timeline || history.some((entry) => entry.timeline === known);
 }
 
-/** Copies what is before the fork into the segment of `timeline` that holds the fork, if that segment exists. */
+/** Copies the WAL before the fork into the segment of `timeline` that contains the fork, if that segment exists. */
 function complete(dataDirectory: string, { parent, at }: Fork, timeline: number): void {
   withPages(dataDirectory, parent, (pages) => {
     const { segmentBytes } = pages;

@@ -1,10 +1,10 @@
 /**
- * Frees a standby whose WAL ends with the beginning of a record that its new primary has discarded.
+ * Unblocks a standby whose WAL ends with the start of a record that its new primary has discarded.
  *
- * If that record fills the rest of a segment, the standby asks for the next segment of the new timeline. It then applies nothing until
- * the primary has written that far, which may be never, and a restart changes nothing. So it gets the new timeline's first segment as a
- * promotion writes it: a copy of the old one up to the fork. After a restart it reads that one, and asks for what follows the fork.
- * Spec: CHOOSE-9
+ * If that record fills the rest of a segment, the standby requests the next segment of the new timeline. It then
+ * replays nothing until the primary has written that far, which may be never, and a restart alone does not help. So the
+ * agent creates the new timeline's first segment the way a promotion does, as a copy of the old one up to the fork.
+ * After a restart the standby reads that segment, and requests the WAL after the fork. Spec: CHOOSE-9
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
@@ -21,13 +21,13 @@ const RESTART_EVERY_MS = 60_000;
 interface TornFork {
   /** The timeline that ends with the torn record. */
   parent: number;
-  /** Where that record and the next timeline begin, in bytes. */
+  /** The byte position at which both the torn record and the next timeline begin. */
   at: number;
   /** The missing segment of the next timeline. */
   path: string;
 }
 
-/** The first such fork from the position `fromBytes` on; null if there is none. */
+/** Returns the first fork at a torn record from the position `fromBytes` on, or null if there is none. */
 function findTornFork(dataDirectory: string, fromBytes: number): TornFork | null {
   const newest = newestTimeline(dataDirectory);
   const history = new TimelineHistories(dataDirectory).before(newest);
@@ -41,13 +41,13 @@ function findTornFork(dataDirectory: string, fromBytes: number): TornFork | null
       const isFilled = pages.page((number + 1) * segmentBytes - pageBytes) !== null;
       return isFilled && !existsSync(path) ? { parent, at, path } : null;
     });
-    // WAL that continues with a whole record has diverged, and must be saved by a rebuild.
+    // WAL that continues with a complete record has diverged, and must be saved by a rebuild.
     if (found && endNear(dataDirectory, parent, at) === at) return found;
   }
   return null;
 }
 
-/** For a server that is down. It only adds a file. */
+/** Creates the missing segment. The server must be down. No existing file is changed. */
 export function bypassTornRecord(dataDirectory: string, fromBytes: number): void {
   const fork = findTornFork(dataDirectory, fromBytes);
   if (fork === null) return;

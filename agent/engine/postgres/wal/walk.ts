@@ -1,15 +1,19 @@
 /**
- * Finds where the log of a dead server ends, as the server's own recovery would: record after record, each checked by
- * its checksum and the position of the previous one, up to the first that is not whole.
+ * Finds where the WAL of a dead server ends, the way the server's own recovery would: record by record, checking each
+ * one's checksum and its pointer to the previous record, up to the first invalid one.
  *
- * This log holds what a primary acknowledged before it was killed, even if no replica received it. Records that were
- * written and never flushed count too: no client was told of them, and to have them is harmless.
+ * This WAL contains everything that a primary acknowledged before it was killed, even if no replica received it.
+ * Records that were written but never flushed count too: they were not acknowledged to any client, and keeping them is
+ * harmless.
  */
 import { lsnBytes, lsnOf, type Lsn } from "#shared/domain/position.ts";
 import { crc32c } from "../files/crc32c.ts";
 import { type LogPage, type LogPages, withPages } from "./pages.ts";
 
-/** A record's header: total length, transaction, position of the previous record, kind, checksum. */
+/**
+ * A record header (`XLogRecord`) holds the total length, the transaction ID, the position of the previous record, the
+ * record type and the checksum.
+ */
 const RECORD_HEADER_BYTES = 24;
 const PREVIOUS_AT = 8;
 const INFO_AT = 16;
@@ -17,34 +21,34 @@ const MANAGER_AT = 17;
 const CHECKSUM_AT = 20;
 /** Records begin at multiples of this. */
 const ALIGNMENT = 8;
-/** A log switch, the record that ends a segment early, is kind 0x40 of resource manager 0. */
+/** A WAL switch (`XLOG_SWITCH`), the record that ends a segment early, is type 0x40 of resource manager 0. */
 const SWITCH_INFO = 0x40;
 const KIND_MASK = 0xf0;
-/** How far back the beginning of a record is searched for: no record is longer. */
+/** The maximum length of a record, which limits the backward search for a record's start. */
 const LONGEST_RECORD_BYTES = 1_020 * 1_024 * 1_024;
 
-/** Where a walk stands: all log before `end` is whole. */
+/** How far a walk has come. All WAL before `end` consists of complete records. */
 export interface WalkedTo {
   end: number;
-  /** Where the last record begins; null before the first. */
+  /** Where the last record begins, or null if none has been read yet. */
   previous: number | null;
-  /** False when the walk has stopped at its limit. */
+  /** False if the walk stopped at its byte limit, and not at the end of the WAL. */
   isEnd: boolean;
 }
 
 /**
- * The beginning of a record from which the log can be read on to `lsn`, which is known to be in the log; null when the
- * log is unreadable there.
+ * Finds a record start from which the WAL can be read forward to `lsn`, a position known to be in the WAL. Returns null
+ * if the WAL is unreadable there.
  */
 export function walkFrom(pages: LogPages, lsn: Lsn): WalkedTo | null {
   const known = Number(lsnBytes(lsn));
   const { pageBytes, segmentBytes } = pages;
-  // The segment before may be deleted already.
+  // Start here if possible, because the previous segment may already be deleted.
   if (known % segmentBytes === 0 && pages.page(known)?.continuedBytes === 0) return startAt(known);
   for (let address = pageOf(Math.max(0, known - 1), pageBytes); address >= 0; address -= pageBytes) {
     if (known - address > LONGEST_RECORD_BYTES) return null;
     const page = pages.page(address);
-    // Behind a log switch no pages are written, but the first page of a segment must be there.
+    // No pages are written after a WAL switch, but the first page of a segment must exist.
     if (!page && address % segmentBytes === 0) return null;
     if (!page) continue;
     const first = address + page.headerBytes + aligned(page.continuedBytes);
@@ -58,7 +62,7 @@ function startAt(address: number): WalkedTo {
   return { end: address, previous: null, isEnd: false };
 }
 
-/** Walks on from `start`, until the log ends or at least `limitBytes` are read. */
+/** Reads records from `start` until the WAL ends, or at least `limitBytes` have been read. */
 export function walkOn(pages: LogPages, start: WalkedTo, limitBytes: number): WalkedTo {
   let { end, previous } = start;
   while (end - start.end < limitBytes) {
@@ -71,15 +75,14 @@ export function walkOn(pages: LogPages, start: WalkedTo, limitBytes: number): Wa
 }
 
 /**
- * How many bytes before the page boundary `end` follow the last record that ends there or earlier; 0 if that is unknown.
- * Only headers are read, so it does not matter whether the rest has arrived since.
- * Spec: CHOOSE-9
+ * Returns how many bytes before the page boundary `end` belong to an incomplete record, or 0 if that is unknown. Only
+ * headers are read, so it does not matter whether the rest of the record has arrived since. Spec: CHOOSE-9
  */
 export function partialBytesBefore(pages: LogPages, end: number): number {
   const { pageBytes } = pages;
   const last = pages.page(end - pageBytes);
   if (!last) return 0;
-  // The last page can be filled by the rest of a record that is whole.
+  // The last page may be filled exactly by the end of a complete record.
   if (last.headerBytes + aligned(last.continuedBytes) === pageBytes) return 0;
   const first = walkFrom(pages, lsnOf(BigInt(end - 1)))?.end;
   if (first === undefined) return 0;
@@ -95,7 +98,10 @@ export function partialBytesBefore(pages: LogPages, end: number): number {
   return 0;
 }
 
-/** How far a timeline's files continue without a gap from around `address`, in bytes; null when they have nothing there. */
+/**
+ * Reads a timeline's records from just before `address`, and returns the byte position at which they end or first pass
+ * it. Returns null if the timeline has no WAL there.
+ */
 export function endNear(dataDirectory: string, timeline: number, address: number): number | null {
   return withPages(dataDirectory, timeline, (pages) => {
     const start = walkFrom(pages, lsnOf(BigInt(address)));
@@ -108,13 +114,16 @@ export function walkedLsn({ end }: WalkedTo): Lsn {
   return lsnOf(BigInt(end));
 }
 
-/** The record that begins at `from`, or behind the page header there; null when it is not whole. */
+/**
+ * Reads the record that begins at `from`, or after the page header there. Returns null if it is incomplete or invalid.
+ */
 function readRecord(pages: LogPages, from: number, previous: number | null): { begin: number; end: number } | null {
   const { pageBytes } = pages;
   let address = pageOf(from, pageBytes);
   let page = pages.page(address);
   if (!page) return null;
-  // A page that begins with the rest of an earlier record says so. Otherwise its first record begins behind its header.
+  // A page that begins with the rest of an earlier record says so in its header. Otherwise its first record begins
+  // right after the header.
   const begin = from === address ? from + page.headerBytes : from;
   if (from === address && page.continuedBytes > 0) return null;
   let at = begin - address;
@@ -148,7 +157,10 @@ function continuation(pages: LogPages, address: number, leftBytes: number): LogP
   return page?.continuedBytes === leftBytes ? page : null;
 }
 
-/** A record that is left in a recycled file names its old position. */
+/**
+ * Checks the record's pointer to the previous record. A stale record in a recycled file still points to its old
+ * position.
+ */
 function fitsBehind(header: Buffer, previous: number | null, begin: number): boolean {
   const stated = Number(header.readBigUInt64LE(PREVIOUS_AT));
   return previous === null ? stated < begin : stated === previous;
